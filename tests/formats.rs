@@ -2,7 +2,7 @@
 //!
 //! Tests without their packages are skipped. `.ci/run` installs all of them.
 
-use crate::support::{Running, folder, has_python, python, rumormill, run, run_command, text};
+use crate::support::{Running, folder, has_python, python, python_file, rumormill, run, run_command, text};
 
 /// The page has two formats, and Prometheus names the one that it wants. A counter whose name does not fit its type is an
 /// error in the newer one, and has no type in the older one.
@@ -79,5 +79,20 @@ fn graphs_of_networkx_keep_their_edges_and_weights() {
             print(*nx.read_graphml('converted.graphml').edges(data='rate'))";
         let edges = "('alice', 'bob', 2.5) ('alice', 'carol', 4.0) ('bob', 'carol', 0.5)\n";
         assert_eq!(python(read, folder.path()), edges, "{name}");
+    }
+}
+
+#[test]
+fn peft_and_rumormill_read_each_others_adapters() {
+    if has_python("peft") {
+        python_file("tests/formats/peft_adapters.py", &[]);
+    }
+}
+
+#[test]
+fn values_in_iq4_nl_are_those_of_the_gguf_package() {
+    if has_python("gguf, safetensors") {
+        let model = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/language/tests/gguf/llama.gguf");
+        python_file("tests/formats/iq4_nl.py", &[model]);
     }
 }

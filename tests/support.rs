@@ -21,6 +21,8 @@ pub(crate) fn rumormill() -> Command {
             command.env_remove(name);
         }
     }
+    // Otherwise the models of tests would replace those of the user.
+    command.env("XDG_DATA_HOME", env!("CARGO_TARGET_TMPDIR"));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
@@ -324,4 +326,14 @@ pub(crate) fn python(program: &str, at: &Path) -> String {
     let output = output.expect("python3 is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("Python prints text")
+}
+
+/// Runs a Python file of the project in an empty folder. Its first argument is the binary.
+pub(crate) fn python_file(path: &str, args: &[&str]) {
+    let (folder, mut command) = (folder(), Command::new("python3"));
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path));
+    command.arg(env!("CARGO_BIN_EXE_rumormill")).args(args);
+    let output = command.current_dir(folder.path()).env("XDG_DATA_HOME", folder.path()).output();
+    let output = output.expect("python3 is installed");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

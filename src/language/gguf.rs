@@ -13,6 +13,7 @@ use candle_core::quantized::GgmlDType;
 use thiserror::Error;
 
 pub(super) mod config;
+pub(super) mod nonlinear;
 pub(super) mod tokenizer;
 
 /// The first bytes of every GGUF file.
@@ -61,6 +62,8 @@ pub(super) enum Value {
 pub(super) struct Stored {
     /// How the numbers are packed.
     pub(super) dtype: GgmlDType,
+    /// Whether the file has IQ4_NL instead. [`nonlinear::to_q8_0`] gives the bytes of `dtype` then.
+    pub(super) is_nonlinear: bool,
     /// The extents, outermost first. A row consists of whole blocks.
     pub(super) shape: Vec<usize>,
     /// The range of its bytes, which lies in the file.
@@ -113,11 +116,11 @@ impl Gguf {
         };
         let begin = header.at.next_multiple_of(alignment);
         let mut tensors = BTreeMap::new();
-        for Announced { name, dtype, shape, bytes, offset } in announced {
+        for Announced { name, dtype, is_nonlinear, shape, bytes, offset } in announced {
             let from = begin.checked_add(offset);
             let range = from.and_then(|from| Some(from..from.checked_add(bytes)?));
             match range.filter(|range| range.end <= len) {
-                Some(range) => tensors.insert(name, Stored { dtype, shape, range }),
+                Some(range) => tensors.insert(name, Stored { dtype, is_nonlinear, shape, range }),
                 None => {
                     return damaged(format!(
                         "is cut off: {name} has {bytes} bytes from byte {offset} of the numbers on, the file has \
@@ -178,6 +181,7 @@ fn damaged<T>(problem: String) -> Result<T, GgufError> {
 struct Announced {
     name: String,
     dtype: GgmlDType,
+    is_nonlinear: bool,
     shape: Vec<usize>,
     /// Number of its bytes.
     bytes: u64,
@@ -315,16 +319,13 @@ impl<R: Read> Header<R> {
         }
         let code = self.u32()?;
         let Some(dtype) = dtype(code) else {
-            // Files of small models named Q2_K and Q3_K hold this type.
-            let (code, types) = match code {
-                20 => ("IQ4_NL".into(), "Q4_K_M or Q8_0"),
-                code => (code.to_string(), TYPES),
-            };
             return damaged(format!(
-                "{name} has number type {code}, which is not read; take the model in one of the types {types}"
+                "{name} has number type {code}, which is not read; take the model in one of the types {TYPES}"
             ));
         };
-        let (block, size) = (dtype.block_size() as u64, dtype.type_size() as u64);
+        let is_nonlinear = code == nonlinear::CODE;
+let size = if is_nonlinear { nonlinear::BLOCK_LEN } else { dtype.type_size() };
+let (block, size) = (dtype.block_size() as u64, size as u64);
         let count = shape.iter().try_fold(1u64, |all, extent| all.checked_mul(*extent));
         let bytes = count.and_then(|count| (count / block).checked_mul(size));
         let is_whole = count != Some(0) && shape[0].is_multiple_of(block);
@@ -332,7 +333,7 @@ impl<R: Read> Header<R> {
             return damaged(format!("{name} has the impossible shape {shape:?}; fetch it again"));
         };
         let shape = shape.into_iter().rev().map(|extent| extent as usize).collect();
-        Ok(Announced { name, dtype, shape, bytes, offset: self.u64()? })
+        Ok(Announced { name, dtype, is_nonlinear, shape, bytes, offset: self.u64()? })
     }
 }
 
@@ -346,7 +347,7 @@ const TEXT: u32 = 8;
 const LIST: u32 = 9;
 
 /// The number types that are read.
-const TYPES: &str = "F32, F16, BF16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, Q2_K, Q3_K, Q4_K, Q5_K, Q6_K";
+const TYPES: &str = "F32, F16, BF16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, Q2_K, Q3_K, Q4_K, Q5_K, Q6_K, IQ4_NL";
 
 /// The number type with this code.
 fn dtype(code: u32) -> Option<GgmlDType> {
@@ -357,7 +358,7 @@ fn dtype(code: u32) -> Option<GgmlDType> {
         3 => GgmlDType::Q4_1,
         6 => GgmlDType::Q5_0,
         7 => GgmlDType::Q5_1,
-        8 => GgmlDType::Q8_0,
+        8 | nonlinear::CODE => GgmlDType::Q8_0,
         10 => GgmlDType::Q2K,
         11 => GgmlDType::Q3K,
         12 => GgmlDType::Q4K,

@@ -11,7 +11,7 @@ use super::{Dtype, Folder, FolderError, Place, Stored, Weights, ends_in, halves_
 use crate::config::Config;
 use crate::gguf::config::{config_json, name_in_transformers, turns_neighbors};
 use crate::gguf::tokenizer::{tokenizer_config_json, tokenizer_json};
-use crate::gguf::{Gguf, GgufError};
+use crate::gguf::{Gguf, GgufError, nonlinear};
 use crate::packed::Packed;
 use crate::tokenizer::Tokenizer;
 use rumormill::data::source::OpenFile;
@@ -20,6 +20,7 @@ use rumormill::data::source::OpenFile;
 #[derive(Clone, Copy)]
 pub(super) struct Blocks {
     dtype: GgmlDType,
+    is_nonlinear: bool,
     /// The number of rows of a head, if pairs of rows that are half a head apart stand next to each other.
     paired: Option<usize>,
 }
@@ -42,7 +43,7 @@ pub(super) fn open(path: &Path, mut file: Box<dyn OpenFile>) -> Result<Folder, F
             shape: stored.shape.clone(),
             range: stored.range.clone(),
         },
-        blocks: Some(Blocks { dtype: stored.dtype, paired }),
+        blocks: Some(Blocks { dtype: stored.dtype, is_nonlinear: stored.is_nonlinear, paired }),
     };
     let mut factors = None;
     if let Some(stored) = gguf.tensors.get(FACTORS) {
@@ -107,7 +108,7 @@ impl Weights {
     /// The values of a tensor in a GGUF file, with its rows in the order of transformers.
     pub(super) fn matrix(&self, place: &Place) -> Result<Packed, FolderError> {
         let fail = |problem: String| FolderError::File { path: self.path.clone(), problem };
-        let Some(Blocks { dtype, paired }) = place.blocks else {
+        let Some(Blocks { dtype, is_nonlinear, paired }) = place.blocks else {
             return Err(fail("holds no packed tensors".into()));
         };
         let Stored { shape, range, .. } = &place.stored;
@@ -122,6 +123,9 @@ impl Weights {
             });
             read.map_err(|source| FolderError::Read { path: self.path.clone(), source })?;
         }
+if is_nonlinear {
+bytes = nonlinear::to_q8_0(&bytes);
+}
         let (&width, outer) = shape.split_last().expect("a tensor has a dimension");
         let shape = match paired {
             // A bias has one value per row.
