@@ -40,6 +40,10 @@ fn statement(run: &RunId, height: u64, key: &NodeId, base_hash: &str) -> [u8; 32
 }
 
 impl Continuation {
+    /// For a run whose base model comes from a file. Nodes fetch it as they do that of a continued run.
+    pub const OF_FILE: Continuation =
+        Continuation { run: RunId([0; 32]), height: 0, signature: None };
+
     /// Whether the old run's key has signed that a run with this key and base model continues the old run.
     pub fn is_signed(
         &self,

@@ -18,9 +18,12 @@ use crate::keys::Scheme;
 use crate::selection::Rule;
 use crate::voters::VoteRule;
 
-/// The version of protocol and manifest. In its runs, members can take local steps ([`crate::pace`]), and votes last
-/// ([`crate::voters`]).
-pub const PROTOCOL_VERSION: u16 = 16;
+/// The version of protocol and manifest. In its runs, members can take local steps ([`crate::pace`]), votes last
+/// ([`crate::voters`]), and the end can come early ([`crate::stopping`]).
+pub const PROTOCOL_VERSION: u16 = 17;
+
+/// The first version whose runs can end early.
+const STOPPING_VERSION: u16 = 17;
 
 /// The oldest version whose runs go on with this program.
 pub const OLDEST_VERSION: u16 = 15;
@@ -105,7 +108,7 @@ pub enum Admission {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// Version of protocol and manifest: [`PROTOCOL_VERSION`] or [`OLDEST_VERSION`].
+    /// Version of protocol and manifest: [`OLDEST_VERSION`] to [`PROTOCOL_VERSION`].
     pub version: u16,
     /// A name for people, at most 64 bytes.
     pub name: String,
@@ -125,6 +128,12 @@ pub struct Manifest {
     pub shards: String,
     /// Number of rounds; rounded up to whole heights.
     pub rounds: u64,
+    /// Number of training rows that no member trains on. The run ends when their loss no longer falls. Zero turns this off.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub validation_rows: u32,
+    /// The run ends after this time, even if rounds are left. Zero turns this off.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub time_limit_ms: u64,
     /// `E`, rounds per height.
     pub rounds_per_height: u32,
     /// `K`, slots of a round: shared directions along which slopes are measured.
@@ -191,10 +200,14 @@ fn is_one<T: From<u8> + PartialEq>(value: &T) -> bool {
     *value == T::from(1)
 }
 
-/// Encodes and decodes a manifest field by field. Between both lists is the staleness, or both numbers of local steps in
-/// one. So older programs can decode it, and say which version they would need.
+fn is_zero<T: From<u8> + PartialEq>(value: &T) -> bool {
+    *value == T::from(0)
+}
+
+/// Encodes and decodes a manifest field by field. Between the first lists is the staleness, or both numbers of local steps in
+/// one. What ends a run early is text behind the scales. So older programs can decode it, and say which version they would need.
 macro_rules! on_the_wire {
-    ($($before:ident)*; $($after:ident)*) => {
+    ($($before:ident)*; $($between:ident)*; $($after:ident)*) => {
         impl Encode for Manifest {
             fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
                 let pace = match self.has_local_steps() {
@@ -203,6 +216,8 @@ macro_rules! on_the_wire {
                 };
                 $(self.$before.encode(encoder)?;)*
                 pace.encode(encoder)?;
+                $(self.$between.encode(encoder)?;)*
+                self.scales_and_limits().encode(encoder)?;
                 $(self.$after.encode(encoder)?;)*
                 Ok(())
             }
@@ -212,13 +227,16 @@ macro_rules! on_the_wire {
             fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
                 $(let $before = Decode::decode(decoder)?;)*
                 let pace = u32::decode(decoder)?;
+                $(let $between = Decode::decode(decoder)?;)*
+                let (scales, validation_rows, time_limit_ms) = split_limits(String::decode(decoder)?);
                 $(let $after = Decode::decode(decoder)?;)*
                 let (staleness, local_steps, local_steps_max) = match (pace >> 16) as u16 {
                     0 => (pace, 1, 1),
                     most => (1, pace as u16, most),
                 };
                 Ok(Manifest {
-                    $($before,)* staleness, local_steps, local_steps_max, $($after,)*
+                    $($before,)* staleness, local_steps, local_steps_max, $($between,)*
+                    scales, validation_rows, time_limit_ms, $($after,)*
                 })
             }
         }
@@ -228,11 +246,22 @@ macro_rules! on_the_wire {
 on_the_wire! {
     version name seed model data data_hash base_hash data_mode shards rounds rounds_per_height slots_per_round
     redundancy;
-    batch step_24 step_auto decay_from_permille scale_exponent scales selection window beta_permille faulty founders key
+    batch step_24 step_auto decay_from_permille scale_exponent;
+    selection window beta_permille faulty founders key
     admission trial_s lapse_s lab audit_permille continues
 }
 
 impl_borrow_decode!(Manifest);
+
+/// Reads [`Manifest::scales_and_limits`]. Any other text stays whole, and [`Manifest::check`] judges it.
+fn split_limits(text: String) -> (String, u32, u64) {
+    let parts = || {
+        let (scales, limits) = text.split_once(' ')?;
+        let (rows, time_ms) = limits.split_once(' ')?;
+        Some((scales.to_owned(), rows.parse().ok()?, time_ms.parse().ok()?))
+    };
+    parts().unwrap_or((text, 0, 0))
+}
 
 /// From this Dirichlet parameter on, shards are alike enough for local steps.
 const ALIKE_ALPHA: f64 = 1.0;
@@ -296,6 +325,8 @@ impl Manifest {
             data_mode: DataMode::Public,
             shards: "all".into(),
             rounds: 400,
+            validation_rows: 0,
+            time_limit_ms: 0,
             rounds_per_height: 8,
             slots_per_round: 4096,
             redundancy: 1,
@@ -358,6 +389,23 @@ impl Manifest {
         self.version > OLDEST_VERSION && self.local_steps_max > 1
     }
 
+    /// Whether the run can end before its last round.
+    pub fn may_stop_early(&self) -> bool {
+        self.validation_rows > 0 || self.time_limit_ms > 0
+    }
+
+    /// The time after which the run ends, if it has a limit.
+    pub fn time_limit_s(&self) -> Option<f64> {
+        (self.time_limit_ms > 0).then(|| self.time_limit_ms as f64 / 1000.0)
+    }
+
+    fn scales_and_limits(&self) -> String {
+        match self.may_stop_early() {
+            true => format!("{} {} {}", self.scales, self.validation_rows, self.time_limit_ms),
+            false => self.scales.clone(),
+        }
+    }
+
     /// What directions are made from.
     pub fn frames(&self) -> Frames {
         let pages = self.slots_per_round.div_ceil(PAGE_SLOTS as u32);
@@ -387,12 +435,12 @@ impl Manifest {
         VoteRule { trial, lapse, lasts: self.version > OLDEST_VERSION }
     }
 
-    /// Number of heights, rounded up so that the last one is whole.
+    /// Largest number of heights, rounded up so that the last one is whole.
     pub fn heights(&self) -> u64 {
         self.rounds.div_ceil(u64::from(self.rounds_per_height))
     }
 
-    /// Number of rounds, rounded up to whole heights.
+    /// Largest number of rounds, rounded up to whole heights.
     pub fn rounds_total(&self) -> u64 {
         self.heights() * u64::from(self.rounds_per_height)
     }
@@ -429,9 +477,15 @@ impl Manifest {
             return fail(
                 "version",
                 format!(
-                    "is {}, this program speaks versions {OLDEST_VERSION} and {PROTOCOL_VERSION}: {remedy}",
+                    "is {}, this program speaks versions {OLDEST_VERSION} to {PROTOCOL_VERSION}: {remedy}",
                     self.version
                 ),
+            );
+        }
+        if self.version < STOPPING_VERSION && self.may_stop_early() {
+            return fail(
+                "version",
+                format!("must be {STOPPING_VERSION} for validation_rows and time_limit_ms"),
             );
         }
         if self.name.is_empty() || self.name.len() > 64 {
@@ -602,6 +656,8 @@ impl Manifest {
             data_mode,
             shards,
             rounds,
+            validation_rows,
+            time_limit_ms,
             rounds_per_height,
             slots_per_round,
             redundancy,
@@ -652,13 +708,19 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_keeps_its_local_steps_on_the_wire() {
+    fn a_manifest_keeps_its_local_steps_and_limits_on_the_wire() {
         let choice = LocalSteps { parameters: 8554, ..LocalSteps::default() };
         let manifest = Manifest { rounds: 900, ..Manifest::template() }.with_local_steps(&choice);
         let steps = (manifest.rounds, manifest.local_steps, manifest.local_steps_max);
         assert_eq!((steps, manifest.slots_per_round), ((45, 20, 60), 8192));
         assert_eq!(manifest.check(), Ok(()));
-        for manifest in [manifest, Manifest::template()] {
+        let limited = Manifest {
+            validation_rows: 7,
+            time_limit_ms: 9,
+            scales: "01".into(),
+            ..manifest.clone()
+        };
+        for manifest in [manifest, limited, Manifest::template()] {
             let bytes = codec::encode(&manifest);
             assert_eq!(codec::decode::<Manifest, 4096>(&bytes), Ok(manifest));
         }

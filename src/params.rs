@@ -107,6 +107,19 @@ pub struct Layout {
 }
 
 impl Layout {
+    /// The same tensors with the LSBs of another base model. `None` if no base model has these.
+    pub fn with_lsbs(&self, lsbs_log2: &[i32]) -> Option<Layout> {
+        let possible = lsb_log2(&[f32::MIN_POSITIVE])..=lsb_log2(&[MAGNITUDE_MAX]);
+        let tensors = self
+            .tensors
+            .iter()
+            .zip(lsbs_log2)
+            .map(|(tensor, &lsb_log2)| Tensor { lsb_log2, ..tensor.clone() });
+        let fits = lsbs_log2.len() == self.tensors.len()
+            && lsbs_log2.iter().all(|lsb| possible.contains(lsb));
+        fits.then(|| Layout { tensors: tensors.collect(), dim: self.dim })
+    }
+
     /// The tensors.
     pub fn tensors(&self) -> &[Tensor] {
         &self.tensors

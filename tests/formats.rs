@@ -2,7 +2,9 @@
 //!
 //! Tests without their packages are skipped. `.ci/run` installs all of them.
 
-use crate::support::{Running, folder, has_python, python, python_file, rumormill, run, run_command, text};
+use crate::support::{
+    Running, folder, has_python, python, python_file, rumormill, run, run_command, text,
+};
 
 /// The page has two formats, and Prometheus names the one that it wants. A counter whose name does not fit its type is an
 /// error in the newer one, and has no type in the older one.

@@ -443,7 +443,9 @@ impl Pair {
                     let due = self.now + Time::from_millis(2);
                     self.inbox[at].push_back((due, Parcel::Slopes(walk)));
                 }
-                Output::Distance => unreachable!("the step size is fixed"),
+                Output::Distance | Output::Validate(_) => {
+                    unreachable!("step size and length are fixed")
+                }
                 Output::Skip { from, .. } => self.handle(at, Input::NotSkipped { from }),
                 Output::Record(Entry::Certified(height)) => {
                     self.history[at].truncate(height.height as usize);

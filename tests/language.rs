@@ -135,7 +135,17 @@ fn a_language_model_is_trained_over_sockets_and_written_back() {
     let ended = run(&["predict", "--model", text(&out), "--data", &args[3]]);
     assert_eq!(ended.code, 0, "{ended:#?}");
     assert_eq!(ended.stdout.lines().count(), 121);
-    let accuracy: f64 = ended.stderr.split_whitespace().rev().nth(1).unwrap().parse().unwrap();
+    let accuracy: f64 = ended
+        .stderr
+        .lines()
+        .next()
+        .unwrap()
+        .split_whitespace()
+        .rev()
+        .nth(1)
+        .unwrap()
+        .parse()
+        .unwrap();
     assert!(accuracy > 60.0, "{ended:#?}");
 }
 

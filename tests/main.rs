@@ -3,6 +3,7 @@
 //! `support` starts the real `rumormill` binary and waits for its output.
 //!
 //! - `local`, `daemon`: what a user can do with the program.
+//! - `defaults`: runs without flags: their end, their best model, its name, and runs that begin with it.
 //! - `members`: how nodes join a run and which of them vote.
 //! - `model`: checkpoints, exports and ledgers that nodes leave behind.
 //! - `wrong_input`: answers to mistakes.
@@ -23,6 +24,7 @@ mod support;
 mod convergence;
 mod daemon;
 mod decoders;
+mod defaults;
 mod device;
 mod fault;
 mod formats;

@@ -80,5 +80,6 @@ fn in_browser(url: &str) {
     let page = String::from_utf8_lossy(&output.stdout);
     assert!(page.contains("softmax on digits"), "{page}");
     assert!(page.contains("<circle") && page.contains("<polyline"), "{page}");
+    assert!(page.contains("<th>recall</th>") && page.contains(" %</td>"), "{page}");
     assert!(page.contains("(this node)"), "{page}");
 }

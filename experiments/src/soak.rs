@@ -216,6 +216,9 @@ pub fn away(seed: u64) -> Result<(), String> {
         rounds: 2 * u64::from(20 + rng.index(81)),
         slots_per_round: 4 + rng.index(13),
         audit_permille: if audited { 200 } else { 0 },
+        // Some runs end early. Nodes that were away must take back the same rounds then.
+        validation_rows: u32::from(seed.is_multiple_of(3)),
+        time_limit_ms: if seed.is_multiple_of(7) { 30_000 } else { 0 },
         ..some
     };
     // Some nodes join, and a few of them start late.
@@ -233,6 +236,7 @@ pub fn away(seed: u64) -> Result<(), String> {
         _ => some_graph(n, &mut rng),
     };
     let mut network = network(n, manifest, edges, link, seed, &mut rng);
+    network.trainer.best_round = 20 + seed % 100;
     // A node that misses more heights than this begins with a model that the voters name.
     network.retained = (rng.index(2) == 0).then_some(20);
     for node in 0..n {

@@ -180,6 +180,10 @@ impl Trainer for ModelTrainer {
         self.learners[node].distance()
     }
 
+    fn validate(&mut self, node: usize, taken_back: &[Change]) -> Option<f64> {
+        self.learners[node].validate(taken_back)
+    }
+
     fn trail(&mut self, node: usize, trail: &Trail) {
         self.learners[node].trail(trail);
     }

@@ -324,8 +324,8 @@ impl<R: Read> Header<R> {
             ));
         };
         let is_nonlinear = code == nonlinear::CODE;
-let size = if is_nonlinear { nonlinear::BLOCK_LEN } else { dtype.type_size() };
-let (block, size) = (dtype.block_size() as u64, size as u64);
+        let size = if is_nonlinear { nonlinear::BLOCK_LEN } else { dtype.type_size() };
+        let (block, size) = (dtype.block_size() as u64, size as u64);
         let count = shape.iter().try_fold(1u64, |all, extent| all.checked_mul(*extent));
         let bytes = count.and_then(|count| (count / block).checked_mul(size));
         let is_whole = count != Some(0) && shape[0].is_multiple_of(block);
@@ -347,7 +347,8 @@ const TEXT: u32 = 8;
 const LIST: u32 = 9;
 
 /// The number types that are read.
-const TYPES: &str = "F32, F16, BF16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, Q2_K, Q3_K, Q4_K, Q5_K, Q6_K, IQ4_NL";
+const TYPES: &str =
+    "F32, F16, BF16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, Q2_K, Q3_K, Q4_K, Q5_K, Q6_K, IQ4_NL";
 
 /// The number type with this code.
 fn dtype(code: u32) -> Option<GgmlDType> {

@@ -15,7 +15,7 @@ use rumormill::data::Dataset;
 use rumormill::data::conversation::Example;
 use rumormill::id::{NodeId, Round, RunId};
 use rumormill::objective::device::Device;
-use rumormill::objective::{Evaluation, Objective, Scratch, Split};
+use rumormill::objective::{Confusion, Evaluation, Objective, Scratch, Split};
 use rumormill::params::{End, Mark, State, TensorSpec, Update};
 use rumormill::sample::minibatch;
 
@@ -218,7 +218,7 @@ impl LanguageModel {
             return Ok(ends.collect::<CandleResult<Vec<_>>>()?.concat());
         }
         view.begin(source)?;
-        let sums = self.measure(view, source, Split::Train, batch)?;
+        let sums = self.measure(view, source, Split::Train, batch, &mut Confusion::default())?;
         Ok(sums.into_iter().map(Sum::mean).collect())
     }
 
@@ -248,13 +248,14 @@ impl LanguageModel {
         });
     }
 
-    /// Sums at each end of the source. The view must have begun with this source.
+    /// Sums at each end of the source. The view must have begun with this source. A classifier's rows are added to `confusion`.
     fn measure(
         &self,
         view: &View,
         source: &Source<'_>,
         split: Split,
         rows: &[u32],
+        confusion: &mut Confusion,
     ) -> CandleResult<Vec<Sum>> {
         if self.core.spec.task.predicts() {
             return self.predict(view, source, &self.rows(split, rows));
@@ -263,6 +264,7 @@ impl LanguageModel {
         let sum = |mut logits: Vec<f32>| {
             let mut sum = Sum::default();
             for (logits, &row) in logits.chunks_exact_mut(self.core.classes).zip(rows) {
+                confusion.add_outputs(labels[row as usize].into(), logits);
                 sum.add(kernel::cross_entropy(logits, labels[row as usize].into()), 1.0);
             }
             sum
@@ -332,10 +334,10 @@ impl LanguageModel {
         split: Split,
     ) -> CandleResult<Evaluation> {
         view.begin(source)?;
-        let (mut total, mut count) = (Sum::default(), 0);
+        let (mut total, mut count, mut confusion) = (Sum::default(), 0, Confusion::default());
         for rows in self.pieces(split) {
             count += rows.len();
-            for sum in self.measure(view, source, split, &rows)? {
+            for sum in self.measure(view, source, split, &rows, &mut confusion)? {
                 total.loss += sum.loss;
                 total.right += sum.right;
                 total.count += sum.count;
@@ -343,7 +345,7 @@ impl LanguageModel {
             }
         }
         let accuracy = total.right as f64 / total.count as f64;
-        Ok(Evaluation { loss: total.mean(), accuracy, count })
+        Ok(Evaluation { loss: total.mean(), accuracy, count, confusion })
     }
 }
 
@@ -414,14 +416,14 @@ impl Objective for LanguageModel {
         // The lock is held during the computation, so that other nodes wait for the result and do not compute it too.
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let hash = state.hash();
-        if let Some((of, on, evaluation)) = *known
-            && (of, on) == (hash, split)
+        if let Some((of, on, evaluation)) = &*known
+            && (*of, *on) == (hash, split)
         {
-            return evaluation;
+            return evaluation.clone();
         }
         let source = Source::Ends(state, &[None]);
         let evaluation = self.with_view(scratch, |view| self.quality_of(view, &source, split));
-        *known = Some((hash, split, evaluation));
+        *known = Some((hash, split, evaluation.clone()));
         evaluation
     }
 
@@ -481,6 +483,10 @@ impl Objective for LanguageModel {
         let texts = Arc::new(self.texts.with_flipped_labels(self.core.classes));
         let (core, known) = (Arc::clone(&self.core), Mutex::default());
         Some(Arc::new(LanguageModel { core, texts, known }))
+    }
+
+    fn held_out_rows(&self) -> Option<usize> {
+        Some(self.texts.test.sequences.len())
     }
 
     fn training_rows(&self) -> Option<usize> {

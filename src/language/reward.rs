@@ -343,21 +343,30 @@ impl Objective for RewardedModel {
         ends.iter().map(|end| -self.mean_reward((state, *end), &prompts, scratch)).collect()
     }
 
+    fn held_out_rows(&self) -> Option<usize> {
+        Some(self.test.len())
+    }
+
     fn quality(&self, state: &State, split: Split, scratch: &mut Scratch) -> Evaluation {
         // The lock is held during the computation, so that other nodes wait for the result and do not compute it too.
         let mut known = lock(&self.known, scratch);
         let hash = state.hash();
-        if let Some((of, on, evaluation)) = *known
-            && (of, on) == (hash, split)
+        if let Some((of, on, evaluation)) = &*known
+            && (*of, *on) == (hash, split)
         {
-            return evaluation;
+            return evaluation.clone();
         }
         let prompts = if split == Split::Train { &self.train } else { &self.test };
         let stride = split.stride(prompts.len(), GLANCE_PROMPTS);
         let all: Vec<&Prompt> = prompts.iter().step_by(stride).collect();
         let reward = self.mean_reward((state, None), &all, scratch);
-        let evaluation = Evaluation { loss: 0.0 - reward, accuracy: reward, count: all.len() };
-        *known = Some((hash, split, evaluation));
+        let evaluation = Evaluation {
+            loss: 0.0 - reward,
+            accuracy: reward,
+            count: all.len(),
+            ..Evaluation::default()
+        };
+        *known = Some((hash, split, evaluation.clone()));
         evaluation
     }
 

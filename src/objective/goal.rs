@@ -1,6 +1,6 @@
 //! What a network's outputs are compared with: a class, or a number to predict.
 
-use super::{Evaluation, layer};
+use super::{Confusion, Evaluation, layer};
 use crate::data::Table;
 
 /// The goal of a row.
@@ -37,17 +37,17 @@ impl Goal {
 }
 
 /// Sums over the rows of a table.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Score {
     loss: f64,
-    right: usize,
+    confusion: Confusion,
 }
 
 impl Score {
     pub(super) fn add(&mut self, goal: Goal, outputs: &[f32]) {
         self.loss += f64::from(goal.loss(outputs));
         if let Goal::Class(class) = goal {
-            self.right += usize::from(layer::is_largest(outputs, class));
+            self.confusion.add_outputs(class, outputs);
         }
     }
 
@@ -55,13 +55,13 @@ impl Score {
     pub(super) fn finish(self, table: &Table) -> Evaluation {
         let count = table.rows();
         let accuracy = match &*table.targets {
-            [] => self.right as f64 / count as f64,
+            [] => self.confusion.accuracy(count),
             targets => {
                 let mean = targets.iter().copied().map(f64::from).sum::<f64>() / count as f64;
                 let squares = targets.iter().map(|&target| (f64::from(target) - mean).powi(2));
                 1.0 - self.loss / squares.sum::<f64>().max(f64::MIN_POSITIVE)
             }
         };
-        Evaluation { loss: self.loss / count as f64, accuracy, count }
+        Evaluation { loss: self.loss / count as f64, accuracy, count, confusion: self.confusion }
     }
 }

@@ -118,9 +118,3 @@ pub(super) fn softmax_slopes(logits: &mut [f32], class: usize) {
     logits.iter_mut().for_each(|share| *share /= sum);
     logits[class] -= 1.0;
 }
-
-/// Whether the class has the largest logit. Of equal logits, the first one counts as the largest.
-pub(super) fn is_largest(logits: &[f32], class: usize) -> bool {
-    let before = logits[..class].iter().all(|&logit| logit < logits[class]);
-    before && logits[class + 1..].iter().all(|&logit| logit <= logits[class])
-}

@@ -17,7 +17,7 @@
 
 use std::sync::Arc;
 
-use super::{Evaluation, Objective, Scratch, Split, TensorSpec, kernel, layer, spectrum};
+use super::{Confusion, Evaluation, Objective, Scratch, Split, TensorSpec, kernel, spectrum};
 use crate::data::Dataset;
 
 /// Least squares on a data set.
@@ -95,17 +95,17 @@ impl Objective for Linear {
         let table = split.table(&self.dataset);
         let (weights, bias) = self.split(params);
         kernel::offset_bias(bias, weights, table.features.offset(), &mut scratch.bias);
-        let (mut sum, mut correct) = (0.0, 0);
+        let (mut sum, mut confusion) = (0.0, Confusion::default());
         for (row, &class) in table.labels.iter().enumerate() {
             scratch.inputs.take_row(&table.features, row);
             scratch.outputs.clone_from(&scratch.bias);
             kernel::add_rows(&scratch.inputs, weights, &mut scratch.outputs);
             sum += half_square(&scratch.outputs, usize::from(class));
-            correct += usize::from(layer::is_largest(&scratch.outputs, usize::from(class)));
+            confusion.add_outputs(class.into(), &scratch.outputs);
         }
         let count = table.rows();
         let loss = sum / count as f64 + self.penalty(weights);
-        Evaluation { loss, accuracy: correct as f64 / count as f64, count }
+        Evaluation { loss, accuracy: confusion.accuracy(count), count, confusion }
     }
 
     fn gradient(

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use super::{Evaluation, Objective, Scratch, Split, TensorSpec, kernel, spectrum};
+use super::{Confusion, Evaluation, Objective, Scratch, Split, TensorSpec, kernel, spectrum};
 use crate::data::{Dataset, Table};
 
 /// Logistic regression on a data set of two classes.
@@ -109,14 +109,17 @@ impl Objective for Logistic {
     fn evaluate(&self, params: &[f32], split: Split, scratch: &mut Scratch) -> Evaluation {
         let table = split.table(&self.dataset);
         let count = table.rows();
-        let (mut sum, mut correct) = (0.0, 0);
+        let (mut sum, mut confusion) = (0.0, Confusion::default());
+        let mut classes = table.labels.iter().map(|&class| usize::from(class));
         self.margins(table, 0..count as u32, params, scratch, |margin| {
             sum += loss(margin);
-            // At zero the model does not decide, so the row does not count as correct.
-            correct += usize::from(margin > 0.0);
+            let class = classes.next().expect("a margin per row");
+            // At zero the first class is predicted, as by the other models.
+            let is_right = margin > 0.0 || (margin == 0.0 && class == 0);
+            confusion.add(class, if is_right { class } else { 1 - class });
         });
         let loss = sum / count as f64 + self.penalty(params);
-        Evaluation { loss, accuracy: correct as f64 / count as f64, count }
+        Evaluation { loss, accuracy: confusion.accuracy(count), count, confusion }
     }
 
     fn gradient(

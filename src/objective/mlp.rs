@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! h₀ = x,  hₖ₊₁ = max(0, hₖ·Wₖ + bₖ),  logits = h_last·W_last + b_last
-//! loss = ln Σ exp(logits) − logits[class]
+//! loss = ln Σ exp(logits) − logits[class] + l2/2 · Σ |Wₖ|²
 //! ```
 //!
 //! Without hidden layers, this is softmax regression, which is convex and starts at zero. Weights are stored with a row
@@ -18,6 +18,7 @@ use super::goal::{Goal, Score};
 use super::layer::{self, Layer};
 use super::{Evaluation, Objective, Scratch, Split, TensorSpec, kernel, spectrum};
 use crate::data::{Dataset, Features};
+use crate::params::State;
 use crate::sample::KeyedRng;
 
 /// Rows of an evaluation or a gradient that pass through the layers together.
@@ -28,6 +29,7 @@ const BLOCK_ROWS: usize = 256;
 pub struct Mlp {
     dataset: Arc<Dataset>,
     layers: Vec<Layer>,
+    l2: f64,
 }
 
 impl Mlp {
@@ -40,7 +42,20 @@ impl Mlp {
             offset += (inputs + 1) * outputs;
             inputs = outputs;
         }
-        Mlp { dataset, layers }
+        Mlp { dataset, layers, l2: 0.0 }
+    }
+
+    /// The same network with a penalty of `l2/2 · |weights|²` in training.
+    pub fn with_penalty(self, l2: f64) -> Mlp {
+        Mlp { l2, ..self }
+    }
+
+    fn penalty(&self, params: &[f32]) -> f64 {
+        if self.l2 == 0.0 {
+            return 0.0;
+        }
+        let weights = self.layers.iter().flat_map(|layer| layer.weights(params));
+        self.l2 / 2.0 * weights.map(|&weight| f64::from(weight).powi(2)).sum::<f64>()
     }
 
     fn check_len(&self, len: usize) {
@@ -183,7 +198,21 @@ impl Objective for Mlp {
             sum_minus += f64::from(goal.loss(outputs_minus));
         }
         let count = batch.len() as f64;
-        (sum_plus / count, sum_minus / count)
+        (sum_plus / count + self.penalty(plus), sum_minus / count + self.penalty(minus))
+    }
+
+    fn validation_loss(&self, state: &State, rows: &[u32], _: usize, scratch: &mut Scratch) -> f64 {
+        scratch.params.resize(state.layout().dim(), 0.0);
+        state.write(None, &mut scratch.params);
+        let mut sum = 0.0;
+        for rows in rows.chunks(BLOCK_ROWS) {
+            self.forward_rows(rows, scratch);
+            let logits = scratch.hidden[self.layers.len() - 1].chunks_exact(self.dataset.classes);
+            for (&row, logits) in rows.iter().zip(logits) {
+                sum += f64::from(Goal::of(&self.dataset.train, row as usize).loss(logits));
+            }
+        }
+        sum / rows.len() as f64
     }
 
     fn evaluate(&self, params: &[f32], split: Split, scratch: &mut Scratch) -> Evaluation {
@@ -238,7 +267,11 @@ impl Objective for Mlp {
             }
             self.backward_rows(rows, 1.0 / count, out, scratch);
         }
-        loss / count
+        for layer in self.layers.iter().filter(|_| self.l2 > 0.0) {
+            let slopes = out[layer.offset..].iter_mut().zip(layer.weights(&scratch.params));
+            slopes.for_each(|(slope, &weight)| *slope += self.l2 * f64::from(weight));
+        }
+        loss / count + self.penalty(&scratch.params)
     }
 
     /// Only without hidden layers. The Hessian of the cross entropy by the logits is at most half the identity (Böhning
@@ -246,7 +279,9 @@ impl Objective for Mlp {
     fn curvature(&self, rows: &[u32], scratch: &mut Scratch) -> Option<(f64, f64)> {
         let convex = self.layers.len() == 1;
         let factor = if self.dataset.target.is_some() { 2.0 } else { 0.5 };
-        convex.then(|| (0.0, factor * spectrum::largest(&self.dataset.train, rows, true, scratch)))
+        convex.then(|| {
+            (0.0, self.l2 + factor * spectrum::largest(&self.dataset.train, rows, true, scratch))
+        })
     }
 }
 

@@ -26,6 +26,7 @@ pub use crate::params::TensorSpec;
 use crate::params::{End, Mark, State, Update};
 
 mod cnn;
+mod confusion;
 pub mod device;
 mod goal;
 mod kernel;
@@ -38,6 +39,7 @@ pub mod reward;
 mod spectrum;
 
 pub use cnn::Cnn;
+pub use confusion::Confusion;
 pub use linear::Linear;
 pub use logistic::Logistic;
 pub use mlp::Mlp;
@@ -138,6 +140,19 @@ pub trait Objective: Send + Sync {
         evaluation
     }
 
+    /// The mean loss over many rows of the training table, without what only training adds, such as a penalty. At most
+    /// `batch` rows are computed at a time.
+    fn validation_loss(
+        &self,
+        state: &State,
+        rows: &[u32],
+        batch: usize,
+        scratch: &mut Scratch,
+    ) -> f64 {
+        let sum = |rows: &[u32]| self.losses(state, &[None], rows, scratch)[0] * rows.len() as f64;
+        rows.chunks(batch).map(sum).sum::<f64>() / rows.len() as f64
+    }
+
     /// A hash of everything that the losses depend on, except parameters and data: weights that are not trained, and a
     /// tokenizer. `None` if there is nothing else.
     fn fixed_hash(&self) -> Option<[u8; 32]> {
@@ -153,6 +168,11 @@ pub trait Objective: Send + Sync {
     /// Number of rows of the training table, if the objective cuts the data into rows of its own. Running text becomes
     /// blocks of tokens. `None`: the rows are those of the data set.
     fn training_rows(&self) -> Option<usize> {
+        None
+    }
+
+    /// Number of held-out rows, if a [`Split::Glance`] has only some of them.
+    fn held_out_rows(&self) -> Option<usize> {
         None
     }
 
@@ -274,15 +294,17 @@ impl Split {
 }
 
 /// The quality of a model over a table.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Evaluation {
-    /// The mean loss, in nats. It includes the penalty if the model has one.
+    /// The mean loss, in nats. It includes the penalty of [`Logistic`] and [`Linear`].
     pub loss: f64,
     /// Accuracy, from 0 to 1: the fraction of rows that are classified correctly. A regression has the coefficient of
     /// determination R² instead, which is at most 1.
     pub accuracy: f64,
     /// The number of rows.
     pub count: usize,
+    /// Which classes are taken for which.
+    pub confusion: Confusion,
 }
 
 /// A place for what an objective of another package keeps between probes. It is empty at first, and in a clone.
@@ -360,8 +382,6 @@ pub struct Scratch {
 /// The name of a model.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ModelSpec {
-    /// `softmax`: multinomial logistic regression.
-    Softmax,
     /// `logistic`, or `logistic:L2` with a penalty of `L2/2 · |weights|²`: two classes.
     ///
     /// `logistic:L2:no-bias` is the problem of the optimization literature, where the penalty
@@ -380,26 +400,37 @@ pub enum ModelSpec {
     },
     /// `cnn`: two convolutions and two layers, for square images.
     Cnn,
-    /// `mlp:H[,H2…]`: hidden layers of these sizes with rectified units, then softmax.
+    /// `mlp:H[,H2…][:L2]`: hidden layers of these sizes with rectified units, then softmax. Without any, it is `softmax[:L2]`.
     Mlp {
         /// The sizes, first hidden layer first.
         hidden: Vec<usize>,
+        /// The factor of the penalty `L2/2 · |weights|²`, at least zero.
+        l2: f64,
     },
-    /// `regression`, or `regression:H[,H2…]` with hidden layers: predicts a number.
+    /// `regression[::L2]`, or `regression:H[,H2…][:L2]` with hidden layers: predicts a number.
     Regression {
         /// The sizes, first hidden layer first.
         hidden: Vec<usize>,
+        /// The factor of the penalty `L2/2 · |weights|²`, at least zero.
+        l2: f64,
     },
     /// `language:…`: a pretrained transformer, whose weights are in a folder.
     Language(LanguageSpec),
 }
 
 impl ModelSpec {
+    /// Whether it is one of the small models for tables and images.
+    pub fn is_built_in(&self) -> bool {
+        !matches!(self, ModelSpec::Language(_))
+    }
+
     /// Whether there are layers between the rows and the output. The loss of a model without them is convex.
     pub fn has_hidden_layers(&self) -> bool {
         match self {
-            ModelSpec::Softmax | ModelSpec::Logistic { .. } | ModelSpec::Linear { .. } => false,
-            ModelSpec::Regression { hidden } | ModelSpec::Mlp { hidden } => !hidden.is_empty(),
+            ModelSpec::Logistic { .. } | ModelSpec::Linear { .. } => false,
+            ModelSpec::Regression { hidden, .. } | ModelSpec::Mlp { hidden, .. } => {
+                !hidden.is_empty()
+            }
             ModelSpec::Cnn | ModelSpec::Language(_) => true,
         }
     }
@@ -447,7 +478,9 @@ impl FromStr for ModelSpec {
             None => (text, None),
         };
         match (word, rest) {
-            ("softmax", None) => Ok(ModelSpec::Softmax),
+            ("softmax", l2) => {
+                Ok(ModelSpec::Mlp { hidden: Vec::new(), l2: l2.map_or(Ok(0.0), penalty)? })
+            }
             ("cnn", None) => Ok(ModelSpec::Cnn),
             ("language", Some(spec)) => Ok(ModelSpec::Language(spec.parse()?)),
             ("linear", None) => Ok(ModelSpec::Linear { l2: 0.0 }),
@@ -458,10 +491,10 @@ impl FromStr for ModelSpec {
                 Some((l2, "no-bias")) => Ok(ModelSpec::Logistic { l2: penalty(l2)?, bias: false }),
                 Some(_) => Err(ModelSpecError::Unknown(text.to_owned())),
             },
-            ("mlp", Some(sizes)) => Ok(ModelSpec::Mlp { hidden: hidden_sizes(sizes)? }),
-            ("regression", None) => Ok(ModelSpec::Regression { hidden: Vec::new() }),
-            ("regression", Some(sizes)) => {
-                Ok(ModelSpec::Regression { hidden: hidden_sizes(sizes)? })
+            ("mlp", Some(rest)) => layers(rest).map(|(hidden, l2)| ModelSpec::Mlp { hidden, l2 }),
+            ("regression", None) => Ok(ModelSpec::Regression { hidden: Vec::new(), l2: 0.0 }),
+            ("regression", Some(rest)) => {
+                layers(rest).map(|(hidden, l2)| ModelSpec::Regression { hidden, l2 })
             }
             _ => Err(ModelSpecError::Unknown(text.to_owned())),
         }
@@ -471,6 +504,15 @@ impl FromStr for ModelSpec {
 fn penalty(text: &str) -> Result<f64, ModelSpecError> {
     let l2 = text.parse().ok().filter(|l2| (0.0..f64::INFINITY).contains(l2));
     l2.ok_or_else(|| ModelSpecError::Penalty(text.to_owned()))
+}
+
+/// Reads `H[,H2…][:L2]` or `:L2`.
+fn layers(text: &str) -> Result<(Vec<usize>, f64), ModelSpecError> {
+    match text.split_once(':') {
+        None => Ok((hidden_sizes(text)?, 0.0)),
+        Some(("", l2)) => Ok((Vec::new(), penalty(l2)?)),
+        Some((sizes, l2)) => Ok((hidden_sizes(sizes)?, penalty(l2)?)),
+    }
 }
 
 fn hidden_sizes(text: &str) -> Result<Vec<usize>, ModelSpecError> {
@@ -489,7 +531,6 @@ fn hidden_size(text: &str) -> Result<usize, ModelSpecError> {
 impl fmt::Display for ModelSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ModelSpec::Softmax => f.write_str("softmax"),
             ModelSpec::Cnn => f.write_str("cnn"),
             ModelSpec::Language(spec) => write!(f, "language:{spec}"),
             ModelSpec::Linear { l2: 0.0 } => f.write_str("linear"),
@@ -497,16 +538,18 @@ impl fmt::Display for ModelSpec {
             ModelSpec::Logistic { l2: 0.0, bias: true } => f.write_str("logistic"),
             ModelSpec::Logistic { l2, bias: true } => write!(f, "logistic:{l2:?}"),
             ModelSpec::Logistic { l2, bias: false } => write!(f, "logistic:{l2:?}:no-bias"),
-            ModelSpec::Mlp { hidden } | ModelSpec::Regression { hidden } => {
-                f.write_str(if matches!(self, ModelSpec::Mlp { .. }) {
-                    "mlp"
+            ModelSpec::Mlp { hidden, l2 } | ModelSpec::Regression { hidden, l2 } => {
+                let sizes = hidden.iter().map(usize::to_string).collect::<Vec<_>>().join(",");
+                let name = match self {
+                    ModelSpec::Mlp { .. } if hidden.is_empty() => "softmax".into(),
+                    ModelSpec::Mlp { .. } => format!("mlp:{sizes}"),
+                    _ => format!("regression:{sizes}"),
+                };
+                if *l2 == 0.0 {
+                    f.write_str(name.trim_end_matches(':'))
                 } else {
-                    "regression"
-                })?;
-                hidden
-                    .iter()
-                    .zip(std::iter::once(':').chain(std::iter::repeat(',')))
-                    .try_for_each(|(size, separator)| write!(f, "{separator}{size}"))
+                    write!(f, "{name}:{l2:?}")
+                }
             }
         }
     }
@@ -557,9 +600,8 @@ pub fn build(spec: &ModelSpec, dataset: Arc<Dataset>) -> Result<Box<dyn Objectiv
     }
     let objective: Box<dyn Objective> = match spec {
         ModelSpec::Language(_) => return Err(BuildError::Weights),
-        ModelSpec::Softmax => Box::new(Mlp::new(dataset, &[])),
-        ModelSpec::Mlp { hidden } | ModelSpec::Regression { hidden } => {
-            Box::new(Mlp::new(dataset, hidden))
+        ModelSpec::Mlp { hidden, l2 } | ModelSpec::Regression { hidden, l2 } => {
+            Box::new(Mlp::new(dataset, hidden).with_penalty(*l2))
         }
         ModelSpec::Linear { l2 } => Box::new(Linear::new(dataset, *l2)),
         ModelSpec::Cnn => {

@@ -88,6 +88,7 @@ impl Protocol {
         self.training.end_height(run, &self.deciding, has_equivocators, now, out);
         let updates = self.training.updates_of(&run.rules, height);
         self.deciding.advance(run, &updates, out);
+        self.training.return_to_best(&run.rules, &self.deciding, out);
         self.training.meet_model(run, &self.deciding);
         self.training.forget(run, &self.deciding);
         if self.is_finished() && self.times.finished_at.is_none() {

@@ -41,6 +41,8 @@ pub enum Input {
     },
     /// The distance between the model and the base model. It is not finite if it is not known.
     Distance(Distance),
+    /// The loss on the validation rows. `None` if this node has none of them.
+    Validated(Option<f64>),
     /// A neighbor's answer to a request; `None` when none came.
     Response {
         /// The neighbor.

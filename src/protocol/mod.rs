@@ -133,6 +133,7 @@ impl Protocol {
             Input::Distance(distance) => {
                 self.training.on_distance(&self.run, &self.deciding, distance, now);
             }
+            Input::Validated(loss) => self.training.on_validated(loss),
             Input::Response { from, response } => self.on_response(from, response, now, out),
             Input::NotSkipped { from } => {
                 self.deciding.end_fetching();
@@ -157,6 +158,7 @@ impl Protocol {
                 let members = self.state().roster().len();
                 out.push(Output::Event(Event::Started { members }));
             }
+            self.training.keep_time(&self.run, &self.deciding, now);
             while let Some(peer) = self.neighbors.next_unanswered() {
                 self.send_exchange(peer, crate::message::Stage::Answer, now, out);
             }
@@ -167,7 +169,9 @@ impl Protocol {
             self.deciding.wish_to_leave(&self.run, neighbors);
             self.training.close_rounds(&self.run, &self.deciding, now, out);
             self.agree(now, out);
-            self.training.work(&self.run, &self.deciding, now, out);
+            if self.training.work(&self.run, &self.deciding, now, out) {
+                self.neighbors.note_records();
+            }
         }
         self.fire_edges(now, out);
         self.account(now);
@@ -175,7 +179,7 @@ impl Protocol {
 
     /// Begins an exchange on every edge whose clock has fired.
     fn fire_edges(&mut self, now: Time, out: &mut Vec<Output>) {
-        let tempo: Tempo = self.training.tempo(&self.run, self.is_started());
+        let tempo: Tempo = self.training.tempo(&self.run, &self.deciding);
         self.neighbors.spread_news(&self.run, &self.deciding, tempo, now, out);
         for peer in self.neighbors.due(now) {
             if self.neighbors.fire(&self.run, &self.deciding, peer, tempo, now, out) {
@@ -203,7 +207,7 @@ impl Protocol {
         let Some(started) = self.times.started_at else { return };
         let end = self.times.finished_at.unwrap_or(now);
         self.times.running = end.since(started);
-        match (self.training.is_idle(&self.run), self.times.idle_since) {
+        match (self.training.is_idle(&self.run, &self.deciding), self.times.idle_since) {
             (true, None) => self.times.idle_since = Some(now),
             (false, Some(since)) => {
                 self.times.idle = self.times.idle + now.since(since);
@@ -279,13 +283,13 @@ impl Protocol {
     /// decay.
     pub fn step_size(&self) -> f64 {
         let (rules, manifest) = (self.rules(), self.manifest());
-        let round = self.training.round().0.min(manifest.rounds_total() - 1);
+        let round = self.training.round().0.min(self.state().rounds(manifest) - 1);
         self.state().step_of(manifest, rules.height_of(round))
     }
 
     /// Whether every round is certified.
     pub fn is_finished(&self) -> bool {
-        self.certified() == self.manifest().heights()
+        self.certified() == self.state().heights(self.manifest())
     }
 
     /// What the end of the run waits for, in words.

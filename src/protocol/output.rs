@@ -52,6 +52,8 @@ pub enum Output {
     Repeat(Walk),
     /// Measure the distance between the model and the base model ([`crate::step`]).
     Distance,
+    /// Measure the loss on the validation rows after these changes, and undo them ([`crate::stopping`]).
+    Validate(Vec<Change>),
     /// Change the coefficients of directions.
     Apply(Vec<Change>),
     /// Begin anew with the model after some certified heights. The caller fetches this model and its foundation from a

@@ -7,6 +7,7 @@ use crate::ledger::{Context, SegmentLimits};
 use crate::manifest::Manifest;
 use crate::pace;
 use crate::round::GROWTH_ROUNDS;
+use crate::stopping;
 
 use super::run_state::FOUNDATION_LEN_MAX;
 
@@ -39,9 +40,20 @@ impl Rules {
         self.first_round(height)..self.first_round(height + 1)
     }
 
-    /// Number of bytes in a member's report before its audits: on the step size, and with local steps on the pace.
-    pub(super) fn before_audits(&self) -> usize {
+    /// Number of bytes in a member's report before [`stopping::Report`]: on the step size, and with local steps on the pace.
+    pub(super) fn before_stopping(&self) -> usize {
         if self.manifest.has_local_steps() { 1 + pace::REPORT_LEN } else { 1 }
+    }
+
+    /// Number of bytes in a member's report before its audits.
+    pub(super) fn before_audits(&self) -> usize {
+        self.before_stopping()
+            + if self.manifest.may_stop_early() { stopping::Report::LEN } else { 0 }
+    }
+
+    /// Number of heights that the end of the run may take back.
+    pub(super) fn revocable(&self) -> u64 {
+        if self.manifest.validation_rows > 0 { stopping::REACH } else { 0 }
     }
 
     /// The limits of a segment. They follow from the manifest alone.
@@ -63,11 +75,12 @@ impl Rules {
     pub fn looked_back(&self) -> u64 {
         let (window, per_height) =
             (u64::from(self.manifest.window), u64::from(self.manifest.rounds_per_height));
-        match self.manifest.has_local_steps() {
+        let by_updates = match self.manifest.has_local_steps() {
             // The updates of the last rounds still grow. They follow from a window and from the heights before last.
             true => (window + GROWTH_ROUNDS + 1).div_ceil(per_height) + 2,
             false => window.div_ceil(per_height).max(2),
-        }
+        };
+        by_updates + self.revocable()
     }
 
     /// The longest foundation of this run, in bytes.

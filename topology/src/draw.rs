@@ -64,7 +64,9 @@ pub fn svg(topology: &Topology) -> String {
         text += "<g font-size=\"12\" fill=\"#111\" stroke=\"white\" stroke-width=\"3\" \
                  paint-order=\"stroke\">\n";
         for (&(x, y), name) in places.iter().zip(topology.names()) {
-            let (x, y) = (x + radius + 2.0, y - radius);
+            // A long name would be cut off at the right border.
+            let width = 8.0 * shortened(name).chars().count() as f64;
+            let (x, y) = ((x + radius + 2.0).min(side - width), y - radius - 2.0);
             let label = escape_xml(&shortened(name));
             add(&mut text, format_args!("<text x=\"{x:.2}\" y=\"{y:.2}\">{label}</text>\n"));
         }

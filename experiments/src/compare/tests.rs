@@ -7,7 +7,7 @@ fn args(out: Option<PathBuf>, resume: bool) -> CompareArgs {
         data: "digits".into(),
         test: None,
         format: None,
-        model: ModelSpec::Softmax,
+        model: ModelSpec::Mlp { hidden: Vec::new(), l2: 0.0 },
         weights: None,
         nodes: 4,
         links: vec![LinkName::Lan],

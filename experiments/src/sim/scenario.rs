@@ -336,7 +336,7 @@ impl Default for Task {
             data: "digits".into(),
             test: None,
             format: None,
-            model: ModelSpec::Mlp { hidden: vec![32] },
+            model: ModelSpec::Mlp { hidden: vec![32], l2: 0.0 },
             shards: Shards::Public,
             batch: 256,
         }

@@ -171,7 +171,7 @@ fn last_status(directory: &Path, json: bool) -> Result<u8> {
     let file = RunFile::read(&directory.join("run.toml"))?;
     let course = std::fs::read_to_string(directory.join("metrics.jsonl"))?;
     let last: Point = serde_json::from_str(course.lines().last().unwrap_or_default())?;
-    let rounds = file.run.rounds_total();
+    let rounds = if last.finished { last.step } else { file.run.rounds_total() };
     let text = match json {
         true => {
             let object = serde_json::json!({

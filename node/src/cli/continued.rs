@@ -4,14 +4,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use rumormill::continuation::Continuation;
-use rumormill::height::ChainDigest;
 use rumormill::manifest::{Admission, Founders, Manifest};
 
 use crate::cli::model::Replayed;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
 use crate::daemon::setup::Next;
-use crate::storage::checkpoint::{self, CheckpointId};
+use crate::storage::checkpoint;
 use crate::storage::file::{NEXT, write_atomically};
 use crate::storage::identity::{FILE_NAME, Identity};
 use crate::storage::run_key;
@@ -42,7 +41,7 @@ pub(super) fn run(args: &ContinueArgs) -> Result<u8> {
         bail!("{} exists; --out names another one", args.out.display());
     }
     let Replayed { file, prepared, id, state, protocol, .. } = Replayed::of(&args.data_dir, false)?;
-    let left = file.run.rounds_total() - id.round;
+    let left = protocol.state().rounds(&file.run) - id.round;
     let steps = u64::from(file.run.local_steps);
     let asked = args.rounds.map(|gradients| gradients.div_ceil(steps));
     let Some(rounds) = asked.or((left > 0).then_some(left)) else {
@@ -58,6 +57,8 @@ pub(super) fn run(args: &ContinueArgs) -> Result<u8> {
     let step = (protocol.step_size() * f64::from(1 << 24)).round().max(1.0);
     let manifest = Manifest {
         rounds,
+        validation_rows: if asked.is_some() { 0 } else { file.run.validation_rows },
+        time_limit_ms: 0,
         step_24: step.min(u32::MAX.into()) as u32,
         base_hash,
         continues: Some(continues),
@@ -73,9 +74,7 @@ pub(super) fn run(args: &ContinueArgs) -> Result<u8> {
     manifest.check()?;
     let base = args.out.with_extension("base.safetensors");
     let run = manifest.run_id();
-    let chain = ChainDigest::start(&run);
-    checkpoint::write(&base, &CheckpointId { run, height: 0, round: 0, chain }, &state)?;
-    let place = std::fs::canonicalize(&base).with_context(|| base.display().to_string())?;
+    let place = checkpoint::write_base(&base, &manifest, &state)?;
     let node = file.node.with_base(&place);
     let new = RunFile { run: manifest, node, faults: None };
     write_atomically(&args.out, &new.render()?)?;

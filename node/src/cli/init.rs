@@ -12,6 +12,7 @@ use crate::config::inputs::Inputs;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
+use crate::storage::checkpoint::write_base;
 use crate::storage::file::write_atomically;
 use crate::storage::identity::Identity;
 
@@ -72,7 +73,7 @@ pub(super) fn create(args: &InitArgs) -> Result<RunFile> {
             key_path.display()
         );
     }
-    let mut run = args.run.clone();
+    let mut run = crate::cli::models::with_earlier_model(&args.run);
     let invited = args.admission == Admission::Invited;
     let members = members(args);
     if run.shards == Shards::Public && (members >= 4 || invited) {
@@ -80,11 +81,8 @@ pub(super) fn create(args: &InitArgs) -> Result<RunFile> {
     }
     let key = Identity::generate();
     let prepared = run.prepare(Founders::Minimum(members), 1, GradientChoice::Auto)?;
-    let file = RunFile {
-        node: NodeSettings {
-            inputs: with_whole_paths(&args.run.inputs),
-            ..NodeSettings::default()
-        },
+    let mut file = RunFile {
+        node: NodeSettings { inputs: with_whole_paths(&run.inputs), ..NodeSettings::default() },
         run: Manifest {
             lab: args.lab,
             key: Some(key.node_id()),
@@ -94,6 +92,10 @@ pub(super) fn create(args: &InitArgs) -> Result<RunFile> {
         faults: None,
     };
     file.run.check()?;
+    if file.run.continues.is_some() {
+        let path = args.out.with_extension("base.safetensors");
+        file.node = file.node.with_base(&write_base(&path, &file.run, &prepared.task.base)?);
+    }
     write_atomically(&args.out, &file.render()?)?;
     crate::storage::run_key::write(&args.out, &key)?;
     Ok(file)

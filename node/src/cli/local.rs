@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -11,41 +12,44 @@ use rumormill::data::shard::Shards;
 use rumormill::fault::Fault;
 use rumormill::learner::Task;
 use rumormill::manifest::Founders;
-use rumormill::objective::{Evaluation, ModelSpec, Scratch, Split};
+use rumormill::objective::{Evaluation, Scratch, Split};
 use rumormill::protocol::Config;
 use rumormill_topology::Topology;
 
-use crate::cli::directory::{check_new_folder, home};
+use crate::cli::directory::check_new_folder;
 use crate::cli::init::AUDITS;
+use crate::cli::keeping::Keeper;
 use crate::cli::local_args::{
     AlgorithmName, Cast, LocalArgs, config, edge_shares, gradients, identity, required, shares_of,
     topology,
 };
-use crate::cli::model::export_folder;
-use crate::cli::models::named;
+use crate::cli::models::with_earlier_model;
 use crate::cli::report::{Loss, NodeLine, Summary};
 use crate::cli::running::{AbortOnDrop, run_nodes};
+use crate::config::busy::busy;
 use crate::config::fault::{Lab, cast, sends_too_much};
 use crate::config::prepared::{Prepared, cores};
 use crate::config::run_file::RunFile;
 use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
 use crate::daemon::course::CourseFiles;
-use crate::daemon::setup::{Neighbors, Setup};
+use crate::daemon::setup::{FinalModel, Neighbors, OnModel, Setup};
 use crate::daemon::view::{Measure, span};
 use crate::net::{NetworkConfig, allow_oversized, network_limits};
-use crate::storage::export;
 use crate::storage::identity::Identity;
-use crate::storage::models::{About, MODEL, RunFolder};
+use crate::storage::models::RunFolder;
 
 /// Runs the command. The exit code is 0 when all honest nodes agree, 5 if the run was stopped, 3 otherwise.
 pub(super) fn run(args: &LocalArgs) -> Result<u8> {
+    let args = &LocalArgs { run: with_earlier_model(&args.run), ..args.clone() };
     for (name, rate) in [("--edge-rate", args.edge_rate), ("--gradient-rate", args.gradient_rate)] {
         if rate.is_some_and(|rate| !(rate > 0.0 && rate.is_finite())) {
             crate::console::usage(format!("{name} must be a positive number"))?;
         }
     }
-    if !(args.timeout > 0.0 && args.timeout < 1e9 && args.exchanges_per_round > 0.0) {
+    if !(args.timeout.is_none_or(|timeout| timeout > 0.0 && timeout < 1e9)
+        && args.exchanges_per_round > 0.0)
+    {
         crate::console::usage("--timeout and --exchanges-per-round must be positive".into())?;
     }
     check_new_folder(args.export.as_deref())?;
@@ -58,7 +62,7 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
                     .into(),
             )?;
         }
-        if args.from.is_some() {
+        if args.run.from.is_some() {
             crate::console::usage(
                 "--from is not for the vector algorithms; see --algorithm".into(),
             )?;
@@ -72,7 +76,6 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
         (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
     let mut settings = args.run.clone();
-    settings.from = args.from.as_deref().map(named);
     if args.algorithm == AlgorithmName::Justonebyte {
         settings.staleness = Some(1);
     }
@@ -80,6 +83,7 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     if lies && settings.shards == Shards::Public && identities.len() >= 4 {
         settings.audits = settings.audits.or(Some(AUDITS));
     }
+    let began = Instant::now();
     let mut prepared = settings.prepare(founders, topology.node_count(), required(args))?;
     let faults = match cast(&args.faulty, &topology, &prepared.manifest) {
         Ok(faults) => faults,
@@ -90,25 +94,27 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     let gradients = gradients(args, &prepared, topology.node_count())?;
     let shares = edge_shares(args, &topology)?;
     let rounds = prepared.manifest.rounds_total();
+    let before =
+        busy("judging the base model", || judge_base(args, &mut prepared, identities.len(), began));
     announce(args, &topology, &prepared);
-    let results = if args.processes { None } else { Results::open(&prepared) };
+    let results = (!args.processes).then(|| Arc::new(Results::open(args, &prepared)));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(cores().min(topology.node_count()))
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let run = |faults: &[Option<Fault>]| {
+    let run = |faults: &[Option<Fault>], results: Option<&Arc<Results>>| {
         let gradients = &gradients;
         let nodes = Cast { args, topology: &topology, shares: &shares, gradients, faults };
         match args.processes {
             true => crate::cli::processes::run(&nodes, &identities, &prepared),
-            false => runtime.block_on(tasks(&nodes, &identities, &prepared, results.as_ref())),
+            false => runtime.block_on(tasks(&nodes, &identities, &prepared, results)),
         }
     };
     let baseline = match args.baseline {
         true => {
             eprintln!("first the run without faults");
-            let lines = run(&vec![None; identities.len()])?;
+            let lines = run(&vec![None; identities.len()], None)?;
             if lines.iter().any(|line| line.stopped) {
                 return Ok(5);
             }
@@ -118,9 +124,8 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
         }
         false => None,
     };
-    let before = quality(&prepared);
     let started = Instant::now();
-    let lines = run(&faults)?;
+    let lines = run(&faults, results.as_ref())?;
     let measure = Measure::of(&prepared.manifest.model);
     let name = args.algorithm.name();
     let summary = Summary::new(name, rounds, started.elapsed().as_secs_f64(), lines);
@@ -134,11 +139,6 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
         measure,
         ..summary
     };
-    if let Some(results) = &results {
-        let quality = measure.quality(summary.accuracy.mean, summary.loss.mean);
-        let (data, model) = (prepared.manifest.data.clone(), prepared.manifest.model.clone());
-        results.folder.finish(About { data, model, quality, ended: 0 })?;
-    }
     if args.json {
         crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
     } else {
@@ -146,13 +146,7 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
         if let Some(peak) = crate::config::memory::peak().filter(|_| !args.processes) {
             eprintln!("at most {} MB of memory were used", peak / 1_000_000);
         }
-        if let Some(Results { folder, keeps_model }) = &results {
-            if *keeps_model {
-                eprintln!(
-                    "the model is kept as {:?}; `rumormill predict --data FILE` uses it",
-                    folder.name()
-                );
-            }
+        if let Some(folder) = results.as_ref().and_then(|results| results.folder.as_ref()) {
             eprintln!("{} has the curve and the numbers of this run", folder.path.display());
         }
         eprintln!(
@@ -171,36 +165,62 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
 
 /// Where the results of this run are: its curve, its numbers and its model.
 struct Results {
-    folder: RunFolder,
-    /// Language models are large, so only --export keeps them.
-    keeps_model: bool,
+    keeper: Keeper,
+    folder: Option<RunFolder>,
 }
 
 impl Results {
-    /// Makes the folder. Returns `None` if there is no place for it.
-    fn open(prepared: &Prepared) -> Option<Results> {
-        let keeps_model = !matches!(prepared.spec, ModelSpec::Language(_));
-        match home().and_then(|home| RunFolder::new(&home, &prepared.manifest.data)) {
-            Ok(folder) => Some(Results { folder, keeps_model }),
-            Err(error) => {
-                eprintln!("warning: only --export keeps the model of this run: {error:#}");
-                None
-            }
+    fn open(args: &LocalArgs, prepared: &Prepared) -> Results {
+        let file = RunFile {
+            run: prepared.manifest.clone(),
+            node: args.run.node_settings(),
+            faults: None,
+        };
+        let keeper =
+            Keeper { file, dataset: Arc::clone(&prepared.dataset), export: args.export.clone() };
+        if !keeper.is_kept() && args.export.is_none() {
+            eprintln!("this model is large, so only --export FOLDER would keep it");
         }
+        Results { folder: keeper.new_folder(), keeper }
     }
 }
 
-/// Measures the base model on the held-out rows.
-fn quality(prepared: &Prepared) -> Evaluation {
+/// Time for starting the nodes, their last decision, and writing the model. Measured with eight nodes on two busy cores.
+const START_AND_END_S: f64 = 0.3;
+
+/// Measures the base model on the held-out rows. A time limit is shortened by the time that the final model needs for the same.
+/// If that is much, some of the rows suffice for the base model.
+fn judge_base(
+    args: &LocalArgs,
+    prepared: &mut Prepared,
+    nodes: usize,
+    began: Instant,
+) -> Evaluation {
     let Task { objective, base, .. } = &prepared.task;
-    objective.quality(base, Split::Test, &mut Scratch::default())
+    let judge = |split| objective.quality(base, split, &mut Scratch::default());
+    let Some(limit_s) = prepared.manifest.time_limit_s() else { return judge(Split::Test) };
+    // Child processes read data and model again.
+    let again_s = if args.processes { began.elapsed().as_secs_f64() } else { 0.0 };
+    let started = Instant::now();
+    let glance = judge(Split::Glance);
+    let rows = objective.held_out_rows().unwrap_or(glance.count);
+    let all_s = started.elapsed().as_secs_f64() * rows as f64 / glance.count.max(1) as f64;
+    let before =
+        if rows > glance.count && all_s < 0.02 * limit_s { judge(Split::Test) } else { glance };
+    // The nodes of a process share the evaluation of a large model.
+    let evaluations =
+        if prepared.spec.is_built_in() || args.processes { nodes.div_ceil(cores()) } else { 1 };
+    let other_s =
+        started.elapsed().as_secs_f64() + again_s + all_s * evaluations as f64 + START_AND_END_S;
+    prepared.limit_time(if args.baseline { limit_s / 2.0 } else { limit_s }, other_s);
+    before
 }
 
 fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
     let manifest = &prepared.manifest;
     eprintln!(
         "{} nodes, {} edges; {} on {} ({} parameters, {} rows to train on, {} held out, {} shards); \
-         {} rounds of {}{} slots",
+         {}rounds of {}{} slots",
         topology.node_count(),
         topology.edge_count(),
         manifest.model,
@@ -209,7 +229,11 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
         prepared.task.population,
         prepared.dataset.test.rows(),
         args.run.shards,
-        manifest.rounds_total(),
+        match (manifest.time_limit_ms, manifest.validation_rows) {
+            (0, 0) => format!("{} ", manifest.rounds_total()),
+            (0, _) => format!("up to {} ", manifest.rounds_total()),
+            _ => String::new(),
+        },
         match manifest.local_steps {
             1 => String::new(),
             steps => format!("{steps} steps and "),
@@ -219,23 +243,36 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
     let notes = [prepared.dataset.notes(), prepared.task.objective.notes()].concat();
     notes.iter().for_each(|note| eprintln!("{note}"));
     let nodes = topology.node_count();
-    let seconds = prepared.seconds(nodes);
-    let sent = prepared.sent_per_round(nodes) * manifest.rounds_total() as f64;
+    if manifest.validation_rows > 0 {
+        eprintln!(
+            "{} of the training rows are for validation: the run ends when their loss no longer falls",
+            manifest.validation_rows
+        );
+    }
+    let all_s = prepared.seconds(nodes);
+    let seconds = prepared.expected_s(nodes);
+    let sent = prepared.sent_per_round(nodes) * manifest.rounds_total() as f64 * seconds / all_s;
+    let time = match manifest.time_limit_s() {
+        Some(limit_s) => format!("at most {} and ", span(limit_s)),
+        // Exchanges take most of a shorter run, and their time is not known yet.
+        None if seconds < 30.0 => String::new(),
+        None => format!("about {} and ", span(seconds)),
+    };
     let (sent, per_hour) = match seconds > 3600.0 {
         true => (sent * 3600.0 / seconds, " per hour"),
         false => (sent, ""),
     };
     eprintln!(
-        "this takes at least {} and about {} MB of memory; each node sends about {:.1} MB{per_hour}",
-        span(seconds),
+        "this takes {time}about {} MB of memory; each node sends about {:.1} MB{per_hour}",
         prepared.memory(nodes) / 1_000_000,
         sent / 1e6
     );
-    if seconds > args.timeout {
+    let timeout_s = args.timeout_s(seconds);
+    if seconds > timeout_s {
         eprintln!(
             "warning: --timeout ends it after {}; take fewer --rounds, or --seconds {:.0}",
-            span(args.timeout),
-            0.8 * args.timeout
+            span(timeout_s),
+            0.8 * timeout_s
         );
     }
 }
@@ -245,7 +282,7 @@ async fn tasks(
     cast: &Cast<'_>,
     identities: &[Identity],
     prepared: &Prepared,
-    results: Option<&Results>,
+    results: Option<&Arc<Results>>,
 ) -> Result<Vec<NodeLine>> {
     let &Cast { args, topology, shares, gradients, faults } = cast;
     let nodes = identities.len();
@@ -258,6 +295,12 @@ async fn tasks(
     let lab = Lab::new(prepared, faulty.map(|(id, _)| *id).collect());
     let started = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let curves = format!("{}-{}", prepared.manifest.name, started.unwrap_or_default().as_secs());
+    let (written, was_written) = std::sync::mpsc::channel();
+    let mut on_model = results.cloned().map(|results| -> OnModel {
+        Box::new(move |model: FinalModel<'_>| {
+            let _ = written.send(results.keeper.write(results.folder.as_ref(), &model));
+        })
+    });
     let mut daemons = Vec::with_capacity(nodes);
     let mut handles = Vec::with_capacity(nodes);
     let mut addresses = Vec::with_capacity(nodes);
@@ -284,14 +327,15 @@ async fn tasks(
         // The others are known once they listen.
         let neighbors = Neighbors::Only(BTreeMap::new());
         let setup = Setup {
-            keeps: is_first_honest
-                && (args.export.is_some() || results.is_some_and(|results| results.keeps_model)),
-            timeout: Some(Duration::from_secs_f64(args.timeout)),
+            on_model: on_model.take_if(|_| is_first_honest),
+            timeout: Some(Duration::from_secs_f64(args.timeout_s(prepared.expected_s(nodes)))),
             lab: fault.map(|fault| Lab { fault: Some(fault), ..lab.clone() }),
             follows_course: is_first_honest,
             course_files: match is_first_honest {
                 true => CourseFiles {
-                    metrics: results.map(|results| results.folder.path.join("metrics.jsonl")),
+                    metrics: results.and_then(|results| {
+                        Some(results.folder.as_ref()?.path.join("metrics.jsonl"))
+                    }),
                     tensorboard: args.show.curves(&curves),
                 },
                 false => CourseFiles::default(),
@@ -317,25 +361,12 @@ async fn tasks(
     if let Some(page) = &page {
         eprintln!("watch it at http://{}/", page.local_addr()?);
     }
-    let rounds = prepared.manifest.rounds_total();
-    let watcher = (!args.show.ui).then(|| AbortOnDrop::spawn(watch(honest.clone(), rounds)));
+    let watcher = (!args.show.ui).then(|| AbortOnDrop::spawn(watch(honest.clone())));
     let lies = faults.iter().any(Option::is_some);
     let ender = lies.then(|| AbortOnDrop::spawn(end_together(honest, handles)));
     let outcomes = run_nodes(daemons, all, (&args.show, page)).await?;
     drop((watcher, ender));
-    let state = outcomes.iter().find_map(|outcome| outcome.report.state.as_deref());
-    let round = outcomes.iter().map(|outcome| outcome.round).min().unwrap_or(0);
-    if let (Some(folder), Some(state)) = (&args.export, state) {
-        let node = args.run.node_settings();
-        let file = RunFile { run: prepared.manifest.clone(), node, faults: None };
-        export_folder(folder, &file, &prepared.dataset, round, state)?;
-    }
-    if let (Some(results), Some(state)) = (results.filter(|of| of.keeps_model), state) {
-        let run = prepared.manifest.run_id().to_string();
-        let origin = export::Provenance { run, round, model: prepared.manifest.model.clone() };
-        let path = results.folder.path.join(MODEL);
-        export::write(&path, &origin, &prepared.dataset, state)?;
-    }
+    was_written.try_iter().collect::<Result<()>>()?;
     Ok(outcomes.iter().enumerate().map(|(index, outcome)| NodeLine::new(index, outcome)).collect())
 }
 
@@ -354,10 +385,10 @@ async fn end_together(honest: Vec<Handle>, all: Vec<Handle>) {
 }
 
 /// Shows progress on stderr until it is aborted: a bar on a terminal, otherwise a line every few seconds.
-async fn watch(handles: Vec<Handle>, rounds: u64) {
+async fn watch(handles: Vec<Handle>) {
     let terminal = std::io::stderr().is_terminal();
-    let bar = if terminal { ProgressBar::new(rounds) } else { ProgressBar::hidden() };
-    let style = "{bar:32} round {pos}/{len}  {msg}  {elapsed}";
+    let bar = if terminal { ProgressBar::new(1) } else { ProgressBar::hidden() };
+    let style = "{bar:32} {msg}  {elapsed}";
     bar.set_style(ProgressStyle::with_template(style).expect("a valid template"));
     let started = Instant::now();
     let mut said = Instant::now();
@@ -365,25 +396,24 @@ async fn watch(handles: Vec<Handle>, rounds: u64) {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let progress: Vec<_> =
             handles.iter().map(|handle| handle.progress.borrow().clone()).collect();
-        let round = progress.iter().map(|node| node.round).min().unwrap_or(0);
         let slots: u64 = progress.iter().map(|node| node.slots).sum();
         let rate = slots as f64 / started.elapsed().as_secs_f64();
-        let view = match handles.first() {
-            Some(first) => first.view().await.unwrap_or_default(),
-            None => return,
+        let message = if progress[0].finished.is_some() {
+            bar.set_position(bar.length().unwrap_or(1));
+            "judging the model on the held-out rows".into()
+        } else {
+            let Some(view) = handles[0].view().await else { return };
+            bar.set_length(if view.rounds > 0 { view.rounds } else { u64::MAX });
+            bar.set_position(view.round);
+            let quality = view.quality().map(|quality| quality + ", ").unwrap_or_default();
+            let left =
+                view.seconds_left.map(|left| format!(", {} left", span(left))).unwrap_or_default();
+            format!("{}  {quality}{rate:.0} slopes/s{left}", view.progress())
         };
-        let mut message = match view.quality() {
-            Some(quality) => format!("{quality}, {rate:.0} slopes/s"),
-            None => format!("{rate:.0} slopes/s"),
-        };
-        if let Some(left) = view.seconds_left {
-            message += &format!(", {} left", span(left));
-        }
-        bar.set_position(round);
         bar.set_message(message.clone());
         if !terminal && said.elapsed() > Duration::from_secs(2) {
             said = Instant::now();
-            eprintln!("round {round}/{rounds}  {message}");
+            eprintln!("{message}");
         }
     }
 }

@@ -25,7 +25,8 @@ pub(crate) const NODES_MAX: usize = 256;
 /// Train on this machine, with N nodes that have their own sockets on the loopback interface.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct LocalArgs {
-    /// Number of nodes (default: 8, or the number in the topology file)
+    /// Number of nodes (default: 8, or the number in the topology file; 2 for a language model without --rounds, --family or
+    /// --faulty)
     #[arg(long)]
     pub nodes: Option<usize>,
     #[command(flatten)]
@@ -48,7 +49,8 @@ pub(super) struct LocalArgs {
     #[arg(long)]
     pub edge_rate: Option<f64>,
     /// How nodes measure slopes: backprop, probe (they only run the model forwards), auto (backprop if the model and
-    /// the memory allow it), mixed (half of the nodes by backprop, the other half by probes) [default: mixed]
+    /// the memory allow it), mixed (half of the nodes by backprop, the other half by probes) [default: mixed; auto where
+    /// the default is 2 nodes]
     #[arg(long)]
     pub gradient: Option<LocalGradient>,
     /// Gradient events per second and node (default: as fast as the nodes compute)
@@ -70,16 +72,12 @@ pub(super) struct LocalArgs {
     /// Run every node as a child process instead of a task
     #[arg(long)]
     pub processes: bool,
-    /// Give up after this number of seconds
-    #[arg(long, default_value_t = 900.0)]
-    pub timeout: f64,
+    /// Give up after this number of seconds [default: 900, plus three times the expected time]
+    #[arg(long)]
+    pub timeout: Option<f64>,
     /// Write the model to a new folder at the end, for PyTorch or transformers
     #[arg(long, value_name = "FOLDER", conflicts_with = "processes")]
     pub export: Option<PathBuf>,
-    /// Begin with an earlier model: a name that `rumormill models` lists, or a folder of --export. The data may have other rows,
-    /// but must have the same columns
-    #[arg(long, value_name = "MODEL", conflicts_with_all = ["processes", "weights"])]
-    pub from: Option<PathBuf>,
     /// Print one JSON object, and nothing else, on stdout
     #[arg(long)]
     pub json: bool,
@@ -89,6 +87,13 @@ pub(super) struct LocalArgs {
     /// Settings of the vector algorithms.
     #[command(flatten)]
     pub vector: VectorArgs,
+}
+
+impl LocalArgs {
+    /// When the nodes give up, in a run that should take this long.
+    pub(super) fn timeout_s(&self, expected_s: f64) -> f64 {
+        self.timeout.unwrap_or(900.0 + (3.0 * expected_s).min(1e9))
+    }
 }
 
 /// How the nodes of a local run measure.
@@ -157,6 +162,14 @@ pub(crate) fn family(args: &LocalArgs) -> Family {
     })
 }
 
+/// Whether the user wants a good language model in a limited time. Few nodes take more steps each then.
+fn is_lean(args: &LocalArgs) -> bool {
+    args.run.inputs.weights.is_some()
+        && args.run.rounds.is_none()
+        && args.family.is_none()
+        && args.faulty.is_empty()
+}
+
 /// The graph that the arguments ask for.
 pub(super) fn topology(args: &LocalArgs) -> Result<Topology> {
     let topology = match &args.topology {
@@ -173,7 +186,7 @@ pub(super) fn topology(args: &LocalArgs) -> Result<Topology> {
             topology
         }
         None => {
-            let nodes = args.nodes.unwrap_or(8);
+            let nodes = args.nodes.unwrap_or(if is_lean(args) { 2 } else { 8 });
             if nodes == 0 {
                 crate::console::usage("--nodes is 0, at least one node is needed".into())?;
             }
@@ -252,6 +265,7 @@ pub(super) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
 fn asked(args: &LocalArgs) -> LocalGradient {
     args.gradient.unwrap_or(match args.algorithm {
         AlgorithmName::Justonebyte => LocalGradient::All(GradientChoice::Probe),
+        _ if is_lean(args) => LocalGradient::All(GradientChoice::Auto),
         _ => LocalGradient::Mixed,
     })
 }

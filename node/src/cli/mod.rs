@@ -3,13 +3,14 @@
 mod ask;
 #[cfg(feature = "language")]
 mod chat;
-mod confusion;
 mod continued;
+mod contradiction;
 mod directory;
 mod doctor;
 mod init;
 mod invite;
 mod join;
+mod keeping;
 mod local;
 mod local_args;
 mod look;
@@ -233,6 +234,15 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
 
 /// The parser's message about a mistake, in one line. The usage is left out, because `--help` shows it.
 fn mistake(rendered: &str) -> String {
+    for (flag, hint) in [
+        ("--epochs", "--rounds or --seconds set the length of a run"),
+        ("--resume", "--from MODEL goes on from a model; a node resumes by itself"),
+        ("--lr", "--step is the learning rate"),
+    ] {
+        if rendered.contains(&format!("unexpected argument '{flag}'")) {
+            return format!("error: there is no {flag}; {hint} (see --help)");
+        }
+    }
     let told = rendered.split("\nUsage:").next().unwrap_or(rendered);
     let told = told.split("\nFor more information").next().unwrap_or(told);
     one_line(told) + " (see --help)"

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
+use rumormill::data::Dataset;
 use rumormill::data::source::DataFormat;
-use rumormill::data::{Dataset, Features};
 use rumormill::direction::Frames;
 use rumormill::id::RunId;
 use rumormill::keys::Keys;
@@ -18,17 +18,16 @@ use rumormill::params::{State, Update};
 use rumormill::protocol::{Change, Config, Entry, Protocol};
 use serde_json::json;
 
-use crate::cli::confusion::Confusion;
 use crate::cli::directory::existing_directory;
 use crate::config::prepared::Prepared;
 use crate::config::run_file::RunFile;
 use crate::console::usage;
 use crate::daemon::api::{Answer, Request};
+use crate::daemon::classes::ClassReport;
 use crate::daemon::control;
 use crate::daemon::view::Measure;
 use crate::storage::checkpoint::{self, Checkpoint, CheckpointId, path_in};
 use crate::storage::export;
-use crate::storage::exported::{Exported, Prediction};
 use crate::storage::file::{hex, newest};
 use crate::storage::identity::{DirectoryLock, Identity};
 use crate::storage::log;
@@ -194,8 +193,9 @@ fn model(source: &Source) -> Result<(RunFile, Prepared, CheckpointId, State)> {
             checkpoint::read(path, file.run.run_id(), &prepared.task.base)?;
         return Ok((file, prepared, id, state));
     }
-    let Replayed { file, prepared, id, state, .. } = Replayed::of(directory, false)?;
-    Ok((file, prepared, id, state))
+    let Replayed { file, prepared, id, state, protocol, .. } = Replayed::of(directory, false)?;
+    let round = protocol.state().best_round(&file.run).unwrap_or(id.round);
+    Ok((file, prepared, CheckpointId { round, ..id }, state))
 }
 
 /// Runs `rumormill checkpoint`.
@@ -258,9 +258,7 @@ pub(super) fn export_folder(
         );
     }
     let (run, model) = (file.run.run_id().to_string(), file.run.model.clone());
-    export::write_folder(folder, &export::Provenance { run, round, model }, dataset, state)?;
-    eprintln!("the model is in {}", folder.display());
-    Ok(())
+    export::write_folder(folder, &export::Provenance { run, round, model }, dataset, state)
 }
 
 /// Runs `rumormill export`.
@@ -333,19 +331,9 @@ pub(super) fn run_eval(args: &EvalArgs) -> Result<u8> {
             (data.clone(), objective.quality(&state, Split::Test, &mut scratch), dataset)
         }
     };
-    let origin = export::Provenance {
-        run: file.run.run_id().to_string(),
-        round: id.round,
-        model: file.run.model.clone(),
-    };
-    let predicted = predicted(&origin, &judged, &state)?;
-    let confusion = predicted.map(|classes| {
-        let name = |class: &u16| &*judged.class_names[usize::from(*class)];
-        let labels = judged.test.labels.iter().map(name);
-        Confusion::new(&judged.class_names, classes.into_iter().zip(labels))
-    });
+    let confusion = ClassReport::new(&judged.class_names, &evaluation.confusion);
     let rmse = judged.target.map(|(scale, _)| evaluation.loss.sqrt() / scale);
-    let Evaluation { loss, accuracy, count } = evaluation;
+    let Evaluation { loss, accuracy, count, .. } = evaluation;
     let text = match args.json {
         true => {
             let mut object = json!({
@@ -356,7 +344,7 @@ pub(super) fn run_eval(args: &EvalArgs) -> Result<u8> {
                 object["rmse"] = json!(rmse);
             }
             if let Some(confusion) = &confusion {
-                object["per_class"] = confusion.to_json();
+                object["per_class"] = json!(confusion);
             }
             format!("{object}\n")
         }
@@ -370,23 +358,6 @@ pub(super) fn run_eval(args: &EvalArgs) -> Result<u8> {
     };
     crate::console::print(&text)?;
     Ok(0)
-}
-
-/// The class that a model gives to each held-out row. `None` if it predicts no classes, or reads texts.
-fn predicted(
-    origin: &export::Provenance,
-    dataset: &Dataset,
-    state: &State,
-) -> Result<Option<Vec<usize>>> {
-    if matches!(dataset.test.features, Features::Text(_)) || dataset.target.is_some() {
-        return Ok(None);
-    }
-    let predictions = Exported::of(origin, dataset, state)?.predict(&dataset.test.features)?;
-    let classes = predictions.iter().map(|prediction| match prediction {
-        Prediction::Class(class, _) => Some(*class),
-        Prediction::Number(_) => None,
-    });
-    Ok(classes.collect())
 }
 
 /// Runs `rumormill verify`.
@@ -442,7 +413,7 @@ pub(super) fn run_verify(args: &VerifyArgs) -> Result<u8> {
             }
         }
     }
-    let heights = file.run.heights();
+    let heights = protocol.state().heights(&file.run);
     let text = match args.json {
         true => {
             let object = json!({

@@ -1,4 +1,4 @@
-//! `rumormill models`: the models that local runs have kept.
+//! `rumormill models`: the models that runs have kept.
 
 use std::path::{Path, PathBuf};
 
@@ -6,9 +6,10 @@ use anyhow::Result;
 use time::OffsetDateTime;
 
 use crate::cli::directory::home;
+use crate::config::run_args::RunArgs;
 use crate::storage::models::{Kept, MODEL, kept, remove};
 
-/// List the models of earlier local runs, the newest first, or remove some. `rumormill predict --model NAME` uses one. The last
+/// List the models of earlier runs, the newest first, or remove some. `rumormill predict --model NAME` uses one. The last
 /// 100 are kept, if they need less than 2 GB
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ModelsArgs {
@@ -51,6 +52,15 @@ pub(super) fn named(model: &Path) -> PathBuf {
         model.is_file() || [MODEL, "config.json"].iter().any(|name| model.join(name).is_file());
     let found = kept.into_iter().find(|of| !is_model && Path::new(&of.name()) == model);
     found.map_or(model.to_owned(), |of| of.path)
+}
+
+/// The same flags with the path of `--from`. An earlier language model becomes their `--weights`.
+pub(super) fn with_earlier_model(args: &RunArgs) -> RunArgs {
+    let mut args = RunArgs { from: args.from.as_deref().map(named), ..args.clone() };
+    if let Some(folder) = args.from.take_if(|path| path.join("config.json").is_file()) {
+        args.inputs.weights = Some(folder.to_string_lossy().into_owned());
+    }
+    args
 }
 
 /// A model's data, kind, quality and date.

@@ -10,11 +10,11 @@ use rumormill::data::source::{
 };
 use rumormill::data::{Features, Values, csv};
 
-use crate::cli::confusion::Confusion;
 use crate::cli::directory::home;
 use crate::cli::models::{description, named};
 use crate::config::inputs::Answer;
 use crate::config::language::look;
+use crate::daemon::classes::ClassReport;
 use crate::storage::exported::{Exported, Prediction};
 use crate::storage::file::write_atomically;
 use crate::storage::models;
@@ -28,7 +28,7 @@ mod texts;
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct PredictArgs {
     /// The model: a folder of --export, its file, a name that `rumormill models` lists, or the folder of a language model
-    /// (default: the model of the last `rumormill local`)
+    /// (default: the model of the last run)
     #[arg(long, value_name = "PATH")]
     model: Option<PathBuf>,
     /// Rows in a .csv, .tsv or .libsvm file, with or without labels, or - for standard input; or a folder of idx files, of which the held-out rows are used.
@@ -108,16 +108,20 @@ pub(super) fn run(args: &PredictArgs) -> Result<u8> {
             Prediction::Class(class, _) => *class,
             Prediction::Number(_) => 0,
         });
-        if !model.classes.is_empty() {
-            let pairs = classes.zip(labels.iter().map(String::as_str));
-            eprint!("{}", Confusion::new(&model.classes, pairs).to_text());
+        if let Some(report) = ClassReport::compare(&model.classes, classes, &labels) {
+            eprint!("{}", report.to_text());
         }
     }
     Ok(0)
 }
 
-/// The model of the last local run. Says which one that is.
+/// The model of the last run. Says which one that is.
 fn last() -> Result<PathBuf> {
+    if let Some(name) = models::last_without_model(&home()?) {
+        bail!(
+            "the last run, {name:?}, left no model; name another one with --model (`rumormill models` lists them)"
+        );
+    }
     let Some(last) = models::kept(&home()?).into_iter().next() else {
         bail!("no model was trained here yet; name one with --model");
     };

@@ -10,6 +10,7 @@ use crate::cli::local_args::{Cast, config, shares_of};
 use crate::cli::report::NodeLine;
 use crate::config::prepared::Prepared;
 use crate::config::run_file::RunFile;
+use crate::storage::checkpoint::write_base;
 use crate::storage::identity::Identity;
 
 /// Child processes. They are killed when this value is dropped.
@@ -47,7 +48,14 @@ fn spawn(
     folder: &std::path::Path,
 ) -> Result<Vec<NodeLine>> {
     let &Cast { args, topology, shares, gradients, faults } = cast;
-    let node = args.run.node_settings();
+    let mut node = args.run.node_settings();
+    if prepared.manifest.continues.is_some() {
+        node = node.with_base(&write_base(
+            &folder.join("base.safetensors"),
+            &prepared.manifest,
+            &prepared.task.base,
+        )?);
+    }
     let addresses = free_addresses(identities.len(), args.quic)?;
     let program = std::env::current_exe().context("cannot find this program")?;
     let mut children = Children(Vec::new());
@@ -76,7 +84,7 @@ fn spawn(
             .arg("--data-dir")
             .arg(&directory)
             .args(["--listen", &addresses[index], "--index", &index.to_string()])
-            .args(["--timeout", &args.timeout.to_string()])
+            .args(["--timeout", &args.timeout_s(prepared.expected_s(identities.len())).to_string()])
             .args(["--gradient", &gradients[index].to_string()])
             .args(["--exchanges-per-round", &args.exchanges_per_round.to_string()])
             .stdout(Stdio::piped())

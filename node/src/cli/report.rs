@@ -4,7 +4,7 @@ use rumormill::fault::{Fault, FaultKind};
 use rumormill::slope::Gradient;
 use serde::{Deserialize, Serialize};
 
-use crate::daemon::setup::{Ending, Outcome};
+use crate::daemon::setup::{Ending, Outcome, RunLength};
 use crate::daemon::view::Measure;
 use crate::storage::file::hex;
 
@@ -90,6 +90,9 @@ pub(super) struct NodeLine {
     pub step: Option<f64>,
     /// Rounds closed, or units of time.
     pub round: u64,
+    /// Record sets: how long the run is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub length: Option<RunLength>,
     /// Record sets: the digest chain.
     pub digest: Option<String>,
     /// Record sets: BLAKE3 hash of the parameters.
@@ -199,6 +202,10 @@ pub(super) struct Summary {
     pub honest: usize,
     /// Rounds of the run.
     pub rounds: u64,
+    /// Whether the run ended because its validation loss no longer fell.
+    pub stopped_early: bool,
+    /// Rounds in the model that counts, if later ones were taken back.
+    pub best_round: Option<u64>,
     /// Seconds from the first node's start to the last one's end.
     pub seconds: f64,
     /// Slopes measured by all nodes.
@@ -351,6 +358,7 @@ impl NodeLine {
             }),
             step: Some(outcome.step),
             round: outcome.round,
+            length: Some(outcome.length),
             digest: Some(outcome.digest.clone()),
             state_hash: Some(hex(&outcome.report.state_hash)),
             bytes_in: stats.bytes_received,
@@ -447,6 +455,8 @@ impl Summary {
             honest.iter().map(|node| of(node)).sum::<f64>() / honest.len() as f64
         };
         let first = honest.first().expect("a run has an honest node");
+        let RunLength { rounds, stopped_early, best_round } =
+            first.length.unwrap_or(RunLength { rounds, ..RunLength::default() });
         let accuracies = || honest.iter().map(|node| node.accuracy);
         Summary {
             algorithm: algorithm.into(),
@@ -455,6 +465,8 @@ impl Summary {
             nodes: per_node.len(),
             honest: honest.len(),
             rounds,
+            stopped_early,
+            best_round,
             seconds,
             probes: total(|node| node.probes),
             passes: first.passes.map(|_| Passes {
@@ -499,7 +511,7 @@ impl Summary {
             };
             format!(
                 "the held-out {change}: the model has learned its training rows by heart, or its steps were too long; \
-                 choose fewer --rounds or a smaller --step"
+                 without --rounds and --step, a run ends with its best model"
             )
         });
         let slow = self.slow_edges().filter(|_| has_rate);
@@ -574,12 +586,14 @@ impl Summary {
         let what = if self.exchanges.is_some() { "gradients" } else { "slopes, a byte each," };
         text += &format!(
             "\n{} rounds, {} {what} in {:.1} s ({:.0} per second), {:.1} % of the time idle\n",
-            self.rounds,
+            self.stopped_at().unwrap_or(self.rounds),
             self.probes,
             self.seconds,
             rate,
             100.0 * self.idle_fraction
         );
+        let Summary { rounds, stopped_early, best_round, .. } = *self;
+        text.extend(RunLength { rounds, stopped_early, best_round }.note().map(|note| note + "\n"));
         if let (Some(before), Some(step)) = (self.loss.before, self.step) {
             let change = match self.measure {
                 Measure::Reward => format!("it was {} before", self.measure.short(0.0 - before)),
@@ -658,7 +672,7 @@ impl Summary {
             return format!(
                 "STOPPED at round {round} of {}, with {} so far",
                 self.rounds,
-                self.measure.text(self.accuracy.min)
+                self.measure.text(self.accuracy.mean)
             );
         }
         let agreement = if self.agreement.identical == Some(true) {
@@ -671,17 +685,12 @@ impl Summary {
             });
             format!("NOT IDENTICAL: {why}")
         };
-        let wire = &self.wire;
-        match (
-            wire.payload_bytes_per_gradient,
-            wire.application_bytes_per_gradient,
-            wire.transport_bytes_per_gradient,
-        ) {
-            (Some(payload), Some(application), Some(transport)) => format!(
-                "{agreement}; {payload:.0} byte a gradient and link in payload, \
-                 {application:.2} with all frames, {transport:.2} at the sockets"
+        match self.per_node.iter().map(|node| node.bytes_out).sum::<u64>() {
+            0 => format!("{agreement}; no data crossed a link"),
+            bytes => format!(
+                "{agreement}; {:.2} MB were sent per node",
+                bytes as f64 / 1e6 / self.nodes as f64
             ),
-            _ => format!("{agreement}; no data crossed a link"),
         }
     }
 }

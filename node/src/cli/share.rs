@@ -4,14 +4,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use clap::Parser;
 use libp2p::Multiaddr;
 use rumormill::id::RunId;
 use rumormill::manifest::Admission;
 use rumormill::voters::quorum;
 
+use crate::cli::contradiction::contradiction;
 use crate::cli::directory::kept_relays;
-use crate::cli::init::{InitArgs, create, with_whole_paths};
+use crate::cli::init::{InitArgs, create};
 use crate::cli::invite::{command, secret};
 use crate::cli::options::Options;
 use crate::cli::start::{self, Plan};
@@ -52,13 +52,6 @@ pub(super) struct ShareArgs {
     pub options: Options,
 }
 
-/// The settings of a new run, as they are without any flag.
-#[derive(Parser)]
-struct Defaults {
-    #[command(flatten)]
-    settings: RunArgs,
-}
-
 /// Runs the command.
 pub(super) fn run(args: &ShareArgs) -> Result<u8> {
     let file = match args.run.exists() {
@@ -87,34 +80,12 @@ pub(super) fn run(args: &ShareArgs) -> Result<u8> {
 }
 
 fn existing(args: &ShareArgs) -> Result<RunFile> {
-    let defaults = Defaults::parse_from(["rumormill"]).settings;
     let file = RunFile::read(&args.run)?;
-    if let Some(contradiction) = contradiction(args, &file)? {
+    if let Some(contradiction) = contradiction(&args.settings, args.members, &file, &args.run)? {
         bail!("{contradiction}; for a new run, name a new file, such as --run new.toml",);
     }
-    if args.settings != defaults || args.members.is_some() {
-        eprintln!("{} exists, so its run goes on with the settings in it", args.run.display());
-    }
+    eprintln!("{} exists, so its run goes on", args.run.display());
     Ok(file)
-}
-
-/// A flag that wants other data or another model than the run has.
-fn contradiction(args: &ShareArgs, file: &RunFile) -> Result<Option<String>> {
-    let path = args.run.display();
-    let (is, mut asked) = (&file.node.inputs, file.node.inputs.clone());
-    args.settings.inputs.put_into(&mut asked);
-    let [is, asked] = [is, &asked].map(|inputs| toml::Table::try_from(with_whole_paths(inputs)));
-    let (is, asked) = (is?, asked?);
-    if let Some((key, value)) = asked.iter().find(|(key, value)| is.get(*key) != Some(value)) {
-        let has = is.get(key).map_or("nothing".into(), toml::Value::to_string);
-        return Ok(Some(format!("--{} is {value}, but {path} has {has}", key.replace('_', "-"))));
-    }
-    let model = match &args.settings.model {
-        Some(_) => Some(args.settings.spec()?.to_string()),
-        None => None,
-    };
-    let other = model.filter(|model| *model != file.run.model);
-    Ok(other.map(|model| format!("--model is {model}, but {path} has {}", file.run.model)))
 }
 
 fn made(args: &ShareArgs) -> Result<RunFile> {

@@ -14,7 +14,7 @@ use crate::cli::directory::{
     check_admission, check_new_folder, check_owner, check_run_file, checkpoints_of,
     directory_or_default, guest, keep_base, keep_run_file, share_data,
 };
-use crate::cli::model::export_folder;
+use crate::cli::keeping::Keeper;
 use crate::cli::options::{Options, neighbors, network_config, protocol_config};
 use crate::cli::report::NodeLine;
 use crate::cli::running::{AbortOnDrop, run_nodes};
@@ -29,7 +29,7 @@ use crate::console::Unreachable;
 use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
 use crate::daemon::course::CourseFiles;
-use crate::daemon::setup::{Checkpoints, Ending, Outcome, Setup};
+use crate::daemon::setup::{Checkpoints, Ending, FinalModel, Outcome, Setup};
 use crate::daemon::view::Measure;
 use crate::storage::checkpoint;
 use crate::storage::file::{newest, remove_parts};
@@ -210,7 +210,20 @@ async fn start(
     };
     let network = network_config(args, &file.run, &part, &peers, &directory)?;
     let neighbors = neighbors(args, &part, peers)?;
-    let dataset = Arc::clone(&prepared.dataset);
+    let keeper = Keeper {
+        file: file.clone(),
+        dataset: Arc::clone(&prepared.dataset),
+        export: args.export.clone(),
+    };
+    // Of the processes of a local run, the first one names the model.
+    let (names_model, (written, was_written)) = (args.index == 0, std::sync::mpsc::channel());
+    let on_model = move |model: FinalModel<'_>| {
+        // A node that was stopped goes on with the same command, which names a new folder.
+        if model.is_finished {
+            let folder = (names_model && model.is_new).then(|| keeper.new_folder()).flatten();
+            let _ = written.send(keeper.write(folder.as_ref(), &model));
+        }
+    };
     let peer = identity.peer_id().to_string();
     let curves = format!("{}-{}", run.short(), &peer[peer.len().saturating_sub(6)..]);
     let setup = Setup {
@@ -222,7 +235,7 @@ async fn start(
         },
         directory: Some(directory.clone()),
         start_file: run_path.filter(|_| run_key.is_some()).map(|path| run_key::start_of(&path)),
-        keeps: args.export.is_some(),
+        on_model: Some(Box::new(on_model)),
         store,
         distrust_log: known,
         entries,
@@ -238,7 +251,7 @@ async fn start(
         lab,
         ..Setup::new(prepared, identity, config, network, neighbors)
     };
-    let (rounds, has_run_key) = (setup.manifest.rounds_total(), run_key.is_some());
+    let has_run_key = run_key.is_some();
     let (daemon, handle) = Daemon::new(setup)?;
     #[cfg(unix)]
     let _socket = crate::daemon::control::Socket::open(&directory, handle.clone())
@@ -247,7 +260,7 @@ async fn start(
                                     not work")
         })
         .ok();
-    let _watcher = AbortOnDrop::spawn(watch(handle.clone(), rounds, has_run_key, args.stay));
+    let _watcher = AbortOnDrop::spawn(watch(handle.clone(), has_run_key, args.stay));
     if args.with_parent {
         let handle = handle.clone();
         std::thread::spawn(move || {
@@ -266,12 +279,7 @@ async fn start(
         tracing::info!("this node goes on in run {}", next.manifest.run_id().short());
         return Ok(None);
     }
-    // A node that was stopped goes on with the same command, which names a new folder.
-    if let (Some(folder), Some(state), Ending::Certified) =
-        (&args.export, &outcome.report.state, outcome.ending)
-    {
-        export_folder(folder, &file, &dataset, outcome.round, state)?;
-    }
+    was_written.try_iter().collect::<Result<()>>()?;
     finish(args, &file.run.model, &outcome).map(Some)
 }
 

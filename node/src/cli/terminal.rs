@@ -45,7 +45,7 @@ pub(super) fn run(args: &WatchArgs) -> Result<u8> {
         })?;
     }
     let quality = view.quality().unwrap_or_else(|| "not measured yet".into());
-    crate::console::print(&format!("round {} of {}, {quality}\n", view.round, view.rounds))?;
+    crate::console::print(&format!("{}, {quality}\n", view.progress()))?;
     Ok(0)
 }
 
@@ -130,8 +130,8 @@ fn draw(frame: &mut Frame<'_>, view: &View, help: &str) {
     let title = format!("{}: {} on {} · {state}", view.name, view.model, view.data);
     frame.render_widget(Paragraph::new(vec![Line::from(title), Line::from(quality)]), head);
     let left = view.seconds_left.map(|left| format!(" · {} left", span(left))).unwrap_or_default();
-    let done = view.round as f64 / view.rounds.max(1) as f64;
-    let label = format!("round {} of {}{left}", view.round, view.rounds);
+    let done = if view.rounds > 0 { view.round as f64 / view.rounds as f64 } else { 0.0 };
+    let label = format!("{}{left}", view.progress());
     let gauge = Gauge::default().ratio(done.clamp(0.0, 1.0)).label(label);
     frame.render_widget(gauge.gauge_style(Style::new().fg(Color::Blue)), progress);
     let halves = [Constraint::Percentage(50), Constraint::Percentage(50)];

@@ -66,7 +66,7 @@ fn ignores_hangup() -> bool {
 }
 
 /// Logs the progress every few seconds. The node that has the run's key starts the run.
-pub(super) async fn watch(handle: Handle, rounds: u64, has_run_key: bool, stays: bool) {
+pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
     let (mut before, mut explained, started) = (None, false, Instant::now());
     let mut finished = false;
     loop {
@@ -107,8 +107,8 @@ pub(super) async fn watch(handle: Handle, rounds: u64, has_run_key: bool, stays:
                 let quality = view.quality().map(|text| text + ", ").unwrap_or_default();
                 let left = view.seconds_left.map(|left| span(left) + " left, ").unwrap_or_default();
                 tracing::info!(
-                    "round {} of {rounds}, {quality}{left}{:.1} MB sent, {} peers",
-                    progress.round,
+                    "{}, {quality}{left}{:.1} MB sent, {} peers",
+                    view.progress(),
                     view.bytes_sent as f64 / 1e6,
                     progress.peers
                 );

@@ -1,6 +1,6 @@
 //! Settings that stand in a file, and that flags replace.
 
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 
@@ -27,6 +27,12 @@ impl<T> Deref for Given<T> {
     type Target = T;
     fn deref(&self) -> &T {
         &self.settings
+    }
+}
+
+impl<T> DerefMut for Given<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.settings
     }
 }
 

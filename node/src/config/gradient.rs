@@ -50,10 +50,13 @@ impl GradientChoice {
                     0 => String::new(),
                     mib => format!(", which need up to {mib} MiB of memory"),
                 };
-                Ok((Gradient::Backprop, Some(format!("slopes come from backward passes{memory}"))))
+                Ok((
+                    Gradient::Backprop,
+                    Some(format!("this node trains with backward passes{memory}")),
+                ))
             }
             (GradientChoice::Auto, Some(problem)) => {
-                Ok((Gradient::Probe, Some(format!("slopes come from probes: {problem}"))))
+                Ok((Gradient::Probe, Some(format!("this node trains with probes: {problem}"))))
             }
             (_, None) => Ok((Gradient::Backprop, None)),
             (_, Some(problem)) => bail!(
@@ -104,7 +107,7 @@ mod tests {
             (plus[0].into(), minus[0].into())
         }
         fn evaluate(&self, params: &[f32], _: Split, _: &mut Scratch) -> Evaluation {
-            Evaluation { loss: params[0].into(), accuracy: 0.0, count: 1 }
+            Evaluation { loss: params[0].into(), ..Evaluation::default() }
         }
         fn is_differentiable(&self) -> bool {
             false

@@ -39,10 +39,12 @@ pub struct LanguageArgs {
     /// (default: all; with --lora the adapters and the head). It also chooses among the adapters, if it names any
     #[arg(long, value_name = "REGEX")]
     pub train: Option<String>,
-    /// Rank of the low-rank adapters on the attention's queries and values (0: no adapters)
-    #[arg(long, value_name = "RANK", default_value_t = 0)]
-    pub lora: u16,
-    /// How an encoder's vector becomes a class: linear, prototype (cosines to the labels' words), both
+    /// Rank of the low-rank adapters on the attention's queries and values (0: no adapters) [default: 2 for a folder with more
+    /// than 16 MB of weights, unless --train or --step is given; otherwise 0]
+    #[arg(long, value_name = "RANK")]
+    pub lora: Option<u16>,
+    /// How an encoder's vector becomes a class: linear, prototype (cosines to the labels' words), both. Labels that are
+    /// numbers have no words without --labels, and both means linear then
     #[arg(long, default_value = "both")]
     pub head: Head,
     /// Text around every row; {} stands for the row. A decoder's answer follows this text
@@ -91,7 +93,7 @@ impl LanguageArgs {
             let spec = LanguageSpec {
                 head: self.head,
                 train: self.train.clone(),
-                lora: self.lora,
+                lora: self.lora.unwrap_or(0),
                 template: self.template.clone(),
                 labels: labels.unwrap_or_default(),
                 tokens: self.tokens,
@@ -108,6 +110,14 @@ impl LanguageArgs {
             Err(error) => crate::console::usage(error.to_string()).map(|()| None),
         }
     }
+}
+
+/// The bytes of the safetensors files in the folder of `--weights`. `None` if it is no folder.
+pub fn folder_bytes(inputs: &Inputs) -> Option<u64> {
+    let folder = crate::config::hub::located(Path::new(inputs.weights.as_ref()?)).ok()?;
+    let files = std::fs::read_dir(folder).ok()?.flatten().map(|entry| entry.path());
+    let weights = files.filter(|path| path.extension().is_some_and(|end| end == "safetensors"));
+    Some(weights.filter_map(|path| Some(path.metadata().ok()?.len())).sum())
 }
 
 /// The objective of a language model.

@@ -3,6 +3,7 @@
 pub mod address;
 pub mod busy;
 pub mod data_files;
+mod defaults;
 pub mod fault;
 pub mod given;
 pub mod gradient;
@@ -10,6 +11,7 @@ pub mod hub;
 pub mod inputs;
 pub mod language;
 pub mod memory;
+mod new_run;
 pub mod node_settings;
 pub mod prepared;
 pub mod run_args;

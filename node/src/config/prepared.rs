@@ -55,10 +55,27 @@ impl Prepared {
         }
     }
 
-    /// About how long the run takes, if this many nodes share this machine.
+    /// About how long all rounds take, if this many nodes share this machine.
     pub fn seconds(&self, nodes: usize) -> f64 {
         let gradients = self.manifest.rounds_total() * u64::from(self.manifest.local_steps);
         gradients as f64 * round_s(&self.spec, self.walk_s, nodes)
+    }
+
+    /// The same within the time limit.
+    pub fn expected_s(&self, nodes: usize) -> f64 {
+        self.seconds(nodes).min(self.manifest.time_limit_s().unwrap_or(f64::INFINITY))
+    }
+
+    /// Gives the training what is left of `limit_s` after other work, and at least a tenth.
+    pub fn limit_time(&mut self, limit_s: f64, other_s: f64) {
+        if other_s > limit_s {
+            eprintln!(
+                "warning: preparing and judging the model takes about {:.1} s more than the time limit allows; raise --seconds",
+                other_s - limit_s
+            );
+        }
+        self.manifest.time_limit_ms =
+            (1000.0 * (limit_s - other_s).max(0.1 * limit_s)).ceil() as u64;
     }
 
     /// About how many bytes a node sends per round: each slope once, and a signed record from each member.

@@ -48,6 +48,11 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ("data_mode", "public: every node has all rows. private: every node has its own shard."),
     ("shards", "Distribution of the training rows: public, iid or dirichlet:ALPHA."),
     ("rounds", "Number of rounds, rounded up to whole heights."),
+    (
+        "validation_rows",
+        "Training rows that no member trains on. The run ends when their loss no longer falls.",
+    ),
+    ("time_limit_ms", "The run ends after this time, even if rounds are left."),
     ("rounds_per_height", "E, rounds per height. The voters certify whole heights."),
     (
         "slots_per_round",
@@ -106,7 +111,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
         "Audits: walks of other members that a node repeats, per 1000 of its own; needs public \
          data.",
     ),
-    ("continues", "The run that this one continues."),
+    ("continues", "The run that this one continues. Zeros: the base model comes from a file."),
 ];
 
 /// Comment above each key of `[faults]`.
@@ -168,7 +173,8 @@ impl RunFile {
         let (objective, mut base) = model(&spec, dataset, self.run.seed, inputs)?;
         base.set_scales(&self.run.scales).map_err(|wrong| anyhow!("run.scales {wrong}"))?;
         if let Some(path) = &inputs.base {
-            base = crate::storage::checkpoint::base_of(Path::new(path), &self.run, &base)?;
+            base = crate::storage::checkpoint::read_base(Path::new(path), &self.run, base.layout())
+                .context("node.base")?;
         }
         Ok((objective, base))
     }
@@ -209,7 +215,7 @@ impl RunFile {
     pub fn prepare(&self) -> Result<Prepared> {
         let spec: ModelSpec = self.run.model.parse()?;
         let dataset = Arc::new(busy("reading the data", || self.load())?);
-        let found = hex(&dataset.hash());
+        let found = hex(&busy("hashing the data", || dataset.hash()));
         if found != self.run.data_hash {
             bail!(
                 "data set {} has hash {found}, the run was made with {} (run.data_hash): use the \

@@ -2,13 +2,16 @@
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rumormill::data::Dataset;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::daemon::Daemon;
+use crate::daemon::classes::ClassReport;
 use crate::daemon::evaluator::Quality;
 use crate::daemon::view::Measure;
 use crate::daemon::{curve, tensorboard};
@@ -16,8 +19,8 @@ use crate::daemon::{curve, tensorboard};
 /// Minimum time between two measurements.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A measurement may take one part in this number of the evaluator's time.
-const SHARE: u32 = 12;
+/// A measurement may take one part in this number of the evaluator's time: at first, and once there are some points.
+const SHARE: [u32; 2] = [12, 50];
 
 /// The pause also grows to one part in this number of the time since the start. So the file grows by the logarithm of the
 /// time: about 3,000 lines in the first day, and 1,700 more in a month.
@@ -47,6 +50,9 @@ pub struct Point {
     pub bytes_sent: u64,
     /// Bytes of frames received.
     pub bytes_received: u64,
+    /// Whether the run was finished.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub finished: bool,
 }
 
 /// Where measurements are written.
@@ -61,20 +67,35 @@ pub struct CourseFiles {
 /// The measurements of this node since its start.
 pub(super) struct Course {
     pub(super) points: Vec<Point>,
+    /// The classes at the last measurement.
+    pub(super) classes: Option<ClassReport>,
+    dataset: Arc<Dataset>,
     files: CourseFiles,
     asked: Option<oneshot::Receiver<Quality>>,
     due: Instant,
 }
 
 impl Course {
-    pub(super) fn new(mut files: CourseFiles) -> Course {
+    pub(super) fn new(mut files: CourseFiles, dataset: Arc<Dataset>) -> Course {
         files.tensorboard = files.tensorboard.and_then(|folder| {
             let file = tensorboard::new_file(&folder);
             let written = std::fs::create_dir_all(&folder)
                 .and_then(|()| std::fs::write(&file, tensorboard::beginning()));
             written.inspect_err(|error| warn!("{}: {error}", file.display())).ok().map(|()| file)
         });
-        Course { points: Vec::new(), files, asked: None, due: Instant::now() }
+        Course {
+            points: Vec::new(),
+            classes: None,
+            dataset,
+            files,
+            asked: None,
+            due: Instant::now(),
+        }
+    }
+
+    /// For numbers to predict: the last root mean square error, in their unit.
+    pub(super) fn rmse(&self) -> Option<f64> {
+        Some(self.points.last()?.loss.sqrt() / self.dataset.target?.0)
     }
 
     /// Keeps a point. Old ones become fewer.
@@ -99,7 +120,8 @@ impl Daemon {
                 Ok(quality) => {
                     course.asked = None;
                     let age = self.life.started.elapsed() / DENSITY;
-                    course.due = Instant::now() + PAUSE.max(SHARE * quality.took).max(age);
+                    let share = (8 * course.points.len() as u32).clamp(SHARE[0], SHARE[1]);
+                    course.due = Instant::now() + PAUSE.max(share * quality.took).max(age);
                     self.note_quality(quality);
                 }
                 Err(oneshot::error::TryRecvError::Empty) => {}
@@ -143,9 +165,17 @@ impl Daemon {
             accuracy: quality.test.accuracy,
             bytes_sent: stats.bytes_sent,
             bytes_received: stats.bytes_received,
+            finished: self.protocol.is_finished(),
         };
         let Some(course) = &mut self.course else { return };
-        if course.points.last().is_some_and(|last| last.step == point.step) {
+        course.classes = ClassReport::new(&course.dataset.class_names, &quality.test.confusion)
+            .map(ClassReport::shortened);
+        // The end of a run changes the model without a further round.
+        let is_same = |last: &Point| {
+            (last.step, last.finished) == (point.step, point.finished)
+                && (!point.finished || last.loss == point.loss)
+        };
+        if course.points.last().is_some_and(is_same) {
             return;
         }
         course.add(point);
@@ -171,7 +201,8 @@ mod tests {
 
     #[test]
     fn a_long_course_stays_short_and_keeps_its_ends() {
-        let mut course = Course::new(CourseFiles::default());
+        let mut course =
+            Course::new(CourseFiles::default(), Arc::new(rumormill::data::digits::dataset(1)));
         for step in 0..10_000 {
             course.add(Point { step, ..Point::default() });
         }

@@ -34,6 +34,8 @@ pub enum Measured {
     Slopes(Walk, Vec<f64>),
     /// The model's distance from the base model ([`Learner::distance`]).
     Distance(Distance),
+    /// The validation loss ([`Learner::validate`]).
+    Validated(Option<f64>),
 }
 
 /// A report on the present model.
@@ -45,12 +47,10 @@ pub struct Report {
     pub test: Evaluation,
     /// Whether a parameter is near the end of its integer range.
     pub out_of_range: bool,
-    /// The parameters, if reports include them.
-    pub state: Option<Arc<State>>,
 }
 
 /// How good the present model is.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Quality {
     /// Mean loss over some training rows.
     pub train_loss: f64,
@@ -60,15 +60,19 @@ pub struct Quality {
     pub took: Duration,
 }
 
+/// Gets the model of a report, and its quality on the held-out rows.
+pub type Keep = Box<dyn FnOnce(&State, &Evaluation) + Send>;
+
 enum Command {
     Apply(Vec<Change>),
     Measure(Walk),
     Trail(Trail),
     Repeat(Walk),
     Distance,
+    Validate(Vec<Change>),
     Rows(Arc<Vec<u32>>),
     Deceive(Option<Box<ValueAttack>>),
-    Report(oneshot::Sender<Report>),
+    Report(oneshot::Sender<Report>, Option<Keep>),
     Quality(oneshot::Sender<Quality>),
     Add(Box<State>),
     Replace(Box<State>),
@@ -82,13 +86,8 @@ pub struct Evaluator {
 }
 
 impl Evaluator {
-    /// Starts the thread. The receiver gives the results in the order of the requests. With `keeps`, reports include
-    /// the parameters.
-    pub fn start(
-        task: Task,
-        manifest: &Manifest,
-        keeps: bool,
-    ) -> (Evaluator, mpsc::Receiver<Measured>) {
+    /// Starts the thread. The receiver gives the results in the order of the requests.
+    pub fn start(task: Task, manifest: &Manifest) -> (Evaluator, mpsc::Receiver<Measured>) {
         let manifest = manifest.clone();
         let (commands, inbox) = sync_channel(COMMANDS_MAX);
         let (results, outbox) = mpsc::channel(RESULTS_MAX);
@@ -99,7 +98,7 @@ impl Evaluator {
                     let learner = Learner::new(task, &manifest);
                     let finds_step = manifest.step_auto;
                     let value_attack = None;
-                    Worker { learner, value_attack, keeps, finds_step }.work(&inbox, &results);
+                    Worker { learner, value_attack, finds_step }.work(&inbox, &results);
                 });
             })
             .expect("the system can start a thread");
@@ -131,6 +130,11 @@ impl Evaluator {
         self.send(Command::Distance);
     }
 
+    /// Asks for the validation loss after the changes in `taken_back`.
+    pub fn validate(&self, taken_back: Vec<Change>) {
+        self.send(Command::Validate(taken_back));
+    }
+
     /// From now on, minibatches are drawn from these rows.
     pub fn set_rows(&self, rows: Arc<Vec<u32>>) {
         self.send(Command::Rows(rows));
@@ -142,9 +146,9 @@ impl Evaluator {
     }
 
     /// Asks for a report on the model, after everything that was sent so far.
-    pub fn report(&self) -> oneshot::Receiver<Report> {
+    pub fn report(&self, keep: Option<Keep>) -> oneshot::Receiver<Report> {
         let (reply, report) = oneshot::channel();
-        self.send(Command::Report(reply));
+        self.send(Command::Report(reply, keep));
         report
     }
 
@@ -225,8 +229,6 @@ struct Worker {
     learner: Learner,
     /// How the node lies about its slopes, if it does.
     value_attack: Option<Box<ValueAttack>>,
-    /// Whether reports include the parameters.
-    keeps: bool,
     /// Whether the members find the step size, instead of the user.
     finds_step: bool,
 }
@@ -271,6 +273,7 @@ impl Worker {
                     Measured::Slopes(walk, slopes)
                 }
                 Command::Distance => Measured::Distance(learner.distance()),
+                Command::Validate(taken_back) => Measured::Validated(learner.validate(&taken_back)),
                 Command::Trail(trail) => {
                     learner.trail(&trail);
                     continue;
@@ -283,8 +286,10 @@ impl Worker {
                     self.value_attack = value_attack;
                     continue;
                 }
-                Command::Report(reply) => {
-                    let _ = reply.send(self.report());
+                Command::Report(reply, keep) => {
+                    let report = self.report();
+                    keep.into_iter().for_each(|keep| keep(self.learner.state(), &report.test));
+                    let _ = reply.send(report);
                     continue;
                 }
                 Command::Quality(reply) => {
@@ -315,14 +320,12 @@ impl Worker {
     }
 
     fn report(&mut self) -> Report {
-        let test = self.learner.quality(Split::Test);
+        // Training is over, so another thread leaves this evaluator's pool and uses all cores.
+        let test =
+            std::thread::scope(|scope| scope.spawn(|| self.learner.quality(Split::Test)).join());
+        let test = test.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         let state = self.learner.state();
-        Report {
-            state_hash: state.hash(),
-            test,
-            out_of_range: self.learner.is_out_of_range(),
-            state: self.keeps.then(|| Arc::new(state.clone())),
-        }
+        Report { state_hash: state.hash(), test, out_of_range: self.learner.is_out_of_range() }
     }
 }
 
@@ -342,7 +345,7 @@ mod tests {
         let objective: Arc<dyn Objective> = Arc::new(Mlp::new(dataset, &[]));
         let base = State::from_base(objective.tensors(), objective.base(1)).unwrap();
         let task = Task { objective, rows: None, population, base, threads: 1 };
-        let (mut evaluator, mut results) = Evaluator::start(task, &Manifest::template(), true);
+        let (mut evaluator, mut results) = Evaluator::start(task, &Manifest::template());
         let (gradient, slots) = (Gradient::Backprop, [Slot(3)].into());
         let of = NodeId([2; 32]);
         let walk = Walk { round: Round(9), slots, of, rows: gradient, gradient, path: None };

@@ -16,19 +16,18 @@ use rumormill::message::Response;
 use rumormill::protocol::{Config, Entry, Event, Input, Output, Protocol};
 use rumormill::slope::Gradient;
 use rumormill::time::Time;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, error, info, warn};
 
-use crate::daemon::address_book::AddressBook;
 use crate::daemon::api::{Handle, Progress};
 use crate::daemon::course::Course;
-use crate::daemon::evaluator::{Evaluator, Measured, Quality};
+use crate::daemon::evaluator::{Evaluator, Measured, Report};
 use crate::daemon::fetch::{Begun, Fetch, FetchError};
 use crate::daemon::misbehave::Faults;
 use crate::daemon::models::{MODELS_MAX, Models, Named};
 use crate::daemon::peers::Peers;
 use crate::daemon::presence::Presence;
-use crate::daemon::setup::{DaemonError, Ending, Outcome, Setup};
+use crate::daemon::setup::{DaemonError, Ending, OnModel, Outcome, Setup};
 use crate::daemon::status::{Tracker, name_of};
 use crate::net::{Network, ResponseToken};
 use crate::storage::disk::{Disk, Done, Full, Outbox, Parcel};
@@ -39,9 +38,11 @@ use crate::storage::resume::{ModelUpdate, resume};
 mod address_book;
 pub mod api;
 pub mod budget;
+pub mod classes;
 pub mod control;
 pub mod course;
 mod curve;
+mod ending;
 pub mod evaluator;
 pub mod fetch;
 pub mod metrics;
@@ -60,9 +61,6 @@ pub mod view;
 
 /// Maximum time that a node waits until others have taken over its vote, after `rumormill leave`.
 const LEAVE_WAIT: Duration = Duration::from_secs(30);
-
-/// Maximum time for closing the network at the end.
-const CLOSE_WAIT: Duration = Duration::from_secs(3);
 
 /// Minimum time between two messages about catching up.
 const CATCH_UP_NEWS: Duration = Duration::from_secs(5);
@@ -105,6 +103,9 @@ pub(super) struct Work {
     gradient: Gradient,
     shards: Shards,
     labels: Arc<Vec<u16>>,
+    on_model: Option<OnModel>,
+    /// The report on the final model, once it was asked for.
+    report: Option<oneshot::Receiver<Report>>,
 }
 
 /// When the node ends.
@@ -147,7 +148,7 @@ impl Daemon {
         let layout = setup.task.base.layout().clone();
         let config = Config { parameters: layout.dim() as u64, ..config };
         let (named, told) = mpsc::channel(MODELS_MAX);
-        let (evaluator, measured) = Evaluator::start(setup.task, manifest, setup.keeps);
+        let (evaluator, measured) = Evaluator::start(setup.task, manifest);
         let restored = setup.entries.len();
         let resumed = Instant::now();
         let mut model_from = "base";
@@ -214,8 +215,10 @@ impl Daemon {
                 gradient,
                 shards: setup.shards,
                 labels: setup.labels,
+                on_model: setup.on_model,
+                report: None,
             },
-            course: setup.follows_course.then(|| Course::new(setup.course_files)),
+            course: setup.follows_course.then(|| Course::new(setup.course_files, setup.dataset)),
             peers: Peers::new(setup.neighbors, setup.directory.as_deref()),
             presence: Presence::default(),
             process,
@@ -313,6 +316,7 @@ impl Daemon {
                 break Ending::Stopped;
             }
             self.report_progress();
+            self.report_if_finished();
             self.follow_course();
             self.checkpoint_if_due();
             self.name_model_if_due();
@@ -376,74 +380,6 @@ impl Daemon {
         Duration::from_nanos(due.0).min(Duration::from_millis(500))
     }
 
-    pub(super) async fn finish(mut self, ending: Ending) -> Result<Outcome, DaemonError> {
-        // The peers must still get the last messages.
-        while !self.outbox.is_empty() {
-            let done = self.disk.next().await;
-            self.on_disk(done)?;
-        }
-        self.publish();
-        self.peers.book.iter_mut().for_each(AddressBook::write_now);
-        self.save_peers_if_due();
-        if self.models.checkpoints.is_some() && self.protocol.certified() > 0 {
-            self.checkpoint(|written| {
-                if let Err(error) = written {
-                    warn!("the checkpoint was not written: {error:#}");
-                }
-            });
-        }
-        let report = self.work.evaluator.report();
-        let missing = match ending {
-            Ending::Certified => String::new(),
-            _ => self.protocol.missing(),
-        };
-        let Ok(report) = report.await else {
-            return Err(DaemonError::Compute(self.work.evaluator.failure()));
-        };
-        let last = self.course.as_ref().and_then(|course| course.points.last());
-        if let Some(train_loss) = last.map(|last| last.train_loss) {
-            self.note_quality(Quality { train_loss, test: report.test, took: Duration::ZERO });
-        }
-        self.draw_course();
-        let (id, step) = (self.protocol.id(), self.protocol.step_size());
-        let peer_id = self.network.local_peer_id();
-        let edges = self.protocol.neighbors().edges();
-        let edges = edges.filter_map(|(node, fired, done)| Some((peer_of(node)?, fired, done)));
-        let edges = edges.collect();
-        let rounds = self.tracker.weighed.max(1) as f64;
-        let mean = |sums: &[f64]| sums.iter().map(|sum| sum / rounds).collect();
-        let (weights, trust) = (mean(&self.tracker.weights), mean(&self.tracker.trust));
-        let excluded = self.excluded_from().into_iter().collect();
-        let audit_scores = self.audit_scores();
-        let differing = self.differing();
-        self.disk.close().await?;
-        let (_, counters) = self.network.close(CLOSE_WAIT).await;
-        Ok(Outcome {
-            ending,
-            id,
-            peer_id,
-            origin: self.protocol.state().roster().origin(&id),
-            round: self.protocol.training().round().0,
-            certified: self.protocol.certified(),
-            members: self.protocol.state().roster().len(),
-            digest: self.protocol.digest().to_string(),
-            report,
-            stats: self.protocol.stats(),
-            counters,
-            edges,
-            missing,
-            weights,
-            trust,
-            excluded,
-            audit_scores,
-            gradient: self.work.gradient,
-            step,
-            fault: self.faults.fault,
-            next: self.models.next,
-            differing,
-        })
-    }
-
     fn on_disk(&mut self, done: Done<Found>) -> Result<(), DaemonError> {
         match done {
             Done::Written(entries) => {
@@ -486,6 +422,7 @@ impl Daemon {
         self.feed(match measured {
             Measured::Slopes(walk, slopes) => Input::Slopes { walk, slopes },
             Measured::Distance(distance) => Input::Distance(distance),
+            Measured::Validated(loss) => Input::Validated(loss),
         })
     }
 
@@ -552,6 +489,7 @@ impl Daemon {
             }
             Output::Measure(walk) => self.work.evaluator.measure(walk),
             Output::Distance => self.work.evaluator.distance(),
+            Output::Validate(taken_back) => self.work.evaluator.validate(taken_back),
             Output::Trail(trail) => self.work.evaluator.trail(trail),
             Output::Repeat(walk) => self.work.evaluator.repeat(walk),
             Output::Apply(changes) => self.work.evaluator.apply(changes),
@@ -660,6 +598,7 @@ impl Daemon {
             Event::Finished { digest } => {
                 let dropped = self.protocol.stats().dropped;
                 info!(%digest, dropped, "all rounds are certified");
+                self.length().note().iter().for_each(|note| info!("{note}"));
             }
         }
         Ok(())

@@ -6,11 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libp2p::{Multiaddr, PeerId};
+use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
 use rumormill::fault::Fault;
 use rumormill::id::{NodeId, Origin};
 use rumormill::learner::Task;
 use rumormill::manifest::{Manifest, ManifestError};
+use rumormill::objective::Evaluation;
+use rumormill::params::State;
 use rumormill::protocol::{Config, Stats};
 use rumormill::slope::Gradient;
 
@@ -38,6 +41,52 @@ pub enum Neighbors {
     },
 }
 
+/// The model that counts at the end of a node's training.
+pub struct FinalModel<'a> {
+    /// Its parameters.
+    pub state: &'a State,
+    /// Its quality on the held-out rows.
+    pub test: &'a Evaluation,
+    /// Number of rounds in it.
+    pub round: u64,
+    /// Whether all rounds of the run are certified.
+    pub is_finished: bool,
+    /// Whether this process has added rounds.
+    pub is_new: bool,
+}
+
+/// Gets the final model, in the evaluator's thread.
+pub type OnModel = Box<dyn FnOnce(FinalModel<'_>) + Send>;
+
+/// How long a run is, as far as it is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct RunLength {
+    /// Its rounds.
+    pub rounds: u64,
+    /// Whether it ends because the validation loss no longer fell.
+    pub stopped_early: bool,
+    /// Rounds in the model that counts, if later ones were taken back.
+    pub best_round: Option<u64>,
+}
+
+impl RunLength {
+    /// A line for people, if the validation loss has decided something.
+    pub(crate) fn note(&self) -> Option<String> {
+        match self.best_round {
+            Some(round) => Some(format!(
+                "the validation loss was lowest after round {round} of {}, so that model counts",
+                self.rounds
+            )),
+            None => self.stopped_early.then(|| {
+                format!(
+                    "the validation loss no longer fell, so the run ends after round {}",
+                    self.rounds
+                )
+            }),
+        }
+    }
+}
+
 /// Everything a node starts with.
 pub struct Setup {
     /// The run.
@@ -52,8 +101,10 @@ pub struct Setup {
     pub neighbors: Neighbors,
     /// What to train on.
     pub task: Task,
-    /// Whether the last report includes the parameters.
-    pub keeps: bool,
+    /// The data set, for the names of its classes and the unit of its targets.
+    pub dataset: Arc<Dataset>,
+    /// What gets the model as soon as the run is finished, or when the node ends before.
+    pub on_model: Option<OnModel>,
     /// How the training rows are distributed. Private shards go by roster position.
     pub shards: Shards,
     /// Labels of the training rows, for the shards.
@@ -103,7 +154,8 @@ impl Setup {
             network,
             neighbors,
             task: prepared.task,
-            keeps: false,
+            dataset: prepared.dataset,
+            on_model: None,
             shards: prepared.shards,
             labels,
             store: Store::memory(),
@@ -197,6 +249,8 @@ pub struct Outcome {
     pub round: u64,
     /// Heights certified.
     pub certified: u64,
+    /// How long the run is.
+    pub length: RunLength,
     /// Members.
     pub members: usize,
     /// Digest chain, hexadecimal.

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use rumormill::id::Origin;
+use rumormill::pace::Pace;
 use serde::{Deserialize, Serialize};
 
 use crate::daemon::Daemon;
-use crate::daemon::course::Point;
+use crate::daemon::classes::ClassReport;
+use crate::daemon::course::{Course, Point};
 use crate::daemon::status::name_of;
 
 /// A run, as a node sees it now.
@@ -20,7 +22,7 @@ pub struct View {
     pub data: String,
     /// Rounds closed.
     pub round: u64,
-    /// Rounds of the run.
+    /// Rounds of the run, as far as they are known. Zero if they are not.
     pub rounds: u64,
     /// Seconds since the node was started.
     pub seconds: f64,
@@ -28,6 +30,10 @@ pub struct View {
     pub seconds_left: Option<f64>,
     /// Loss and accuracy so far.
     pub points: Vec<Point>,
+    /// Precision, recall and confusion of the first classes, on held-out rows.
+    pub per_class: Option<ClassReport>,
+    /// For numbers to predict: the root mean square error on held-out rows, in their unit.
+    pub rmse: Option<f64>,
     /// Bytes of frames sent. In `local`, by all nodes.
     pub bytes_sent: u64,
     /// The members, in the order in which they joined.
@@ -68,12 +74,35 @@ pub enum MemberState {
 }
 
 impl Daemon {
+    /// Seconds from this round to the end, at the speed so far.
+    fn seconds_left(&self, round: u64, rounds: u64) -> Option<f64> {
+        let manifest = self.protocol.manifest();
+        let running_s = self.protocol.stats().running.as_secs_f64();
+        // The rounds of the first two heights have fewer steps.
+        let gradients = |round: u64| {
+            let short = round.min(2 * u64::from(manifest.rounds_per_height));
+            short as f64 * f64::from(Pace::first(manifest).usual)
+                + (round - short) as f64 * f64::from(manifest.local_steps)
+        };
+        let done = gradients(round) - gradients(self.life.first_round);
+        let by_rounds =
+            (done > 0.0).then(|| running_s / done * (gradients(rounds) - gradients(round)));
+        let stopping = self.protocol.state().stopping(manifest);
+        let by_time = manifest
+            .time_limit_s()
+            .map(|limit_s| (limit_s - running_s.max(stopping.elapsed_s())).max(0.0));
+        let ends_by_time = rounds < manifest.rounds_total() && !stopping.is_flat();
+        by_rounds.filter(|_| !ends_by_time).into_iter().chain(by_time).reduce(f64::min)
+    }
+
     pub(super) fn view(&self) -> View {
         let (manifest, roster) = (self.protocol.manifest(), self.protocol.state().roster());
-        let (round, rounds) = (self.protocol.training().round().0, manifest.rounds_total());
+        let (round, rounds) = (self.protocol.training().round().0, self.length().rounds);
         let seconds = self.life.started.elapsed().as_secs_f64();
-        let done = round.saturating_sub(self.life.first_round);
-        let left = (done > 0).then(|| seconds / done as f64 * (rounds - round) as f64);
+        let left = self.seconds_left(round, rounds);
+        // Before the first height, only the time says how long such a run is.
+        let is_known = manifest.time_limit_ms == 0 || self.protocol.certified() > 0;
+        let rounds = if is_known { rounds } else { 0 };
         let mut here = None;
         let members = self.member_lines().into_iter().zip(0..);
         let active = self.protocol.state().active(self.protocol.manifest());
@@ -107,6 +136,8 @@ impl Daemon {
             seconds,
             seconds_left: left.filter(|_| !self.protocol.is_finished()),
             points: self.course.as_ref().map(|course| course.points.clone()).unwrap_or_default(),
+            per_class: self.course.as_ref().and_then(|course| course.classes.clone()),
+            rmse: self.course.as_ref().and_then(Course::rmse),
             bytes_sent: self.protocol.stats().bytes_sent,
             links: links.collect(),
             members,
@@ -129,6 +160,14 @@ impl View {
             }
         }
         Some(all)
+    }
+
+    /// How far the run is.
+    pub(crate) fn progress(&self) -> String {
+        match self.rounds {
+            0 => format!("round {}", self.round),
+            rounds => format!("round {} of {rounds}", self.round),
+        }
     }
 
     /// The last measurement, for one line of text.

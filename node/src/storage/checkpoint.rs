@@ -17,7 +17,6 @@ use rumormill::manifest::Manifest;
 use rumormill::params::{Layout, State, Tensor};
 use rumormill::tensors::{Announced, Dtype, PIECE_LEN, TensorsError, TensorsFile, header};
 
-use crate::storage::checkpoint;
 use crate::storage::file::{hex, write_atomically_with};
 
 /// Name of a node's own checkpoint in its data directory.
@@ -179,18 +178,23 @@ pub fn base_path(directory: &Path, height: u64) -> PathBuf {
     directory.join(format!("base-{height}.safetensors"))
 }
 
-/// Reads the base model of a run that continues another one.
-pub(crate) fn base_of(
-    path: &Path,
-    run: &Manifest,
-    base: &rumormill::params::State,
-) -> Result<rumormill::params::State> {
-    let read = checkpoint::read(path, run.run_id(), base).context("node.base")?;
-    tracing::debug!(
-        hash = hex(&read.state.hash()),
-        "the run continues from the model of another run"
-    );
-    Ok(read.state)
+/// Writes the base model of a run that begins with an earlier model. Returns a path that is right in any folder.
+pub(crate) fn write_base(path: &Path, run: &Manifest, base: &State) -> Result<PathBuf> {
+    let run = run.run_id();
+    write(path, &CheckpointId { run, height: 0, round: 0, chain: ChainDigest::start(&run) }, base)?;
+    std::fs::canonicalize(path).with_context(|| path.display().to_string())
+}
+
+/// Reads such a base model. It has the tensors of `layout`, with LSBs of its own.
+pub(crate) fn read_base(path: &Path, run: &Manifest, layout: &Layout) -> Result<State> {
+    let open = || File::open(path).with_context(|| format!("cannot read {}", path.display()));
+    let own_layout = TensorsFile::open(open()?).ok().and_then(|file| {
+        let lsbs: Result<Vec<i32>, _> =
+            file.about("lsb_log2")?.split(' ').map(str::parse).collect();
+        layout.with_lsbs(&lsbs.ok()?)
+    });
+    let read = decode(open()?, run.run_id(), own_layout.as_ref().unwrap_or(layout));
+    Ok(read.with_context(|| path.display().to_string())?.state)
 }
 
 /// Path of the checkpoint in a data directory.

@@ -132,9 +132,16 @@ fn scaling(dataset: &Dataset) -> (Value, Value) {
 }
 
 fn laid_out(state: &State) -> Result<Vec<(String, ArrayD<f32>)>> {
-    let tensors = state.layout().tensors();
     let mut all = vec![0.0; state.layout().dim()];
     state.write(None, &mut all);
+    as_in_pytorch(state.layout().tensors(), &all)
+}
+
+/// One value per parameter, with PyTorch's names and in its order.
+pub(super) fn as_in_pytorch<T: Clone>(
+    tensors: &[Tensor],
+    all: &[T],
+) -> Result<Vec<(String, ArrayD<T>)>> {
     let channels = tensors.iter().find(|tensor| tensor.name == "conv1.bias").map(|of| of.len);
     let laid_out = |tensor: &Tensor| {
         let values = all[tensor.offset..][..tensor.len].to_vec();

@@ -4,15 +4,12 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ndarray::{Array1, Array2, Array3, ArrayD, ArrayView1, Axis, Ix1, Ix2, Ix4};
-use rumormill::data::{Dataset, Features, Head};
-use rumormill::params::State;
+use rumormill::data::{Features, Head};
 use safetensors::SafeTensors;
 use serde::de::DeserializeOwned;
 
-use crate::storage::export::{Provenance, encode};
-
 /// The weights of a layer, and its biases.
-type Layer = (ArrayD<f32>, Array1<f32>);
+pub(super) type Layer = (ArrayD<f32>, Array1<f32>);
 
 /// A trained model in PyTorch's layout.
 #[derive(Debug)]
@@ -47,6 +44,11 @@ impl Exported {
     /// There is no such file, or rumormill did not write it.
     pub fn read(path: &Path) -> Result<Exported> {
         let path = &if path.is_dir() { path.join("model.safetensors") } else { path.to_owned() };
+        ensure!(
+            path.extension().is_none_or(|end| end != "onnx"),
+            "{} is for ONNX Runtime; name the folder of the export, or its model.safetensors",
+            path.display()
+        );
         let bytes =
             std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
         Exported::parse(&bytes).with_context(|| path.display().to_string())
@@ -56,21 +58,13 @@ impl Exported {
     ///
     /// # Errors
     /// It is a language model.
-    pub(super) fn raw(origin: &Provenance, dataset: &Dataset, state: &State) -> Result<Exported> {
-        Exported::parse(&encode(origin, dataset, state)?)
-    }
-
-    /// The same, but it reads the features of a loaded data set.
-    ///
-    /// # Errors
-    /// It is a language model.
-    pub fn of(origin: &Provenance, dataset: &Dataset, state: &State) -> Result<Exported> {
-        let model = Exported::raw(origin, dataset, state)?;
-        Ok(match dataset.train.features {
-            Features::U8 { .. } => model,
-            // The data set has scaled them already.
-            _ => Exported { scale: vec![1.0], offset: vec![0.0], ..model },
-        })
+    #[cfg(test)]
+    pub(super) fn raw(
+        origin: &super::export::Provenance,
+        dataset: &rumormill::data::Dataset,
+        state: &rumormill::params::State,
+    ) -> Result<Exported> {
+        Exported::parse(&super::export::encode(origin, dataset, state)?)
     }
 
     fn parse(bytes: &[u8]) -> Result<Exported> {

@@ -1,4 +1,4 @@
-//! The models of local runs. Each run has a folder of its own, with its model, its curve and its numbers.
+//! The models of finished runs. Each run has a folder of its own, with its model, its curve and its numbers.
 //!
 //! `local` leads to the folder of the last run. Older programs had only this one.
 
@@ -94,6 +94,19 @@ impl RunFolder {
         name_of(&self.path)
     }
 
+    /// Takes the files that `write` puts into a new folder.
+    ///
+    /// # Errors
+    /// Those of `write`, or the system refused.
+    pub fn fill(&self, write: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+        let unfinished = self.path.join("unfinished");
+        write(&unfinished)?;
+        for file in std::fs::read_dir(&unfinished)?.collect::<io::Result<Vec<_>>>()? {
+            std::fs::rename(file.path(), self.path.join(file.file_name()))?;
+        }
+        Ok(std::fs::remove_dir(unfinished)?)
+    }
+
     /// Notes that the run has ended.
     ///
     /// # Errors
@@ -129,6 +142,13 @@ pub fn kept(home: &Path) -> Vec<Kept> {
     all.into_iter().filter(|run| run.path.join(MODEL).is_file()).collect()
 }
 
+/// The name of the last run, if it has ended without a model: it was killed, the disk was full, or its model was too large.
+pub fn last_without_model(home: &Path) -> Option<String> {
+    let last = std::fs::read_link(home.join("local")).ok().filter(|path| path.is_dir())?;
+    let is_whole = [MODEL, ABOUT].iter().all(|name| last.join(name).exists());
+    (!is_whole && DirectoryLock::acquire(&last).is_ok()).then(|| name_of(&last))
+}
+
 /// Removes the model with this name.
 ///
 /// # Errors
@@ -153,7 +173,10 @@ fn ended(all: &Path) -> Vec<Kept> {
         Some(Kept { about: about(&path)?, bytes, path })
     };
     let mut runs: Vec<Kept> = folders.filter_map(|folder| run(folder.path())).collect();
-    runs.sort_by_key(|run| std::cmp::Reverse((run.about.ended, run.name())));
+    // Several runs may end within a second.
+    let written =
+        |run: &Kept| run.path.join(ABOUT).metadata().and_then(|file| file.modified()).ok();
+    runs.sort_by_cached_key(|run| std::cmp::Reverse((run.about.ended, written(run), run.name())));
     runs
 }
 

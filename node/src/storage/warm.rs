@@ -1,123 +1,195 @@
 //! Begins a run with an earlier model, on the same or on other rows.
 //!
 //! A model reads scaled features, and each data set has scales of its own. So the first layer is changed, and for numbers the last
-//! one. On the same row, the new model says the same as the earlier one.
+//! one. On the same row, the new model says the same as the earlier one. New words and classes begin without weight.
 
 use anyhow::{Result, bail, ensure};
-use ndarray::{Array1, Array2, Ix2};
-use rumormill::data::{Dataset, Features};
-use rumormill::params::TensorSpec;
+use ndarray::{Array1, Array2, ArrayView2, Ix2};
+use rumormill::data::kind::Kind;
+use rumormill::data::{Dataset, Features, Head};
+use rumormill::params::Layout;
 
-use super::exported::Exported;
+use super::export::as_in_pytorch;
+use super::exported::{Exported, Layer};
 
-/// The parameters of these tensors, so that the model says what `earlier` says.
+/// The parameters of this layout, so that the model says what `earlier` says.
 ///
 /// # Errors
-/// The data set has other columns or classes than the model, or the model is of another kind.
-pub fn parameters(
-    earlier: &Exported,
-    dataset: &Dataset,
-    tensors: &[TensorSpec],
-) -> Result<Vec<f32>> {
+/// The data set has other columns than the model, or the model is of another kind.
+pub fn parameters(earlier: &Exported, dataset: &Dataset, layout: &Layout) -> Result<Vec<f32>> {
+    let mut layers = earlier.layers.clone();
+    let last = layers.len() - 1;
+    let inputs = inputs(earlier, dataset)?;
+    // Images of the same kind have nearly the same scale, so a convolution stays as it is.
+    if let Ok(weight) = layers[0].0.view().into_dimensionality::<Ix2>() {
+        layers[0] = first_layer(earlier, dataset, &inputs, weight, &layers[0].1);
+    }
+    layers[last] = last_layer(
+        earlier,
+        dataset,
+        layers[last].0.view().into_dimensionality()?,
+        &layers[last].1,
+    )?;
+    let places = as_in_pytorch(layout.tensors(), &(0..layout.dim()).collect::<Vec<usize>>())?;
+    let tensors = layers.iter().flat_map(|(weight, bias)| [weight.view(), bias.view().into_dyn()]);
+    let mut parameters = vec![0.0; layout.dim()];
+    for ((_, places), values) in places.iter().zip(tensors) {
+        // Logistic regression may have no bias.
+        let fits =
+            layout.tensors().len().div_ceil(2) == layers.len() && places.shape() == values.shape();
+        ensure!(fits, "the model is {}; leave --model out, or name the same one", earlier.model);
+        places.iter().zip(values).for_each(|(place, value)| parameters[*place] = *value);
+    }
+    Ok(parameters)
+}
+
+/// A warning, if the new rows lack classes or words of the earlier model.
+pub fn forgotten(earlier: &Exported, dataset: &Dataset) -> Option<String> {
+    let classes = earlier.classes.iter().filter(|class| !dataset.class_names.contains(class));
+    let mut lost: Vec<String> = classes.map(|class| format!("the class {class:?}")).collect();
+    for (column, name) in earlier.head.names.iter().enumerate() {
+        let Some(ours) = dataset.head.names.iter().position(|other| other == name) else {
+            continue;
+        };
+        if let [Kind::Words(known), Kind::Words(words)] =
+            [kind(&earlier.head, column), kind(&dataset.head, ours)]
+        {
+            lost.extend(
+                known
+                    .iter()
+                    .filter(|word| !words.contains(word))
+                    .map(|word| format!("{word:?} in column {name:?}")),
+            );
+        }
+    }
+    let more = if lost.len() > 5 { ", …" } else { "" };
+    lost.truncate(5);
+    (!lost.is_empty()).then(|| {
+        format!(
+            "the new model forgets what its rows lack: {}{more}; add such rows to keep it",
+            lost.join(", ")
+        )
+    })
+}
+
+fn kind(head: &Head, column: usize) -> &Kind {
+    head.kinds.get(column).unwrap_or(&Kind::Number)
+}
+
+/// How a feature of the earlier model follows from those of the data set, both before they are scaled.
+#[derive(Clone, Copy)]
+enum Input {
+    Same(usize),
+    /// One minus this feature: the first of two words.
+    Opposite(usize),
+    Constant(f64),
+}
+
+fn inputs(earlier: &Exported, dataset: &Dataset) -> Result<Vec<Input>> {
     let (ours, theirs) = (&dataset.head, &earlier.head);
-    let differs = |at: &usize| ours.kinds.get(*at) != theirs.kinds.get(*at);
-    if ours.names == theirs.names
-        && let Some(at) = (0..ours.names.len()).find(differs)
+    if (&ours.names, &ours.kinds, dataset.features)
+        == (&theirs.names, &theirs.kinds, earlier.features)
     {
-        bail!(
-            "column {:?} holds other words or values than the rows of the earlier model",
-            ours.names[at]
-        );
+        return Ok((0..dataset.features).map(Input::Same).collect());
     }
     ensure!(
-        dataset.features == earlier.features
-            && (ours.names == theirs.names)
-            && ours.kinds == theirs.kinds,
-        "the model was trained on other columns: {}",
-        if theirs.names.is_empty() {
-            format!("{} features", earlier.features)
-        } else {
-            theirs.names.join(", ")
-        }
+        !theirs.names.is_empty(),
+        "the model was trained on other columns: {} features",
+        earlier.features
     );
-    let mut layers = Vec::new();
-    for (weight, bias) in &earlier.layers {
-        let Ok(weight) = weight.view().into_dimensionality::<Ix2>() else {
-            bail!("a run cannot begin with a model of the kind {}", earlier.model);
+    let mut inputs = Vec::new();
+    for (column, name) in
+        theirs.names.iter().enumerate().filter(|(column, _)| kind(theirs, *column).features() > 0)
+    {
+        let Some(place) = ours.names.iter().position(|other| other == name) else {
+            bail!("the model was trained on other columns: {}", theirs.names.join(", "));
         };
-        layers.push((weight.to_owned(), bias.clone()));
+        let first: usize = (0..place).map(|before| kind(ours, before).features()).sum();
+        match (kind(theirs, column), kind(ours, place)) {
+            (was @ Kind::Words(known), is @ Kind::Words(words)) => {
+                let skipped = words.len() - is.features();
+                let input = |word: &String| match words.iter().position(|other| other == word) {
+                    None => Input::Constant(0.0),
+                    Some(_) if words.len() == 1 => Input::Constant(1.0),
+                    Some(index) if index < skipped => Input::Opposite(first),
+                    Some(index) => Input::Same(first + index - skipped),
+                };
+                inputs.extend(known[known.len() - was.features()..].iter().map(input));
+            }
+            (was, is) if was == is => inputs.push(Input::Same(first)),
+            _ => bail!(
+                "column {name:?} holds another kind of values than for the earlier model; `rumormill look` shows it"
+            ),
+        }
     }
-    let Some((weight, bias)) = layers.first_mut() else { bail!("the model has no layers") };
-    rescale_inputs(earlier, dataset, weight, bias);
-    let Some((weight, bias)) = layers.last_mut() else { bail!("the model has no layers") };
+    ensure!(inputs.len() == earlier.features, "its columns do not fit its weights");
+    Ok(inputs)
+}
+
+/// The first layer for the features of this data set.
+fn first_layer(
+    earlier: &Exported,
+    dataset: &Dataset,
+    inputs: &[Input],
+    weight: ArrayView2<'_, f32>,
+    bias: &Array1<f32>,
+) -> Layer {
+    let (mut new_weight, mut new_bias) =
+        (Array2::zeros((bias.len(), dataset.features)), bias.clone());
+    for (feature, (column, input)) in weight.columns().into_iter().zip(inputs).enumerate() {
+        let [scale, offset] =
+            [&earlier.scale, &earlier.offset].map(|list| list[feature.min(list.len() - 1)]);
+        let (place, scale, offset) = match *input {
+            Input::Same(place) => (place, scale, offset),
+            Input::Opposite(place) => (place, -scale, offset + scale),
+            Input::Constant(value) => {
+                new_bias.scaled_add((scale * value + offset) as f32, &column);
+                continue;
+            }
+        };
+        let (to_scale, to_offset) = match dataset.train.features {
+            Features::U8 { scale, offset, .. } => (scale.into(), offset.into()),
+            _ => dataset.columns.get(place).copied().unwrap_or((1.0, 0.0)),
+        };
+        // If all rows have the same value, the data set reads it as 0, the mean of the earlier rows.
+        if to_scale != 0.0 {
+            let ratio = scale / to_scale;
+            new_bias.scaled_add((offset - ratio * to_offset) as f32, &column);
+            new_weight.column_mut(place).scaled_add(ratio as f32, &column);
+        }
+    }
+    (new_weight.into_dyn(), new_bias)
+}
+
+/// The last layer for the targets or classes of this data set.
+fn last_layer(
+    earlier: &Exported,
+    dataset: &Dataset,
+    weight: ArrayView2<'_, f32>,
+    bias: &Array1<f32>,
+) -> Result<Layer> {
     match (earlier.target, dataset.target) {
         (Some((scale, offset)), Some((to_scale, to_offset))) if scale != 0.0 => {
             let ratio = to_scale / scale;
-            weight.mapv_inplace(|value| (f64::from(value) * ratio) as f32);
-            bias.mapv_inplace(|value| ((f64::from(value) - offset) * ratio + to_offset) as f32);
+            let bias = bias.mapv(|value| ((f64::from(value) - offset) * ratio + to_offset) as f32);
+            Ok((weight.mapv(|value| (f64::from(value) * ratio) as f32).into_dyn(), bias))
         }
-        (None, None) => (*weight, *bias) = in_order(earlier, dataset, weight, bias)?,
-        _ => bail!(
-            "the model predicts {}",
-            if earlier.target.is_some() { "numbers" } else { "classes" }
-        ),
-    }
-    let all = layers.iter().flat_map(|(weight, bias)| {
-        // A row per input, as the objective has them.
-        let weight = weight.t().iter().copied().collect::<Vec<f32>>();
-        [weight, bias.to_vec()]
-    });
-    let all: Vec<Vec<f32>> = all.collect();
-    let fits =
-        all.len() == tensors.len() && all.iter().zip(tensors).all(|(of, is)| of.len() == is.len());
-    ensure!(fits, "the model is {}; leave --model out, or name the same one", earlier.model);
-    Ok(all.concat())
-}
-
-/// Changes the first layer, so that it reads the features of this data set.
-fn rescale_inputs(
-    earlier: &Exported,
-    dataset: &Dataset,
-    weight: &mut Array2<f32>,
-    bias: &mut Array1<f32>,
-) {
-    if matches!(dataset.train.features, Features::U8 { .. }) {
-        return;
-    }
-    let of = |list: &[f64], at: usize| list[if list.len() == 1 { 0 } else { at }];
-    for (at, mut column) in weight.columns_mut().into_iter().enumerate() {
-        let (scale, offset) = (of(&earlier.scale, at), of(&earlier.offset, at));
-        let (to_scale, to_offset) = dataset.columns.get(at).copied().unwrap_or((1.0, 0.0));
-        if to_scale == 0.0 {
-            // All rows have the same value here, and the data set reads it as 0, the mean of the earlier rows.
-            continue;
+        (None, None) if dataset.class_names == earlier.classes => {
+            Ok((weight.to_owned().into_dyn(), bias.clone()))
         }
-        let ratio = scale / to_scale;
-        for (value, bias) in column.iter_mut().zip(bias.iter_mut()) {
-            *bias += (f64::from(*value) * (offset - ratio * to_offset)) as f32;
-            *value = (f64::from(*value) * ratio) as f32;
+        (None, None) => {
+            let place = |class: &String| earlier.classes.iter().position(|known| known == class);
+            let places: Vec<Option<usize>> = dataset.class_names.iter().map(place).collect();
+            let fits = bias.len() == earlier.classes.len() && places.iter().any(Option::is_some);
+            ensure!(fits, "the model knows other classes: {}", earlier.classes.join(", "));
+            let value = |(class, input): (usize, usize)| {
+                places[class].map_or(0.0, |place| weight[[place, input]])
+            };
+            let bias = places.iter().map(|place| place.map_or(0.0, |place| bias[place])).collect();
+            Ok((Array2::from_shape_fn((places.len(), weight.ncols()), value).into_dyn(), bias))
         }
-    }
-}
-
-/// The outputs in the order of the data set's classes.
-fn in_order(
-    earlier: &Exported,
-    dataset: &Dataset,
-    weight: &Array2<f32>,
-    bias: &Array1<f32>,
-) -> Result<(Array2<f32>, Array1<f32>)> {
-    if dataset.class_names == earlier.classes {
-        return Ok((weight.clone(), bias.clone()));
-    }
-    let place = |class: &String| earlier.classes.iter().position(|known| known == class);
-    let places: Option<Vec<usize>> = dataset.class_names.iter().map(place).collect();
-    match places.filter(|places| bias.len() == earlier.classes.len() && places.len() == bias.len())
-    {
-        Some(places) => {
-            Ok((weight.select(ndarray::Axis(0), &places), bias.select(ndarray::Axis(0), &places)))
-        }
-        None => bail!("the model knows other classes: {}", earlier.classes.join(", ")),
+        (Some(_), _) => bail!("the model predicts numbers"),
+        (None, _) => bail!("the model predicts classes"),
     }
 }
 
@@ -142,7 +214,15 @@ mod tests {
             };
             format!("{},{},{y}\n", row * 7 % 31, row)
         };
-        let text = format!("x,z,y\n{}", rows.map(row).collect::<String>());
+        table(format!("x,z,y\n{}", rows.map(row).collect::<String>()), content)
+    }
+
+    fn base_model(model: &str, dataset: &Arc<Dataset>) -> State {
+        let objective = build(&model.parse().unwrap(), Arc::clone(dataset)).unwrap();
+        State::from_base(objective.tensors(), objective.base(3)).unwrap()
+    }
+
+    fn table(text: String, content: Content) -> Arc<Dataset> {
         let source = DataSource {
             data: "t.csv".into(),
             test: None,
@@ -163,7 +243,7 @@ mod tests {
             let origin = Provenance { run: String::new(), round: 0, model: model.into() };
             let earlier = Exported::raw(&origin, &first, &state).unwrap();
             let objective = build(&spec, Arc::clone(&second)).unwrap();
-            let base = parameters(&earlier, &second, &objective.tensors()).unwrap();
+            let base = parameters(&earlier, &second, state.layout()).unwrap();
             let again = State::from_base(objective.tensors(), base).unwrap();
             let again = Exported::raw(&origin, &second, &again).unwrap();
             for row in [[1.0, 25.0], [30.0, 80.0]] {
@@ -174,8 +254,29 @@ mod tests {
             assert!(
                 objective.quality(&state, Split::Test, &mut Scratch::default()).loss.is_finite()
             );
-            let wrong = parameters(&earlier, &second, &objective.tensors()[1..]).unwrap_err();
+            let wider = base_model(&format!("{model}0"), &second);
+            let wrong = parameters(&earlier, &second, wider.layout()).unwrap_err();
             assert!(wrong.to_string().contains(model), "{wrong}");
         }
+    }
+
+    #[test]
+    fn with_other_words_the_model_says_the_same_of_those_that_stay() {
+        let trees = |words: &[&str]| {
+            let row =
+                |row: usize| format!("{},{},{}\n", words[row % words.len()], row * 7 % 31, row % 5);
+            table(format!("tree,x,y\n{}", (0..60).map(row).collect::<String>()), Content::Classes)
+        };
+        let (first, second) = (trees(&["ash", "elm", "fir"]), trees(&["elm", "oak"]));
+        let origin = Provenance { run: String::new(), round: 0, model: "mlp:5".into() };
+        let earlier = Exported::raw(&origin, &first, &base_model("mlp:5", &first)).unwrap();
+        let base = parameters(&earlier, &second, base_model("mlp:5", &second).layout()).unwrap();
+        let tensors = build(&"mlp:5".parse().unwrap(), Arc::clone(&second)).unwrap().tensors();
+        let again =
+            Exported::raw(&origin, &second, &State::from_base(tensors, base).unwrap()).unwrap();
+        let said =
+            |model: &Exported, row: &[f64]| format!("{:.3?}", model.predict_row(row).unwrap());
+        assert_eq!(said(&earlier, &[0.0, 1.0, 0.0, 9.0]), said(&again, &[0.0, 9.0]));
+        assert!(forgotten(&earlier, &second).unwrap().contains("\"ash\" in column \"tree\""));
     }
 }

@@ -123,9 +123,9 @@ impl Weights {
             });
             read.map_err(|source| FolderError::Read { path: self.path.clone(), source })?;
         }
-if is_nonlinear {
-bytes = nonlinear::to_q8_0(&bytes);
-}
+        if is_nonlinear {
+            bytes = nonlinear::to_q8_0(&bytes);
+        }
         let (&width, outer) = shape.split_last().expect("a tensor has a dimension");
         let shape = match paired {
             // A bias has one value per row.

@@ -78,7 +78,7 @@ impl Neighbors {
         let Some(link) = self.all.remove(&peer) else { return };
         // A neighbor that never exchanged anything may be leaving just now.
         let exchanged = link.has_exchanged() && !link.has_offended();
-        if exchanged && link.certified() < run.rules.manifest.heights() {
+        if exchanged && link.certified() < deciding.state().heights(&run.rules.manifest) {
             self.cut_off.insert(peer, now);
         }
         self.cut_off.retain(|peer, _| deciding.origin(peer).is_some());

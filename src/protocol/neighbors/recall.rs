@@ -108,7 +108,7 @@ impl Neighbors {
             recall.is_cleared =
                 recall.answered_at.is_some_and(|at| now >= at + run.config.quarantine);
         }
-        let is_finished = mine == run.rules.manifest.heights();
+        let is_finished = mine == deciding.state().heights(&run.rules.manifest);
         let open = || deciding.open().filter(|height| deciding.ledger(*height).is_some());
         if is_finished || (level && open().all(|height| self.is_recalled(run, deciding, height))) {
             self.recall = None;

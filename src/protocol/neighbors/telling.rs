@@ -80,7 +80,8 @@ impl Neighbors {
         link.exchanges.quiet =
             if empty && exchange.have.is_empty() { link.exchanges.quiet + 1 } else { 0 };
         let certified = deciding.certified();
-        let has_ended = certified == run.rules.manifest.heights() && !link.has_heard_of(certified);
+        let has_ended = certified == deciding.state().heights(&run.rules.manifest)
+            && !link.has_heard_of(certified);
         if stage != Stage::Close || !empty || has_ended {
             self.dispatch(run, deciding, peer, exchange, segments, out);
         }

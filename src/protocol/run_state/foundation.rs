@@ -76,7 +76,7 @@ impl Foundation {
         if !numbers.eq(base.saturating_sub(state.outcomes.len() as u64)..base) {
             return Err("what a height follows from is missing");
         }
-        if !state.outcomes.iter().all(|outcome| outcome.is_plausible(roster_len)) {
+        if !state.outcomes.iter().all(|outcome| outcome.is_plausible(rules, roster_len)) {
             return Err("a height's scale, step, audits or reputation are impossible");
         }
         Ok(())

@@ -8,15 +8,16 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode, impl_borrow_decode};
 
 use super::super::rules::Rules;
-use super::{Certified, HeightSettings, RunState};
+use super::{Certified, HeightSettings, Records, RunState};
 use crate::audit::Sample;
-use crate::id::{Origin, Round};
+use crate::id::Origin;
 use crate::lb8;
 use crate::ledger::Ledger;
 use crate::pace::{self, Pace};
-use crate::round::{RoundUpdate, Walked, schedule};
+use crate::round::{RoundUpdate, Walked};
 use crate::selection::Reputation;
 use crate::step::{self, Lengths};
+use crate::stopping::{self, Stopping};
 
 /// Bounds of the step size, as in the manifest.
 const STEP_MIN: f64 = 1.0 / (1 << 24) as f64;
@@ -36,6 +37,8 @@ pub(super) struct Outcome {
     pub(super) lengths: Lengths,
     /// The numbers of local steps in the height after next.
     pub(super) pace: Pace,
+    /// When the run ends, if that can be early.
+    pub(super) stopping: Option<Stopping>,
     /// What the audits in this height found.
     pub(super) audits: Vec<Sample>,
     /// Members that are suspected after the audits up to this height. Their records of the height after next have no weight.
@@ -62,15 +65,20 @@ impl Outcome {
         }
         let scale = lb8::scale_exponent(&mut magnitudes).unwrap_or(settings.exponent);
         let add = |sum, (round, update): &(u64, Arc<RoundUpdate>)| {
-            with_update(sum, rules, *round, settings.step, update)
+            with_update(sum, rules, settings.step_in(*round), update)
         };
+        let pace = next_pace(rules, records.ledger);
         Outcome {
             height: settings.height,
             quotas: counts.into_iter().map(quota).collect(),
             exponent_next: scale.clamp(settings.exponent - 2, settings.exponent + 2).clamp(-60, 60),
-            step_next: next_step(state, rules, settings, records.ledger),
+            step_next: next_step(state, rules, records),
             lengths: certified.updates.iter().fold(state.lengths(), add),
-            pace: next_pace(rules, records.ledger),
+            stopping: rules
+                .manifest
+                .may_stop_early()
+                .then(|| next_stopping(state, rules, records, &pace)),
+            pace,
             audits: state.samples(rules, certified),
             suspected: Vec::new(),
             reputation: reputation(state, settings, certified.updates),
@@ -78,8 +86,9 @@ impl Outcome {
     }
 
     /// Whether these numbers are possible in a run with this number of members.
-    pub(super) fn is_plausible(&self, roster_len: usize) -> bool {
-        self.suspected.windows(2).all(|pair| pair[0] < pair[1])
+    pub(super) fn is_plausible(&self, rules: &Rules, roster_len: usize) -> bool {
+        self.stopping.is_none_or(|stopping| stopping.is_plausible(&rules.manifest, self.height))
+            && self.suspected.windows(2).all(|pair| pair[0] < pair[1])
             && self.suspected.last().is_none_or(|last| last.index() < roster_len)
             && (-60..=60).contains(&self.exponent_next)
             && (0.0..=STEP_MAX).contains(&self.step_next)
@@ -98,19 +107,15 @@ fn quota(mut counts: Vec<u32>) -> u32 {
     median.max(counts.last().map_or(0, |&most| most.min(1)))
 }
 
-/// Adds the length of a round's update. `step` is the step size of its height, before the schedule.
+/// Adds the length of a round's update. `step` is the step size of this round.
 pub(in crate::protocol) fn with_update(
     sum: Lengths,
     rules: &Rules,
-    round: u64,
     step: f64,
     update: &RoundUpdate,
 ) -> Lengths {
     let manifest = &rules.manifest;
-    let scheduled = match manifest.has_local_steps() {
-        true => step * schedule(manifest, Round(round)),
-        false => 0.0,
-    };
+    let scheduled = if manifest.has_local_steps() { step } else { 0.0 };
     sum.with(update.length(manifest.frames().pages).1, scheduled)
 }
 
@@ -130,8 +135,8 @@ fn next_pace(rules: &Rules, ledger: &Ledger) -> Pace {
 }
 
 /// The step size of the height after next.
-fn next_step(state: &RunState, rules: &Rules, settings: &HeightSettings, ledger: &Ledger) -> f64 {
-    let manifest = &rules.manifest;
+fn next_step(state: &RunState, rules: &Rules, records: &Records<'_>) -> f64 {
+    let (manifest, settings) = (&rules.manifest, records.settings);
     let after = state.step_of(manifest, settings.height + 1);
     let most = match (manifest.step_auto, manifest.has_local_steps()) {
         (true, true) => step::longest(&manifest.model, state.step_of(manifest, 0)).min(STEP_MAX),
@@ -140,14 +145,22 @@ fn next_step(state: &RunState, rules: &Rules, settings: &HeightSettings, ledger:
         (false, true) => after,
         (false, false) => return after,
     };
-    let weightless = state.weightless(settings);
-    let origins = (0..settings.roster_len as u16).map(Origin);
-    let counted = origins.filter(|origin| weightless.binary_search(origin).is_err());
-    let said = counted.filter_map(|origin| {
-        let segment = ledger.segment(origin)?;
-        segment.bytes.get(segment.records(settings.limits)).copied()
-    });
+    let said = records.reports().filter_map(|report| report.first().copied());
     step::next(settings.step, after, said).clamp(STEP_MIN.min(most), most)
+}
+
+/// When the run ends, by the losses and times that members have reported.
+fn next_stopping(state: &RunState, rules: &Rules, records: &Records<'_>, pace: &Pace) -> Stopping {
+    let (manifest, settings) = (&rules.manifest, records.settings);
+    let decode = |report: &[u8]| stopping::Report::decode(report.get(rules.before_stopping()..)?);
+    let reports: Vec<_> = records.reports().filter_map(decode).collect();
+    let median = stopping::Report::median(&reports, manifest.faulty_of(records.reports().count()));
+    state.stopping(manifest).next(
+        manifest,
+        settings.height,
+        median,
+        [settings.pace.usual, pace.usual],
+    )
 }
 
 /// How members agreed with each other in all rounds up to this height.
@@ -168,6 +181,9 @@ fn reputation(
 /// Stands before what only runs with local steps have. Other runs have a sum of squares there, which is not negative.
 const LOCAL_STEPS: f64 = -1.0;
 
+/// The same for runs that can end early.
+const STOPPING: f64 = -2.0;
+
 impl Encode for Outcome {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         self.height.encode(encoder)?;
@@ -178,6 +194,10 @@ impl Encode for Outcome {
             LOCAL_STEPS.encode(encoder)?;
             self.pace.encode(encoder)?;
             self.lengths.unscaled.encode(encoder)?;
+        }
+        if let Some(stopping) = &self.stopping {
+            STOPPING.encode(encoder)?;
+            stopping.encode(encoder)?;
         }
         self.lengths.squares.encode(encoder)?;
         self.audits.encode(encoder)?;
@@ -199,6 +219,11 @@ impl<Context> Decode<Context> for Outcome {
             lengths.unscaled = Decode::decode(decoder)?;
             lengths.squares = Decode::decode(decoder)?;
         }
+        let mut stopping = None;
+        if lengths.squares == STOPPING {
+            stopping = Some(Decode::decode(decoder)?);
+            lengths.squares = Decode::decode(decoder)?;
+        }
         let audits = Decode::decode(decoder)?;
         let suspected = Decode::decode(decoder)?;
         let reputation = Decode::decode(decoder)?;
@@ -209,6 +234,7 @@ impl<Context> Decode<Context> for Outcome {
             step_next,
             lengths,
             pace,
+            stopping,
             audits,
             suspected,
             reputation,
@@ -232,6 +258,7 @@ mod tests {
             step_next: 0.5,
             lengths,
             pace,
+            stopping: None,
             audits: Vec::new(),
             suspected: vec![Origin(1)],
             reputation: Reputation::default(),

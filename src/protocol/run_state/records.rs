@@ -47,6 +47,20 @@ impl<'a> Records<'a> {
         counted.map(move |origin| (origin, self.part(within, origin)))
     }
 
+    /// What follows the records of each member that has sent something and has weight. It may be empty.
+    pub(super) fn reports(self) -> impl Iterator<Item = &'a [u8]> {
+        let weightless = self.state.weightless(self.settings);
+        let origins = (0..self.settings.roster_len as u16).map(Origin);
+        origins.filter(move |origin| weightless.binary_search(origin).is_err()).filter_map(
+            move |origin| {
+                // A certificate does not cover empty segments, so only some nodes hold them.
+                let segment =
+                    self.ledger.segment(origin).filter(|segment| !segment.bytes.is_empty())?;
+                segment.bytes.get(segment.records(self.settings.limits)..)
+            },
+        )
+    }
+
     /// The decoded records of a round, without those that have no weight.
     pub(in crate::protocol) fn walks(&self, within: usize) -> Vec<Walked> {
         let exponent = self.settings.exponent;

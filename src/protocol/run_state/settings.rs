@@ -4,10 +4,11 @@
 
 use super::super::rules::Rules;
 use super::RunState;
-use crate::id::{Height, Origin};
+use crate::id::{Height, Origin, Round};
 use crate::ledger::SegmentLimits;
 use crate::manifest::Manifest;
 use crate::pace::Pace;
+use crate::stopping::{Schedule, Stopping};
 
 /// Minimum length of a walk in runs with local steps. Rounds are long, so these bytes cost nothing, and the sizes of short
 /// walks could not be compared.
@@ -28,6 +29,7 @@ pub(in crate::protocol) struct HeightSettings {
     pub(in crate::protocol) quotas: Vec<u32>,
     /// The step size, before the schedule.
     pub(in crate::protocol) step: f64,
+    pub(in crate::protocol) schedule: Schedule,
     /// The numbers of local steps.
     pub(in crate::protocol) pace: Pace,
     pub(in crate::protocol) limits: SegmentLimits,
@@ -40,6 +42,11 @@ pub(in crate::protocol) struct HeightSettings {
 }
 
 impl HeightSettings {
+    /// The step size of one of its rounds.
+    pub(in crate::protocol) fn step_in(&self, round: u64) -> f64 {
+        self.step * self.schedule.factor(Round(round))
+    }
+
     pub(in crate::protocol) fn is_suspected(&self, origin: Origin) -> bool {
         self.suspected.binary_search(&origin).is_ok()
     }
@@ -53,7 +60,8 @@ impl RunState {
         height: u64,
     ) -> Option<HeightSettings> {
         let manifest = &rules.manifest;
-        if height >= manifest.heights() || self.roster.is_empty() || height > self.certified + 1 {
+        if height >= self.heights(manifest) || self.roster.is_empty() || height > self.certified + 1
+        {
             return None;
         }
         let before = height.checked_sub(2).map(|before| self.outcome(before).ok_or(()));
@@ -83,6 +91,10 @@ impl RunState {
             active,
             quotas,
             step: self.step_of(manifest, height),
+            schedule: before
+                .and_then(|outcome| outcome.stopping)
+                .unwrap_or(Stopping::first(manifest))
+                .schedule(manifest),
             pace,
             limits: rules.limits(),
             walk_len,
@@ -113,7 +125,31 @@ impl RunState {
 
     /// The members that are expected to work now.
     pub fn active(&self, manifest: &Manifest) -> Vec<Origin> {
-        self.active_at(self.certified.min(manifest.heights().saturating_sub(1)))
+        self.active_at(self.certified.min(self.heights(manifest).saturating_sub(1)))
+    }
+
+    /// What is known about the end of the run.
+    pub fn stopping(&self, manifest: &Manifest) -> Stopping {
+        self.last()
+            .and_then(|outcome| outcome.stopping)
+            .unwrap_or_else(|| Stopping::first(manifest))
+    }
+
+    /// Number of heights of the run, as far as it is known now.
+    pub fn heights(&self, manifest: &Manifest) -> u64 {
+        self.stopping(manifest).heights()
+    }
+
+    /// Number of rounds of the run, as far as it is known now.
+    pub fn rounds(&self, manifest: &Manifest) -> u64 {
+        self.heights(manifest) * u64::from(manifest.rounds_per_height)
+    }
+
+    /// Number of rounds in the model that counts, if the run has ended and an earlier model was the best.
+    pub fn best_round(&self, manifest: &Manifest) -> Option<u64> {
+        let stopping = self.stopping(manifest);
+        let best = stopping.earlier_best().filter(|_| self.certified == stopping.heights())?;
+        Some(best.heights * u64::from(manifest.rounds_per_height))
     }
 
     /// The step size of a height, before the schedule.

@@ -1,8 +1,8 @@
 //! Audits: repeats walks of other members ([`crate::audit`]).
 //!
 //! A member's own audits are in the *report* that follows its records of a height. The report begins with one byte on
-//! the step size ([`crate::step`]), and with local steps two bytes on the pace ([`crate::pace`]). Then come the seed of
-//! the audits and the bytes that they found.
+//! the step size ([`crate::step`]), and with local steps two bytes on the pace ([`crate::pace`]). A run that can end
+//! early has eight bytes on that ([`crate::stopping`]). Then come the seed of the audits and the bytes that they found.
 
 use super::super::deciding::{AUDIT_LAG, Deciding};
 use super::super::run::Run;

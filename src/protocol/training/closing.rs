@@ -78,7 +78,7 @@ impl Training {
         out: &mut Vec<Output>,
     ) {
         let mut closed_any = false;
-        while self.rounds.closed < run.rules.manifest.rounds_total() {
+        while self.rounds.closed < deciding.state().rounds(&run.rules.manifest) {
             let round = self.rounds.closed;
             let Some([held, wanted]) = self.count(run, deciding, round) else { break };
             let nearly_all = 16 * held >= wanted * BARRIER_16;
@@ -198,7 +198,7 @@ impl Training {
 
     /// When the oldest open round is closed with what there is.
     pub(super) fn patience_due(&self, run: &Run, deciding: &Deciding) -> Option<Time> {
-        let is_open = self.rounds.closed < run.rules.manifest.rounds_total();
+        let is_open = self.rounds.closed < deciding.state().rounds(&run.rules.manifest);
         let height = run.rules.height_of(self.rounds.closed);
         let is_known = deciding.settings(height).is_some();
         (is_open && is_known).then(|| self.closing.since + self.patience(run))

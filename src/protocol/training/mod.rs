@@ -2,10 +2,12 @@
 //!
 //! `worker` chooses the next walk, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
 //! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the walks of others.
+//! `ending` has this node's part in an early end.
 
 mod audits;
 mod closing;
 mod completing;
+mod ending;
 mod own;
 mod rounds;
 mod worker;
@@ -24,6 +26,7 @@ use crate::id::Round;
 use crate::time::Time;
 
 use closing::Closing;
+use ending::Stopwatch;
 use own::OwnHeight;
 use rounds::Rounds;
 use worker::Worker;
@@ -33,6 +36,7 @@ pub struct Training {
     rounds: Rounds,
     closing: Closing,
     worker: Worker,
+    stopwatch: Stopwatch,
     /// This node's part in the open heights.
     own: BTreeMap<u64, OwnHeight>,
     stats: Stats,
@@ -44,6 +48,7 @@ impl Training {
             rounds: Rounds::default(),
             closing: Closing::default(),
             worker: Worker::new(PoissonClock::new(&run.config.clock_seed, 0)),
+            stopwatch: Stopwatch::default(),
             own: BTreeMap::new(),
             stats: Stats::default(),
         }
@@ -59,11 +64,12 @@ impl Training {
     }
 
     /// How fast the run goes on at this node.
-    pub(super) fn tempo(&self, run: &Run, is_started: bool) -> Tempo {
+    pub(super) fn tempo(&self, run: &Run, deciding: &Deciding) -> Tempo {
         // The run does not wait for a slow node, so its edges keep the pace of the run.
         let round_s = self.own_round_s(run).unwrap_or(0.03);
         let round_s = self.closing.pace_s.map_or(round_s, |pace_s| pace_s.min(round_s));
-        let is_waiting = !is_started || self.worker.round >= run.rules.manifest.rounds_total();
+        let is_waiting = !deciding.is_started()
+            || self.worker.round >= deciding.state().rounds(&run.rules.manifest);
         Tempo { round_s, is_waiting }
     }
 
@@ -106,7 +112,7 @@ impl Training {
         self.closing.impatient = 0;
         let oldest = deciding.oldest();
         self.own = self.own.split_off(&oldest);
-        self.rounds.forget(run.rules.first_round(oldest), run.rules.manifest.window.into());
+        self.rounds.forget(&run.rules, oldest);
     }
 
     /// Measures nothing more.
@@ -115,11 +121,11 @@ impl Training {
     }
 
     /// Whether this node has nothing to do, although it wants to measure.
-    pub(super) fn is_idle(&self, run: &Run) -> bool {
+    pub(super) fn is_idle(&self, run: &Run, deciding: &Deciding) -> bool {
         self.worker.task.is_none()
             && self.worker.due.is_none()
             && self.worker.is_on
-            && self.worker.round < run.rules.manifest.rounds_total()
+            && self.worker.round < deciding.state().rounds(&run.rules.manifest)
     }
 
     /// The first round that is not closed.

@@ -10,6 +10,7 @@ use crate::id::{NodeId, Origin};
 use crate::lb8;
 use crate::ledger::Segment;
 use crate::slope::Gradient;
+use crate::stopping;
 use crate::time::Time;
 
 /// This node's part in a height.
@@ -43,13 +44,17 @@ impl Own {
     }
 }
 
-/// The model's distance from the base model, which decides the step size.
+/// What this node measures for its report.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Survey {
     /// Whether the distance was asked for at this height.
     pub(super) surveyed: bool,
     /// What the distance says of the step size.
     pub(super) stride: Option<u8>,
+    /// The validation loss, once it was asked for. It is NaN while it is not known.
+    pub(super) loss: Option<f32>,
+    /// How long the run had lasted when the report was made.
+    pub(super) elapsed_s: Option<f64>,
 }
 
 impl Training {
@@ -119,7 +124,11 @@ impl Training {
         // A closed segment stays as it is, because voters may already have voted for it.
         let is_final = records.closed || records.counts.len() > rounds;
         let pace = Some(times).filter(|_| has_pace && !records.bytes.is_empty());
-        let has_news = audits.is_some() || own.survey.stride.is_some() || pace.is_some();
+        let may_stop = run.rules.manifest.may_stop_early();
+        let has_news = (may_stop && !records.bytes.is_empty())
+            || audits.is_some()
+            || own.survey.stride.is_some()
+            || pace.is_some();
         if !has_news || is_final {
             return;
         }
@@ -131,6 +140,11 @@ impl Training {
         let mut report = vec![own.survey.stride.unwrap_or(lb8::ABSTAIN)];
         if has_pace {
             report.extend(pace.unwrap_or_default());
+        }
+        if may_stop {
+            let (loss, elapsed_s) = (own.survey.loss.unwrap_or(f32::NAN), self.stopwatch.elapsed_s);
+            own.survey.elapsed_s = Some(elapsed_s);
+            report.extend(stopping::Report { loss, elapsed_s: elapsed_s as f32 }.encode());
         }
         report.extend(audits.unwrap_or_default());
         records.counts.resize(rounds, 0);

@@ -17,7 +17,7 @@ use crate::id::{Height, Round};
 use crate::params::{Update, scaled};
 use crate::round::{
     Candidates, GROWTH_ROUNDS, RoundUpdate, SlotOrder, Stride, Walked, by_slot, growth, level,
-    mean_update, round_update, schedule,
+    mean_update, round_update,
 };
 use crate::selection::{RoundRecords, Rule};
 
@@ -47,6 +47,8 @@ pub(super) struct Rounds {
     awaited: Option<(u64, ChainDigest)>,
     /// Whether the digest chain was the same, once that height was reached.
     awaited_fits: Option<bool>,
+    /// Number of rounds in the caller's model, if the run has ended and later ones were taken back.
+    best: Option<u64>,
 }
 
 /// The coefficients of a round, by page.
@@ -97,10 +99,12 @@ impl Rounds {
         })
     }
 
-    /// Drops rounds before this one. The selection rule looks back at `window` rounds.
-    pub(super) fn forget(&mut self, round: u64, window: u64) {
+    /// Drops rounds before this height. The selection rule and the end of the run look further back.
+    pub(super) fn forget(&mut self, rules: &Rules, height: u64) {
+        let (round, window) = (rules.first_round(height), rules.manifest.window.into());
         self.slot_orders = self.slot_orders.split_off(&round);
-        self.applied = self.applied.split_off(&round);
+        self.applied =
+            self.applied.split_off(&rules.first_round(height.saturating_sub(rules.revocable())));
         self.told = self.told.split_off(&round);
         self.values = self.values.split_off(&round.saturating_sub(window));
     }
@@ -145,7 +149,7 @@ fn reach(rules: &Rules) -> u64 {
 /// How long the update of a round is.
 fn stride(rules: &Rules, round: u64, settings: &HeightSettings) -> Stride {
     let manifest = &rules.manifest;
-    let step = settings.step * schedule(manifest, Round(round));
+    let step = settings.step_in(round);
     if !manifest.has_local_steps() {
         return Stride::Length(step);
     }
@@ -300,7 +304,24 @@ impl Training {
 
     /// The changes that undo all closed rounds from `round` on. `None` if some of these rounds are forgotten.
     pub fn take_back_from(&self, rules: &Rules, round: Round) -> Option<Vec<Change>> {
-        self.rounds.between(rules, self.rounds.closed.max(round.0), round.0)
+        let Rounds { closed, best, .. } = self.rounds;
+        let from = if round.0 < closed { best.unwrap_or(closed) } else { round.0 };
+        self.rounds.between(rules, from, round.0)
+    }
+
+    /// At the end of a run, takes back the rounds after the best model.
+    pub(in crate::protocol) fn return_to_best(
+        &mut self,
+        rules: &Rules,
+        deciding: &Deciding,
+        out: &mut Vec<Output>,
+    ) {
+        let Some(best) = deciding.state().best_round(&rules.manifest) else { return };
+        // A model that is still awaited is that of the end.
+        if self.rounds.awaited.is_none() {
+            out.extend(self.take_back_from(rules, Round(best)).map(Output::Apply));
+        }
+        self.rounds.best = Some(best);
     }
 
     /// Notes that the caller already has the model after `height` certified heights of the history with this chain.
@@ -335,6 +356,17 @@ impl Training {
             if let Some(values) = self.values_of(run, deciding, round) {
                 self.rounds.values.insert(round, values);
             }
+        }
+        if rules.revocable() > 0 {
+            let growing = if rules.manifest.has_local_steps() { GROWTH_ROUNDS + 1 } else { 0 };
+            let first =
+                rules.first_round(base.saturating_sub(rules.revocable())).saturating_sub(growing);
+            for round in first..self.rounds.closed {
+                if let Some(update) = self.update(run, deciding, round) {
+                    self.rounds.applied.insert(round, update);
+                }
+            }
+            self.rounds.best = deciding.state().best_round(&rules.manifest);
         }
         self.go_on_growing(run, deciding, self.rounds.closed);
     }

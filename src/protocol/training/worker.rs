@@ -11,12 +11,12 @@ use super::super::deciding::Deciding;
 use super::super::run::Run;
 use super::super::run_state::{HeightSettings, INITIAL_QUOTA, with_update};
 use super::super::{Event, GradientClock, Output};
-use super::Training;
+use super::{Change, Training};
 use crate::clock::PoissonClock;
 use crate::id::{NodeId, Origin, Round, Slot};
 use crate::lb8;
 use crate::pace;
-use crate::round::{CARRIED, schedule};
+use crate::round::CARRIED;
 use crate::slope::Gradient;
 use crate::step::{self, Distance, Path};
 use crate::time::Time;
@@ -71,6 +71,7 @@ pub(super) enum Job {
     Measure(Walk),
     Repeat(Walk),
     Distance,
+    Validate(Vec<Change>),
 }
 
 /// What this node measures.
@@ -150,25 +151,31 @@ pub(super) fn path_of(
 ) -> Option<LocalPath> {
     let manifest = &run.rules.manifest;
     let steps = settings.pace.of(origin.index());
-    let rate = settings.step * schedule(manifest, Round(round));
+    let rate = settings.step_in(round);
     let takes = manifest.has_local_steps() && gradient == Gradient::Backprop;
     takes.then_some(LocalPath { steps, rate })
 }
 
 impl Training {
-    /// Asks for the next piece of work, if none is under way and the gradient clock allows.
+    /// Asks for the next piece of work, if none is under way and the gradient clock allows. Returns whether the node has
+    /// abstained instead.
     pub(in crate::protocol) fn work(
         &mut self,
         run: &Run,
         deciding: &Deciding,
         now: Time,
         out: &mut Vec<Output>,
-    ) {
+    ) -> bool {
         if self.worker.task.is_some() || self.worker.due.is_some_and(|due| due > now) {
-            return;
+            return false;
         }
         self.worker.due = None;
         match self.next_task(run, deciding, now, out) {
+            Ok(Job::Measure(walk)) if self.is_overdue(run) => {
+                self.add_slopes(run, deciding, &walk, &vec![f64::NAN; walk.slots.len()]);
+                self.worker.due = Some(now);
+                return true;
+            }
             Ok(task) => {
                 self.worker.since = now;
                 self.worker.height = run.rules.height_of(self.worker.round);
@@ -176,6 +183,7 @@ impl Training {
                     Job::Measure(walk) => Output::Measure(walk.clone()),
                     Job::Repeat(walk) => Output::Repeat(walk.clone()),
                     Job::Distance => Output::Distance,
+                    Job::Validate(changes) => Output::Validate(changes.clone()),
                 });
                 self.worker.task = Some(task);
                 if self.worker.stalled.take().is_some() {
@@ -191,6 +199,7 @@ impl Training {
                 }
             }
         }
+        false
     }
 
     /// The next piece of work. The error is what this node waits for, or `None` if it has nothing more to measure.
@@ -204,7 +213,7 @@ impl Training {
         let rules = &run.rules;
         let staleness = u64::from(rules.manifest.staleness);
         loop {
-            if !self.worker.is_on || self.worker.round >= rules.manifest.rounds_total() {
+            if !self.worker.is_on || self.worker.round >= deciding.state().rounds(&rules.manifest) {
                 return Err(None);
             }
             let height = rules.height_of(self.worker.round);
@@ -225,11 +234,15 @@ impl Training {
                 let waits = "this node is no member yet: its wish to join is not certified";
                 return Err(Some(waits.into()));
             };
-            if self.claim_distance(run, height) {
+            if self.claim_distance(run, deciding, height) {
                 return Ok(Job::Distance);
             }
+            let has_time = !self.is_overdue(run);
+            if has_time && let Some(changes) = self.claim_validation(run, height) {
+                return Ok(Job::Validate(changes));
+            }
             let waits = self.worker.round >= self.rounds.closed + staleness;
-            if let Some(audit) = self.next_audit(run, deciding, height, waits) {
+            if has_time && let Some(audit) = self.next_audit(run, deciding, height, waits) {
                 // Without a model there is nothing to measure, and the bytes stay abstentions.
                 let Ok(trail) = self.trail(run, &audit) else { continue };
                 out.extend(trail.map(Output::Trail));
@@ -272,14 +285,15 @@ impl Training {
     }
 
     /// Whether the distance that sets the step size is still to be measured in a height. Then it counts as measured.
-    fn claim_distance(&mut self, run: &Run, height: u64) -> bool {
+    fn claim_distance(&mut self, run: &Run, deciding: &Deciding, height: u64) -> bool {
         let manifest = &run.rules.manifest;
         let changes = manifest.step_auto || manifest.has_local_steps();
         let Some(last) = self.rounds.closed.checked_sub(1).filter(|_| changes) else {
             return false;
         };
         // The step size is not corrected while the schedule lets it fall.
-        if schedule(manifest, Round(last)) < 1.0 || !self.rounds.applied.contains_key(&last) {
+        let schedule = deciding.state().stopping(manifest).schedule(manifest);
+        if schedule.factor(Round(last)) < 1.0 || !self.rounds.applied.contains_key(&last) {
             return false;
         }
         !std::mem::replace(&mut self.own.entry(height).or_default().survey.surveyed, true)
@@ -331,6 +345,7 @@ impl Training {
             follow(&mut self.worker.step_s, took / f64::from(path.steps));
             self.worker.ended = Some((round, now));
         }
+        self.stats.slots += slopes.len().min(walk.slots.len()) as u64;
         self.add_slopes(run, deciding, &walk, slopes);
         walk.path.is_some()
     }
@@ -341,7 +356,6 @@ impl Training {
         let within = (round - run.rules.first_round(height)) as usize;
         let Some(settings) = deciding.settings(height) else { return };
         let slopes = &slopes[..slopes.len().min(walk.slots.len())];
-        self.stats.slots += slopes.len() as u64;
         let is_frozen = self.is_frozen(deciding, height);
         let own = &mut self.own.entry(height).or_default().records;
         if is_frozen || own.counts.len() > settings.limits.rounds {
@@ -378,15 +392,16 @@ impl Training {
         let (slots, length) = update.length(manifest.frames().pages);
         let state = deciding.state();
         let step_of = |round: u64| state.step_of(manifest, rules.height_of(round));
+        let schedule = state.stopping(manifest).schedule(manifest);
+        let scheduled = |round: u64| step_of(round) * schedule.factor(Round(round));
         let open = self.rounds.applied.range(rules.first_round(deciding.certified())..);
         let lengths = open.fold(state.lengths(), |sum, (&round, update)| {
-            with_update(sum, rules, round, step_of(round), update)
+            with_update(sum, rules, scheduled(round), update)
         });
         let path = match manifest.has_local_steps() {
             true => Path {
                 squares: lengths.squares * CARRIED * CARRIED,
-                rescaled: lengths.unscaled
-                    * (step_of(last) * schedule(manifest, Round(last))).powi(2),
+                rescaled: lengths.unscaled * scheduled(last).powi(2),
                 share: step::LOCAL_STEPS_SHARE,
                 slots,
             },

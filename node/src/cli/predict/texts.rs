@@ -49,16 +49,23 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
     let probabilities = trained.probabilities(&folder, texts)?;
     let mut lines = csv::Writer::from_writer(Vec::new());
     lines.write_record(["prediction", "probability"])?;
-    let mut right = 0;
+    let (mut right, mut predicted) = (0, Vec::new());
     for (classes, label) in probabilities.iter().zip(&raw.labels) {
-        let best = classes.iter().zip(&trained.labels).max_by(|a, b| a.0.total_cmp(b.0));
-        let Some((probability, class)) = best else { bail!("the model has no classes") };
+        let best =
+            classes.iter().zip(trained.labels.iter().enumerate()).max_by(|a, b| a.0.total_cmp(b.0));
+        let Some((probability, (number, class))) = best else { bail!("the model has no classes") };
         lines.write_record([class, &format!("{probability:.4}")])?;
+        predicted.push(number);
         right += usize::from(canonical(class) == canonical(label));
     }
     write(lines, args)?;
     if format != TextFormat::Plain && raw.labels.iter().any(|label| !label.is_empty()) {
         eprintln!("{count} rows, accuracy {:.2} %", 100.0 * right as f64 / count as f64);
+        if let Some(report) =
+            super::ClassReport::compare(&trained.labels, predicted.into_iter(), &raw.labels)
+        {
+            eprint!("{}", report.to_text());
+        }
     }
     Ok(0)
 }

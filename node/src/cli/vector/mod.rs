@@ -84,7 +84,7 @@ async fn tasks(
         false => "/ip4/127.0.0.1/tcp/0".parse()?,
     };
     let ids: Vec<_> = identities.iter().map(Identity::node_id).collect();
-    let timeout = Duration::from_secs_f64(args.timeout);
+    let timeout = Duration::from_secs_f64(args.timeout_s(args.run.seconds.unwrap_or(0.0)));
     let traced = args.vector.trace.is_some();
     let (mut daemons, mut stops, mut progress) = (Vec::new(), Vec::new(), Vec::new());
     let mut addresses = Vec::new();
@@ -247,6 +247,7 @@ fn summarize(args: &LocalArgs, plan: &Plan, outcomes: &[Outcome], seconds: f64) 
             passes: None,
             step: None,
             round: outcome.time.round() as u64,
+            length: None,
             digest: None,
             state_hash: None,
             bytes_in: stats.bytes_received,

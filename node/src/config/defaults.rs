@@ -1,0 +1,121 @@
+//! The model and the length of a run, where the user names none. `experiments/results/2026-12-24-defaults` has what they reach.
+
+use std::sync::Arc;
+
+use rumormill::cross_validation::{SMALL_TABLE, choose};
+use rumormill::data::shard::Shards;
+use rumormill::data::source::DIGITS;
+use rumormill::data::{Dataset, Features};
+use rumormill::direction::PAGE_SLOTS;
+use rumormill::learner::Task;
+use rumormill::objective::ModelSpec;
+use rumormill::objective::language::{Head, LanguageTask};
+use rumormill::step::StepChoice;
+
+use crate::config::language::folder_bytes;
+use crate::config::run_args::RunArgs;
+
+/// Language models with more bytes get adapters of this rank. All their parameters would need hours.
+const ADAPTED_BYTES: u64 = 16_000_000;
+const ADAPTER_RANK: u16 = 2;
+
+/// The model of a run. `named` is what the flags say.
+pub(super) fn model(args: &RunArgs, named: ModelSpec, dataset: &Arc<Dataset>) -> ModelSpec {
+    match named {
+        ModelSpec::Language(mut spec) => {
+            let is_open = args.language.lora.is_none()
+                && spec.train.is_none()
+                && args.step == StepChoice::Auto;
+            if is_open && folder_bytes(&args.inputs).is_some_and(|bytes| bytes > ADAPTED_BYTES) {
+                spec.lora = ADAPTER_RANK;
+            }
+            let lacks_words = spec.labels.is_empty()
+                && dataset.class_names.iter().any(|class| class.parse::<f64>().is_ok());
+            if lacks_words && (spec.task, spec.head) == (LanguageTask::Classify, Head::Both) {
+                spec.head = Head::Linear;
+            }
+            ModelSpec::Language(spec)
+        }
+        _ if is_chosen(args) && !matches!(dataset.train.features, Features::Text(_)) => {
+            choose(dataset, args.seed)
+        }
+        named => named,
+    }
+}
+
+/// Whether cross-validation chooses the model of a table. The built-in data show the network, with a model that is quick.
+fn is_chosen(args: &RunArgs) -> bool {
+    args.model.is_none() && args.from.is_none() && args.inputs.data != DIGITS
+}
+
+/// How much a run trains.
+pub(super) struct Length {
+    /// Maximum number of gradients per member.
+    pub(super) gradients: u64,
+    pub(super) batch: u32,
+    pub(super) validation_rows: u32,
+    /// Steps per round, if they are not the manifest's default.
+    pub(super) local_steps: Option<u16>,
+}
+
+/// Gradients per member: usually, and for hidden layers on a large table.
+const GRADIENTS: u64 = 900;
+const DEEP_GRADIENTS: u64 = 2000;
+
+/// A member sees each row this often to train a model without hidden layers, in at least this number of gradients.
+const EPOCHS: u64 = 24;
+const GRADIENTS_MIN: u64 = 72;
+
+/// With --seconds, time and validation loss end a run before this number of gradients.
+const ENDLESS: u64 = 1 << 32;
+
+/// With fewer validation rows, their loss is mostly chance.
+const VALIDATION_ROWS_MIN: usize = 16;
+
+impl Length {
+    pub(super) fn new(args: &RunArgs, spec: &ModelSpec, task: &Task) -> Length {
+        let (rows, has_reward) = (task.population, args.inputs.reward.is_some());
+        let batch = args.batch.unwrap_or(match spec {
+            // Within minutes, many small steps teach more than few large ones.
+            ModelSpec::Language(_) if args.rounds.is_none() && !has_reward => 16,
+            ModelSpec::Language(_) => 64,
+            _ => 256,
+        });
+        if let Some(gradients) = args.rounds {
+            return Length { gradients, batch, validation_rows: 0, local_steps: None };
+        }
+        let is_small = rows < SMALL_TABLE;
+        let validation_rows = match spec {
+            ModelSpec::Language(_) if has_reward => 0,
+            // They cost a forward pass per height.
+            ModelSpec::Language(_) => (rows / 5).min(8 * batch as usize),
+            // Its penalty was chosen, so it can learn from all rows.
+            _ if is_small && is_chosen(args) => 0,
+            _ => (rows / 5).min((rows / 10).clamp(200, 2000)),
+        };
+        let validation_rows =
+            if validation_rows < VALIDATION_ROWS_MIN { 0 } else { validation_rows as u32 };
+        let is_deep =
+            spec.is_built_in() && spec.has_hidden_layers() && (!is_small || is_chosen(args));
+        let gradients = match () {
+            () if args.seconds.is_some() && (validation_rows > 0 || has_reward) => ENDLESS,
+            () if is_deep && !is_small && args.inputs.data != DIGITS => DEEP_GRADIENTS,
+            () if is_deep || (spec.has_hidden_layers() && validation_rows > 0) => GRADIENTS,
+            () => (EPOCHS * rows as u64 / u64::from(batch.max(1))).clamp(GRADIENTS_MIN, GRADIENTS),
+        };
+        // So many single steps of a tiny model would spend their time on exchanges.
+        let is_tiny = task.base.layout().dim() < PAGE_SLOTS;
+        let takes_steps = is_deep && is_tiny && !matches!(args.shards, Shards::Dirichlet(_));
+        Length { gradients, batch, validation_rows, local_steps: takes_steps.then_some(20) }
+    }
+}
+
+/// A language model trains for this time, or for this number of gradients if they take longer.
+const LANGUAGE_S: f64 = 120.0;
+const LANGUAGE_GRADIENTS_MIN: f64 = 100.0;
+
+/// The time limit of a run in which a gradient of each member takes `gradient_s`.
+pub(super) fn time_limit_s(args: &RunArgs, spec: &ModelSpec, gradient_s: f64) -> Option<f64> {
+    let is_open = matches!(spec, ModelSpec::Language(_)) && args.rounds.is_none();
+    args.seconds.or(is_open.then(|| LANGUAGE_S.max(LANGUAGE_GRADIENTS_MIN * gradient_s)))
+}

@@ -1,0 +1,279 @@
+//! Makes a new run from its flags: loads data and model, writes the manifest, and measures what it lacks.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail};
+use rumormill::calibrate::{Rehearsal, TRIALS, scales};
+use rumormill::continuation::Continuation;
+use rumormill::data::Dataset;
+use rumormill::data::shard::Shards;
+use rumormill::direction::{PAGE_SLOTS, different_slots, usual_slots};
+use rumormill::id::Round;
+use rumormill::learner::Task;
+use rumormill::manifest::{
+    DataMode, Founders, LocalSteps, Manifest, SLOTS_MAX, usual_rounds_per_height,
+};
+use rumormill::objective::ModelSpec;
+use rumormill::params::State;
+use rumormill::selection::Rule;
+use rumormill::slope::Gradient;
+use rumormill::step::{LocalStepsChoice, StepChoice};
+
+use crate::config::busy::{busy, busy_in_parts};
+use crate::config::defaults::{self, Length};
+use crate::config::gradient::GradientChoice;
+use crate::config::prepared::{Prepared, base_hash, cores, model, round_s, task};
+use crate::config::run_args::RunArgs;
+use crate::storage::exported::Exported;
+use crate::storage::file::hex;
+use crate::storage::warm;
+
+/// The part of a time limit that the search for a step size may take.
+const SEARCH_SHARE: f64 = 0.15;
+
+impl RunArgs {
+    /// Makes a run for these founders. `nodes` of its nodes share this machine, and measure by `choice`.
+    ///
+    /// # Errors
+    /// A setting is invalid, the data cannot be read, or the nodes cannot measure by `choice` ([`GradientChoice::decide`]).
+    pub fn prepare(
+        &self,
+        founders: Founders,
+        nodes: usize,
+        choice: GradientChoice,
+    ) -> Result<Prepared> {
+        let began = Instant::now();
+        if self.seconds.is_some_and(|seconds| !(seconds > 0.0 && seconds.is_finite())) {
+            bail!("--seconds must be positive");
+        }
+        let (dataset, spec, task) = self.load_task()?;
+        let length = Length::new(self, &spec, &task);
+        let manifest = self.manifest(founders, &dataset, &spec, &task, &length)?;
+        // A run in which no node takes steps needs none.
+        let paced = self
+            .local_steps(task.base.layout().dim(), &length)
+            .filter(|_| choice != GradientChoice::Probe);
+        manifest.clone().with_local_steps(&paced.unwrap_or(SINGLE)).check()?;
+        // This refuses what does not fit before anything is measured.
+        choice.decide(&*task.objective, manifest.batch as usize, nodes)?;
+        let (gradient, _) =
+            GradientChoice::Auto.decide(&*task.objective, manifest.batch as usize, 1)?;
+        let mut run = Prepared { manifest, dataset, spec, task, shards: self.shards, walk_s: 0.0 };
+        busy("measuring how fast this machine is", || self.measure(&mut run, gradient))?;
+        let gradient_s = round_s(&run.spec, run.walk_s, nodes);
+        let limit_s = defaults::time_limit_s(self, &run.spec, gradient_s);
+        if let Some(paced) = paced.filter(|_| gradient == Gradient::Backprop) {
+            let fitting = limit_s.map_or(u64::MAX, |limit_s| (limit_s / gradient_s) as u64);
+            take_local_steps(&mut run, &paced, fitting)?;
+        }
+        let search_s = limit_s.map_or(f64::INFINITY, |limit_s| SEARCH_SHARE * limit_s);
+        let mut rehearsal = rehearsal(&run, gradient);
+        // A trial has a forward pass more than a step.
+        let trial_s = 1.4 * round_s(&run.spec, run.walk_s, 1) * rehearsal.rows() as f64
+            / f64::from(run.manifest.batch);
+        let searches = TRIALS as f64 * trial_s < search_s;
+        if !searches {
+            rehearsal = rehearsal.with_rows(run.manifest.batch);
+        }
+        let started = Instant::now();
+        let (exponent, step) = busy_in_parts("searching a step size", TRIALS, |begin| {
+            let exponent =
+                run.manifest.has_local_steps().then(|| rehearsal.scale_exponent(Round(0)));
+            let step = match self.step {
+                StepChoice::Size(size) if size < 256.0 => size,
+                StepChoice::Size(size) => bail!("--step is {size}, must be below 256"),
+                StepChoice::Auto if searches || self.inputs.reward.is_some() => rehearsal
+                    .step_with(|trial| {
+                        begin(trial);
+                        started.elapsed().as_secs_f64() < 2.0 * search_s
+                    }),
+                StepChoice::Auto => rehearsal.usual_step(),
+            };
+            Ok((exponent, step))
+        })?;
+        run.manifest.scale_exponent = exponent.unwrap_or(run.manifest.scale_exponent);
+        run.manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
+        if let Some(limit_s) = limit_s {
+            run.limit_time(limit_s, began.elapsed().as_secs_f64());
+        }
+        run.manifest.check()?;
+        Ok(run)
+    }
+
+    /// Loads the data, and builds the base model.
+    fn load_task(&self) -> Result<(Arc<Dataset>, ModelSpec, Task)> {
+        let named = self.spec()?;
+        let earlier = self.from.as_deref().map(Exported::read).transpose().context("--from")?;
+        let named = match (&self.model, &earlier) {
+            (None, Some(earlier)) => earlier.model.parse()?,
+            _ => named,
+        };
+        let source = self.inputs.source(&named);
+        let dataset =
+            Arc::new(busy("reading the data", || source.load(&crate::config::language::look))?);
+        let spec = busy("choosing a model", || defaults::model(self, named, &dataset));
+        let (objective, mut base) =
+            busy("preparing model and data", || model(&spec, &dataset, self.seed, &self.inputs))?;
+        if let Some(earlier) = &earlier {
+            let parameters =
+                warm::parameters(earlier, &dataset, base.layout()).context("--from")?;
+            warm::forgotten(earlier, &dataset)
+                .iter()
+                .for_each(|warning| eprintln!("warning: {warning}"));
+            base = State::from_base(objective.tensors(), parameters)?;
+        }
+        let task = task(objective, &dataset, base);
+        Ok((dataset, spec, task))
+    }
+
+    /// The manifest, before anything is measured.
+    fn manifest(
+        &self,
+        founders: Founders,
+        dataset: &Dataset,
+        spec: &ModelSpec,
+        task: &Task,
+        length: &Length,
+    ) -> Result<Manifest> {
+        let Task { objective, base, .. } = task;
+        let template = Manifest::template();
+        let decay_from_permille = match self.decay_from {
+            Some(percent) if (0.0..=100.0).contains(&percent) => (10.0 * percent).round() as u32,
+            Some(percent) => bail!("--decay-from is {percent}, must be between 0 and 100"),
+            None => template.decay_from_permille,
+        };
+        let public = self.shards == Shards::Public;
+        let members = match &founders {
+            Founders::Members(members) => members.len(),
+            Founders::Minimum(minimum) => usize::from(*minimum),
+        };
+        // With fewer members, no faulty one can be told from the others.
+        let compares = !public
+            && members >= 4
+            && self.redundancy.is_none_or(|members| members >= COMPARED_MEMBERS);
+        let selection = self.selection.unwrap_or(if compares { Rule::Stack } else { Rule::Mean });
+        let slots_per_round = slots_per_round(self.slots_per_round, base.layout().dim())?;
+        let redundancy = self.redundancy.unwrap_or(match spec {
+            _ if selection != Rule::Mean => COMPARED_MEMBERS,
+            ModelSpec::Language(_) if base.layout().dim() <= 1 << 16 => LANGUAGE_MEMBERS,
+            _ => 1,
+        });
+        let audit_permille = self.audits.unwrap_or(0);
+        Ok(Manifest {
+            name: self.name.clone(),
+            seed: self.seed,
+            model: spec.to_string(),
+            data: dataset.name.clone(),
+            data_hash: hex(&busy("hashing the data", || dataset.hash())),
+            base_hash: busy("hashing the model", || base_hash(&**objective, base)),
+            data_mode: if public { DataMode::Public } else { DataMode::Private },
+            shards: self.shards.to_string(),
+            rounds: length.gradients,
+            validation_rows: length.validation_rows,
+            rounds_per_height: self
+                .rounds_per_height
+                .unwrap_or(usual_rounds_per_height(members, audit_permille > 0)),
+            slots_per_round,
+            redundancy,
+            staleness: self.staleness.unwrap_or(template.staleness),
+            batch: length.batch,
+            step_auto: self.step == StepChoice::Auto,
+            decay_from_permille,
+            selection,
+            window: self.window,
+            audit_permille,
+            faulty: self.tolerate,
+            founders,
+            continues: self.from.is_some().then_some(Continuation::OF_FILE),
+            ..template
+        })
+    }
+
+    /// Measures the scales of tensors and slopes on the base model, and how long that takes.
+    fn measure(&self, run: &mut Prepared, gradient: Gradient) -> Result<()> {
+        let (batch, Task { objective, base, population, .. }) = (run.manifest.batch, &mut run.task);
+        if gradient == Gradient::Backprop {
+            run.manifest.scales = scales(&**objective, base, batch, *population);
+            base.set_scales(&run.manifest.scales).map_err(anyhow::Error::msg)?;
+        }
+        let mut rehearsal = rehearsal(run, gradient);
+        if self.rounds.is_none() {
+            rehearsal = rehearsal.with_rows(batch);
+        }
+        // The first pass of a large model also prepares its weights. So only the second one, on other rows, tells how long a
+        // round takes. Writing answers takes much longer than either.
+        if self.inputs.reward.is_none() {
+            rehearsal.scale_exponent(Round(1));
+        }
+        let started = Instant::now();
+        let exponent = rehearsal.scale_exponent(Round(0));
+        let used_cores = if run.spec.is_built_in() { 1 } else { cores() };
+        run.walk_s = started.elapsed().as_secs_f64() * f64::from(batch) / rehearsal.rows() as f64
+            * used_cores as f64;
+        run.manifest.scale_exponent = exponent;
+        Ok(())
+    }
+
+    /// How members take local steps. `None` if a setting is about single steps, as those of older programs were. Learning
+    /// from rewards was not measured with local steps yet, so it has single steps by default.
+    fn local_steps(&self, parameters: usize, length: &Length) -> Option<LocalSteps> {
+        let is_single = self.inputs.reward.is_some()
+            || self.step != StepChoice::Auto
+            || self.staleness.is_some()
+            || self.rounds_per_height.is_some()
+            || self.slots_per_round.is_some();
+        (self.local_steps.is_some() || !is_single).then(|| LocalSteps {
+            steps: self.local_steps.and_then(LocalStepsChoice::most).or(length.local_steps),
+            rounds_per_height: self.rounds_per_height,
+            slots_per_round: self.slots_per_round,
+            parameters,
+        })
+    }
+}
+
+fn rehearsal(run: &Prepared, gradient: Gradient) -> Rehearsal<'_> {
+    let Task { objective, base, population, .. } = &run.task;
+    Rehearsal::new(&run.manifest, &**objective, base, gradient, *population)
+}
+
+/// Lets members take several steps per round. Their number suits a run that has time for `fitting` gradients.
+fn take_local_steps(run: &mut Prepared, paced: &LocalSteps, fitting: u64) -> Result<()> {
+    let Prepared { manifest, task, .. } = run;
+    let gradients = manifest.rounds;
+    *manifest =
+        Manifest { rounds: gradients.min(fitting), ..manifest.clone() }.with_local_steps(paced);
+    manifest.rounds = gradients.div_ceil(manifest.local_steps.into());
+    if manifest.has_local_steps() && task.objective.is_uneven() {
+        // Local steps are divided by the size of each parameter's slopes. So tensors need no scales, and the step size that the
+        // trials find stays right.
+        manifest.step_auto = false;
+        let even = "0".repeat(std::mem::take(&mut manifest.scales).len());
+        task.base.set_scales(&even).map_err(anyhow::Error::msg)?;
+    }
+    Ok(())
+}
+
+/// One step per round.
+const SINGLE: LocalSteps =
+    LocalSteps { steps: Some(1), rounds_per_height: None, slots_per_round: None, parameters: 0 };
+
+/// Default number of members per slot if the selection rule compares members. With fewer, it sees too little of them.
+const COMPARED_MEMBERS: u16 = 3;
+
+/// Default number of members per slot for a language model with few trained parameters. Its rounds are long, so they can
+/// carry more bytes, and they lower its loss.
+const LANGUAGE_MEMBERS: u16 = 4;
+
+/// Slots per round for a model with this number of parameters: the requested number, or the usual one.
+fn slots_per_round(asked: Option<u32>, parameters: usize) -> Result<u32> {
+    let different = different_slots(parameters);
+    let most = if parameters < PAGE_SLOTS { different } else { SLOTS_MAX };
+    match asked {
+        None => Ok(usual_slots(parameters)),
+        Some(slots) if (1..=most).contains(&slots) => Ok(slots),
+        Some(slots) => bail!(
+            "--slots-per-round is {slots}, must be between 1 and {most} for a model of {parameters} parameters"
+        ),
+    }
+}

@@ -1,0 +1,127 @@
+//! The end of a node: its final model, and its result.
+
+use std::time::Duration;
+
+use rumormill::id::Round;
+use tokio::sync::oneshot;
+use tracing::warn;
+
+use crate::daemon::Daemon;
+use crate::daemon::address_book::AddressBook;
+use crate::daemon::evaluator::{Keep, Quality, Report};
+use crate::daemon::setup::{DaemonError, Ending, FinalModel, Outcome, RunLength};
+use crate::storage::identity::peer_of;
+
+/// Maximum time for closing the network.
+const CLOSE_WAIT: Duration = Duration::from_secs(3);
+
+impl Daemon {
+    /// How long the run is, as far as it is known.
+    pub(super) fn length(&self) -> RunLength {
+        let (state, manifest) = (self.protocol.state(), self.protocol.manifest());
+        RunLength {
+            rounds: state.rounds(manifest),
+            stopped_early: state.stopping(manifest).is_flat(),
+            best_round: state.best_round(manifest),
+        }
+    }
+
+    /// Passes the model on as soon as the run is finished. The node may stay for days after that.
+    pub(super) fn report_if_finished(&mut self) {
+        if self.work.report.is_none() && self.protocol.is_finished() {
+            self.work.report = Some(self.final_report());
+        }
+    }
+
+    /// Asks for the report on the best certified model. The node must not train after this.
+    fn final_report(&mut self) -> oneshot::Receiver<Report> {
+        let (protocol, manifest) = (&self.protocol, self.protocol.manifest());
+        let best = protocol.state().stopping(manifest).earlier_best();
+        let round = best.map_or(protocol.certified(), |best| best.heights)
+            * u64::from(manifest.rounds_per_height);
+        if let Some(changes) = protocol.training().take_back_from(protocol.rules(), Round(round)) {
+            self.work.evaluator.apply(changes);
+        }
+        let (is_finished, is_new) =
+            (protocol.is_finished(), protocol.training().round().0 > self.life.first_round);
+        let keep = self.work.on_model.take().map(|on_model| -> Keep {
+            Box::new(move |state, test| {
+                on_model(FinalModel { state, test, round, is_finished, is_new })
+            })
+        });
+        self.work.evaluator.report(keep)
+    }
+
+    pub(super) async fn finish(mut self, ending: Ending) -> Result<Outcome, DaemonError> {
+        // The peers must still get the last messages.
+        while !self.outbox.is_empty() {
+            let done = self.disk.next().await;
+            self.on_disk(done)?;
+        }
+        self.publish();
+        self.peers.book.iter_mut().for_each(AddressBook::write_now);
+        self.save_peers_if_due();
+        if self.models.checkpoints.is_some() && self.protocol.certified() > 0 {
+            self.checkpoint(|written| {
+                if let Err(error) = written {
+                    warn!("the checkpoint was not written: {error:#}");
+                }
+            });
+        }
+        let report = self.work.report.take().unwrap_or_else(|| self.final_report());
+        let missing = match ending {
+            Ending::Certified => String::new(),
+            _ => self.protocol.missing(),
+        };
+        let Ok(report) = report.await else {
+            return Err(DaemonError::Compute(self.work.evaluator.failure()));
+        };
+        let last = self.course.as_ref().and_then(|course| course.points.last());
+        if let Some(train_loss) = last.map(|last| last.train_loss) {
+            self.note_quality(Quality {
+                train_loss,
+                test: report.test.clone(),
+                took: Duration::ZERO,
+            });
+        }
+        self.draw_course();
+        let (id, step) = (self.protocol.id(), self.protocol.step_size());
+        let peer_id = self.network.local_peer_id();
+        let edges = self.protocol.neighbors().edges();
+        let edges = edges.filter_map(|(node, fired, done)| Some((peer_of(node)?, fired, done)));
+        let edges = edges.collect();
+        let rounds = self.tracker.weighed.max(1) as f64;
+        let mean = |sums: &[f64]| sums.iter().map(|sum| sum / rounds).collect();
+        let (weights, trust) = (mean(&self.tracker.weights), mean(&self.tracker.trust));
+        let excluded = self.excluded_from().into_iter().collect();
+        let audit_scores = self.audit_scores();
+        let (differing, length) = (self.differing(), self.length());
+        self.disk.close().await?;
+        let (_, counters) = self.network.close(CLOSE_WAIT).await;
+        Ok(Outcome {
+            ending,
+            id,
+            peer_id,
+            origin: self.protocol.state().roster().origin(&id),
+            round: self.protocol.training().round().0,
+            certified: self.protocol.certified(),
+            members: self.protocol.state().roster().len(),
+            digest: self.protocol.digest().to_string(),
+            length,
+            report,
+            stats: self.protocol.stats(),
+            counters,
+            edges,
+            missing,
+            weights,
+            trust,
+            excluded,
+            audit_scores,
+            gradient: self.work.gradient,
+            step,
+            fault: self.faults.fault,
+            next: self.models.next,
+            differing,
+        })
+    }
+}

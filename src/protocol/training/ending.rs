@@ -1,0 +1,71 @@
+//! This node's part in an early end ([`crate::stopping`]): the validation loss and the time that it reports.
+
+use super::super::deciding::Deciding;
+use super::super::run::Run;
+use super::worker::Job;
+use super::{Change, Training};
+use crate::id::Round;
+use crate::time::Time;
+
+/// A node takes the others' time if its own report was this far ahead of theirs. It has waited while they were switched off.
+const AHEAD_S_MAX: f64 = 60.0;
+
+/// How long the run has lasted. A node that starts late goes on from the certified time.
+#[derive(Debug, Default)]
+pub(super) struct Stopwatch {
+    pub(super) elapsed_s: f64,
+    read_at: Option<Time>,
+}
+
+impl Training {
+    /// Counts the time since the last call.
+    pub(in crate::protocol) fn keep_time(&mut self, run: &Run, deciding: &Deciding, now: Time) {
+        if run.rules.manifest.time_limit_ms == 0 {
+            return;
+        }
+        let Stopwatch { elapsed_s, read_at } = &mut self.stopwatch;
+        *elapsed_s += now.since(read_at.replace(now).unwrap_or(now)).as_secs_f64();
+        let certified_s = deciding.state().stopping(&run.rules.manifest).elapsed_s();
+        let last = deciding.certified().checked_sub(1).and_then(|height| self.own.get(&height));
+        let reported_s = last.and_then(|own| own.survey.elapsed_s);
+        if let Some(ahead_s) =
+            reported_s.map(|own| own - certified_s).filter(|by| *by > AHEAD_S_MAX)
+        {
+            *elapsed_s -= ahead_s;
+            self.own.values_mut().for_each(|own| own.survey.elapsed_s = None);
+        }
+        *elapsed_s = elapsed_s.max(certified_s);
+    }
+
+    /// Whether the run's time is up. Then this node abstains, so that the remaining rounds take no time. The first round is
+    /// always measured.
+    pub(super) fn is_overdue(&self, run: &Run) -> bool {
+        let limit_s = run.rules.manifest.time_limit_s();
+        self.worker.round > 0 && limit_s.is_some_and(|limit_s| self.stopwatch.elapsed_s > limit_s)
+    }
+
+    /// The changes that lead to the model whose validation loss belongs into the report of a height, if that is due. Then
+    /// it counts as measured. Records come first, so that a slow node still sends some.
+    pub(super) fn claim_validation(&mut self, run: &Run, height: u64) -> Option<Vec<Change>> {
+        let rules = &run.rules;
+        let model = Round(rules.first_round(height.checked_sub(1)?));
+        if rules.manifest.validation_rows == 0 || self.worker.round == rules.first_round(height) {
+            return None;
+        }
+        let own = self.own.get_mut(&height)?;
+        if own.records.bytes.is_empty() || own.survey.loss.is_some() {
+            return None;
+        }
+        own.survey.loss = Some(f32::NAN);
+        self.take_back_from(rules, model)
+    }
+
+    /// Takes the measured validation loss.
+    pub(in crate::protocol) fn on_validated(&mut self, loss: Option<f64>) {
+        if self.worker.task.take_if(|task| matches!(task, Job::Validate(_))).is_some() {
+            // A model that has diverged is worse than any other.
+            let loss = loss.map_or(f32::NAN, |loss| (loss as f32).min(f32::MAX));
+            self.own.entry(self.worker.height).or_default().survey.loss = Some(loss);
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Tests what a run decides by itself: when it ends, which model counts, and where that model goes.
+
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::support::{Ended, Running, clusters, csv, folder, rumormill, run_command};
+
+/// A folder with the user's tables and models.
+struct Home(TempDir);
+
+impl Home {
+    fn new() -> Home {
+        let home = Home(folder());
+        let mut noisy = clusters(200, 0);
+        noisy.iter_mut().step_by(5).for_each(|(_, class)| *class = !*class);
+        for (name, rows) in [("noisy.csv", noisy), ("clean.csv", clusters(300, 500))] {
+            std::fs::write(home.0.path().join(name), csv(&rows)).unwrap();
+        }
+        home
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = rumormill();
+        command
+            .args(line.split(' '))
+            .current_dir(self.0.path())
+            .env("XDG_DATA_HOME", self.0.path());
+        command
+    }
+
+    fn run(&self, line: &str, code: i32) -> Ended {
+        let ended = run_command(&mut self.command(line));
+        assert_eq!(ended.code, code, "{line}: {ended:#?}");
+        ended
+    }
+}
+
+const NODE: &str = "node --json --no-mdns --no-page --listen 127.0.0.1:0 --data-dir a";
+
+#[test]
+fn a_model_that_learns_rows_by_heart_is_stopped_unless_rounds_are_given() {
+    let home = Home::new();
+    for shards in ["public", "iid"] {
+        let local = format!(
+            "local --json --no-page --nodes 3 --gradient backprop --data noisy.csv --test clean.csv --model mlp:64 --shards {shards}"
+        );
+        let stopped = home.run(&local, 0).json();
+        let whole = home.run(&format!("{local} --rounds 800"), 0).json();
+        assert!(stopped["stopped_early"] == true && stopped["best_round"].is_u64(), "{stopped}");
+        assert!(whole["rounds"] == 800 && whole["best_round"].is_null(), "{whole}");
+        assert!(
+            stopped["loss"]["mean"].as_f64() < whole["loss"]["mean"].as_f64(),
+            "{stopped} {whole}"
+        );
+    }
+}
+
+#[test]
+fn the_best_model_of_a_node_is_that_of_its_log_and_of_a_restart() {
+    let home = Home::new();
+    home.run("init --members 1 --data noisy.csv --model mlp:64", 0);
+    let first = home.run(NODE, 0).json();
+    assert!(first["length"]["best_round"].is_u64(), "{first}");
+    for line in ["verify a --json", "eval --data-dir a --json", NODE] {
+        assert_eq!(home.run(line, 0).json()["state_hash"], first["state_hash"], "{line}");
+    }
+    assert!(home.run("status --data-dir a", 0).stdout.starts_with("finished"));
+    assert_eq!(home.run("models", 0).stdout.lines().count(), 1);
+}
+
+#[test]
+fn a_run_with_friends_can_begin_with_an_earlier_model() {
+    let home = Home::new();
+    let earlier =
+        home.run("local --json --no-page --nodes 2 --data noisy.csv --test clean.csv", 0).json();
+    home.run("init --members 1 --from noisy --data clean.csv --test clean.csv --rounds 2 --step 0.0000001", 0);
+    let [before, after] = [&earlier["loss"]["mean"], &home.run(NODE, 0).json()["loss"]]
+        .map(|loss| loss.as_f64().unwrap());
+    assert!((before - after).abs() < 1e-4, "{before} {after}");
+}
+
+#[test]
+fn after_a_killed_run_predict_does_not_take_the_model_before() {
+    let home = Home::new();
+    home.run("local --no-page --nodes 2 --data noisy.csv", 0);
+    let running =
+        Running::start(&mut home.command("local --no-page --data clean.csv --rounds 10000000"));
+    running.wait_for("slopes/s");
+    running.signal("KILL");
+    running.end();
+    assert!(home.run("predict --data clean.csv", 1).stderr.contains("\"clean\", left no model"));
+    home.run("predict --data clean.csv --model noisy", 0);
+}
+
+#[test]
+fn share_names_each_flag_that_contradicts_its_run_file() {
+    let home = Home::new();
+    home.run("init --members 2 --data clean.csv --rounds 80", 0);
+    for (flag, says) in [
+        ("--rounds 400", "--rounds is 400, but run.toml has 80"),
+        ("--members 3", "--members is 3, but run.toml has 2"),
+        ("--shards iid", "--shards is iid, but run.toml has public"),
+        ("--task regression", "--task is regression, but run.toml has "),
+    ] {
+        let ended = home.run(&format!("share {flag}"), 1);
+        assert!(ended.stderr.contains(says), "{ended:#?}");
+    }
+}
