@@ -1,7 +1,8 @@
 //! Chooses the model of a table and its penalty, before a run.
 //!
 //! The candidates are a linear model and one with a hidden layer. Each is trained here by Adam (Kingma and Ba 2015), and
-//! judged by its loss on training rows that it has not seen. The held-out rows take no part.
+//! judged by its loss on training rows that it has not seen. Each class counts equally there, so that a candidate which
+//! ignores a rare class loses. The held-out rows take no part.
 
 use std::sync::Arc;
 
@@ -52,7 +53,7 @@ pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> ModelSpec {
     }
 }
 
-/// A penalty, and the mean loss on unseen rows with it.
+/// A penalty, and the sum of the folds' losses with it.
 struct Trial {
     l2: f64,
     loss: f64,
@@ -73,7 +74,6 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
     let mut trials: Vec<Trial> = PENALTIES.iter().map(trial).collect();
     let mut order = KeyedRng::from_seed("rumormill v17 folds", seed, 0).permutation(rows as u32);
     let fold_rows = (rows / FOLDS).min(FOLD_ROWS_MAX);
-    let (mut scratch, mut slopes) = (Scratch::default(), vec![0.0; parameters]);
     for _ in 0..folds {
         let (unseen, seen) = order.split_at(fold_rows);
         let mut params: Vec<f64> = model.base(seed).into_iter().map(f64::from).collect();
@@ -81,7 +81,7 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
             let penalized = model.clone().with_penalty(trial.l2);
             let rate = if hidden.is_empty() { 0.1 } else { 0.03 };
             adam(&penalized, &mut params, seen, STEPS[index.min(1)], rate);
-            trial.loss += model.gradient(&params, unseen, &mut slopes, &mut scratch) / folds as f64;
+            trial.loss += balanced_loss(&model, &params, unseen, &dataset.train.labels);
         }
         order.rotate_left(fold_rows);
     }
@@ -89,6 +89,15 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
         .into_iter()
         .filter(|trial| trial.loss.is_finite())
         .min_by(|a, b| a.loss.total_cmp(&b.loss))
+}
+
+/// The sum of the classes' mean losses over these rows. Numbers to predict are one class.
+fn balanced_loss(model: &Mlp, params: &[f64], rows: &[u32], labels: &[u16]) -> f64 {
+    let (mut rows, mut scratch) = (rows.to_vec(), Scratch::default());
+    rows.sort_by_key(|row| labels[*row as usize]);
+    let classes = rows.chunk_by(|a, b| labels[*a as usize] == labels[*b as usize]);
+    let narrow = || params.iter().map(|param| *param as f32).collect();
+    classes.map(|rows| model.squared_error(narrow(), rows, &mut scratch)).sum()
 }
 
 /// Trains on these rows. The learning rate falls linearly to zero.

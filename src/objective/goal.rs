@@ -27,6 +27,13 @@ impl Goal {
         }
     }
 
+    /// The squared error of the number, or of the classes' probabilities. It overwrites the outputs.
+    pub(super) fn squared_error(self, outputs: &mut [f32]) -> f32 {
+        let Goal::Class(class) = self else { return self.loss(outputs) };
+        layer::softmax_slopes(outputs, class);
+        outputs.iter().map(|error| error * error).sum()
+    }
+
     /// Replaces outputs by the slopes of the loss.
     pub(super) fn slopes(self, outputs: &mut [f32]) {
         match self {

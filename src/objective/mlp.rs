@@ -50,6 +50,30 @@ impl Mlp {
         Mlp { l2, ..self }
     }
 
+    /// The mean squared error over rows of the training table. For classes it is that of their probabilities, the Brier score.
+    ///
+    /// It judges unseen rows better than the cross entropy, which rises with a few confident mistakes while the accuracy still
+    /// grows. Stopping by cross entropy cost the built-in digits almost a point.
+    pub(crate) fn squared_error(
+        &self,
+        params: Vec<f32>,
+        rows: &[u32],
+        scratch: &mut Scratch,
+    ) -> f64 {
+        scratch.params = params;
+        let mut sum = 0.0;
+        for rows in rows.chunks(BLOCK_ROWS) {
+            self.forward_rows(rows, scratch);
+            let outputs =
+                scratch.hidden[self.layers.len() - 1].chunks_exact_mut(self.dataset.classes);
+            for (&row, outputs) in rows.iter().zip(outputs) {
+                sum +=
+                    f64::from(Goal::of(&self.dataset.train, row as usize).squared_error(outputs));
+            }
+        }
+        sum / rows.len() as f64
+    }
+
     fn penalty(&self, params: &[f32]) -> f64 {
         if self.l2 == 0.0 {
             return 0.0;
@@ -202,17 +226,9 @@ impl Objective for Mlp {
     }
 
     fn validation_loss(&self, state: &State, rows: &[u32], _: usize, scratch: &mut Scratch) -> f64 {
-        scratch.params.resize(state.layout().dim(), 0.0);
-        state.write(None, &mut scratch.params);
-        let mut sum = 0.0;
-        for rows in rows.chunks(BLOCK_ROWS) {
-            self.forward_rows(rows, scratch);
-            let logits = scratch.hidden[self.layers.len() - 1].chunks_exact(self.dataset.classes);
-            for (&row, logits) in rows.iter().zip(logits) {
-                sum += f64::from(Goal::of(&self.dataset.train, row as usize).loss(logits));
-            }
-        }
-        sum / rows.len() as f64
+        let mut params = vec![0.0; state.layout().dim()];
+        state.write(None, &mut params);
+        self.squared_error(params, rows, scratch)
     }
 
     fn evaluate(&self, params: &[f32], split: Split, scratch: &mut Scratch) -> Evaluation {

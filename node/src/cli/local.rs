@@ -253,17 +253,17 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
     let seconds = prepared.expected_s(nodes);
     let sent = prepared.sent_per_round(nodes) * manifest.rounds_total() as f64 * seconds / all_s;
     let time = match manifest.time_limit_s() {
-        Some(limit_s) => format!("at most {} and ", span(limit_s)),
+        Some(limit_s) => format!("takes at most {} and ", span(limit_s)),
         // Exchanges take most of a shorter run, and their time is not known yet.
         None if seconds < 30.0 => String::new(),
-        None => format!("about {} and ", span(seconds)),
+        None => format!("takes about {} and ", span(seconds)),
     };
     let (sent, per_hour) = match seconds > 3600.0 {
         true => (sent * 3600.0 / seconds, " per hour"),
         false => (sent, ""),
     };
     eprintln!(
-        "this takes {time}about {} MB of memory; each node sends about {:.1} MB{per_hour}",
+        "this {time}needs about {} MB of memory; each node sends about {:.1} MB{per_hour}",
         prepared.memory(nodes) / 1_000_000,
         sent / 1e6
     );

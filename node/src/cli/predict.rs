@@ -189,6 +189,14 @@ fn predictions(
         .iter()
         .filter(|note| note.starts_with("warning"))
         .for_each(|note| eprintln!("{note}"));
+    if let Values::Numbers(rows) = &raw.values
+        && let missing @ 1.. = rows.iter().filter(|value| value.is_nan()).count()
+    {
+        eprintln!(
+            "warning: {} lacks {missing} of its numbers; the mean of the training rows stands for each",
+            args.data
+        );
+    }
     let predict = |mut row: Vec<f64>| {
         // LIBSVM leaves out columns of zeros at the end.
         row.resize(model.features, 0.0);
