@@ -16,6 +16,7 @@
 //! - `hosts`: a network of several hosts that is cut in two.
 //! - `page`: what a browser shows of a running node.
 //! - `formats`: files and metrics, compared with what Python packages read and write.
+//! - `python`: the Python package, and `--program`.
 //! - `decoders`: damaged bytes for everything that reads input of others.
 //! - `device`: a graphics card's kernels, run on the processor.
 
@@ -36,6 +37,7 @@ mod local;
 mod members;
 mod model;
 mod page;
+mod python;
 mod released;
 mod rivals;
 mod trouble;

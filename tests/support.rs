@@ -332,7 +332,7 @@ pub(crate) fn python(program: &str, at: &Path) -> String {
 pub(crate) fn python_file(path: &str, args: &[&str]) {
     let (folder, mut command) = (folder(), Command::new("python3"));
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path));
-    command.arg(env!("CARGO_BIN_EXE_rumormill")).args(args);
+    command.arg(env!("CARGO_BIN_EXE_rumormill")).args(args).env("HF_HUB_OFFLINE", "1");
     let output = command.current_dir(folder.path()).env("XDG_DATA_HOME", folder.path()).output();
     let output = output.expect("python3 is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

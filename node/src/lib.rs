@@ -6,6 +6,7 @@
 //! |---|---|
 //! | [`storage`] | the data directory: log, checkpoints, identity |
 //! | [`net`] | libp2p: links, frames, requests |
+//! | [`program`] | programs of the user that compute a model |
 //! | [`config`] | the run file and flags become a model, data and settings |
 //! | [`daemon`] | a node: one loop around a `Protocol` value |
 //! | [`cli`] | a file per command |
@@ -15,4 +16,5 @@ pub mod config;
 mod console;
 pub mod daemon;
 pub mod net;
+pub mod program;
 pub mod storage;

@@ -189,7 +189,7 @@ impl Dataset {
 
     /// How the data were understood: one line about them, then notes of their own.
     pub fn notes(&self) -> Vec<String> {
-        if self.name == source::DIGITS {
+        if self.name == source::DIGITS || self.features == 0 {
             return self.notes.clone();
         }
         let is_text = matches!(self.train.features, Features::Text(_));

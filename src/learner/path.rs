@@ -32,9 +32,6 @@ use crate::params::{Update, coefficients};
 use crate::protocol::{LocalPath, Walk};
 use crate::sample::minibatch;
 
-/// Steps are too long if the loss exceeds this multiple of the base model's, and of that at the start of the path.
-const TOO_HIGH: f64 = 2.0;
-
 /// Steps that are too long are divided by this.
 const SHORTENING: f64 = 4.0;
 
@@ -83,7 +80,7 @@ impl Learner {
             let loss = self.add_slopes(objective, of, rows, &mut pages, sizes.as_mut());
             measured += u32::from(loss.is_some());
             if step == 0 {
-                worst = TOO_HIGH * loss.map_or(f64::INFINITY, |loss| loss.max(self.base_loss));
+                worst = loss.map_or(f64::INFINITY, |loss| too_high(loss.max(self.base_loss)));
             }
             let is_worse = loss.is_some_and(|loss| loss.is_nan() || loss > worst);
             let is_suspect = is_worse && step > 0 && part > SHORTENED_MIN;
@@ -118,7 +115,7 @@ impl Learner {
     ) -> bool {
         self.go_back(pages);
         let before = objective.losses(&self.state, &[None], rows, &mut self.scratch)[0];
-        loss.is_none_or(|loss| loss.is_nan() || loss > TOO_HIGH * before)
+        loss.is_none_or(|loss| loss.is_nan() || loss > too_high(before))
     }
 
     /// Back to where the path began.
@@ -168,4 +165,9 @@ impl Learner {
             .collect();
         self.update(&updates);
     }
+}
+
+/// Above this loss, steps that began at `before` are too long. It is twice as high, or zero if losses are negative.
+fn too_high(before: f64) -> f64 {
+    before + before.abs()
 }

@@ -205,6 +205,16 @@ pub trait Objective: Send + Sync {
         true
     }
 
+    /// Why the objective can compute nothing any more, if that is so. Its losses are NaN then.
+    fn failure(&self) -> Option<String> {
+        None
+    }
+
+    /// Tells the objective the model that counts at the end.
+    fn finish(&self, state: &State) {
+        let _ = state;
+    }
+
     /// Notes for the user about the data as the model sees them, one per line.
     fn notes(&self) -> Vec<String> {
         Vec::new()
@@ -416,12 +426,17 @@ pub enum ModelSpec {
     },
     /// `language:…`: a pretrained transformer, whose weights are in a folder.
     Language(LanguageSpec),
+    /// `program`, or `program:score`: a model whose losses a program of the user computes.
+    Program {
+        /// Whether it gives a score of held-out rows besides their loss.
+        has_score: bool,
+    },
 }
 
 impl ModelSpec {
     /// Whether it is one of the small models for tables and images.
     pub fn is_built_in(&self) -> bool {
-        !matches!(self, ModelSpec::Language(_))
+        !matches!(self, ModelSpec::Language(_) | ModelSpec::Program { .. })
     }
 
     /// Whether there are layers between the rows and the output. The loss of a model without them is convex.
@@ -431,7 +446,7 @@ impl ModelSpec {
             ModelSpec::Regression { hidden, .. } | ModelSpec::Mlp { hidden, .. } => {
                 !hidden.is_empty()
             }
-            ModelSpec::Cnn | ModelSpec::Language(_) => true,
+            ModelSpec::Cnn | ModelSpec::Language(_) | ModelSpec::Program { .. } => true,
         }
     }
 }
@@ -480,6 +495,9 @@ impl FromStr for ModelSpec {
         match (word, rest) {
             ("softmax", l2) => {
                 Ok(ModelSpec::Mlp { hidden: Vec::new(), l2: l2.map_or(Ok(0.0), penalty)? })
+            }
+            ("program", None | Some("score")) => {
+                Ok(ModelSpec::Program { has_score: rest.is_some() })
             }
             ("cnn", None) => Ok(ModelSpec::Cnn),
             ("language", Some(spec)) => Ok(ModelSpec::Language(spec.parse()?)),
@@ -531,6 +549,9 @@ fn hidden_size(text: &str) -> Result<usize, ModelSpecError> {
 impl fmt::Display for ModelSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            ModelSpec::Program { has_score } => {
+                f.write_str(if *has_score { "program:score" } else { "program" })
+            }
             ModelSpec::Cnn => f.write_str("cnn"),
             ModelSpec::Language(spec) => write!(f, "language:{spec}"),
             ModelSpec::Linear { l2: 0.0 } => f.write_str("linear"),
@@ -581,6 +602,9 @@ pub enum BuildError {
     /// A language model without its weights.
     #[error("a language model needs the folder of its weights; name it with --weights")]
     Weights,
+    /// The model of a program.
+    #[error("only its own program (--program) has this model and its labels")]
+    Program,
 }
 
 /// The objective of a model on a data set.
@@ -600,6 +624,7 @@ pub fn build(spec: &ModelSpec, dataset: Arc<Dataset>) -> Result<Box<dyn Objectiv
     }
     let objective: Box<dyn Objective> = match spec {
         ModelSpec::Language(_) => return Err(BuildError::Weights),
+        ModelSpec::Program { .. } => return Err(BuildError::Program),
         ModelSpec::Mlp { hidden, l2 } | ModelSpec::Regression { hidden, l2 } => {
             Box::new(Mlp::new(dataset, hidden).with_penalty(*l2))
         }

@@ -61,6 +61,7 @@ pub(super) fn run(args: &ContinueArgs) -> Result<u8> {
         time_limit_ms: 0,
         step_24: step.min(u32::MAX.into()) as u32,
         base_hash,
+        data_hash: crate::config::program::continued_data_hash(&file.run)?,
         continues: Some(continues),
         founders: Founders::Minimum(args.members),
         key: Some(key.node_id()),

@@ -113,7 +113,7 @@ fn join(addresses: &[Multiaddr], expected: Option<&str>, args: &JoinArgs) -> Res
 
 /// Says which file is missing.
 fn check_data(run: &Manifest) -> Result<()> {
-    if run.data != DIGITS {
+    if run.data != DIGITS && !run.model.starts_with("program") {
         bail!(
             "this run trains on '{}', which this machine does not have: ask for the file and start with --data PATH, \
              or let your friend start with `rumormill share --with-data`",

@@ -69,7 +69,9 @@ impl Keeper {
             .fill(write)
             .and_then(|()| folder.finish(about))
             .context("the model was not kept under a name")?;
-        eprintln!("the model is kept as {:?}, for `rumormill predict` and --from", folder.name());
+        let users =
+            if self.file.node.inputs.program.is_some() { "" } else { "`rumormill predict` and " };
+        eprintln!("the model is kept as {:?}, for {users}--from", folder.name());
         exported
     }
 }

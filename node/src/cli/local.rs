@@ -141,6 +141,10 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     };
     if args.json {
         crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
+        // The Python package reads stdout, and shows its user the rest.
+        if args.run.inputs.program.is_some() {
+            eprint!("{}", summary.to_text());
+        }
     } else {
         crate::console::print(&summary.to_text())?;
         if let Some(peak) = crate::config::memory::peak().filter(|_| !args.processes) {

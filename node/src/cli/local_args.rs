@@ -49,7 +49,7 @@ pub(super) struct LocalArgs {
     #[arg(long)]
     pub edge_rate: Option<f64>,
     /// How nodes measure slopes: backprop, probe (they only run the model forwards), auto (backprop if the model and
-    /// the memory allow it), mixed (half of the nodes by backprop, the other half by probes) [default: mixed; auto where
+    /// the memory allow it), mixed (half of the nodes by backprop, the other half by probes) [default: mixed; auto with --program, and where
     /// the default is 2 nodes]
     #[arg(long)]
     pub gradient: Option<LocalGradient>,
@@ -265,7 +265,9 @@ pub(super) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
 fn asked(args: &LocalArgs) -> LocalGradient {
     args.gradient.unwrap_or(match args.algorithm {
         AlgorithmName::Justonebyte => LocalGradient::All(GradientChoice::Probe),
-        _ if is_lean(args) => LocalGradient::All(GradientChoice::Auto),
+        _ if is_lean(args) || args.run.inputs.program.is_some() => {
+            LocalGradient::All(GradientChoice::Auto)
+        }
         _ => LocalGradient::Mixed,
     })
 }

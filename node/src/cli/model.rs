@@ -92,6 +92,9 @@ pub(super) struct EvalArgs {
     /// Format of the data file, overriding its suffix: csv, libsvm, idx
     #[arg(long, requires = "data")]
     format: Option<DataFormat>,
+    /// The command that computes the model, if the run was made with --program
+    #[arg(long, value_name = "COMMAND", conflicts_with = "data")]
+    program: Option<crate::program::Program>,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -281,8 +284,8 @@ pub(super) fn run_export(args: &ExportArgs) -> Result<u8> {
                 out,
             )?;
         }
-        (ExportFormat::Onnx, ModelSpec::Language(_)) => {
-            let problem = "--format onnx: a language model is exported as safetensors only";
+        (ExportFormat::Onnx, ModelSpec::Language(_) | ModelSpec::Program { .. }) => {
+            let problem = "--format onnx: a language model, or that of a program, is exported as safetensors only";
             usage(problem.into())?;
         }
         (format, _) => {
@@ -307,7 +310,12 @@ pub(super) fn run_export(args: &ExportArgs) -> Result<u8> {
 
 /// Runs `rumormill eval`.
 pub(super) fn run_eval(args: &EvalArgs) -> Result<u8> {
-    let (file, prepared, id, state) = model(&args.source)?;
+    let (mut file, mut prepared, id, state) = model(&args.source)?;
+    if args.program.is_some() {
+        file.node.inputs.program.clone_from(&args.program);
+        prepared = file.prepare()?;
+    }
+    prepared.works()?;
     let mut scratch = Scratch::default();
     let (name, evaluation, judged) = match &args.data {
         None => {
@@ -331,6 +339,7 @@ pub(super) fn run_eval(args: &EvalArgs) -> Result<u8> {
             (data.clone(), objective.quality(&state, Split::Test, &mut scratch), dataset)
         }
     };
+    prepared.works()?;
     let confusion = ClassReport::new(&judged.class_names, &evaluation.confusion);
     let rmse = judged.target.map(|(scale, _)| evaluation.loss.sqrt() / scale);
     let Evaluation { loss, accuracy, count, .. } = evaluation;

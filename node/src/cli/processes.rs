@@ -92,6 +92,19 @@ fn spawn(
         if let Some(reward) = &args.run.inputs.reward {
             command.args(["--reward", reward]);
         }
+        if let Some(program) = &args.run.inputs.program {
+            anyhow::ensure!(
+                program.command() != "-",
+                "--processes starts a program per node; name its command with --program"
+            );
+            command.args(["--program", program.command()]);
+            command.args(
+                args.run
+                    .inputs
+                    .program_timeout
+                    .map(|seconds| format!("--program-timeout={seconds}")),
+            );
+        }
         let config = config(args, gradients, index);
         let edge_rate = match config.edge_rate {
             EdgeRate::PerSecond(rate) => Some(rate),

@@ -597,6 +597,7 @@ impl Summary {
         if let (Some(before), Some(step)) = (self.loss.before, self.step) {
             let change = match self.measure {
                 Measure::Reward => format!("it was {} before", self.measure.short(0.0 - before)),
+                Measure::Loss => format!("it was {} before", finite(before)),
                 _ => format!("loss {} before, {} after", finite(before), finite(self.loss.mean)),
             };
             let quality = self.measure.text(self.accuracy.mean);

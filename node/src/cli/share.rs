@@ -42,8 +42,11 @@ pub(super) struct ShareArgs {
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
     pub uses: u16,
     /// Send your data files to nodes that join. Every node that can connect can then download them
-    #[arg(long)]
+    #[arg(long, conflicts_with = "program")]
     pub with_data: bool,
+    /// End with the run, instead of staying for friends who come late
+    #[arg(long, conflicts_with = "stay")]
+    pub no_stay: bool,
     /// What to train in a new run.
     #[command(flatten)]
     pub settings: RunArgs,
@@ -59,6 +62,7 @@ pub(super) fn run(args: &ShareArgs) -> Result<u8> {
         false => made(args)?,
     };
     let mut plan = Plan::new(file, Some(args.run.clone()), &args.options)?;
+    plan.file.node.inputs.take_commands(&args.settings.inputs);
     let run = plan.file.run.run_id();
     let keys = run_key::find(&args.run, &plan.file.run)?;
     let secret = keys.map(|keys| secret(&run, &keys, args.uses));
@@ -68,7 +72,7 @@ pub(super) fn run(args: &ShareArgs) -> Result<u8> {
     let relays = kept_relays(&plan.directory, &args.options.relay)?;
     let has_relay = !relays.is_empty() || !plan.file.node.part.relays.is_empty();
     // Friends may come late, or may have been away at the end.
-    let options = Options { stay: true, ..args.options.clone() };
+    let options = Options { stay: !args.no_stay, ..args.options.clone() };
     let on_started = move |handle: Handle| {
         tokio::spawn(async move {
             if let Err(error) = tell(handle, run, secret, has_relay).await {

@@ -103,14 +103,14 @@ pub(super) fn run(
     }
     let runtime = runtime()?;
     loop {
-        let (directory, reward) = (plan.directory.clone(), plan.file.node.inputs.reward.clone());
+        let (directory, inputs) = (plan.directory.clone(), plan.file.node.inputs.clone());
         if let Some(code) = runtime.block_on(start(plan, options, timeout, on_started.take()))? {
             return Ok(code);
         }
         // The node continues in the new run. A later start of the same command does so, too.
         plan =
             Plan::followed(&directory)?.context("the run that this node follows was not saved")?;
-        plan.file.node.inputs.reward = reward;
+        plan.file.node.inputs.take_commands(&inputs);
     }
 }
 
@@ -141,6 +141,7 @@ async fn start(
         file.node.inputs.reward.as_deref().unwrap_or_default(),
     )?;
     let mut prepared = file.prepare()?;
+    prepared.works()?;
     prepared.task.threads = cores();
     let notes = [prepared.dataset.notes(), prepared.task.objective.notes()].concat();
     notes.iter().for_each(|note| tracing::info!("{note}"));

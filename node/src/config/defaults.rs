@@ -79,6 +79,7 @@ impl Length {
             // Within minutes, many small steps teach more than few large ones.
             ModelSpec::Language(_) if args.rounds.is_none() && !has_reward => 16,
             ModelSpec::Language(_) => 64,
+            ModelSpec::Program { .. } => crate::config::program::BATCH,
             _ => 256,
         });
         if let Some(gradients) = args.rounds {
@@ -88,7 +89,9 @@ impl Length {
         let validation_rows = match spec {
             ModelSpec::Language(_) if has_reward => 0,
             // They cost a forward pass per height.
-            ModelSpec::Language(_) => (rows / 5).min(8 * batch as usize),
+            ModelSpec::Language(_) | ModelSpec::Program { .. } => {
+                (rows / 5).min(8 * batch as usize)
+            }
             // Its penalty was chosen, so it can learn from all rows.
             _ if is_small && is_chosen(args) => 0,
             _ => (rows / 5).min((rows / 10).clamp(200, 2000)),

@@ -11,6 +11,8 @@ use rumormill::objective::device::Device;
 use rumormill::objective::language::{LanguageSpec, LanguageTask};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::program::Program;
+
 /// An answer to a question about a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -59,6 +61,16 @@ pub struct Inputs {
     #[arg(long, value_name = "REWARD|COMMAND", help_heading = LANGUAGE)]
     #[serde(skip)]
     pub reward: Option<String>,
+    /// A command that has the model and the data, and computes losses and gradients. `-` is the program that has started this
+    /// one, as the Python package does
+    // It comes from the command line alone, as `reward` does.
+    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["data", "test", "weights", "reward", "device"])]
+    #[serde(skip)]
+    pub program: Option<Program>,
+    /// Seconds that this program may take for an answer [default: 300]
+    #[arg(long, value_name = "SECONDS", requires = "program", value_parser = clap::value_parser!(u32).range(1..))]
+    #[serde(skip)]
+    pub program_timeout: Option<u32>,
     /// Column of the texts, by name or by number from 1
     #[arg(long, value_name = "COLUMN")]
     #[serde(with = "text")]
@@ -98,6 +110,8 @@ impl Default for Inputs {
             base: None,
             device: None,
             reward: None,
+            program: None,
+            program_timeout: None,
             text_column: None,
             label_column: None,
             header: None,
@@ -109,6 +123,13 @@ impl Default for Inputs {
 }
 
 impl Inputs {
+    /// Takes the settings that no file holds.
+    pub fn take_commands(&mut self, from: &Inputs) {
+        self.reward.clone_from(&from.reward);
+        self.program.clone_from(&from.program);
+        self.program_timeout = from.program_timeout;
+    }
+
     /// Where the data of a model are, and how they are read.
     pub fn source(&self, spec: &ModelSpec) -> DataSource {
         DataSource {

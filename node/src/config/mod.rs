@@ -14,6 +14,7 @@ pub mod memory;
 mod new_run;
 pub mod node_settings;
 pub mod prepared;
+pub(crate) mod program;
 pub mod run_args;
 pub mod run_file;
 #[cfg(feature = "language")]

@@ -6,7 +6,6 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use rumormill::calibrate::{Rehearsal, TRIALS, scales};
 use rumormill::continuation::Continuation;
-use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
 use rumormill::direction::{PAGE_SLOTS, different_slots, usual_slots};
 use rumormill::id::Round;
@@ -23,7 +22,8 @@ use rumormill::step::{LocalStepsChoice, StepChoice};
 use crate::config::busy::{busy, busy_in_parts};
 use crate::config::defaults::{self, Length};
 use crate::config::gradient::GradientChoice;
-use crate::config::prepared::{Prepared, base_hash, cores, model, round_s, task};
+use crate::config::prepared::{Loaded, Prepared, base_hash, cores, model, round_s, task};
+use crate::config::program;
 use crate::config::run_args::RunArgs;
 use crate::storage::exported::Exported;
 use crate::storage::file::hex;
@@ -47,9 +47,13 @@ impl RunArgs {
         if self.seconds.is_some_and(|seconds| !(seconds > 0.0 && seconds.is_finite())) {
             bail!("--seconds must be positive");
         }
-        let (dataset, spec, task) = self.load_task()?;
-        let length = Length::new(self, &spec, &task);
-        let manifest = self.manifest(founders, &dataset, &spec, &task, &length)?;
+        let loaded = match program::session(&self.inputs)? {
+            Some(session) => program::load_new(self, &session)?,
+            None => self.load_files()?,
+        };
+        let length = Length::new(self, &loaded.spec, &loaded.task);
+        let manifest = self.manifest(founders, &loaded, &length)?;
+        let Loaded { dataset, spec, task, .. } = loaded;
         // A run in which no node takes steps needs none.
         let paced = self
             .local_steps(task.base.layout().dim(), &length)
@@ -97,12 +101,13 @@ impl RunArgs {
         if let Some(limit_s) = limit_s {
             run.limit_time(limit_s, began.elapsed().as_secs_f64());
         }
+        run.works()?;
         run.manifest.check()?;
         Ok(run)
     }
 
     /// Loads the data, and builds the base model.
-    fn load_task(&self) -> Result<(Arc<Dataset>, ModelSpec, Task)> {
+    fn load_files(&self) -> Result<Loaded> {
         let named = self.spec()?;
         let earlier = self.from.as_deref().map(Exported::read).transpose().context("--from")?;
         let named = match (&self.model, &earlier) {
@@ -124,19 +129,13 @@ impl RunArgs {
             base = State::from_base(objective.tensors(), parameters)?;
         }
         let task = task(objective, &dataset, base);
-        Ok((dataset, spec, task))
+        let data_hash = hex(&busy("hashing the data", || dataset.hash()));
+        Ok(Loaded { dataset, data_hash, spec, task })
     }
 
     /// The manifest, before anything is measured.
-    fn manifest(
-        &self,
-        founders: Founders,
-        dataset: &Dataset,
-        spec: &ModelSpec,
-        task: &Task,
-        length: &Length,
-    ) -> Result<Manifest> {
-        let Task { objective, base, .. } = task;
+    fn manifest(&self, founders: Founders, loaded: &Loaded, length: &Length) -> Result<Manifest> {
+        let Loaded { dataset, data_hash, spec, task: Task { objective, base, .. } } = loaded;
         let template = Manifest::template();
         let decay_from_permille = match self.decay_from {
             Some(percent) if (0.0..=100.0).contains(&percent) => (10.0 * percent).round() as u32,
@@ -165,7 +164,7 @@ impl RunArgs {
             seed: self.seed,
             model: spec.to_string(),
             data: dataset.name.clone(),
-            data_hash: hex(&busy("hashing the data", || dataset.hash())),
+            data_hash: data_hash.clone(),
             base_hash: busy("hashing the model", || base_hash(&**objective, base)),
             data_mode: if public { DataMode::Public } else { DataMode::Private },
             shards: self.shards.to_string(),
@@ -185,7 +184,8 @@ impl RunArgs {
             audit_permille,
             faulty: self.tolerate,
             founders,
-            continues: self.from.is_some().then_some(Continuation::OF_FILE),
+            continues: (self.from.is_some() || self.inputs.program.is_some())
+                .then_some(Continuation::OF_FILE),
             ..template
         })
     }

@@ -31,12 +31,18 @@ pub struct Prepared {
     pub walk_s: f64,
 }
 
+/// The data and the model of a run.
+pub(super) struct Loaded {
+    pub(super) dataset: Arc<Dataset>,
+    /// What the manifest has of the data.
+    pub(super) data_hash: String,
+    pub(super) spec: ModelSpec,
+    pub(super) task: Task,
+}
+
 /// Seconds of a round with one step, if this many nodes share this machine. Exchanges take as long as short measurements.
 pub(super) fn round_s(spec: &ModelSpec, walk_s: f64, nodes: usize) -> f64 {
-    let used = match spec {
-        ModelSpec::Language(_) => cores(),
-        _ => cores().min(nodes),
-    };
+    let used = if spec.is_built_in() { cores().min(nodes) } else { cores() };
     (walk_s + walk_s.min(EXCHANGE_S)) * nodes as f64 / used.max(1) as f64
 }
 
@@ -46,6 +52,14 @@ pub fn cores() -> usize {
 }
 
 impl Prepared {
+    /// Checks that the model can still be computed.
+    ///
+    /// # Errors
+    /// [`Objective::failure`].
+    pub fn works(&self) -> Result<()> {
+        self.task.objective.failure().map_or(Ok(()), |failure| Err(anyhow::Error::msg(failure)))
+    }
+
     /// The classes of the training rows, by which they are cut into shards.
     pub fn labels(&self) -> Vec<u16> {
         match self.task.objective.training_rows() {

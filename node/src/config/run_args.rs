@@ -20,11 +20,11 @@ use crate::config::node_settings::NodeSettings;
 pub struct RunArgs {
     /// Task: regression (the labels are numbers to predict). With --weights: classify, causal (predict the next token), or
     /// chat (answer in conversations) (default: what the data file holds)
-    #[arg(long)]
+    #[arg(long, conflicts_with = "program")]
     pub task: Option<TaskName>,
     /// Model: `softmax[:L2]`, `linear[:L2]`, `logistic[:L2[:no-bias]]`, `mlp:H[,H2…][:L2]` or `cnn`. L2 is a penalty on the
     /// weights [default: the best of several, on rows that are taken out of the training rows]
-    #[arg(long, conflicts_with = "weights")]
+    #[arg(long, conflicts_with_all = ["weights", "program"])]
     pub model: Option<ModelSpec>,
     /// Distribution of the training rows: `public` (every node has all), `iid` (equal random parts), `dirichlet:ALPHA`
     /// (parts in which the classes differ; more so for a small ALPHA)
@@ -54,7 +54,7 @@ pub struct RunArgs {
     /// parameters are trained
     #[arg(long, value_name = "PERCENT")]
     pub decay_from: Option<f64>,
-    /// Rows of a member's minibatch in a round; probes use a quarter of them [default: 256; 64 for vector algorithms; for
+    /// Rows of a member's minibatch in a round; probes use a quarter of them [default: 256; 64 for programs and vector algorithms; for
     /// language models 16, and 64 with --rounds]
     #[arg(long)]
     pub batch: Option<u32>,

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::busy::busy;
 use crate::config::language::look;
 use crate::config::node_settings::{self, NodeSettings};
-use crate::config::prepared::{Prepared, base_hash, model, task};
+use crate::config::prepared::{Loaded, Prepared, base_hash, model, task};
 use crate::storage::file::hex;
 
 /// The content of `run.toml`.
@@ -43,7 +43,10 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ("seed", "Seed of the base model and of the shards."),
     ("model", "softmax, linear[:L2], logistic[:L2[:no-bias]], mlp:H[,H2…], cnn or language:…"),
     ("data", "Name of the data set, for display. [node] says where each node has its copy."),
-    ("data_hash", "BLAKE3 hash of the parsed data set."),
+    (
+        "data_hash",
+        "BLAKE3 hash of the parsed data set. For a program: what the programs of all members must find.",
+    ),
     ("base_hash", "BLAKE3 hash of the base model."),
     ("data_mode", "public: every node has all rows. private: every node has its own shard."),
     ("shards", "Distribution of the training rows: public, iid or dirichlet:ALPHA."),
@@ -211,9 +214,7 @@ impl RunFile {
         Ok(DataSource { columns, ..source }.load(&look).or(loaded)?)
     }
 
-    /// Loads the data and the base model, and compares their hashes with the manifest's.
-    pub fn prepare(&self) -> Result<Prepared> {
-        let spec: ModelSpec = self.run.model.parse()?;
+    fn load_files(&self, spec: ModelSpec) -> Result<Loaded> {
         let dataset = Arc::new(busy("reading the data", || self.load())?);
         let found = hex(&busy("hashing the data", || dataset.hash()));
         if found != self.run.data_hash {
@@ -225,7 +226,25 @@ impl RunFile {
             );
         }
         let (objective, base) = busy("preparing model and data", || self.model(&dataset))?;
-        let found = base_hash(&*objective, &base);
+        let task = task(objective, &dataset, base);
+        Ok(Loaded { dataset, data_hash: found, spec, task })
+    }
+
+    /// Loads the data and the base model, and compares their hashes with the manifest's.
+    pub fn prepare(&self) -> Result<Prepared> {
+        let spec: ModelSpec = self.run.model.parse()?;
+        let shards = match self.run.data_mode {
+            DataMode::Public => Shards::Public,
+            DataMode::Private => self.run.shards.parse()?,
+        };
+        let Loaded { dataset, spec, task, .. } = match spec {
+            ModelSpec::Program { .. } => crate::config::program::load(self, shards)?,
+            _ if self.node.inputs.program.is_some() => bail!(
+                "this run trains {spec}, not the model of a program; take part without --program, or name another run"
+            ),
+            _ => self.load_files(spec)?,
+        };
+        let found = base_hash(&*task.objective, &task.base);
         if found != self.run.base_hash {
             let remedy = match &self.node.inputs.weights {
                 Some(path) => format!("{path} holds other weights; use the run's weights"),
@@ -238,11 +257,6 @@ impl RunFile {
                 self.run.base_hash
             );
         }
-        let shards = match self.run.data_mode {
-            DataMode::Public => Shards::Public,
-            DataMode::Private => self.run.shards.parse()?,
-        };
-        let task = task(objective, &dataset, base);
         Ok(Prepared { manifest: self.run.clone(), dataset, spec, task, shards, walk_s: 0.0 })
     }
 }

@@ -1,14 +1,8 @@
 //! A program of the user that scores a language model's answers.
 //!
 //! It reads an answer per line as JSON, and writes a number per line. It stays open for the whole run.
-//!
-//! The command is split into words as a shell would do it, but no shell runs it. For pipes, use `sh -c '…'`. Only a node's
-//! own command line names a command. The manifest and `run.toml` only describe it.
 
-use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -19,6 +13,8 @@ use rumormill::objective::ModelSpec;
 use rumormill::objective::language::LanguageSpec;
 use rumormill::objective::reward::Reward;
 use rumormill_language::{Answer, Scorer};
+
+use crate::program::process::{self, Process, excerpt};
 
 /// Maximum time for the answers of a minibatch.
 const BATCH_TIME: Duration = Duration::from_secs(60);
@@ -35,41 +31,17 @@ const LINE_LEN_MAX: u64 = 1024;
 /// A program that scores. It is started when it is first needed, and again after a failure.
 pub struct Program {
     command: String,
-    words: Vec<String>,
     batch_time: Duration,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    running: Option<Running>,
+    running: Option<Process>,
     /// Failures since the last success.
     failures: u32,
     /// The program is not started before this time.
     not_before: Option<Instant>,
-}
-
-/// The process. It ends when this is dropped, with all processes that it has started. If the node is killed, the process
-/// sees the end of its input.
-struct Running {
-    child: Child,
-    /// Texts for its standard input. A thread writes them, because the program may write before it has read everything.
-    input: SyncSender<String>,
-    lines: Receiver<String>,
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // A shell's own processes would otherwise go on, and hold its input and output open. Killing fails if the program
-        // has already ended.
-        #[cfg(unix)]
-        let _ = rustix::process::kill_process_group(
-            rustix::process::Pid::from_child(&self.child),
-            rustix::process::Signal::KILL,
-        );
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 /// No program. It scores nothing.
@@ -110,10 +82,7 @@ pub fn reward(text: &str) -> Result<Reward> {
 }
 
 fn words(command: &str) -> Result<Vec<String>> {
-    match shlex::split(command) {
-        Some(words) if !words.is_empty() => Ok(words),
-        _ => bail!("--reward {command:?} is empty or has an open quote"),
-    }
+    process::words(command).map_err(|problem| anyhow!("--reward {problem}"))
 }
 
 /// The hash of what the program does, as far as files tell: the contents of all files among its arguments, and the other
@@ -151,7 +120,7 @@ impl Program {
             );
         }
         let state = Mutex::default();
-        Ok(Program { command: command.to_owned(), words, batch_time: BATCH_TIME, state })
+        Ok(Program { command: command.to_owned(), batch_time: BATCH_TIME, state })
     }
 
     /// Lets the program score one answer, so that a program that does not work is noticed before the run.
@@ -169,71 +138,24 @@ impl Program {
         })
     }
 
-    /// Starts the program.
-    fn start(&self) -> Result<Running, String> {
-        let mut command = Command::new(&self.words[0]);
-        command
-            .args(&self.words[1..])
-            // Python would otherwise hold its output back.
-            .env("PYTHONUNBUFFERED", "1")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
-        #[cfg(unix)]
-        std::os::unix::process::CommandExt::process_group(&mut command, 0);
-        let mut child = command.spawn().map_err(|error| format!("cannot be started: {error}"))?;
-        let mut stdin = child.stdin.take().expect("stdin is piped");
-        let (input, texts) = sync_channel::<String>(1);
-        std::thread::spawn(move || {
-            while let Ok(text) = texts.recv() {
-                if stdin.write_all(text.as_bytes()).and_then(|()| stdin.flush()).is_err() {
-                    return;
-                }
-            }
-        });
-        let mut output = BufReader::new(child.stdout.take().expect("stdout is piped"));
-        // If the program writes lines without end, it waits here.
-        let (found, lines) = sync_channel(1);
-        std::thread::spawn(move || {
-            loop {
-                let mut line = Vec::new();
-                let read = output.by_ref().take(LINE_LEN_MAX).read_until(b'\n', &mut line);
-                let is_over = read.map_or(true, |len| len == 0);
-                if is_over || found.send(String::from_utf8_lossy(&line).into_owned()).is_err() {
-                    return;
-                }
-            }
-        });
-        Ok(Running { child, input, lines })
-    }
-
     fn ask(&self, state: &mut State, answers: &[Answer<'_>]) -> Result<Vec<f64>, String> {
-        if state.running.is_none() {
-            state.running = Some(self.start()?);
-        }
-        let Some(Running { input, lines, .. }) = &state.running else {
-            return Err("cannot be started".into());
+        let process = match &mut state.running {
+            Some(process) => process,
+            none => none.insert(Process::start(&self.command, LINE_LEN_MAX)?),
         };
-        match lines.try_recv() {
-            Err(TryRecvError::Empty) => {}
-            Err(TryRecvError::Disconnected) => return Err("has ended".into()),
-            Ok(_) => return Err("writes more lines than it reads".into()),
-        }
-        let text = answers.iter().map(|answer| format!("{}\n", answer.to_json())).collect();
-        input.try_send(text).map_err(|_| "does not read its input")?;
+        process.send(answers.iter().map(|answer| format!("{}\n", answer.to_json())).collect())?;
         let deadline = Instant::now() + self.batch_time;
         let score = |at: usize| {
             let left = deadline.saturating_duration_since(Instant::now());
-            let line = lines.recv_timeout(left).map_err(|error| match error {
-                RecvTimeoutError::Timeout => format!(
+            let line = process.line(left)?.ok_or_else(|| {
+                format!(
                     "has scored {at} of {} answers after {} s",
                     answers.len(),
                     self.batch_time.as_secs()
-                ),
-                RecvTimeoutError::Disconnected => "has ended".into(),
+                )
             })?;
             let number = line.trim().parse().ok().filter(|number: &f64| number.is_finite());
-            let begin: String = line.trim().chars().take(40).collect();
-            number.ok_or_else(|| format!("writes {begin:?} instead of a number"))
+            number.ok_or_else(|| format!("writes {:?} instead of a number", excerpt(&line)))
         };
         (0..answers.len()).map(score).collect()
     }

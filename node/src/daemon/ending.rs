@@ -74,7 +74,7 @@ impl Daemon {
             _ => self.protocol.missing(),
         };
         let Ok(report) = report.await else {
-            return Err(DaemonError::Compute(self.work.evaluator.failure()));
+            return Err(self.work.evaluator.failure());
         };
         let last = self.course.as_ref().and_then(|course| course.points.last());
         if let Some(train_loss) = last.map(|last| last.train_loss) {

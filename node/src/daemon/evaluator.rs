@@ -11,12 +11,14 @@ use std::time::{Duration, Instant};
 use rumormill::fault::value_attack::ValueAttack;
 use rumormill::learner::{Learner, Task};
 use rumormill::manifest::Manifest;
-use rumormill::objective::{Evaluation, Split};
+use rumormill::objective::{Evaluation, Objective, Split};
 use rumormill::params::State;
 use rumormill::protocol::{Change, Trail, Walk};
 use rumormill::step::Distance;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
+
+use crate::daemon::setup::DaemonError;
 
 /// Maximum number of waiting commands. One measurement is under way at a time, and a round brings one list of changes.
 const COMMANDS_MAX: usize = 1024;
@@ -83,12 +85,13 @@ enum Command {
 pub struct Evaluator {
     commands: Option<SyncSender<Command>>,
     thread: Option<JoinHandle<()>>,
+    objective: Arc<dyn Objective>,
 }
 
 impl Evaluator {
     /// Starts the thread. The receiver gives the results in the order of the requests.
     pub fn start(task: Task, manifest: &Manifest) -> (Evaluator, mpsc::Receiver<Measured>) {
-        let manifest = manifest.clone();
+        let (manifest, objective) = (manifest.clone(), Arc::clone(&task.objective));
         let (commands, inbox) = sync_channel(COMMANDS_MAX);
         let (results, outbox) = mpsc::channel(RESULTS_MAX);
         let thread = std::thread::Builder::new()
@@ -102,7 +105,7 @@ impl Evaluator {
                 });
             })
             .expect("the system can start a thread");
-        (Evaluator { commands: Some(commands), thread: Some(thread) }, outbox)
+        (Evaluator { commands: Some(commands), thread: Some(thread), objective }, outbox)
     }
 
     /// Changes coefficients.
@@ -177,7 +180,13 @@ impl Evaluator {
     }
 
     /// Why the thread has ended. It ends by itself only if it cannot compute something.
-    pub fn failure(&mut self) -> String {
+    pub fn failure(&mut self) -> DaemonError {
+        self.objective
+            .failure()
+            .map_or_else(|| DaemonError::Compute(self.panic_message()), DaemonError::Objective)
+    }
+
+    fn panic_message(&mut self) -> String {
         self.commands = None;
         let ended = self.thread.take().map(JoinHandle::join);
         let Some(Err(payload)) = ended else { return "its thread has ended".into() };
@@ -288,7 +297,14 @@ impl Worker {
                 }
                 Command::Report(reply, keep) => {
                     let report = self.report();
-                    keep.into_iter().for_each(|keep| keep(self.learner.state(), &report.test));
+                    let (objective, state) = (self.learner.objective(), self.learner.state());
+                    if let Some(keep) = keep {
+                        objective.finish(state);
+                        keep(state, &report.test);
+                    }
+                    if objective.failure().is_some() {
+                        return;
+                    }
                     let _ = reply.send(report);
                     continue;
                 }
@@ -313,7 +329,9 @@ impl Worker {
                     continue;
                 }
             };
-            if results.blocking_send(measured).is_err() {
+            if self.learner.objective().failure().is_some()
+                || results.blocking_send(measured).is_err()
+            {
                 return;
             }
         }
@@ -332,7 +350,7 @@ impl Worker {
 #[cfg(test)]
 mod tests {
     use rumormill::id::{NodeId, Round, Slot};
-    use rumormill::objective::{Mlp, Objective};
+    use rumormill::objective::Mlp;
     use rumormill::slope::Gradient;
 
     use super::*;
@@ -353,7 +371,7 @@ mod tests {
         assert!(results.blocking_recv().is_none());
         // The thread has ended; nothing takes this.
         evaluator.measure(walk);
-        let failure = evaluator.failure();
+        let failure = evaluator.panic_message();
         // The text comes from ndarray, and depends on how that was built.
         let unsaid = ["", "its thread has ended", "no reason was given"];
         assert!(!unsaid.contains(&&*failure), "{failure}");

@@ -210,6 +210,9 @@ pub enum DaemonError {
          the last certified height (with --device cpu, if the card has too little memory)"
     )]
     Compute(String),
+    /// The objective says why it can compute nothing any more.
+    #[error("{0}")]
+    Objective(String),
     /// Another machine works with this node's key.
     #[error(
         "another machine works with a copy of this node's key and folder; keep one of them, and give the other \

@@ -186,6 +186,10 @@ pub(crate) enum Measure {
     Determination,
     /// The mean reward of a language model's answers. The loss is its negative, so people do not see it.
     Reward,
+    /// What a program says. Higher is better.
+    Score,
+    /// Only the loss. Its negative stands for the accuracy, so people do not see that.
+    Loss,
 }
 
 /// What a panel of the course shows: its title, and the value of a point.
@@ -197,6 +201,8 @@ impl Measure {
         match () {
             () if model.starts_with("regression") => Measure::Determination,
             () if model.starts_with("language:") && model.contains(";reward=") => Measure::Reward,
+            () if model == "program:score" => Measure::Score,
+            () if model == "program" => Measure::Loss,
             () => Measure::Accuracy,
         }
     }
@@ -206,6 +212,7 @@ impl Measure {
             Measure::Accuracy => "accuracy",
             Measure::Determination => "R²",
             Measure::Reward => "reward",
+            Measure::Score | Measure::Loss => "score",
         }
     }
 
@@ -215,6 +222,10 @@ impl Measure {
             Measure::Reward => [
                 ("reward on training rows", |point| 0.0 - point.train_loss),
                 ("reward on held-out rows", |point| point.accuracy),
+            ],
+            Measure::Loss => [
+                ("loss on training rows", |point| point.train_loss),
+                ("loss on held-out rows", |point| point.loss),
             ],
             _ => [
                 ("loss on held-out rows", |point| point.loss),
@@ -227,6 +238,7 @@ impl Measure {
     pub(crate) fn quality(self, value: f64, loss: f64) -> String {
         match self {
             Measure::Reward => self.text(value),
+            Measure::Loss => format!("loss {loss:.4}"),
             _ => format!("{}, loss {loss:.4}", self.text(value)),
         }
     }
@@ -235,7 +247,8 @@ impl Measure {
     pub(crate) fn short(self, value: f64) -> String {
         match self {
             Measure::Accuracy => format!("{:.2}%", 100.0 * value),
-            Measure::Determination | Measure::Reward => format!("{value:.4}"),
+            Measure::Determination | Measure::Reward | Measure::Score => format!("{value:.4}"),
+            Measure::Loss => "-".into(),
         }
     }
 
@@ -243,8 +256,8 @@ impl Measure {
     pub(crate) fn text(self, value: f64) -> String {
         match self {
             Measure::Accuracy => format!("accuracy {:.2} %", 100.0 * value),
-            Measure::Determination => format!("R² {value:.4}"),
-            Measure::Reward => format!("reward {value:.4}"),
+            Measure::Loss => format!("loss {:.4}", -value),
+            _ => format!("{} {value:.4}", self.name()),
         }
     }
 }

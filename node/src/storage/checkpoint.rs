@@ -97,7 +97,7 @@ pub fn write(path: &Path, id: &CheckpointId, state: &State) -> Result<()> {
     })
 }
 
-fn announced(layout: &Layout, dtype: Dtype) -> Vec<Announced> {
+pub(super) fn announced(layout: &Layout, dtype: Dtype) -> Vec<Announced> {
     let announced = |tensor: &Tensor| Announced {
         name: tensor.name.clone(),
         dtype,

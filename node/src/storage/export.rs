@@ -30,6 +30,24 @@ pub struct Provenance {
     pub model: String,
 }
 
+impl Provenance {
+    /// What the file of any model says about it.
+    pub(super) fn metadata(&self, state: &State) -> BTreeMap<String, String> {
+        let entries = [
+            ("model", self.model.clone()),
+            ("rumormill_run", self.run.clone()),
+            ("rumormill_round", self.round.to_string()),
+            ("rumormill_state_hash", hex(&state.hash())),
+        ];
+        entries.map(|(key, value)| (key.to_owned(), value)).into()
+    }
+
+    /// Whether only a program of the user knows the model's layers.
+    fn is_program(&self) -> bool {
+        matches!(self.model.parse(), Ok(ModelSpec::Program { .. }))
+    }
+}
+
 /// What the files say about a model.
 fn metadata(
     origin: &Provenance,
@@ -38,18 +56,15 @@ fn metadata(
 ) -> Result<BTreeMap<String, String>> {
     let (scale, offset) = scaling(dataset);
     let metadata = [
-        ("model", origin.model.clone()),
         ("classes", json!(dataset.class_names).to_string()),
         ("scale", scale.to_string()),
         ("offset", offset.to_string()),
         ("columns", serde_json::to_string(&dataset.head)?),
         ("target", serde_json::to_string(&dataset.target)?),
-        ("rumormill_run", origin.run.clone()),
-        ("rumormill_round", origin.round.to_string()),
-        ("rumormill_state_hash", hex(&state.hash())),
     ];
     let mut metadata: BTreeMap<String, String> =
         metadata.map(|(key, value)| (key.to_owned(), value)).into();
+    metadata.extend(origin.metadata(state));
     // Otherwise each column is a feature.
     if !dataset.head.kinds.is_empty() {
         metadata.insert("features".into(), serde_json::to_string(&dataset.head.features())?);
@@ -77,6 +92,9 @@ pub fn write_onnx(
 /// # Errors
 /// The system refused.
 pub fn write(path: &Path, origin: &Provenance, dataset: &Dataset, state: &State) -> Result<()> {
+    if origin.is_program() {
+        return super::weights::write(path, origin, state);
+    }
     write_atomically_with(path, |file| Ok(file.write_all(&encode(origin, dataset, state)?)?))
 }
 
@@ -116,6 +134,9 @@ pub fn write_folder(
     }
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
     write(&folder.join("model.safetensors"), origin, dataset, state)?;
+    if origin.is_program() {
+        return Ok(());
+    }
     write_onnx(&folder.join("model.onnx"), origin, dataset, state)
 }
 

@@ -76,6 +76,10 @@ impl Exported {
                 "is no table or image model of rumormill; a language model is used with `transformers`"
             );
         };
+        ensure!(
+            !model.starts_with("program"),
+            "is the model of a program; load it there, in PyTorch with load_state_dict"
+        );
         let mut layers: Vec<(usize, Layer)> = Vec::new();
         for name in tensors.names() {
             let Some(number) = name.strip_suffix(".weight") else { continue };

@@ -13,3 +13,4 @@ pub mod port;
 pub mod resume;
 pub mod run_key;
 pub mod warm;
+pub mod weights;

@@ -220,6 +220,11 @@ fn check(args: &LocalArgs, topology: &Topology) -> Result<()> {
     let VectorArgs { unit_ms, exchange_factor, margin, penalty, smoothness, momentum, .. } =
         &args.vector;
     let name = args.algorithm.name();
+    if args.run.inputs.program.is_some() {
+        crate::console::usage(format!(
+            "--algorithm {name} has only built-in models; with --program, use rumormill or justonebyte"
+        ))?;
+    }
     if args.run.inputs.weights.is_some() {
         crate::console::usage(format!(
             "--algorithm {name} needs exact gradients, but --weights is trained without gradients \

@@ -1,0 +1,81 @@
+//! Finds the usual mistakes of a program before it trains.
+
+use anyhow::{Result, bail, ensure};
+use rumormill::objective::{Objective, Scratch, Split};
+use rumormill::params::{State, TensorSpec};
+
+use super::ProgramObjective;
+
+/// Two losses of the same question may differ by this part. Graphics cards add in any order.
+const REPEATED_TOLERANCE: f64 = 1e-4;
+
+/// Asks a program each kind of question on a minibatch of these training rows. Returns whether it scores held-out rows.
+///
+/// # Errors
+/// Its answers cannot train a model.
+pub fn check_answers(program: &ProgramObjective, base: &State, rows: &[u32]) -> Result<bool> {
+    let mut scratch = Scratch::default();
+    let held_out = program.rows(Split::Glance);
+    let judged = program.mean_at(base, &held_out[..rows.len().min(held_out.len())]);
+    let mut gradient = vec![0.0; base.layout().dim()];
+    let first = match program.is_differentiable() {
+        true => program.slopes(base, rows, &mut gradient, &mut scratch),
+        false => program.losses(base, &[None], rows, &mut scratch)[0],
+    };
+    let second = program.losses(base, &[None], rows, &mut scratch)[0];
+    program.works()?;
+    ensure!(
+        first.is_finite() && judged.loss.is_some(),
+        "your program finds no finite loss before any training; look for NaN in its data"
+    );
+    if (first - second).abs() > REPEATED_TOLERANCE * first.abs() {
+        tracing::warn!(
+            "your program finds the losses {first:.6} and {second:.6} for the same rows and seed, so probes and audits fail; \
+     draw all random numbers from the node's seed (in Python: from the default generators)"
+        );
+    }
+    if program.is_differentiable() {
+        check_gradient(base, &gradient)?;
+    }
+    Ok(judged.score.is_some())
+}
+
+fn check_gradient(base: &State, gradient: &[f32]) -> Result<()> {
+    let mut is_unwritten = true;
+    for (index, tensor) in base.layout().tensors().iter().enumerate() {
+        let slopes = &gradient[tensor.offset..][..tensor.len];
+        ensure!(
+            slopes.iter().all(|slope| slope.is_finite()),
+            "your program's gradient of {:?} is not finite before any training; look for a root or logarithm of zero",
+            tensor.name
+        );
+        let mut values = vec![0.0; tensor.len];
+        base.write_part(index, 0, None, &mut values);
+        is_unwritten &= values == slopes;
+    }
+    ensure!(
+        !is_unwritten,
+        "your program leaves the parameters in the file; write the gradient over them, and flush it"
+    );
+    Ok(())
+}
+
+/// Compares the tensors of a program with those of a run.
+///
+/// # Errors
+/// The first difference.
+pub fn check_tensors(own: &[TensorSpec], run: &[TensorSpec]) -> Result<()> {
+    let Some(index) =
+        (0..own.len().max(run.len())).find(|index| own.get(*index) != run.get(*index))
+    else {
+        return Ok(());
+    };
+    let [own, run] = [own, run].map(|tensors| match tensors.get(index) {
+        Some(TensorSpec { name, shape }) => format!("{name:?} of shape {shape:?}"),
+        None => "missing".into(),
+    });
+    bail!(
+        "trained tensor {} is {own} in your program, but {run} in the run: same model? same frozen parameters?",
+        index + 1
+    )
+}

@@ -1,0 +1,192 @@
+//! A program as an [`Objective`], so that protocol and daemon need not know it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use anyhow::{Result, anyhow};
+use parking_lot::Mutex;
+use rumormill::objective::{Evaluation, Objective, Scratch, Split};
+use rumormill::params::{End, State, TensorSpec};
+
+use super::Session;
+use super::message::{Answer, Question};
+use super::session::Parameters;
+
+/// Minibatches of held-out rows that are evaluated while the model trains.
+const GLANCE_BATCHES: usize = 4;
+
+/// Number of evaluations that are remembered. Nodes of one process are at most a few heights apart.
+const KNOWN_MAX: usize = 8;
+
+/// The model of a program.
+pub struct ProgramObjective {
+    tensors: Vec<TensorSpec>,
+    /// Commands that only read a run need no program.
+    session: Option<Arc<Session>>,
+    /// Maximum number of rows in a question.
+    batch: usize,
+    /// The last evaluations, by the hash of model and rows. All nodes of a process ask for the same ones.
+    known: Mutex<VecDeque<(blake3::Hash, Answer)>>,
+}
+
+impl ProgramObjective {
+    /// The model with these tensors. Without a session it computes nothing.
+    pub fn new(
+        tensors: Vec<TensorSpec>,
+        session: Option<Arc<Session>>,
+        batch: u32,
+    ) -> ProgramObjective {
+        ProgramObjective { tensors, session, batch: batch.max(1) as usize, known: Mutex::default() }
+    }
+
+    /// [`Objective::failure`] as an error.
+    pub(super) fn works(&self) -> Result<()> {
+        self.failure().map_or(Ok(()), |failure| Err(anyhow!(failure)))
+    }
+
+    fn ask(&self, question: Question<'_>, parameters: Parameters<'_>, out: &mut [f32]) -> Answer {
+        self.session
+            .as_ref()
+            .map(|session| session.ask(question, parameters, out))
+            .unwrap_or_default()
+    }
+
+    fn loss(&self, parameters: Parameters<'_>, rows: &[u32]) -> f64 {
+        self.ask(Question::Loss { rows, seed: seed(rows) }, parameters, &mut [])
+            .loss
+            .unwrap_or(f64::NAN)
+    }
+
+    fn loss_and_gradient(&self, parameters: Parameters<'_>, rows: &[u32], out: &mut [f32]) -> f64 {
+        self.ask(Question::Gradient { rows, seed: seed(rows) }, parameters, out)
+            .loss
+            .unwrap_or(f64::NAN)
+    }
+
+    /// The means over any number of rows.
+    fn mean(&self, parameters: Parameters<'_>, rows: &[u32]) -> Answer {
+        let mut mean = Answer { loss: Some(0.0), score: Some(0.0) };
+        // The parts are equally long, because some layers refuse a single row.
+        let parts = rows.len().div_ceil(self.batch);
+        for part in 0..parts {
+            let part = &rows[part * rows.len() / parts..(part + 1) * rows.len() / parts];
+            let Answer { loss, score } =
+                self.ask(Question::Evaluate { rows: part }, parameters, &mut []);
+            let add = |sum: Option<f64>, value: Option<f64>| {
+                Some(sum? + value? * part.len() as f64 / rows.len() as f64)
+            };
+            mean = Answer { loss: add(mean.loss, loss), score: add(mean.score, score) };
+        }
+        mean
+    }
+
+    /// The same at a state. Other nodes wait for the result, and do not ask for it, too.
+    pub(super) fn mean_at(&self, state: &State, rows: &[u32]) -> Answer {
+        let key = blake3::keyed_hash(&state.hash(), bytemuck::cast_slice(rows));
+        let mut known = self.known.lock();
+        if let Some((_, answer)) = known.iter().find(|(other, _)| *other == key) {
+            return *answer;
+        }
+        let answer = self.mean(Parameters::State(state, None), rows);
+        known.push_front((key, answer));
+        known.truncate(KNOWN_MAX);
+        answer
+    }
+
+    pub(super) fn rows(&self, split: Split) -> Vec<u32> {
+        let Some(session) = &self.session else { return Vec::new() };
+        let (rows, held_out) = (session.description.rows, session.description.held_out);
+        let range = if split == Split::Train { 0..rows } else { rows..rows + held_out };
+        range.step_by(split.stride(held_out as usize, GLANCE_BATCHES * self.batch)).collect()
+    }
+}
+
+/// The seed for dropout and other random numbers of a minibatch. An auditor draws the same rows, so it has the same seed.
+fn seed(rows: &[u32]) -> u32 {
+    let bytes: Vec<u8> = rows.iter().flat_map(|row| row.to_le_bytes()).collect();
+    u32::from_le_bytes(blake3::hash(&bytes).as_bytes().as_chunks().0[0])
+}
+
+/// Without a score, the negative loss stands for it.
+fn evaluation(answer: Answer, count: usize) -> Evaluation {
+    let loss = answer.loss.unwrap_or(f64::NAN);
+    Evaluation { loss, accuracy: answer.score.unwrap_or(-loss), count, ..Evaluation::default() }
+}
+
+impl Objective for ProgramObjective {
+    fn tensors(&self) -> Vec<TensorSpec> {
+        self.tensors.clone()
+    }
+
+    /// The program's own parameters. They differ between members, so those of the run's maker are sent to all.
+    fn base(&self, _: u64) -> Vec<f32> {
+        self.session.as_ref().map(|session| session.first_parameters()).unwrap_or_default()
+    }
+
+    fn loss_pair(&self, plus: &[f32], minus: &[f32], batch: &[u32], _: &mut Scratch) -> (f64, f64) {
+        [plus, minus].map(|values| self.loss(Parameters::Values(values), batch)).into()
+    }
+
+    fn losses(
+        &self,
+        state: &State,
+        ends: &[Option<End<'_>>],
+        batch: &[u32],
+        _: &mut Scratch,
+    ) -> Vec<f64> {
+        ends.iter().map(|end| self.loss(Parameters::State(state, *end), batch)).collect()
+    }
+
+    fn slopes(&self, state: &State, batch: &[u32], out: &mut [f32], _: &mut Scratch) -> f64 {
+        self.loss_and_gradient(Parameters::State(state, None), batch, out)
+    }
+
+    fn gradient(&self, params: &[f64], batch: &[u32], out: &mut [f64], _: &mut Scratch) -> f64 {
+        let values: Vec<f32> = params.iter().map(|value| *value as f32).collect();
+        let mut slopes = vec![0.0; out.len()];
+        let loss = self.loss_and_gradient(Parameters::Values(&values), batch, &mut slopes);
+        out.iter_mut().zip(slopes).for_each(|(out, slope)| *out = slope.into());
+        loss
+    }
+
+    fn evaluate(&self, params: &[f32], split: Split, _: &mut Scratch) -> Evaluation {
+        let rows = self.rows(split);
+        evaluation(self.mean(Parameters::Values(params), &rows), rows.len())
+    }
+
+    fn quality(&self, state: &State, split: Split, _: &mut Scratch) -> Evaluation {
+        let rows = self.rows(split);
+        evaluation(self.mean_at(state, &rows), rows.len())
+    }
+
+    fn validation_loss(&self, state: &State, rows: &[u32], _: usize, _: &mut Scratch) -> f64 {
+        self.mean_at(state, rows).loss.unwrap_or(f64::NAN)
+    }
+
+    fn held_out_rows(&self) -> Option<usize> {
+        self.session.as_ref().map(|session| session.description.held_out as usize)
+    }
+
+    /// Nothing is known of its layers, so its steps need to suit any.
+    fn is_uneven(&self) -> bool {
+        true
+    }
+
+    fn is_differentiable(&self) -> bool {
+        self.session.as_ref().is_some_and(|session| session.description.gradients)
+    }
+
+    fn curvature(&self, _: &[u32], _: &mut Scratch) -> Option<(f64, f64)> {
+        None
+    }
+
+    fn failure(&self) -> Option<String> {
+        const ABSENT: &str = "this run trains the model of a program, which each member starts itself: ask the run's maker for it, \
+     read it, and name it with --program 'COMMAND', or use rumormill.join in Python";
+        self.session.as_ref().map_or(Some(ABSENT.into()), |session| session.failure())
+    }
+
+    fn finish(&self, state: &State) {
+        self.ask(Question::Finish, Parameters::State(state, None), &mut []);
+    }
+}

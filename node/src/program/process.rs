@@ -1,0 +1,132 @@
+//! A program of the user that reads and writes lines: a model, or a scorer of answers.
+//!
+//! Its command is split into words as a shell would do it, but no shell runs it. For pipes, use `sh -c '…'`. Only a node's own
+//! command line names a command. No ticket, manifest or `run.toml` can start one.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
+use std::time::Duration;
+
+/// The process. It ends when this is dropped, with all processes that it has started. If the node is killed, the process
+/// sees the end of its input.
+pub(crate) struct Process {
+    /// `None` if the program has started this one.
+    child: Option<Child>,
+    /// Texts for its input. A thread writes them, because the program may write before it has read everything.
+    input: SyncSender<String>,
+    lines: Receiver<String>,
+}
+
+/// The words of a command. There is at least one.
+pub(crate) fn words(command: &str) -> Result<Vec<String>, String> {
+    shlex::split(command)
+        .filter(|words| !words.is_empty())
+        .ok_or_else(|| format!("{command:?} is empty or has an open quote"))
+}
+
+impl Process {
+    /// Starts a program. Its lines are cut after `line_len_max` bytes.
+    pub(crate) fn start(command: &str, line_len_max: u64) -> Result<Process, String> {
+        let words = words(command)?;
+        let mut command = Command::new(&words[0]);
+        // Python would otherwise hold its output back.
+        command.args(&words[1..]).env("PYTHONUNBUFFERED", "1");
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        #[cfg(unix)]
+        std::os::unix::process::CommandExt::process_group(&mut command, 0);
+        let mut child = command.spawn().map_err(|error| format!("cannot be started: {error}"))?;
+        let input = writer(child.stdin.take().expect("stdin is piped"));
+        let lines = reader(child.stdout.take().expect("stdout is piped"), line_len_max, || ());
+        Ok(Process { child: Some(child), input, lines })
+    }
+
+    /// The program that has started this one, with a socket as standard input. When it ends, this one is told to stop.
+    #[cfg(unix)]
+    pub(crate) fn parent(line_len_max: u64) -> Result<Process, String> {
+        use rustix::process::{Signal, getpid, kill_process};
+        use std::os::{fd::AsFd, unix::net::UnixStream};
+
+        let socket = || {
+            let socket = std::io::stdin().as_fd().try_clone_to_owned().map(UnixStream::from).ok();
+            socket
+                .filter(|socket| socket.local_addr().is_ok())
+                .ok_or("is not there: --program - needs a socket as standard input")
+        };
+        let stop = || _ = kill_process(getpid(), Signal::TERM);
+        Ok(Process {
+            child: None,
+            input: writer(socket()?),
+            lines: reader(socket()?, line_len_max, stop),
+        })
+    }
+
+    #[cfg(not(unix))]
+    pub(crate) fn parent(_: u64) -> Result<Process, String> {
+        Err("is not there: --program - needs Unix sockets".into())
+    }
+
+    /// Writes lines to the program. It must have answered all earlier ones, and nothing else.
+    pub(crate) fn send(&self, text: String) -> Result<(), String> {
+        match self.lines.try_recv() {
+            Err(TryRecvError::Empty) => {
+                self.input.try_send(text).map_err(|_| "does not read its input".into())
+            }
+            Err(TryRecvError::Disconnected) => Err("has ended".into()),
+            Ok(line) => Err(format!(
+                "writes {:?} without being asked; other output belongs on stderr",
+                excerpt(&line)
+            )),
+        }
+    }
+
+    /// The program's next line. `None` if it has written none in time.
+    pub(crate) fn line(&self, wait: Duration) -> Result<Option<String>, String> {
+        match self.lines.recv_timeout(wait) {
+            Err(RecvTimeoutError::Disconnected) => Err("has ended".into()),
+            line => Ok(line.ok()),
+        }
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let Some(child) = &mut self.child else { return };
+        // A shell's own processes would otherwise go on, and hold its input and output open. Killing fails if the program
+        // has already ended.
+        #[cfg(unix)]
+        let _ = rustix::process::kill_process_group(
+            rustix::process::Pid::from_child(child),
+            rustix::process::Signal::KILL,
+        );
+        let _ = child.kill();
+        let _ = child.wait();
+    }
+}
+
+/// The beginning of a line, for a message.
+pub(crate) fn excerpt(line: &str) -> String {
+    line.trim().chars().take(40).collect()
+}
+
+fn writer(mut to: impl Write + Send + 'static) -> SyncSender<String> {
+    let (input, texts) = sync_channel::<String>(1);
+    std::thread::spawn(move || texts.iter().try_for_each(|text| to.write_all(text.as_bytes())));
+    input
+}
+
+fn reader(from: impl Read + Send + 'static, line_len_max: u64, on_end: fn()) -> Receiver<String> {
+    // If the program writes lines without end, it waits here.
+    let (found, lines) = sync_channel(1);
+    std::thread::spawn(move || {
+        let (mut from, mut line) = (BufReader::new(from), Vec::new());
+        while let Ok(1..) = from.by_ref().take(line_len_max).read_until(b'\n', &mut line) {
+            if found.send(String::from_utf8_lossy(&std::mem::take(&mut line)).into_owned()).is_err()
+            {
+                return;
+            }
+        }
+        on_end();
+    });
+    lines
+}

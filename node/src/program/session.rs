@@ -1,0 +1,232 @@
+//! The questions of all nodes of this process to one program, and the file through which the numbers pass.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use parking_lot::FairMutex;
+use rumormill::params::{End, State, TensorSpec};
+use tracing::warn;
+
+use super::message::{self, Answer, Description, LINE_LEN_MAX, Question};
+use super::process::Process;
+
+/// The command that stands for the program which has started this one.
+const PARENT: &str = "-";
+
+/// How often a program is started again for one question.
+const RESTARTS_MAX: u32 = 2;
+
+/// Time after which the user is told that an answer is missing.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A running program.
+pub struct Session {
+    command: String,
+    timeout: Duration,
+    /// Its model and data.
+    pub description: Description,
+    /// With an ordinary lock, some nodes would wait much longer than others, and rounds would close without them.
+    link: FairMutex<Option<Link>>,
+    failure: OnceLock<String>,
+}
+
+/// The parameters of a question.
+#[derive(Clone, Copy)]
+pub(super) enum Parameters<'a> {
+    State(&'a State, Option<End<'a>>),
+    Values(&'a [f32]),
+}
+
+impl Session {
+    pub(super) fn start(command: &str, timeout: Duration) -> Result<Session, String> {
+        let (link, description) =
+            Link::open(command, timeout).map_err(|problem| about(command, &problem))?;
+        Ok(Session {
+            command: command.into(),
+            timeout,
+            description,
+            link: FairMutex::new(Some(link)),
+            failure: OnceLock::new(),
+        })
+    }
+
+    /// The parameters with which the program has started. The first question overwrites them.
+    pub(super) fn first_parameters(&self) -> Vec<f32> {
+        let mut values =
+            vec![f32::NAN; self.description.tensors().iter().map(TensorSpec::len).sum()];
+        if let Some(Err(error)) = self.link.lock().as_mut().map(|link| link.read(&mut values)) {
+            self.fail(&file_problem(&error));
+        }
+        values
+    }
+
+    /// Asks the program. The file's numbers after its answer are read into `out`. After a failure, the answer has no loss.
+    pub(super) fn ask(
+        &self,
+        question: Question<'_>,
+        parameters: Parameters<'_>,
+        out: &mut [f32],
+    ) -> Answer {
+        let mut held = self.link.lock();
+        let mut restarts = 0;
+        while let Some(mut link) = held.take() {
+            let problem = match link.ask(question, parameters, out, self.timeout) {
+                Ok(answer) => {
+                    *held = Some(link);
+                    return answer;
+                }
+                Err(problem) => problem,
+            };
+            // A program that has never worked has a mistake, which a new start does not mend.
+            if self.command == PARENT
+                || restarts == RESTARTS_MAX
+                || (restarts == 0 && !link.has_trained)
+            {
+                self.fail(&problem);
+                break;
+            }
+            warn!("{}, so it is started again", about(&self.command, &problem));
+            // The new process may need the memory of the old one.
+            drop(link);
+            restarts += 1;
+            match Link::open(&self.command, self.timeout) {
+                Ok((link, description)) if description == self.description => *held = Some(link),
+                Ok(_) => self.fail("has another model or other rows after its new start"),
+                Err(problem) => self.fail(&problem),
+            }
+        }
+        out.fill(f32::NAN);
+        Answer::default()
+    }
+
+    fn fail(&self, problem: &str) {
+        self.failure.get_or_init(|| about(&self.command, problem));
+    }
+
+    /// Why the program answers no more.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.failure.get().cloned()
+    }
+}
+
+fn about(command: &str, problem: &str) -> String {
+    match command {
+        PARENT => format!("your program {problem}"),
+        _ => format!("the program `{command}` {problem}"),
+    }
+}
+
+/// One process of the program, and its file.
+struct Link {
+    process: Process,
+    file: File,
+    /// Whether it has answered a question of the training.
+    has_trained: bool,
+}
+
+/// Number of values that are written at a time. They stay in a core's cache.
+const PIECE: usize = 1 << 15;
+
+impl Link {
+    fn open(command: &str, timeout: Duration) -> Result<(Link, Description), String> {
+        let process = match command {
+            PARENT => Process::parent(LINE_LEN_MAX)?,
+            _ => Process::start(command, LINE_LEN_MAX)?,
+        };
+        // The name is removed as soon as the program has opened the file. So no `kill -9` leaves the file behind.
+        let (file, path) = new_file().map_err(|error| file_problem(&error))?.into_parts();
+        let link = Link { process, file, has_trained: false };
+        let description = Description::parse(
+            &link.exchange(Question::Describe { protocol: 1, file: &path }, timeout)?,
+        )?;
+        let expected = 4 * description.tensors().iter().map(TensorSpec::len).sum::<usize>() as u64;
+        match link.file.metadata().map_err(|error| file_problem(&error))?.len() {
+            len if len == expected => Ok((link, description)),
+            len => Err(format!(
+                "has written {len} bytes to the file, but its tensors have {expected}; write 32-bit numbers, and flush them"
+            )),
+        }
+    }
+
+    fn ask(
+        &mut self,
+        question: Question<'_>,
+        parameters: Parameters<'_>,
+        out: &mut [f32],
+        timeout: Duration,
+    ) -> Result<Answer, String> {
+        self.write(parameters).map_err(|error| file_problem(&error))?;
+        let answer = message::parse(&self.exchange(question, timeout)?)?;
+        self.read(out).map_err(|error| file_problem(&error))?;
+        self.has_trained |= matches!(question, Question::Gradient { .. } | Question::Loss { .. });
+        Ok(answer)
+    }
+
+    fn exchange(&self, question: Question<'_>, timeout: Duration) -> Result<String, String> {
+        self.process.send(
+            serde_json::to_string(&question)
+                .map_err(|error| format!("cannot be asked: {error}"))?
+                + "\n",
+        )?;
+        if let Some(line) = self.process.line(timeout.min(PATIENCE))? {
+            return Ok(line);
+        }
+        if timeout > PATIENCE && self.has_trained {
+            warn!(
+                "the program has not answered for {} s; the node waits up to {} s",
+                PATIENCE.as_secs(),
+                timeout.as_secs()
+            );
+        }
+        let line = self.process.line(timeout.saturating_sub(PATIENCE))?;
+        line.ok_or_else(|| {
+            format!(
+                "has not answered for {} s; flush each line, or raise --program-timeout",
+                timeout.as_secs()
+            )
+        })
+    }
+
+    fn write(&mut self, parameters: Parameters<'_>) -> io::Result<()> {
+        self.file.rewind()?;
+        let (state, end) = match parameters {
+            Parameters::Values(values) => return self.file.write_all(bytemuck::cast_slice(values)),
+            Parameters::State(state, end) => (state, end),
+        };
+        let mut piece = vec![0.0; PIECE];
+        for (index, tensor) in state.layout().tensors().iter().enumerate() {
+            for first in (0..tensor.len).step_by(PIECE) {
+                let piece = &mut piece[..PIECE.min(tensor.len - first)];
+                state.write_part(index, first, end, piece);
+                self.file.write_all(bytemuck::cast_slice(piece))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, out: &mut [f32]) -> io::Result<()> {
+        self.file.rewind()?;
+        self.file.read_exact(bytemuck::cast_slice_mut(out))
+    }
+}
+
+/// A file in memory if the largest model fits there, and otherwise in the temporary folder. Containers have only 64 MB.
+fn new_file() -> io::Result<tempfile::NamedTempFile> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("rumormill-");
+    #[cfg(unix)]
+    if let Ok(room) = rustix::fs::statvfs("/dev/shm")
+        && room.f_bavail.saturating_mul(room.f_frsize)
+            >= 4 * rumormill::objective::PARAMETERS_MAX as u64
+        && let Ok(file) = builder.tempfile_in("/dev/shm")
+    {
+        return Ok(file);
+    }
+    builder.tempfile()
+}
+
+fn file_problem(error: &io::Error) -> String {
+    format!("cannot exchange parameters through a temporary file: {error}")
+}

@@ -1,0 +1,15 @@
+//! Fuzzes the line in which a program describes its model. The target includes the source files, as `stream` does.
+#![no_main]
+#![allow(dead_code)]
+
+#[path = "../../../node/src/program"]
+mod program {
+    pub(crate) mod message;
+    mod process;
+}
+
+libfuzzer_sys::fuzz_target!(|line: &str| {
+    if let Ok(description) = program::message::Description::parse(line) {
+        assert!(description.tensors().iter().all(|tensor| tensor.len() > 0));
+    }
+});

@@ -1,0 +1,35 @@
+//! Runs the tests in `node/python/tests` with this build of the program.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::support::has_python;
+
+fn pytest(file: &str, packages: &str) {
+    if !has_python(packages) {
+        return;
+    }
+    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("python");
+    let mut command = Command::new("python3");
+    command.args(["-m", "pytest", "-q", file]).current_dir(&package);
+    command
+        .env("PYTHONPATH", package.join("src"))
+        .env("RUMORMILL_BINARY", env!("CARGO_BIN_EXE_rumormill"));
+    let output = command.output().expect("python3 is installed");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+#[test]
+fn numpy_models_train_alone_and_with_friends() {
+    pytest("tests/test_numpy.py", "pytest, numpy");
+}
+
+#[test]
+fn programs_train_and_their_mistakes_are_named() {
+    pytest("tests/test_program.py", "pytest, numpy");
+}
+
+#[test]
+fn pytorch_modules_and_the_examples_train() {
+    pytest("tests/test_torch.py", "pytest, peft");
+}
