@@ -83,13 +83,14 @@ impl Report {
         Some(Report { loss, elapsed_s })
     }
 
-    /// The medians of what members report. A number is unknown if `faulty` members could have chosen it.
+    /// The medians of what members report. A number is unknown if `faulty` members could have chosen it. Of two middle
+    /// numbers the lower one counts, so that one member's long wait does not end a run of two.
     pub fn median(reports: &[Report], faulty: usize) -> Report {
         let median = |field: fn(&Report) -> f32| {
             let known = reports.iter().map(field).filter(|value| value.is_finite());
             let mut known: Vec<f32> = known.collect();
             known.sort_by(f32::total_cmp);
-            if known.len() > 2 * faulty { known[known.len() / 2] } else { f32::NAN }
+            if known.len() > 2 * faulty { known[(known.len() - 1) / 2] } else { f32::NAN }
         };
         Report { loss: median(|report| report.loss), elapsed_s: median(|report| report.elapsed_s) }
     }

@@ -107,3 +107,10 @@ fn share_names_each_flag_that_contradicts_its_run_file() {
         assert!(ended.stderr.contains(says), "{ended:#?}");
     }
 }
+
+#[test]
+fn the_first_rounds_of_child_processes_count() {
+    let result =
+        Home::new().run("local --json --processes --nodes 2 --rounds 8 --data clean.csv", 0).json();
+    assert!(result["loss"]["mean"].as_f64() < result["loss"]["before"].as_f64(), "{result}");
+}

@@ -158,7 +158,8 @@ impl Protocol {
                 let members = self.state().roster().len();
                 out.push(Output::Event(Event::Started { members }));
             }
-            self.training.keep_time(&self.run, &self.deciding, now);
+            let has_neighbors = self.neighbors.greeted().next().is_some();
+            self.training.keep_time(&self.run, &self.deciding, has_neighbors, now);
             while let Some(peer) = self.neighbors.next_unanswered() {
                 self.send_exchange(peer, crate::message::Stage::Answer, now, out);
             }

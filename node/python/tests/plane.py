@@ -3,6 +3,7 @@
 import os
 import signal
 import sys
+import time
 
 import numpy as np
 import rumormill
@@ -37,3 +38,5 @@ if __name__ == "__main__":
     victim = {"itself": os.getpid(), "node": os.getppid()}.get(sys.argv[-1])
     plane = Plane(after_call=lambda calls: calls == 150 and victim and os.kill(victim, signal.SIGKILL))
     rumormill.serve(plane.model, plane.loss, rows=ROWS)
+    time.sleep(0.2)
+    np.save("weights.npy", plane.model["weights"])

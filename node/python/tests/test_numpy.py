@@ -57,11 +57,12 @@ def test_an_interrupt_ends_with_the_model_so_far():
     assert plane.local(rounds=10**7)["per_node"][0]["stopped"] and plane.error() < 0.5
 
 
-def test_an_exception_reaches_the_caller_and_leaves_the_first_weights():
-    plane = Plane(first=0.5, after_call=lambda calls: 1 / (calls - 100))
+def test_an_exception_reaches_the_caller_and_the_model_so_far_is_kept():
+    plane = Plane(first=0.5, after_call=lambda calls: 1 / (calls - 250))
     with pytest.raises(ZeroDivisionError):
-        plane.local()
+        plane.local(rounds=1000)
     assert (plane.model["weights"] == 0.5).all()
+    assert Plane().local(rounds=2, from_="own-rows")["loss"]["before"] < 2
 
 
 def test_a_run_can_begin_with_an_export():

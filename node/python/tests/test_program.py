@@ -27,9 +27,10 @@ def test_the_plain_client_finds_its_line(flag):
     assert "y = 3.0 x + 1.0" in ended.stderr and "IDENTICAL" in ended.stdout
 
 
-def test_a_killed_program_is_started_again():
+def test_a_killed_program_is_started_again_and_can_save_at_its_end():
     ended = run("local --json --no-page --nodes 2 --rounds 200", f"{PLANE} itself")
     assert "has ended, so it is started again" in ended.stderr and json.loads(ended.stdout)["loss"]["mean"] < 0.1
+    assert Path("weights.npy").exists()
 
 
 def test_a_killed_node_goes_on_and_its_model_is_read_without_the_program():

@@ -66,6 +66,26 @@ def test_changing_buffers_and_unused_parameters_are_named():
     assert "no gradient for unused" in said and "buffers 1.running_mean" in said
 
 
+@pytest.mark.filterwarnings("ignore:the buffers")
+def test_statistics_fit_the_final_weights_unless_they_are_pretrained():
+    for is_training in True, False:
+        model = nn.Sequential(nn.Linear(8, 8), nn.BatchNorm1d(8, momentum=1e-6), nn.Linear(8, 2)).train(is_training)
+        train(model, rounds=8)
+        variances = model[0].weight.square().sum(1) if is_training else torch.ones(8)
+        assert torch.allclose(model[1].running_var, variances, rtol=0.3 * is_training)
+
+
+def test_a_loss_may_take_derivatives_itself():
+    model = nn.Linear(1, 1, bias=False)
+
+    def loss(rows):
+        x = torch.ones(len(rows), 1, requires_grad=True)
+        return (torch.autograd.grad(model(x).sum(), x, create_graph=True)[0] - 2).square().mean()
+
+    rumormill.local(model, loss, rows=50, rounds=100, **SHORT)
+    assert model.weight.item() == pytest.approx(2, 0.1)
+
+
 def test_a_policy_learns_from_rewards():
     model, x = nn.Linear(4, 4), torch.randn(500, 4)
 

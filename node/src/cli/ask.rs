@@ -172,6 +172,8 @@ fn last_status(directory: &Path, json: bool) -> Result<u8> {
     let course = std::fs::read_to_string(directory.join("metrics.jsonl"))?;
     let last: Point = serde_json::from_str(course.lines().last().unwrap_or_default())?;
     let rounds = if last.finished { last.step } else { file.run.rounds_total() };
+    let of_rounds =
+        if file.run.time_limit_ms > 0 { String::new() } else { format!(" of {rounds}") };
     let text = match json {
         true => {
             let object = serde_json::json!({
@@ -181,7 +183,7 @@ fn last_status(directory: &Path, json: bool) -> Result<u8> {
             format!("{object}\n")
         }
         false => format!(
-            "{}: round {} of {rounds}, {}\nno node runs with {}\n",
+            "{}: round {}{of_rounds}, {}\nno node runs with {}\n",
             if last.step >= rounds { "finished" } else { "stopped" },
             last.step,
             Measure::of(&file.run.model).quality(last.accuracy, last.loss),

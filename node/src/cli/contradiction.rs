@@ -90,10 +90,10 @@ fn in_model(args: &RunArgs, defaults: &RunArgs, file: &RunFile) -> Result<Option
 fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Difference> {
     let steps = u64::from(run.local_steps);
     let step = f64::from(run.step_24) / f64::from(1 << 24);
-    // Preparations have used a part of the time. Older programs turned it into rounds.
+    // Preparations may have used most of the time. Older programs turned it into rounds.
     let is_other_time = |asked: &f64| {
         run.time_limit_s()
-            .map_or(run.validation_rows > 0, |has| has > asked + 0.001 || has < 0.5 * asked - 5.0)
+            .map_or(run.validation_rows > 0, |has| has > asked + 0.001 || has < 0.1 * asked - 0.001)
     };
     let limit = run.time_limit_s().map_or("no limit".into(), |limit_s| format!("{limit_s:.0}"));
     let all = [

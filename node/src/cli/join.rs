@@ -143,11 +143,12 @@ fn list() -> Result<u8> {
             Admission::Closed => "closed",
         };
         text += &format!(
-            "{}  {} on {}, {} rounds, {admission}{}\n    rumormill join {address}\n",
+            "{}  {} on {}, {}, {admission}{}\n    rumormill join {address}\n",
             run.name,
             run.model,
             run.data,
-            run.rounds_total(),
+            run.time_limit_s()
+                .map_or(format!("{} rounds", run.rounds_total()), crate::daemon::view::span),
             if is_here(&run) { ", joined before" } else { "" }
         );
     }

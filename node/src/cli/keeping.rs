@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
 
 use anyhow::{Context, Result};
 use rumormill::data::Dataset;
@@ -12,8 +13,9 @@ use crate::cli::model::export_folder;
 use crate::config::busy::busy;
 use crate::config::language::folder_bytes;
 use crate::config::run_file::RunFile;
-use crate::daemon::setup::FinalModel;
+use crate::daemon::setup::{FinalModel, OnModel};
 use crate::daemon::view::Measure;
+use crate::storage::file::write_atomically;
 use crate::storage::models::{About, RunFolder};
 
 /// Language models with more bytes are only exported.
@@ -45,6 +47,25 @@ impl Keeper {
         let file = inputs.weights.as_ref().filter(|path| path.ends_with(".bin"));
         let bytes = folder_bytes(inputs).or_else(|| Some(Path::new(file?).metadata().ok()?.len()));
         bytes.is_some_and(|bytes| bytes <= KEPT_BYTES_MAX)
+    }
+
+    /// For a node: writes the model if the run is finished. A node that was stopped goes on with the same command instead. The
+    /// model gets a name if there is a data directory, which remembers that.
+    pub(super) fn when_finished(self, directory: Option<&Path>) -> (OnModel, Receiver<Result<()>>) {
+        let (written, was_written) = channel();
+        let note =
+            directory.map(|directory| directory.join("model-name")).filter(|note| !note.exists());
+        let write = move |model: &FinalModel<'_>| {
+            let folder = note.as_ref().and_then(|_| self.new_folder());
+            self.write(folder.as_ref(), model)?;
+            note.zip(folder).map_or(Ok(()), |(note, folder)| write_atomically(&note, folder.name()))
+        };
+        let on_model = move |model: FinalModel<'_>| {
+            if model.is_finished {
+                let _ = written.send(write(&model));
+            }
+        };
+        (Box::new(on_model), was_written)
     }
 
     /// Writes the model. If one place fails, the other one still gets it.

@@ -126,6 +126,7 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     };
     let started = Instant::now();
     let lines = run(&faults, results.as_ref())?;
+    prepared.works()?;
     let measure = Measure::of(&prepared.manifest.model);
     let name = args.algorithm.name();
     let summary = Summary::new(name, rounds, started.elapsed().as_secs_f64(), lines);

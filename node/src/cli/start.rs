@@ -29,7 +29,7 @@ use crate::console::Unreachable;
 use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
 use crate::daemon::course::CourseFiles;
-use crate::daemon::setup::{Checkpoints, Ending, FinalModel, Outcome, Setup};
+use crate::daemon::setup::{Checkpoints, Ending, Outcome, Setup};
 use crate::daemon::view::Measure;
 use crate::storage::checkpoint;
 use crate::storage::file::{newest, remove_parts};
@@ -133,7 +133,8 @@ async fn start(
     };
     share_data(&directory, shared)?;
     // A key that is older than its log may have signed more than the log says.
-    let known = Identity::exists(&directory);
+    // The key of a local run's process is as new as its log.
+    let known = Identity::exists(&directory) && !args.with_parent;
     let identity = Identity::load_or_create(&directory)?;
     #[cfg(feature = "language")]
     crate::config::scorer::check(
@@ -211,20 +212,14 @@ async fn start(
     };
     let network = network_config(args, &file.run, &part, &peers, &directory)?;
     let neighbors = neighbors(args, &part, peers)?;
+    let objective = Arc::clone(&prepared.task.objective);
     let keeper = Keeper {
         file: file.clone(),
         dataset: Arc::clone(&prepared.dataset),
         export: args.export.clone(),
     };
     // Of the processes of a local run, the first one names the model.
-    let (names_model, (written, was_written)) = (args.index == 0, std::sync::mpsc::channel());
-    let on_model = move |model: FinalModel<'_>| {
-        // A node that was stopped goes on with the same command, which names a new folder.
-        if model.is_finished {
-            let folder = (names_model && model.is_new).then(|| keeper.new_folder()).flatten();
-            let _ = written.send(keeper.write(folder.as_ref(), &model));
-        }
-    };
+    let (on_model, was_written) = keeper.when_finished((args.index == 0).then_some(&directory));
     let peer = identity.peer_id().to_string();
     let curves = format!("{}-{}", run.short(), &peer[peer.len().saturating_sub(6)..]);
     let setup = Setup {
@@ -236,7 +231,7 @@ async fn start(
         },
         directory: Some(directory.clone()),
         start_file: run_path.filter(|_| run_key.is_some()).map(|path| run_key::start_of(&path)),
-        on_model: Some(Box::new(on_model)),
+        on_model: Some(on_model),
         store,
         distrust_log: known,
         entries,
@@ -281,6 +276,9 @@ async fn start(
         return Ok(None);
     }
     was_written.try_iter().collect::<Result<()>>()?;
+    if let Some(failure) = objective.failure() {
+        anyhow::bail!("{failure}; the same command goes on from the last certified height");
+    }
     finish(args, &file.run.model, &outcome).map(Some)
 }
 

@@ -76,7 +76,9 @@ impl RunArgs {
         // A trial has a forward pass more than a step.
         let trial_s = 1.4 * round_s(&run.spec, run.walk_s, 1) * rehearsal.rows() as f64
             / f64::from(run.manifest.batch);
-        let searches = TRIALS as f64 * trial_s < search_s;
+        // Trials on a network with random weights are mostly noise: they gave a ResNet a tenth of a good step size.
+        let is_noisy = self.inputs.program.is_some() && run.manifest.has_local_steps();
+        let searches = !is_noisy && TRIALS as f64 * trial_s < search_s;
         if !searches {
             rehearsal = rehearsal.with_rows(run.manifest.batch);
         }
@@ -219,7 +221,7 @@ impl RunArgs {
     /// from rewards was not measured with local steps yet, so it has single steps by default.
     fn local_steps(&self, parameters: usize, length: &Length) -> Option<LocalSteps> {
         let is_single = self.inputs.reward.is_some()
-            || self.step != StepChoice::Auto
+            || (self.step != StepChoice::Auto && self.inputs.program.is_none())
             || self.staleness.is_some()
             || self.rounds_per_height.is_some()
             || self.slots_per_round.is_some();

@@ -42,12 +42,9 @@ impl Daemon {
         if let Some(changes) = protocol.training().take_back_from(protocol.rules(), Round(round)) {
             self.work.evaluator.apply(changes);
         }
-        let (is_finished, is_new) =
-            (protocol.is_finished(), protocol.training().round().0 > self.life.first_round);
+        let is_finished = protocol.is_finished();
         let keep = self.work.on_model.take().map(|on_model| -> Keep {
-            Box::new(move |state, test| {
-                on_model(FinalModel { state, test, round, is_finished, is_new })
-            })
+            Box::new(move |state, test| on_model(FinalModel { state, test, round, is_finished }))
         });
         self.work.evaluator.report(keep)
     }
@@ -74,7 +71,7 @@ impl Daemon {
             _ => self.protocol.missing(),
         };
         let Ok(report) = report.await else {
-            return Err(self.work.evaluator.failure());
+            return Err(DaemonError::Compute(self.work.evaluator.failure()));
         };
         let last = self.course.as_ref().and_then(|course| course.points.last());
         if let Some(train_loss) = last.map(|last| last.train_loss) {

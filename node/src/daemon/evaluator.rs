@@ -18,8 +18,6 @@ use rumormill::step::Distance;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
-use crate::daemon::setup::DaemonError;
-
 /// Maximum number of waiting commands. One measurement is under way at a time, and a round brings one list of changes.
 const COMMANDS_MAX: usize = 1024;
 
@@ -179,14 +177,13 @@ impl Evaluator {
         self.send(Command::Show(taken_back, Box::new(look)));
     }
 
-    /// Why the thread has ended. It ends by itself only if it cannot compute something.
-    pub fn failure(&mut self) -> DaemonError {
-        self.objective
-            .failure()
-            .map_or_else(|| DaemonError::Compute(self.panic_message()), DaemonError::Objective)
+    /// Whether its objective can compute nothing any more. The thread still holds the model then.
+    pub fn has_failed(&self) -> bool {
+        self.objective.failure().is_some()
     }
 
-    fn panic_message(&mut self) -> String {
+    /// Why the thread has ended. It ends by itself only if it cannot compute something.
+    pub fn failure(&mut self) -> String {
         self.commands = None;
         let ended = self.thread.take().map(JoinHandle::join);
         let Some(Err(payload)) = ended else { return "its thread has ended".into() };
@@ -302,9 +299,6 @@ impl Worker {
                         objective.finish(state);
                         keep(state, &report.test);
                     }
-                    if objective.failure().is_some() {
-                        return;
-                    }
                     let _ = reply.send(report);
                     continue;
                 }
@@ -329,9 +323,7 @@ impl Worker {
                     continue;
                 }
             };
-            if self.learner.objective().failure().is_some()
-                || results.blocking_send(measured).is_err()
-            {
+            if results.blocking_send(measured).is_err() {
                 return;
             }
         }
@@ -371,7 +363,7 @@ mod tests {
         assert!(results.blocking_recv().is_none());
         // The thread has ended; nothing takes this.
         evaluator.measure(walk);
-        let failure = evaluator.panic_message();
+        let failure = evaluator.failure();
         // The text comes from ndarray, and depends on how that was built.
         let unsaid = ["", "its thread has ended", "no reason was given"];
         assert!(!unsaid.contains(&&*failure), "{failure}");

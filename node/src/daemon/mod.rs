@@ -302,6 +302,9 @@ impl Daemon {
                     false => Ending::TimedOut,
                 };
             }
+            if self.work.evaluator.has_failed() {
+                break Ending::Stopped;
+            }
             if self.models.next.is_some() {
                 break Ending::Followed;
             }
@@ -336,7 +339,7 @@ impl Daemon {
                 Some(command) = self.tracker.commands.recv() => self.on_command(command),
                 measured = self.work.measured.recv() => match measured {
                     Some(measured) => self.on_measured(measured)?,
-                    None => return Err(self.work.evaluator.failure()),
+                    None => return Err(DaemonError::Compute(self.work.evaluator.failure())),
                 },
                 done = self.disk.next() => self.on_disk(done)?,
                 Some(Named { certified, chain, digest }) = self.models.told.recv() => {

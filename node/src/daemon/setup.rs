@@ -51,8 +51,6 @@ pub struct FinalModel<'a> {
     pub round: u64,
     /// Whether all rounds of the run are certified.
     pub is_finished: bool,
-    /// Whether this process has added rounds.
-    pub is_new: bool,
 }
 
 /// Gets the final model, in the evaluator's thread.
@@ -210,9 +208,6 @@ pub enum DaemonError {
          the last certified height (with --device cpu, if the card has too little memory)"
     )]
     Compute(String),
-    /// The objective says why it can compute nothing any more.
-    #[error("{0}")]
-    Objective(String),
     /// Another machine works with this node's key.
     #[error(
         "another machine works with a copy of this node's key and folder; keep one of them, and give the other \

@@ -6,7 +6,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The process. It ends when this is dropped, with all processes that it has started. If the node is killed, the process
 /// sees the end of its input.
@@ -77,6 +77,19 @@ impl Process {
                 "writes {:?} without being asked; other output belongs on stderr",
                 excerpt(&line)
             )),
+        }
+    }
+
+    /// Closes the program's input, and gives it this time to end by itself. It may save its model then.
+    pub(crate) fn close(mut self, wait: Duration) {
+        self.input = sync_channel(0).0;
+        let started = Instant::now();
+        while self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+            && started.elapsed() < wait
+        {
+            // What it writes now must not hold it up.
+            self.lines.try_iter().take(1000).for_each(drop);
+            std::thread::sleep(Duration::from_millis(5));
         }
     }
 

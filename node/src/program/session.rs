@@ -18,7 +18,7 @@ const PARENT: &str = "-";
 /// How often a program is started again for one question.
 const RESTARTS_MAX: u32 = 2;
 
-/// Time after which the user is told that an answer is missing.
+/// Time after which the user is told that an answer is missing. At the end, a program has as long to exit.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A running program.
@@ -108,6 +108,14 @@ impl Session {
     /// Why the program answers no more.
     pub(super) fn failure(&self) -> Option<String> {
         self.failure.get().cloned()
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        if let Some(link) = self.link.get_mut().take() {
+            link.process.close(self.timeout.min(PATIENCE));
+        }
     }
 }
 

@@ -7,8 +7,8 @@ use super::{Change, Training};
 use crate::id::Round;
 use crate::time::Time;
 
-/// A node takes the others' time if its own report was this far ahead of theirs. It has waited while they were switched off.
-const AHEAD_S_MAX: f64 = 60.0;
+/// A node takes the others' time if its own report was this part of the limit ahead. It has waited while they were away.
+const AHEAD_MAX: f64 = 0.2;
 
 /// How long the run has lasted. A node that starts late goes on from the certified time.
 #[derive(Debug, Default)]
@@ -18,18 +18,25 @@ pub(super) struct Stopwatch {
 }
 
 impl Training {
-    /// Counts the time since the last call.
-    pub(in crate::protocol) fn keep_time(&mut self, run: &Run, deciding: &Deciding, now: Time) {
-        if run.rules.manifest.time_limit_ms == 0 {
-            return;
-        }
+    /// Counts the time since the last call, unless this node could only wait for a neighbor meanwhile.
+    pub(in crate::protocol) fn keep_time(
+        &mut self,
+        run: &Run,
+        deciding: &Deciding,
+        has_neighbors: bool,
+        now: Time,
+    ) {
+        let Some(limit_s) = run.rules.manifest.time_limit_s() else { return };
+        let is_running =
+            has_neighbors || !self.is_idle(run, deciding) || deciding.decides_alone(run);
         let Stopwatch { elapsed_s, read_at } = &mut self.stopwatch;
-        *elapsed_s += now.since(read_at.replace(now).unwrap_or(now)).as_secs_f64();
+        *elapsed_s += now.since(read_at.unwrap_or(now)).as_secs_f64();
+        *read_at = is_running.then_some(now);
         let certified_s = deciding.state().stopping(&run.rules.manifest).elapsed_s();
         let last = deciding.certified().checked_sub(1).and_then(|height| self.own.get(&height));
         let reported_s = last.and_then(|own| own.survey.elapsed_s);
         if let Some(ahead_s) =
-            reported_s.map(|own| own - certified_s).filter(|by| *by > AHEAD_S_MAX)
+            reported_s.map(|own| own - certified_s).filter(|by| *by > AHEAD_MAX * limit_s)
         {
             *elapsed_s -= ahead_s;
             self.own.values_mut().for_each(|own| own.survey.elapsed_s = None);

@@ -48,9 +48,14 @@ def run(
             with passing_interrupts(node), ours.makefile("rb") as questions, ours.makefile("wb", 0) as answers:
                 server.serve(questions, answers)
                 node.wait()
-        except BaseException:
-            node.kill()
+        except Exception:
+            # The node notices this, and keeps the model so far under a name.
+            with suppress(OSError, subprocess.TimeoutExpired):
+                ours.shutdown(socket.SHUT_RDWR)
+                node.wait(timeout=30)
             raise
+        finally:
+            node.kill()
     if node.returncode == -signal.SIGINT:
         raise KeyboardInterrupt
     result = output.result()

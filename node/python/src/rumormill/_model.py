@@ -29,6 +29,9 @@ class Model(Protocol):
     def write_gradient(self, loss: Function, rows: Array, seed: int, file: IO[bytes]) -> float:
         """Writes the gradient of the loss on these rows, and returns the loss."""
 
+    def finish(self, loss: Function, batches: list[Array]) -> None:
+        """Makes what is not trained fit the final parameters."""
+
     def call(self, function: Function, rows: Array, seed: int, mode: Mode) -> Any:
         """Calls a function of the user on these rows, without a gradient."""
 

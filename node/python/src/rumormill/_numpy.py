@@ -41,5 +41,8 @@ class NumpyModel:
         write_arrays(file, (gradients[name] for name in self.arrays))
         return float(value)
 
+    def finish(self, loss: Function, batches: list[Array]) -> None:
+        pass
+
     def call(self, function: Function, rows: Array, seed: int, mode: Mode) -> Any:
         return function(rows)

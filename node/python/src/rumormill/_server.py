@@ -17,6 +17,8 @@ from ._numpy import NumpyModel
 
 # Without a test set, a fifth of the rows is held out, up to this number.
 HELD_OUT_MAX = 2000
+# Minibatches from which layers such as BatchNorm get their final statistics.
+STATISTICS_BATCHES = 32
 
 
 class Server:
@@ -39,7 +41,7 @@ class Server:
             raise ValueError(f"there are {len(labels)} labels for {rows} rows; give one for each")
         self.model, self.loss, self.evaluate, self.labels = wrap(model), loss, evaluate, labels
         # All members need the same order. Only this generator is the same in every version of numpy.
-        self.order = np.concatenate([np.random.RandomState(0).permutation(rows), np.arange(test_rows or 0)])
+        self.order = np.concatenate([np.random.RandomState(0).permutation(count) for count in (rows, test_rows or 0)])
         self.training_rows = int(rows if test_rows else rows - min(math.ceil(rows / 5), HELD_OUT_MAX))
 
     def serve(self, questions: Iterable[bytes], answers: Any) -> None:
@@ -51,6 +53,7 @@ class Server:
             stack.callback(self.model.read_parameters, kept)
             stack.enter_context(self.model.borrowed())
             stack.enter_context(borrowed_generators())
+            is_finished, batch = False, 2
             for line in until_reset(questions):
                 question = json.loads(line)
                 if question["ask"] == "describe":
@@ -61,14 +64,19 @@ class Server:
                     file.seek(0)
                     kept.seek(0)
                     shutil.copyfileobj(file, kept)
-                    answer = {}
+                    answer, is_finished = {}, True
                 else:
+                    batch = max(batch, len(question["rows"]))
                     numbers = self.compute(question, file)
                     answer = {key: value if math.isfinite(value) else None for key, value in numbers.items()}
                 # If the node has ended, it has said why.
                 with suppress(ConnectionError):
                     answers.write(json.dumps(answer).encode() + b"\n")
                     answers.flush()
+            if is_finished:
+                self.model.read_parameters(kept)
+                rows = self.order[: min(self.training_rows, STATISTICS_BATCHES * batch)]
+                self.model.finish(self.loss, np.array_split(rows, math.ceil(len(rows) / batch)))
 
     def describe(self) -> dict[str, Any]:
         training = self.order[: self.training_rows]
@@ -112,7 +120,7 @@ def number(value: Any) -> float:
     if math.prod(shape) != 1 or not hasattr(value, "__float__"):
         found = f"numbers of shape {shape}" if shape else f"a {type(value).__name__}"
         raise TypeError(f"loss or evaluate returns {found}; return one number, the mean over the rows")
-    return float(value)
+    return float(value.item() if hasattr(value, "item") else value)
 
 
 def until_reset(lines: Iterable[bytes]) -> Iterator[bytes]:

@@ -25,8 +25,15 @@ class TorchModel:
         if names := [name for name, value in self.trained.items() if value.is_complex()]:
             raise TypeError(f"{listed(names)}: complex numbers are not trained; store them with torch.view_as_real")
         self.is_on_cpu = all(value.device.type == "cpu" for value in module.parameters())
-        # A layer that the user has put into eval mode within a training model stays there.
-        self.switched = [layer for layer in module.modules() if layer.training or not module.training]
+        # Layers stay in eval mode if the user has singled them out, or if they hold pretrained statistics.
+        self.switched = [
+            layer for layer in module.modules() if layer.training or not (module.training or has_statistics(layer))
+        ]
+        # Trial weights spoil running statistics. These are the ones that count.
+        self.statistics = {
+            layer: [value.clone() for value in layer.buffers()] for layer in self.switched if has_statistics(layer)
+        }
+        self.needs_autograd = False
         self.mode: Mode | None = None
         self.is_checked = False
 
@@ -47,6 +54,9 @@ class TorchModel:
             torch.set_rng_state(generator)
             for layer, is_training in zip(self.switched, modes, strict=True):
                 layer.training = is_training
+            for layer, values in self.statistics.items():
+                for buffer, value in zip(layer.buffers(), values, strict=True):
+                    buffer.copy_(value)
 
     def read_parameters(self, file: IO[bytes]) -> None:
         file.seek(0)
@@ -77,8 +87,28 @@ class TorchModel:
 
     def call(self, function: Function, rows: Array, seed: int, mode: Mode) -> Any:
         self.prepare(seed, mode)
-        with torch.no_grad():
-            return function(torch.from_numpy(rows))
+        try:
+            with torch.set_grad_enabled(self.needs_autograd):
+                return function(torch.from_numpy(rows))
+        except RuntimeError as error:
+            if self.needs_autograd or "does not require grad" not in str(error):
+                raise
+        # The loss takes derivatives itself, as a gradient penalty does.
+        self.needs_autograd = True
+        return self.call(function, rows, seed, mode)
+
+    def finish(self, loss: Function, batches: list[Array]) -> None:
+        """Measures running statistics anew, on the same rows at every member."""
+        momenta = {layer: layer.momentum for layer in self.statistics}
+        for count, rows in enumerate(batches if momenta else [], 1):
+            for layer in momenta:
+                if count == 1:
+                    layer.reset_running_stats()
+                layer.momentum = 1 / count
+            self.call(loss, rows, 0, "validate")
+        for layer, momentum in momenta.items():
+            layer.momentum = momentum
+            self.statistics[layer] = list(layer.buffers())
 
     def prepare(self, seed: int, mode: Mode) -> None:
         """Sets the random numbers and the layers' modes."""
@@ -88,8 +118,7 @@ class TorchModel:
             self.mode = mode
             for layer in self.switched:
                 # Running statistics differ between members, but those of a minibatch do not.
-                has_statistics = getattr(layer, "track_running_stats", False)
-                layer.training = mode == "train" or (mode == "validate" and has_statistics)
+                layer.training = mode == "train" or (mode == "validate" and has_statistics(layer))
 
     def check_first_step(self, buffers: dict[str, torch.Tensor]) -> None:
         """Warns of what training will not reach. `buffers` are those before the step."""
@@ -99,10 +128,14 @@ class TorchModel:
             warnings.warn(f"there is no gradient for {listed(names)}; {remedy}", stacklevel=1)
         after = self.module.named_buffers()
         if names := [name for name, value in after if not torch.equal(value, buffers.get(name, value))]:
-            remedy = "each member ends with its own; GroupNorm and LayerNorm have none"
+            remedy = "exports lack them, so save the module itself; GroupNorm and LayerNorm have none"
             warnings.warn(
                 f"the buffers {listed(names)} change in training and are not agreed on: {remedy}", stacklevel=1
             )
+
+
+def has_statistics(layer: torch.nn.Module) -> bool:
+    return bool(getattr(layer, "track_running_stats", False))
 
 
 def to_numpy(tensor: torch.Tensor) -> Any:
