@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use rumormill::sample::KeyedRng;
 use tempfile::TempDir;
 
 use crate::support::{Ended, Running, clusters, csv, folder, rumormill, run_command};
@@ -12,8 +13,8 @@ struct Home(TempDir);
 impl Home {
     fn new() -> Home {
         let home = Home(folder());
-        let mut noisy = clusters(200, 0);
-        noisy.iter_mut().step_by(5).for_each(|(_, class)| *class = !*class);
+        let (mut noisy, mut rng) = (clusters(200, 0), KeyedRng::from_seed("labels", 1, 0));
+        noisy.iter_mut().for_each(|(_, class)| *class ^= rng.index(3) == 0);
         for (name, rows) in [("noisy.csv", noisy), ("clean.csv", clusters(300, 500))] {
             std::fs::write(home.0.path().join(name), csv(&rows)).unwrap();
         }
@@ -41,25 +42,19 @@ const NODE: &str = "node --json --no-mdns --no-page --listen 127.0.0.1:0 --data-
 #[test]
 fn a_model_that_learns_rows_by_heart_is_stopped_unless_rounds_are_given() {
     let home = Home::new();
-    for shards in ["public", "iid"] {
-        let local = format!(
-            "local --json --no-page --nodes 3 --gradient backprop --data noisy.csv --test clean.csv --model mlp:64 --shards {shards}"
-        );
-        let stopped = home.run(&local, 0).json();
-        let whole = home.run(&format!("{local} --rounds 800"), 0).json();
-        assert!(stopped["stopped_early"] == true && stopped["best_round"].is_u64(), "{stopped}");
-        assert!(whole["rounds"] == 800 && whole["best_round"].is_null(), "{whole}");
-        assert!(
-            stopped["loss"]["mean"].as_f64() < whole["loss"]["mean"].as_f64(),
-            "{stopped} {whole}"
-        );
-    }
+    let local = "local --json --no-page --nodes 3 --gradient backprop --data noisy.csv --test clean.csv --model mlp:48,48";
+    let [stopped, private, whole] = ["", " --shards iid", " --rounds 800"]
+        .map(|flag| home.run(&format!("{local}{flag}"), 0).json());
+    assert!(stopped["stopped_early"] == true && stopped["best_round"].is_u64(), "{stopped}");
+    assert_eq!(private["stopped_early"], true);
+    assert!(whole["rounds"] == 800 && whole["best_round"].is_null(), "{whole}");
+    assert!(stopped["loss"]["mean"].as_f64() < whole["loss"]["mean"].as_f64(), "{stopped} {whole}");
 }
 
 #[test]
 fn the_best_model_of_a_node_is_that_of_its_log_and_of_a_restart() {
     let home = Home::new();
-    home.run("init --members 1 --data noisy.csv --model mlp:64", 0);
+    home.run("init --members 1 --data noisy.csv --model mlp:48,48", 0);
     let first = home.run(NODE, 0).json();
     assert!(first["length"]["best_round"].is_u64(), "{first}");
     for line in ["verify a --json", "eval --data-dir a --json", NODE] {

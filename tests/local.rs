@@ -150,7 +150,7 @@ fn without_json_stdout_is_a_table_with_one_verdict_line() {
     let verdicts: Vec<_> = lines.iter().filter(|line| line.contains("IDENTICAL")).collect();
     assert_eq!(verdicts.len(), 1, "{}", ended.stdout);
     assert!(verdicts[0].starts_with("IDENTICAL: all 3 honest nodes"), "{}", verdicts[0]);
-    assert!(verdicts[0].contains("1 byte a gradient"), "{}", verdicts[0]);
+    assert!(verdicts[0].contains("MB were sent per node"), "{}", verdicts[0]);
 }
 
 #[test]
@@ -368,7 +368,7 @@ fn a_line_of_progress_is_shown_and_an_interrupted_run_reports_what_it_has() {
     let args = ["local", "--json", "--nodes", "3", "--rounds", "100000", "--model", "softmax"];
     let running = Running::start(rumormill().args(args));
     running.wait_for("round ");
-    running.wait_for("/100000");
+    running.wait_for("of 100000");
     running.signal("INT");
     let ended = running.end();
     assert_eq!(ended.code, 5, "it was stopped: {ended:#?}");

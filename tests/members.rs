@@ -323,12 +323,12 @@ fn a_friend_joins_with_one_line_and_gets_the_data() {
         node.end().last_json()["state_hash"].clone()
     });
     assert_eq!(hashes[0], hashes[1]);
-    // The same command goes on, and other settings change nothing. Another model would not be what friends get.
+    // The same command goes on. Another model would not be what friends get.
     let directory = folder.path().join("a");
     let args =
         ["share", "--run", text(&run_file), "--timeout", "1", "--data-dir", text(&directory)];
-    let again = run(&[&args[..], &["--seed", "9"]].concat());
-    assert!(again.stderr.contains("goes on with the settings in it"), "{again:#?}");
+    let again = run(&[&args[..], &["--members", "2"]].concat());
+    assert!(again.stderr.contains("so its run goes on"), "{again:#?}");
     let refused = run(&[&args[..], &["--model", "cnn"]].concat());
     assert!(refused.code == 1 && refused.stderr.contains("--model is cnn"), "{refused:#?}");
 }

@@ -707,9 +707,18 @@ mod tests {
     }
 
     #[test]
+    fn names_keep_their_penalties() {
+        for name in
+            ["softmax:0.5", "mlp:8,4:6.7e-6", "regression::0.3", "regression:8:0.3", "regression"]
+        {
+            assert_eq!(name.parse::<ModelSpec>().unwrap().to_string(), name);
+        }
+    }
+
+    #[test]
     fn wrong_model_names_are_refused() {
         let error = |text: &str| text.parse::<ModelSpec>().unwrap_err();
-        for text in ["", "mlp", "softmax:1", "cnn:3", "logistic:0:bias"] {
+        for text in ["", "mlp", "program:1", "cnn:3", "logistic:0:bias"] {
             assert_eq!(error(text), ModelSpecError::Unknown(text.to_owned()));
         }
         for size in ["", "0", "-1", "4097", "x"] {
@@ -717,7 +726,7 @@ mod tests {
         }
         assert_eq!(error("mlp:1,1,1,1,1,1,1,1,1"), ModelSpecError::Depth(9));
         for l2 in ["-1", "nan", "inf"] {
-            for model in ["logistic", "linear"] {
+            for model in ["logistic", "linear", "softmax", "mlp:8", "regression:"] {
                 let error = error(&format!("{model}:{l2}"));
                 assert_eq!(error, ModelSpecError::Penalty(l2.to_owned()));
             }

@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn a_program_that_does_not_read_does_not_hold_up_its_node() {
         // The shell's own process keeps the pipe open, and the text is longer than the pipe.
-        let program = program("sh -c 'echo 1; echo 2; sleep 100; true'");
+        let program = program("sh -c 'head -c 1 > /dev/null; echo 1; echo 2; sleep 100; true'");
         let row = Example { text: "a".repeat(1 << 20), ..Example::default() };
         let score = |count| program.score(&vec![Answer { row: &row, completion: "b" }; count]);
         assert_eq!(score(2), Some(vec![1.0, 2.0]));

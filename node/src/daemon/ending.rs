@@ -15,6 +15,9 @@ use crate::storage::identity::peer_of;
 /// Maximum time for closing the network.
 const CLOSE_WAIT: Duration = Duration::from_secs(3);
 
+/// Time in which a new connection gets its link, if the peer is a node of the run.
+const LINK_WAIT: Duration = Duration::from_secs(3);
+
 impl Daemon {
     /// How long the run is, as far as it is known.
     pub(super) fn length(&self) -> RunLength {
@@ -24,6 +27,12 @@ impl Daemon {
             stopped_early: state.stopping(manifest).is_flat(),
             best_round: state.best_round(manifest),
         }
+    }
+
+    /// Whether a neighbor is still to come. A node that decides alone can finish a short run while a link is being opened.
+    pub(super) fn awaits_somebody(&self) -> bool {
+        let has_link = |peer| self.peers.links.values().any(|linked| *linked == peer);
+        self.network.awaits_somebody() || !self.network.connected_within(LINK_WAIT).all(has_link)
     }
 
     /// Passes the model on as soon as the run is finished. The node may stay for days after that.

@@ -290,8 +290,8 @@ impl Daemon {
         let was_finished = self.protocol.is_finished();
         self.feed(Input::Wake)?;
         let ending = loop {
-            if !self.life.stay {
-                let awaits = !was_finished && self.network.awaits_somebody();
+            if !self.life.stay && self.protocol.is_finished() {
+                let awaits = !was_finished && self.awaits_somebody();
                 if self.protocol.is_done(self.now(), awaits) {
                     break Ending::Certified;
                 }

@@ -232,6 +232,15 @@ impl Network {
         self.redial.awaits_somebody()
     }
 
+    /// Peers whose connection is younger than this. Their links may not be up yet.
+    pub fn connected_within(&self, age: Duration) -> impl Iterator<Item = PeerId> {
+        let young = self
+            .connections
+            .values()
+            .filter(move |connection| connection.established.elapsed() < age);
+        young.map(|connection| connection.peer)
+    }
+
     /// Stops redialing the peer, unless the user has named it. An existing connection stays open.
     pub fn unwant(&mut self, peer: PeerId) {
         if self.redial.is_named(peer) {
