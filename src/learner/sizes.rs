@@ -3,6 +3,8 @@
 //! The slopes of a language model differ by orders of magnitude from tensor to tensor, and within tensors. So no single
 //! learning rate suits them. Divided by their sizes, all parameters take steps of about the learning rate.
 
+use multiversion::multiversion;
+
 /// The part of the mean squares that each step keeps.
 const KEPT: f32 = 0.99;
 
@@ -19,12 +21,17 @@ impl Sizes {
     pub fn divide(&mut self, gradient: &mut [f32]) {
         self.squares.resize(gradient.len(), 0.0);
         self.weight = KEPT * self.weight + (1.0 - KEPT);
-        for (slope, square) in gradient.iter_mut().zip(&mut self.squares) {
-            *square = KEPT * *square + (1.0 - KEPT) * *slope * *slope;
-            let size = (*square / self.weight).sqrt();
-            // The square of a tiny slope is zero.
-            *slope = if size > 0.0 { *slope / size } else { 0.0 };
-        }
+        divide(gradient, &mut self.squares, self.weight);
+    }
+}
+
+#[multiversion(targets("x86_64+avx2+bmi2", "aarch64+neon"))]
+fn divide(gradient: &mut [f32], squares: &mut [f32], weight: f32) {
+    for (slope, square) in gradient.iter_mut().zip(squares) {
+        *square = KEPT * *square + (1.0 - KEPT) * *slope * *slope;
+        let size = (*square / weight).sqrt();
+        // The square of a tiny slope is zero.
+        *slope = if size > 0.0 { *slope / size } else { 0.0 };
     }
 }
 

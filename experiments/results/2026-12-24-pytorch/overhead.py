@@ -1,5 +1,6 @@
-"""The time per step of one node, and of a plain loop with AdamW before and after it: python overhead.py MODEL STEPS"""
+"""The time per step of one node, and of a plain loop with AdamW, in turns: python overhead.py MODEL STEPS"""
 
+import statistics
 import sys
 import time
 from collections.abc import Callable
@@ -11,7 +12,7 @@ from resnet import resnet
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 
-ROWS = 2000
+ROWS, PLAIN_EVERY = 400, 4
 Loss = Callable[[Tensor], Tensor]
 
 
@@ -26,35 +27,32 @@ def task(name: str) -> tuple[nn.Module, Loss, int]:
     return model, lambda rows: cross_entropy(model(x[rows]), y[rows]), 64
 
 
-def plain_s(name: str, steps: int) -> float:
-    model, loss, batch = task(name)
-    optimizer, times = torch.optim.AdamW(model.parameters()), []
-    for rows in torch.randint(ROWS, (steps + 2, batch)):
-        optimizer.zero_grad()
-        loss(rows).backward()
-        optimizer.step()
-        times.append(time.monotonic())
-    return (times[-1] - times[1]) / steps
-
-
-def node_s(name: str, steps: int) -> float:
-    """Includes all that happens between the steps of whole rounds: updates, decisions, and points of the curve."""
-    (model, loss, batch), times = task(name), []
+def main(name: str, steps: int) -> None:
+    """The node's time includes all that happens between its steps: updates, decisions, and points of the curve."""
+    (model, loss, batch), (plain_model, plain_loss, _) = task(name), task(name)
+    optimizer = torch.optim.AdamW(plain_model.parameters())
+    node_times: list[float] = []
+    plain_steps: list[float] = []
 
     def timed(rows: Tensor) -> Tensor:
         if torch.is_grad_enabled():
-            times.append(time.monotonic())
+            node_times.append(time.monotonic() - sum(plain_steps))
+            # The speed of a shared machine drifts, so the plain loop takes its steps between those of the node.
+            if len(node_times) % PLAIN_EVERY == 0:
+                started = time.monotonic()
+                optimizer.zero_grad()
+                plain_loss(rows).backward()
+                optimizer.step()
+                plain_steps.append(time.monotonic() - started)
         return loss(rows)
 
     # The first four rounds have fewer steps.
     rumormill.local(model, timed, rows=ROWS, nodes=1, batch=batch, rounds=80 + steps, local_steps=20, step=1e-4)
-    return (times[-1] - times[-1 - steps]) / steps
-
-
-def main(name: str, steps: int) -> None:
-    before, node, after = plain_s(name, steps // 4), node_s(name, steps), plain_s(name, steps // 4)
-    parameters = sum(tensor.numel() for tensor in task(name)[0].parameters())
-    print(f"{name},{parameters},{before:.5f},{node:.5f},{after:.5f},{2 * node / (before + after):.3f}")
+    node_s = (node_times[-1] - node_times[-1 - steps]) / steps
+    plain_s = statistics.mean(plain_steps[-steps // PLAIN_EVERY :])
+    print(
+        f"{name},{sum(tensor.numel() for tensor in model.parameters())},{plain_s:.5f},{node_s:.5f},{node_s / plain_s:.3f}"
+    )
 
 
 if __name__ == "__main__":

@@ -120,7 +120,7 @@ impl Daemon {
                 Ok(quality) => {
                     course.asked = None;
                     let age = self.life.started.elapsed() / DENSITY;
-                    let share = (8 * course.points.len() as u32).clamp(SHARE[0], SHARE[1]);
+                    let share = (25 * course.points.len() as u32).clamp(SHARE[0], SHARE[1]);
                     course.due = Instant::now() + PAUSE.max(share * quality.took).max(age);
                     self.note_quality(quality);
                 }
