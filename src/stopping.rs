@@ -32,6 +32,10 @@ pub const REACH: u64 = PATIENCE[1] + LAG + DECAY[1];
 /// An earlier model counts if the last loss is this part higher. Smaller differences are noise of the validation rows.
 const WORSE: f32 = 0.02;
 
+/// The same within a few heights after the best model. Long steps make the loss jump this much, and the last, short ones mend it.
+const RECENTLY_WORSE: f32 = 0.25;
+const RECENT: u64 = 3;
+
 /// The rounds of a run, and how their step size falls at the end.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Schedule {
@@ -217,7 +221,8 @@ impl Stopping {
     /// The earlier model that counts if the run ends now, because the last one is worse.
     pub fn earlier_best(&self) -> Option<Validated> {
         let Losses { last, best, .. } = self.losses?;
-        let is_worse = last.loss > best.loss + WORSE * best.loss.abs();
+        let margin = if last.heights <= best.heights + RECENT { RECENTLY_WORSE } else { WORSE };
+let is_worse = last.loss > best.loss + margin * best.loss.abs();
         (is_worse && best.heights + REACH >= self.heights).then_some(best)
     }
 
@@ -278,6 +283,12 @@ mod tests {
             assert_eq!(end.earlier_best(), Some(Validated { heights: best, loss: 1.0 }));
         }
     }
+
+#[test]
+fn a_small_jump_before_the_end_does_not_take_the_last_rounds_back() {
+let end = ended(0, |heights| falling(heights) * if heights > 96.0 { 1.1 } else { 1.0 }, |_| 1.0);
+assert_eq!(end.earlier_best(), None);
+}
 
     #[test]
     fn a_time_limit_holds_when_machines_become_slower_or_faster() {

@@ -73,6 +73,8 @@ pub(super) struct Course {
     files: CourseFiles,
     asked: Option<oneshot::Receiver<Quality>>,
     due: Instant,
+    /// Whether the final model was asked about. It changes no more.
+    is_complete: bool,
 }
 
 impl Course {
@@ -89,7 +91,7 @@ impl Course {
             dataset,
             files,
             asked: None,
-            due: Instant::now(),
+            due: Instant::now(), is_complete: false,
         }
     }
 
@@ -128,7 +130,8 @@ impl Daemon {
                 // The evaluator has ended, which the loop notices.
                 Err(oneshot::error::TryRecvError::Closed) => course.asked = None,
             },
-            None if Instant::now() >= course.due && self.protocol.is_started() => {
+            None if Instant::now() >= course.due && self.protocol.is_started() && !course.is_complete => {
+course.is_complete = self.protocol.is_finished();
                 course.asked = Some(self.work.evaluator.quality());
             }
             None => {}
