@@ -222,7 +222,7 @@ impl Stopping {
     pub fn earlier_best(&self) -> Option<Validated> {
         let Losses { last, best, .. } = self.losses?;
         let margin = if last.heights <= best.heights + RECENT { RECENTLY_WORSE } else { WORSE };
-let is_worse = last.loss > best.loss + margin * best.loss.abs();
+        let is_worse = last.loss > best.loss + margin * best.loss.abs();
         (is_worse && best.heights + REACH >= self.heights).then_some(best)
     }
 
@@ -284,11 +284,12 @@ mod tests {
         }
     }
 
-#[test]
-fn a_small_jump_before_the_end_does_not_take_the_last_rounds_back() {
-let end = ended(0, |heights| falling(heights) * if heights > 96.0 { 1.1 } else { 1.0 }, |_| 1.0);
-assert_eq!(end.earlier_best(), None);
-}
+    #[test]
+    fn a_small_jump_before_the_end_does_not_take_the_last_rounds_back() {
+        let end =
+            ended(0, |heights| falling(heights) * if heights > 96.0 { 1.1 } else { 1.0 }, |_| 1.0);
+        assert_eq!(end.earlier_best(), None);
+    }
 
     #[test]
     fn a_time_limit_holds_when_machines_become_slower_or_faster() {

@@ -1,41 +1,6 @@
 //! Tests what a run decides by itself: when it ends, which model counts, and where that model goes.
 
-use std::process::Command;
-
-use rumormill::sample::KeyedRng;
-use tempfile::TempDir;
-
-use crate::support::{Ended, Running, clusters, csv, folder, rumormill, run_command};
-
-/// A folder with the user's tables and models.
-struct Home(TempDir);
-
-impl Home {
-    fn new() -> Home {
-        let home = Home(folder());
-        let (mut noisy, mut rng) = (clusters(200, 0), KeyedRng::from_seed("labels", 1, 0));
-        noisy.iter_mut().for_each(|(_, class)| *class ^= rng.index(3) == 0);
-        for (name, rows) in [("noisy.csv", noisy), ("clean.csv", clusters(300, 500))] {
-            std::fs::write(home.0.path().join(name), csv(&rows)).unwrap();
-        }
-        home
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = rumormill();
-        command
-            .args(line.split(' '))
-            .current_dir(self.0.path())
-            .env("XDG_DATA_HOME", self.0.path());
-        command
-    }
-
-    fn run(&self, line: &str, code: i32) -> Ended {
-        let ended = run_command(&mut self.command(line));
-        assert_eq!(ended.code, code, "{line}: {ended:#?}");
-        ended
-    }
-}
+use crate::support::{Home, Running};
 
 const NODE: &str = "node --json --no-mdns --no-page --listen 127.0.0.1:0 --data-dir a";
 

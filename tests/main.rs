@@ -4,6 +4,7 @@
 //!
 //! - `local`, `daemon`: what a user can do with the program.
 //! - `defaults`: runs without flags: their end, their best model, its name, and runs that begin with it.
+//! - `background`: nodes without a terminal.
 //! - `members`: how nodes join a run and which of them vote.
 //! - `model`: checkpoints, exports and ledgers that nodes leave behind.
 //! - `wrong_input`: answers to mistakes.
@@ -22,6 +23,7 @@
 
 mod support;
 
+mod background;
 mod convergence;
 mod daemon;
 mod decoders;

@@ -7,6 +7,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use rumormill::sample::KeyedRng;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -336,4 +337,34 @@ pub(crate) fn python_file(path: &str, args: &[&str]) {
     let output = command.current_dir(folder.path()).env("XDG_DATA_HOME", folder.path()).output();
     let output = output.expect("python3 is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// A folder with the user's tables and models.
+pub(crate) struct Home(TempDir);
+
+impl Home {
+    pub(crate) fn new() -> Home {
+        let home = Home(folder());
+        let (mut noisy, mut rng) = (clusters(200, 0), KeyedRng::from_seed("labels", 1, 0));
+        noisy.iter_mut().for_each(|(_, class)| *class ^= rng.index(3) == 0);
+        for (name, rows) in [("noisy.csv", noisy), ("clean.csv", clusters(300, 500))] {
+            std::fs::write(home.0.path().join(name), csv(&rows)).unwrap();
+        }
+        home
+    }
+
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let mut command = rumormill();
+        command
+            .args(line.split(' '))
+            .current_dir(self.0.path())
+            .env("XDG_DATA_HOME", self.0.path());
+        command
+    }
+
+    pub(crate) fn run(&self, line: &str, code: i32) -> Ended {
+        let ended = run_command(&mut self.command(line));
+        assert_eq!(ended.code, code, "{line}: {ended:#?}");
+        ended
+    }
 }

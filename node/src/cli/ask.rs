@@ -50,6 +50,10 @@ pub(super) struct StatusArgs {
     /// Print one JSON object
     #[arg(long)]
     pub json: bool,
+    /// For monitoring: print one line, and exit with 0 if the node trains or has finished. Otherwise exit with 1 if it does not run
+    /// or is excluded, 3 if members have another history, and 4 if it waits for others
+    #[arg(long, conflicts_with = "json")]
+    pub check: bool,
 }
 
 /// Give up a running node's vote for good, and stop the node. Use it to move to another machine: join the run there first.
@@ -149,6 +153,9 @@ pub(super) fn fault(args: &FaultArgs) -> Result<u8> {
 /// Runs `rumormill status`.
 pub(super) fn status(args: &StatusArgs) -> Result<u8> {
     let directory = existing_directory(args.data_dir.as_deref())?;
+    if args.check {
+        return check(&directory);
+    }
     let status = match ask(&directory, &Request::Status) {
         Ok(Answer::Status(status)) => status,
         Ok(Answer::Refused { reason }) => anyhow::bail!("{reason}"),
@@ -163,6 +170,29 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8> {
         crate::console::print(&status.to_text())?;
     }
     Ok(0)
+}
+
+/// Runs `rumormill status --check`.
+fn check(directory: &Path) -> Result<u8> {
+    let (Answer::Status(status), Answer::View(view)) =
+        (ask(directory, &Request::Status)?, ask(directory, &Request::View)?)
+    else {
+        anyhow::bail!("the node sent no status; it may be ending");
+    };
+    let (code, text) = match &view.waits {
+        _ if !status.differing.is_empty() => {
+            (3, format!("members have another history: {}", status.differing.join(", ")))
+        }
+        _ if status.excluded.contains(&status.node) => {
+            (1, "this node is excluded; `rumormill peers` says why".into())
+        }
+        _ if view.is_finished => (0, "ok: finished".into()),
+        _ if status.members == 0 => (4, "waits for the founders of the run".into()),
+        Some(reason) => (4, format!("waits: {reason}")),
+        None => (0, format!("ok: {}", view.progress())),
+    };
+    crate::console::print(&(text + "\n"))?;
+    Ok(code)
 }
 
 /// Prints how far a node came that is not running.

@@ -1,6 +1,7 @@
 //! The command line: commands, exit codes and logs.
 
 mod ask;
+mod background;
 #[cfg(feature = "language")]
 mod chat;
 mod continued;
@@ -75,6 +76,10 @@ enum Command {
     Join(Box<join::JoinArgs>),
     Init(Box<init::InitArgs>),
     Node(Box<node::NodeArgs>),
+    Start(background::StartArgs),
+    Stop(background::StopArgs),
+    /// List the running nodes of this user
+    List,
     Invite(invite::InviteArgs),
     Relay(relay::RelayArgs),
     Doctor(doctor::DoctorArgs),
@@ -164,6 +169,9 @@ pub fn main() -> ExitCode {
         Command::Join(args) => join::run(args),
         Command::Init(args) => init::run(args),
         Command::Node(args) => node::run(args),
+        Command::Start(args) => background::start(args),
+        Command::Stop(args) => background::stop(args),
+        Command::List => background::list(),
         Command::Invite(args) => invite::invite(args),
         Command::Relay(args) => relay::run(args),
         Command::Doctor(args) => doctor::run(args),

@@ -49,7 +49,7 @@ pub(super) fn run(args: &RelayArgs) -> Result<u8> {
             RelayServer::new(identity.to_keypair(), listen, announce, args.reservations as usize)?;
         tokio::select! {
             served = serve(relay) => served,
-            stopped = tokio::signal::ctrl_c() => stopped.context("cannot wait for Ctrl-C"),
+            () = crate::cli::watch::signal() => Ok(()),
         }
     })?;
     Ok(0)

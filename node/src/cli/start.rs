@@ -12,7 +12,7 @@ use rumormill::protocol::Config;
 use crate::cli::continued::follow;
 use crate::cli::directory::{
     check_admission, check_new_folder, check_owner, check_run_file, checkpoints_of,
-    directory_or_default, guest, keep_base, keep_run_file, share_data,
+    directory_or_default, guest, home, keep_base, keep_run_file, share_data,
 };
 use crate::cli::keeping::Keeper;
 use crate::cli::options::{Options, neighbors, network_config, protocol_config};
@@ -36,6 +36,7 @@ use crate::storage::file::{newest, remove_parts};
 use crate::storage::identity::{DirectoryLock, Identity};
 use crate::storage::log::{self, LOG_NAME, Store, StoreError};
 use crate::storage::run_key;
+use crate::storage::running::Registration;
 
 /// A node that is to be started.
 #[derive(Clone, Debug)]
@@ -256,6 +257,8 @@ async fn start(
                                     not work")
         })
         .ok();
+    // Without a place for this, only `rumormill list` misses the node.
+    let _listed = home().ok().and_then(|home| Registration::new(&home, &directory).ok());
     let _watcher = AbortOnDrop::spawn(watch(handle.clone(), has_run_key, args.stay));
     if args.with_parent {
         let handle = handle.clone();

@@ -65,10 +65,13 @@ fn ignores_hangup() -> bool {
     *IGNORES
 }
 
-/// Logs the progress every few seconds. The node that has the run's key starts the run.
+/// While nothing but the progress changes, the node's age grows by this factor from line to line. A month has about 500 lines.
+const PAUSE_GROWTH: f64 = 1.02;
+
+/// Logs the progress, at first every few seconds. The node that has the run's key starts the run.
 pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
     let (mut before, mut explained, started) = (None, false, Instant::now());
-    let mut finished = false;
+    let (mut finished, mut told) = (false, None);
     loop {
         tokio::time::sleep(Duration::from_secs(5)).await;
         let progress = handle.progress.borrow().clone();
@@ -86,10 +89,17 @@ pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
             }
             continue;
         }
-        let state = (progress.round, progress.slots, progress.peers);
+        let state = (progress.round, progress.slots, progress.peers, progress.waits_for.is_some());
         if before.replace(state) == Some(state) && progress.round > 0 {
             continue;
         }
+        let (kind, age) = ((progress.gathering, progress.waits_for.is_some()), started.elapsed());
+        if told.is_some_and(|(was, then): (_, Duration)| {
+            was == kind && age < then.mul_f64(PAUSE_GROWTH)
+        }) {
+            continue;
+        }
+        told = Some((kind, age));
         match (progress.gathering, progress.waits_for) {
             (Some((present, needed)), _) if has_run_key => tracing::info!(
                 "the run starts when {needed} nodes are present; now there are {present}"

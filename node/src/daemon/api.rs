@@ -81,6 +81,8 @@ pub enum Request {
     View,
     /// Write a checkpoint into the data directory.
     Checkpoint,
+    /// Stop, and keep the vote.
+    Stop,
     /// Give up this node's vote for good, and stop.
     Leave {
         /// The member that gets the vote: its name, or the end of it.

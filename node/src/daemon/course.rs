@@ -91,7 +91,8 @@ impl Course {
             dataset,
             files,
             asked: None,
-            due: Instant::now(), is_complete: false,
+            due: Instant::now(),
+            is_complete: false,
         }
     }
 
@@ -130,8 +131,11 @@ impl Daemon {
                 // The evaluator has ended, which the loop notices.
                 Err(oneshot::error::TryRecvError::Closed) => course.asked = None,
             },
-            None if Instant::now() >= course.due && self.protocol.is_started() && !course.is_complete => {
-course.is_complete = self.protocol.is_finished();
+            None if Instant::now() >= course.due
+                && self.protocol.is_started()
+                && !course.is_complete =>
+            {
+                course.is_complete = self.protocol.is_finished();
                 course.asked = Some(self.work.evaluator.quality());
             }
             None => {}

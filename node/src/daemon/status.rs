@@ -96,6 +96,11 @@ impl Daemon {
                     let _ = reply.send(answer);
                 });
             }
+            Question::Stop => {
+                // The loop takes a closed channel for a request to stop.
+                self.life.stop.close();
+                Answer::Done
+            }
             Question::View => Answer::View(Box::new(self.view())),
             Question::Peers => Answer::Peers { members: self.member_lines() },
             Question::FaultSet { fault } => self.set_fault(Some(fault)),

@@ -12,5 +12,6 @@ mod onnx;
 pub mod port;
 pub mod resume;
 pub mod run_key;
+pub mod running;
 pub mod warm;
 pub mod weights;

@@ -1,0 +1,42 @@
+//! Tests `start`, `stop`, `list` and `status --check`.
+
+use std::process::Command;
+
+use crate::support::{Home, run_command, wait_until};
+
+/// The nodes end by themselves if a test fails.
+const FLAGS: &str = "--no-mdns --no-page --listen 127.0.0.1:0 --gradient-rate 20 --timeout 120";
+
+#[test]
+fn friends_train_in_the_background_until_they_are_stopped() {
+    let home = Home::new();
+    let shared = home.run(
+        &format!("start share --data clean.csv --with-data --rounds 100000 --data-dir a {FLAGS}"),
+        0,
+    );
+    assert!(home.run("status --check --data-dir a", 4).stdout.contains("founders"));
+    let ticket = shared.stdout.split_whitespace().last().unwrap();
+    home.run(&format!("start join {ticket} --data-dir b {FLAGS}"), 0);
+    let is_checked =
+        |code| run_command(&mut home.command("status --check --data-dir b")).code == code;
+    wait_until("the friend trains", || is_checked(0));
+    assert_eq!(home.run("list", 0).stdout.matches("on clean.csv").count(), 2);
+    assert!(home.run("stop", 2).stderr.contains("2 nodes run"));
+    home.run("stop --data-dir a", 0);
+    wait_until("the friend waits", || is_checked(4));
+    home.run("stop", 0);
+    assert!(is_checked(1) && home.run("list", 0).stdout.is_empty());
+}
+
+#[test]
+fn a_start_that_fails_says_why_and_a_killed_node_is_not_listed() {
+    let (home, start) = (Home::new(), format!("start node --data-dir a {FLAGS}"));
+    assert!(home.run(&start, 1).stderr.contains("cannot read run.toml"));
+    home.run("init --members 1 --data clean.csv --rounds 100000", 0);
+    home.run(&start, 0);
+    home.run(&start, 1);
+    let listed = home.run("list", 0).stdout;
+    let process = listed.split_whitespace().skip_while(|word| *word != "process").nth(1).unwrap();
+    assert!(Command::new("kill").args(["-KILL", process]).status().unwrap().success());
+    wait_until("the node is gone", || home.run("list", 0).stdout.is_empty());
+}
