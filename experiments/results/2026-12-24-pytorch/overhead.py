@@ -50,9 +50,8 @@ def main(name: str, steps: int) -> None:
     rumormill.local(model, timed, rows=ROWS, nodes=1, batch=batch, rounds=80 + steps, local_steps=20, step=1e-4)
     node_s = (node_times[-1] - node_times[-1 - steps]) / steps
     plain_s = statistics.mean(plain_steps[-steps // PLAIN_EVERY :])
-    print(
-        f"{name},{sum(tensor.numel() for tensor in model.parameters())},{plain_s:.5f},{node_s:.5f},{node_s / plain_s:.3f}"
-    )
+    parameters = sum(tensor.numel() for tensor in model.parameters())
+    print(f"{name},{parameters},{plain_s:.5f},{node_s:.5f},{node_s / plain_s:.3f}")
 
 
 if __name__ == "__main__":

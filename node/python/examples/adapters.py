@@ -17,6 +17,7 @@ def train(name: str, path: str, **flags: Any) -> dict[str, Any]:
     classes = sorted({row["label"] for row in table})
     labels = torch.tensor([classes.index(row["label"]) for row in table])
     tokenizer = AutoTokenizer.from_pretrained(name)
+    torch.manual_seed(1)  # PEFT keeps a frozen copy of the random head, and friends need the same one.
     base = AutoModelForSequenceClassification.from_pretrained(name, num_labels=len(classes))
     model = get_peft_model(base, LoraConfig(task_type="SEQ_CLS", r=2))
 

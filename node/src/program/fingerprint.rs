@@ -60,7 +60,7 @@ impl Fingerprint {
         );
         ensure!(
             self.frozen == run.frozen,
-            "your program's frozen parameters are not those of the run: same pretrained weights, in the same precision?"
+            "your program's frozen parameters are not those of the run: same pretrained weights and precision? same seed for random ones?"
         );
         for ((own, run), rows) in self.losses.iter().zip(&run.losses).zip(compared(self.rows)) {
             ensure!(
