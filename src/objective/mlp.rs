@@ -53,7 +53,7 @@ impl Mlp {
     /// The mean squared error over rows of the training table. For classes it is that of their probabilities, the Brier score.
     ///
     /// It judges unseen rows better than the cross entropy, which rises with a few confident mistakes while the accuracy still
-    /// grows. Stopping by cross entropy cost the built-in digits almost a point.
+    /// grows.
     pub(crate) fn squared_error(
         &self,
         params: Vec<f32>,
