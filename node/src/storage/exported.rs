@@ -68,7 +68,9 @@ impl Exported {
     }
 
     fn parse(bytes: &[u8]) -> Result<Exported> {
-        let (_, header) = SafeTensors::read_metadata(bytes)?;
+        let (_, header) = SafeTensors::read_metadata(bytes).context(
+            "is no whole model file; name a folder of --export, or one of `rumormill models`",
+        )?;
         let tensors = SafeTensors::deserialize(bytes)?;
         let about = header.metadata().clone().unwrap_or_default();
         let Some(model) = about.get("model").cloned() else {

@@ -1,6 +1,6 @@
 //! Fuzzes the line in which a program describes its model. The target includes the source files, as `stream` does.
 #![no_main]
-#![allow(dead_code)]
+#![allow(dead_code, reason = "only the parser of these files is called")]
 
 #[path = "../../../node/src/program"]
 mod program {
