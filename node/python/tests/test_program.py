@@ -23,7 +23,8 @@ def run(line, program=None, code=0):
 
 @pytest.mark.parametrize("flag", ["", "--processes"])
 def test_the_plain_client_finds_its_line(flag):
-    ended = run(f"local --no-page --nodes 2 --rounds 200 {flag}", shlex.join([sys.executable, str(PLAIN)]))
+    # After 200 rounds, three of 36 runs were off by 0.1. After 1,000, all had a loss below 0.0001.
+    ended = run(f"local --no-page --nodes 2 --rounds 1000 {flag}", shlex.join([sys.executable, str(PLAIN)]))
     assert "y = 3.0 x + 1.0" in ended.stderr and "IDENTICAL" in ended.stdout
 
 

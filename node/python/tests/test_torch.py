@@ -82,7 +82,7 @@ def test_a_loss_may_take_derivatives_itself():
         x = torch.ones(len(rows), 1, requires_grad=True)
         return (torch.autograd.grad(model(x).sum(), x, create_graph=True)[0] - 2).square().mean()
 
-    rumormill.local(model, loss, rows=50, rounds=100, **SHORT)
+    rumormill.local(model, loss, rows=50, rounds=600, **SHORT)
     assert model.weight.item() == pytest.approx(2, 0.1)
 
 
