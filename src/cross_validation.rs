@@ -32,12 +32,17 @@ const WORK_MAX: usize = 3_000_000_000;
 /// A hidden layer must lower the loss to this part, on a small and on a large table. Smaller gains are mostly chance.
 const CLEARLY_LOWER: [f64; 2] = [0.85, 0.97];
 
+/// With a rare class, a hidden layer may even raise the loss by this factor. Each fold lacks a quarter of that class's few
+/// rows, and that harms the larger model more.
+const RARE_MARGIN: f64 = 1.1;
+
 /// The model that suits a table of numbers.
 pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> ModelSpec {
     let is_small = dataset.train.rows() < SMALL_TABLE;
     let usual_l2 = if is_small { 1.0 / dataset.train.rows() as f64 } else { 0.0 };
     let hidden = vec![if dataset.features > 256 { 128 } else { 64 }];
-    let margin = CLEARLY_LOWER[usize::from(!is_small)];
+    let margin =
+        if has_rare_class(dataset) { RARE_MARGIN } else { CLEARLY_LOWER[usize::from(!is_small)] };
     let (hidden, l2) = match best_penalty(dataset, &hidden, seed) {
         None if !is_small => (hidden, usual_l2),
         deep => match (best_penalty(dataset, &[], seed), deep) {
@@ -51,6 +56,14 @@ pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> ModelSpec {
         Some(_) => ModelSpec::Regression { hidden, l2 },
         None => ModelSpec::Mlp { hidden, l2 },
     }
+}
+
+/// Whether a class has less than a tenth of the rows of the largest one.
+fn has_rare_class(dataset: &Dataset) -> bool {
+    let mut rows = vec![0; dataset.classes];
+    dataset.train.labels.iter().for_each(|class| rows[usize::from(*class)] += 1);
+    let most = rows.iter().copied().max().unwrap_or(0);
+    rows.iter().any(|rows| 10 * rows < most)
 }
 
 /// A penalty, and the sum of the folds' losses with it.
@@ -74,7 +87,7 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
     let mut trials: Vec<Trial> = PENALTIES.iter().map(trial).collect();
     let mut order = KeyedRng::from_seed("rumormill v17 folds", seed, 0).permutation(rows as u32);
     let fold_rows = (rows / FOLDS).min(FOLD_ROWS_MAX);
-    for _ in 0..folds {
+    for _ in crate::progress::through("the folds", 0..folds) {
         let (unseen, seen) = order.split_at(fold_rows);
         let mut params: Vec<f64> = model.base(seed).into_iter().map(f64::from).collect();
         for (index, trial) in trials.iter_mut().enumerate() {

@@ -472,7 +472,7 @@ impl State {
             hasher.update(&tensor.lsb_log2.to_le_bytes());
         }
         let mut bytes = [0; 4 * CHUNK];
-        for values in self.values.chunks(CHUNK) {
+        for values in crate::progress::through("the parameters", self.values.chunks(CHUNK)) {
             let bytes = &mut bytes[..4 * values.len()];
             for (bytes, value) in bytes.as_chunks_mut::<4>().0.iter_mut().zip(values) {
                 *bytes = value.to_le_bytes();

@@ -38,6 +38,15 @@ fn a_run_with_friends_can_begin_with_an_earlier_model() {
     let [before, after] = [&earlier["loss"]["mean"], &home.run(NODE, 0).json()["loss"]]
         .map(|loss| loss.as_f64().unwrap());
     assert!((before - after).abs() < 1e-4, "{before} {after}");
+
+    home.run("local --no-page --nodes 2 --data clean.csv --from noisy", 0);
+    let share = NODE.replace("node", "share --no-stay");
+    home.run(&format!("{share} --from noisy"), 0);
+    assert!(
+        home.run(&format!("{share} --from clean"), 1)
+            .stderr
+            .contains("run.toml has another base model")
+    );
 }
 
 #[test]
@@ -73,4 +82,12 @@ fn the_first_rounds_of_child_processes_count() {
     let result =
         Home::new().run("local --json --processes --nodes 2 --rounds 8 --data clean.csv", 0).json();
     assert!(result["loss"]["mean"].as_f64() < result["loss"]["before"].as_f64(), "{result}");
+}
+
+#[test]
+fn the_table_names_nodes_as_their_graph_does() {
+    let home = Home::new();
+    std::fs::write(home.path("town.dot"), "graph { school -- library -- inn }").unwrap();
+    let table = home.run("local --no-page --data clean.csv --topology town.dot", 0).stdout;
+    assert!(table.contains("\n school  …") && table.contains("\nlibrary  …"), "{table}");
 }

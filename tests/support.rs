@@ -353,6 +353,10 @@ impl Home {
         home
     }
 
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = rumormill();
         command

@@ -317,14 +317,13 @@ fn scale(train: Values, test: Values, scaling: Scaling) -> (Features, Features, 
             (of(train), of(test), Vec::new())
         }
         (Values::Numbers(train), Values::Numbers(test)) => {
-            let columns: Vec<(f64, f64)> = train
-                .columns()
-                .into_iter()
-                .map(|column| match scaling {
-                    Scaling::Magnitude => (1.0 / largest(column).max(1.0), 0.0),
-                    _ => standardization(column.iter().copied()),
-                })
-                .collect();
+            let columns: Vec<(f64, f64)> =
+                crate::progress::through("the columns' scales", train.columns().into_iter())
+                    .map(|column| match scaling {
+                        Scaling::Magnitude => (1.0 / largest(column).max(1.0), 0.0),
+                        _ => standardization(column.iter().copied()),
+                    })
+                    .collect();
             let apply = |values: Array2<f64>| {
                 let scaled = |((_, column), value): ((usize, usize), &f64)| {
                     let (scale, offset): (f64, f64) = columns[column];

@@ -347,6 +347,7 @@ impl<'a> Reading<'a> {
         };
         let has_open_marks = self.cells.separator != b',';
         for row in self.rows() {
+            self.cells.report("the numbers", &row);
             if row.len() != expected {
                 let line = self.cells.line_of(&row);
                 return Err(CsvError::Ragged { line, cells: row.len(), expected });
@@ -380,6 +381,7 @@ impl<'a> Reading<'a> {
         }
         let mut evidence = vec![Evidence::default(); looked_at.len()];
         for (row, cells) in self.rows().enumerate() {
+            self.cells.report("the check of other cells", &cells);
             for (evidence, &column) in evidence.iter_mut().zip(&looked_at) {
                 evidence.add(row, &cells[self.choice.features[column]]);
             }
@@ -459,6 +461,7 @@ impl<'a> Reading<'a> {
         let mut all = Vec::with_capacity(values.len());
         let mut unknown: BTreeMap<usize, (usize, String)> = BTreeMap::new();
         for (row, cells) in self.rows().enumerate() {
+            self.cells.report("the words and dates", &cells);
             for (at, column) in columns.iter().enumerate() {
                 let Some(column) = column else {
                     all.push(values[row * width + at]);

@@ -22,7 +22,8 @@ const TEXTS_MAX: usize = 2000;
 ///
 /// If `has_classes`, no class is held out as a whole. Of such a class, the row with the smallest hash stays in training.
 pub fn split(raw: Raw, has_classes: bool) -> Option<(Raw, Raw)> {
-    let hashes: Vec<u64> = (0..raw.labels.len()).map(|row| hash(&raw.values, row)).collect();
+    let rows = crate::progress::through("the choice of held-out rows", 0..raw.labels.len());
+    let hashes: Vec<u64> = rows.map(|row| hash(&raw.values, row)).collect();
     let part = match &raw.values {
         Values::Texts(texts) => PART.max((texts.len() / TEXTS_MAX) as u64),
         _ => PART,

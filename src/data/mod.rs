@@ -8,6 +8,8 @@
 use ndarray::{Array2, ArrayView1, Axis, Slice};
 use serde::{Deserialize, Serialize};
 
+use crate::progress::through;
+
 mod archive;
 mod assembly;
 pub mod cells;
@@ -263,14 +265,14 @@ impl Table {
                 hasher.update(&[0]);
                 hasher.update(&scale.to_le_bytes());
                 hasher.update(&offset.to_le_bytes());
-                values.rows().into_iter().for_each(|row| {
+                through("the rows", values.rows().into_iter()).for_each(|row| {
                     hasher.update(slice(row));
                 });
             }
             Features::F32(values) => {
                 hasher.update(&[1]);
                 let mut bytes = Vec::with_capacity(4 * values.ncols());
-                for row in values.rows() {
+                for row in through("the rows", values.rows().into_iter()) {
                     bytes.clear();
                     bytes.extend(row.iter().flat_map(|value| value.to_le_bytes()));
                     hasher.update(&bytes);
@@ -278,7 +280,7 @@ impl Table {
             }
             Features::Text(texts) => {
                 hasher.update(&[2]);
-                for text in texts {
+                for text in through("the rows", texts.iter()) {
                     hasher.update(&(text.len() as u64).to_le_bytes());
                     hasher.update(text.as_bytes());
                 }

@@ -14,6 +14,7 @@ use super::{
     AssembleError, Dataset, Head, Raw, archive, conversation, csv, digits, holdout, idx, libsvm,
     text,
 };
+use crate::progress;
 
 /// Seed of the built-in task: all nodes draw the same digits.
 const DIGITS_SEED: u64 = 1;
@@ -62,10 +63,20 @@ impl Found {
 ///
 /// # Errors
 /// The system's error.
-pub fn read_all(file: Box<dyn OpenFile>) -> io::Result<Vec<u8>> {
+pub fn read_all(mut file: Box<dyn OpenFile>) -> io::Result<Vec<u8>> {
+    // A pipe has no length.
+    let len = file.seek(io::SeekFrom::End(0)).and_then(|len| file.rewind().map(|()| len)).ok();
     let mut bytes = Vec::new();
-    file.take(FILE_LEN_MAX + 1).read_to_end(&mut bytes)?;
+    while read_piece(&mut file, &mut bytes)? {
+        len.inspect(|len| progress::report("the file", bytes.len(), *len as usize));
+    }
     Ok(bytes)
+}
+
+/// Appends the next megabyte, up to one byte more than the limit. Returns whether there was anything.
+fn read_piece(reader: &mut impl Read, bytes: &mut Vec<u8>) -> io::Result<bool> {
+    let room = FILE_LEN_MAX + 1 - bytes.len() as u64;
+    Ok(reader.take(room.min(1 << 20)).read_to_end(bytes)? > 0)
 }
 
 /// A function that looks at a path, as `std::fs` would.
@@ -409,10 +420,12 @@ fn unpack(path: &Path, bytes: Vec<u8>) -> Result<Vec<u8>, DataError> {
         return Ok(bytes);
     }
     let mut unpacked = Vec::new();
-    MultiGzDecoder::new(&bytes[..])
-        .take(FILE_LEN_MAX + 1)
-        .read_to_end(&mut unpacked)
-        .map_err(|source| DataError::Read { path: path.into(), source })?;
+    let mut decoder = MultiGzDecoder::new(&bytes[..]);
+    while read_piece(&mut decoder, &mut unpacked)
+        .map_err(|source| DataError::Read { path: path.into(), source })?
+    {
+        progress::report("the packed file", bytes.len() - decoder.get_ref().len(), bytes.len());
+    }
     if unpacked.len() as u64 > FILE_LEN_MAX {
         let problem = format!("holds more than {FILE_LEN_MAX} bytes");
         return Err(DataError::Parse { path: path.into(), problem });

@@ -167,7 +167,8 @@ fn rows(
         if let Some(line) = cells.stray_quote() {
             return Err(TextError::Quote(line));
         }
-        let rows: Vec<StringRecord> = cells.rows().collect();
+        let rows: Vec<StringRecord> =
+            cells.rows().inspect(|row| cells.report("the texts", row)).collect();
         let mut found = table(&rows, columns, is_labeled, &|_, row| cells.line_of(row))?;
         found.notes.extend(cells.notes.iter().cloned());
         Ok(found)
@@ -199,7 +200,7 @@ fn json(text: &str) -> Result<Vec<(Object, usize)>, TextError> {
         let objects = parse::<Vec<Object>>(text).map_err(|error| wrong(&error, error.line()))?;
         return Ok(objects.into_iter().zip(1..).collect());
     }
-    let lines = text.lines().zip(1..).filter(|(text, _)| !text.trim().is_empty());
+    let lines = crate::progress::lines(text).zip(1..).filter(|(text, _)| !text.trim().is_empty());
     lines
         .map(|(text, line)| Ok((parse(text).map_err(|error| wrong(&error, line))?, line)))
         .collect()

@@ -150,7 +150,7 @@ impl Core {
         let mut adapters = Vec::new();
         let mut hasher = blake3::Hasher::new_derive_key("rumormill v1 fixed weights");
         hasher.update(&folder.hash);
-        for entry in entries {
+        for entry in rumormill::progress::through("the tensors", entries.into_iter()) {
             let len = len(&entry);
             let values = |out: &mut Vec<f32>| match &entry.source {
                 Some(source) => folder.values(source, &entry.shape, out),

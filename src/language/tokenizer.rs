@@ -253,7 +253,13 @@ fn truncated(
         direction: TruncationDirection::Right,
     };
     hub.with_truncation(Some(truncation)).map_err(|error| error.to_string())?;
-    hub.encode_batch_fast(texts.to_vec(), true).map_err(|error| error.to_string())
+    let mut encodings = Vec::with_capacity(texts.len());
+    for texts in rumormill::progress::through("the texts", texts.chunks(4096)) {
+        encodings.extend(
+            hub.encode_batch_fast(texts.to_vec(), true).map_err(|error| error.to_string())?,
+        );
+    }
+    Ok(encodings)
 }
 
 /// The tokens of a text, if the model's embedding has a row for each.

@@ -2,17 +2,21 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::Parser;
 use rumormill::manifest::{Founders, Manifest};
 use rumormill::objective::ModelSpec;
 use rumormill::objective::language::{Head, LanguageSpec};
+use rumormill::params::State;
 use rumormill::step::LocalStepsChoice;
 
 use crate::cli::init::with_whole_paths;
 use crate::cli::models::with_earlier_model;
+use crate::config::prepared::Prepared;
 use crate::config::run_args::{RunArgs, TaskName};
 use crate::config::run_file::RunFile;
+use crate::storage::exported::Exported;
+use crate::storage::{warm, weights};
 
 /// The settings of a new run, as they are without any flag.
 #[derive(Parser)]
@@ -40,6 +44,7 @@ pub(super) fn contradiction(
         .or(in_model(&args, &defaults, file)?)
         .or(in_manifest(&args, &defaults, &file.run))
         .or(differs("members", members, founders));
+    let found = if found.is_some() { found } else { in_base(&args, file).context("--from")? };
     Ok(found
         .map(|(flag, asked, has)| format!("--{flag} is {asked}, but {} has {has}", path.display())))
 }
@@ -87,6 +92,23 @@ fn in_model(args: &RunArgs, defaults: &RunArgs, file: &RunFile) -> Result<Option
     })
 }
 
+fn in_base(args: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
+    let Some(path) = &args.from else { return Ok(None) };
+    if file.run.continues.is_none() {
+        return Ok(differs("from", Some(path.display()), "a new model"));
+    }
+    let mut file = file.clone();
+    file.node.inputs.take_commands(&args.inputs);
+    let Prepared { dataset, task, .. } = file.prepare()?;
+    let parameters = match args.inputs.program {
+        Some(_) => weights::read(path)?.1,
+        None => warm::parameters(&Exported::read(path)?, &dataset, task.base.layout())?,
+    };
+    let asked = State::from_base(task.objective.tensors(), parameters);
+    let is_same = asked.is_ok_and(|asked| asked.hash() == task.base.hash());
+    Ok(differs("from", (!is_same).then(|| path.display()), "another base model"))
+}
+
 fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Difference> {
     let steps = u64::from(run.local_steps);
     let step = f64::from(run.step_24) / f64::from(1 << 24);
@@ -103,11 +125,6 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
             run.rounds * steps,
         ),
         differs("seconds", args.seconds.filter(is_other_time), limit),
-        differs(
-            "from",
-            args.from.as_ref().filter(|_| run.continues.is_none()).map(|path| path.display()),
-            "a new model",
-        ),
         differs("seed", (args.seed != defaults.seed).then_some(args.seed), run.seed),
         differs("name", (args.name != defaults.name).then_some(&args.name), &run.name),
         differs("shards", (args.shards != defaults.shards).then_some(args.shards), &run.shards),

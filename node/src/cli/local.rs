@@ -129,7 +129,8 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     prepared.works()?;
     let measure = Measure::of(&prepared.manifest.model);
     let name = args.algorithm.name();
-    let summary = Summary::new(name, rounds, started.elapsed().as_secs_f64(), lines);
+    let summary =
+        Summary::new(name, rounds, started.elapsed().as_secs_f64(), lines).with_names(&topology);
     let slots_per_round = Some(prepared.manifest.slots_per_round);
     let rmse = prepared.dataset.target.map(|(scale, _)| summary.loss.mean.sqrt() / scale);
     let summary = Summary {

@@ -247,6 +247,8 @@ pub(super) struct Summary {
     /// What `accuracy` means.
     #[serde(skip)]
     pub measure: Measure,
+    /// The names of the nodes in the graph.
+    pub names: Vec<String>,
     /// One entry per node.
     pub per_node: Vec<NodeLine>,
     /// One entry per edge.
@@ -490,9 +492,23 @@ impl Summary {
             baseline_accuracy: None,
             measure: Measure::Accuracy,
             rmse: None,
+            names: Vec::new(),
             edges: edge_lines(&per_node),
             per_node,
         }
+    }
+
+    /// The same, with the names that the nodes have in their graph.
+    pub(super) fn with_names(self, topology: &rumormill_topology::Topology) -> Summary {
+        Summary { names: topology.names().into_iter().map(String::from).collect(), ..self }
+    }
+
+    fn name(&self, index: usize) -> String {
+        self.names.get(index).map_or(index.to_string(), |name| name.replace(char::is_control, " "))
+    }
+
+    fn name_width(&self) -> usize {
+        self.names.iter().map(|name| name.chars().count()).fold(4, usize::max).min(32)
     }
 
     /// Warnings for the user. `has_rate` says that the user chose how often edges fire.
@@ -532,8 +548,8 @@ impl Summary {
             slow.len(),
             self.edges.len(),
             100.0 * REALISED_MIN,
-            worst.a,
-            worst.b,
+            self.name(worst.a),
+            self.name(worst.b),
             worst.realised_per_s,
             worst.planned_per_s,
             100.0 * share(worst),
@@ -550,8 +566,9 @@ impl Summary {
 
     /// The table and the verdict.
     pub(super) fn to_text(&self) -> String {
+        let width = self.name_width();
         let mut text = format!(
-            "{:>4}  {:<14} {:<8} {:>8} {:>8} {:>9} {:>10} {:>10}  {}\n",
+            "{:>width$}  {:<14} {:<8} {:>8} {:>8} {:>9} {:>10} {:>10}  {}\n",
             "node",
             "peer",
             "gradient",
@@ -569,8 +586,8 @@ impl Summary {
                 .skip(node.peer_id.chars().count().saturating_sub(12))
                 .collect();
             text += &format!(
-                "{:>4}  …{:<13} {:<8} {:>8} {:>8} {:>9} {:>10} {:>10}  {}{}\n",
-                node.index,
+                "{:>width$}  …{:<13} {:<8} {:>8} {:>8} {:>9} {:>10} {:>10}  {}{}\n",
+                self.name(node.index),
                 peer,
                 node.gradient.map_or("exact".into(), |of| of.to_string()),
                 self.measure.short(node.accuracy),
@@ -612,6 +629,7 @@ impl Summary {
 
     /// What the faulty nodes did, and what followed. Empty if all nodes are honest.
     fn faults_to_text(&self) -> String {
+        let width = self.name_width();
         if self.faulty.is_empty() {
             return String::new();
         }
@@ -623,8 +641,8 @@ impl Summary {
         for line in &self.faulty {
             let fault = Fault { kind: line.kind, factor: line.factor }.to_string();
             text += &format!(
-                "{:>4}  {fault:<20} {:>7.0}% {:>6} {:>6}  {}\n",
-                line.index,
+                "{:>width$}  {fault:<20} {:>7.0}% {:>6} {:>6}  {}\n",
+                self.name(line.index),
                 100.0 * line.selected_fraction,
                 number(line.trust),
                 number(line.audit_score),
@@ -647,7 +665,9 @@ impl Summary {
         let worst = losses.fold(f64::NEG_INFINITY, f64::max);
         let head = match (diverged, early) {
             (true, _) => "DIVERGED: parameters are no longer finite".into(),
-            (_, Some(node)) => format!("UNFINISHED: node {} lacked {}", node.index, node.missing),
+            (_, Some(node)) => {
+                format!("UNFINISHED: node {} lacked {}", self.name(node.index), node.missing)
+            }
             _ => format!(
                 "CLOSE to {distance:.3e}: the largest distance of a node from the mean of all {}; \
                  training loss {worst:.6} at the worst node",
@@ -682,7 +702,7 @@ impl Summary {
             let missing =
                 self.per_node.iter().find(|node| node.certified != Some(true) && !node.faulty);
             let why = missing.map_or("their digests differ".into(), |node| {
-                format!("node {} still waited for {}", node.index, node.missing)
+                format!("node {} still waited for {}", self.name(node.index), node.missing)
             });
             format!("NOT IDENTICAL: {why}")
         };

@@ -230,18 +230,18 @@ pub fn export(
                 write(&name, &if name == "config.json" { with_32_bits(bytes) } else { bytes })?;
             }
         }
-        if spec.task == LanguageTask::Chat
-            && let Some(template) = rumormill_language::plain_template(&folder)?
-        {
-            // So others ask the model as it was trained.
-            write("chat_template.jinja", template.as_bytes())?;
-        }
     } else if folder.is_gguf() {
         folder.texts.iter().try_for_each(|(name, text)| write(name, text.as_bytes()))?;
     } else {
         for (name, text) in export_files(&folder) {
             write(name, text.as_bytes())?;
         }
+    }
+    if spec.task == LanguageTask::Chat
+        && let Some(template) = rumormill_language::plain_template(&folder)?
+    {
+        // So others ask the model as it was trained.
+        write("chat_template.jinja", template.as_bytes())?;
     }
     if spec.task == LanguageTask::Classify {
         let trained = Trained { model: spec.to_string(), labels: dataset.class_names.clone() };

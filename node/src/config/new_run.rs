@@ -15,11 +15,12 @@ use rumormill::manifest::{
 };
 use rumormill::objective::ModelSpec;
 use rumormill::params::State;
+use rumormill::progress;
 use rumormill::selection::Rule;
 use rumormill::slope::Gradient;
 use rumormill::step::{LocalStepsChoice, StepChoice};
 
-use crate::config::busy::{busy, busy_in_parts};
+use crate::config::busy::busy;
 use crate::config::defaults::{self, Length};
 use crate::config::gradient::GradientChoice;
 use crate::config::prepared::{Loaded, Prepared, base_hash, cores, model, round_s, task};
@@ -83,7 +84,7 @@ impl RunArgs {
             rehearsal = rehearsal.with_rows(run.manifest.batch);
         }
         let started = Instant::now();
-        let (exponent, step) = busy_in_parts("searching a step size", TRIALS, |begin| {
+        let (exponent, step) = busy("searching a step size", || {
             let exponent =
                 run.manifest.has_local_steps().then(|| rehearsal.scale_exponent(Round(0)));
             let step = match self.step {
@@ -91,7 +92,7 @@ impl RunArgs {
                 StepChoice::Size(size) => bail!("--step is {size}, must be below 256"),
                 StepChoice::Auto if searches || self.inputs.reward.is_some() => rehearsal
                     .step_with(|trial| {
-                        begin(trial);
+                        progress::report("the trials", trial as usize - 1, TRIALS as usize);
                         started.elapsed().as_secs_f64() < 2.0 * search_s
                     }),
                 StepChoice::Auto => rehearsal.usual_step(),
@@ -195,10 +196,13 @@ impl RunArgs {
     /// Measures the scales of tensors and slopes on the base model, and how long that takes.
     fn measure(&self, run: &mut Prepared, gradient: Gradient) -> Result<()> {
         let (batch, Task { objective, base, population, .. }) = (run.manifest.batch, &mut run.task);
+        let done = |passes| progress::report("the passes", passes, 3);
+        done(0);
         if gradient == Gradient::Backprop {
             run.manifest.scales = scales(&**objective, base, batch, *population);
             base.set_scales(&run.manifest.scales).map_err(anyhow::Error::msg)?;
         }
+        done(1);
         let mut rehearsal = rehearsal(run, gradient);
         if self.rounds.is_none() {
             rehearsal = rehearsal.with_rows(batch);
@@ -208,6 +212,7 @@ impl RunArgs {
         if self.inputs.reward.is_none() {
             rehearsal.scale_exponent(Round(1));
         }
+        done(2);
         let started = Instant::now();
         let exponent = rehearsal.scale_exponent(Round(0));
         let used_cores = if run.spec.is_built_in() { 1 } else { cores() };

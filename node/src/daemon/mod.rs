@@ -28,6 +28,7 @@ use crate::daemon::models::{MODELS_MAX, Models, Named};
 use crate::daemon::peers::Peers;
 use crate::daemon::presence::Presence;
 use crate::daemon::setup::{DaemonError, Ending, OnModel, Outcome, Setup};
+use crate::daemon::speed::Speed;
 use crate::daemon::status::{Tracker, name_of};
 use crate::net::{Network, ResponseToken};
 use crate::storage::disk::{Disk, Done, Full, Outbox, Parcel};
@@ -54,6 +55,7 @@ mod peers;
 mod presence;
 pub mod setup;
 mod socket_attack;
+mod speed;
 mod status;
 mod tensorboard;
 pub mod vector;
@@ -111,8 +113,7 @@ pub(super) struct Work {
 /// When the node ends.
 pub(super) struct Life {
     started: Instant,
-    /// Rounds that were closed before this start.
-    first_round: u64,
+    speed: Speed,
     timeout: Option<Duration>,
     stay: bool,
     stop: mpsc::Receiver<()>,
@@ -186,7 +187,7 @@ impl Daemon {
         let (progress, watcher) = watch::channel(Progress::default());
         let fault = setup.lab.as_ref().and_then(|lab| lab.fault);
         let now = Instant::now();
-        let first_round = protocol.training().round().0;
+
         let mut daemon = Daemon {
             models: Models {
                 checkpoints: setup.checkpoints,
@@ -243,7 +244,7 @@ impl Daemon {
             },
             life: Life {
                 started: now,
-                first_round,
+                speed: Speed::default(),
                 timeout: setup.timeout,
                 stay: setup.stay,
                 stop,

@@ -164,7 +164,7 @@ impl Daemon {
             certified.0
         );
         // The rounds that are left out say nothing about the speed.
-        self.life.first_round = self.first_round(certified);
+        self.life.speed = Default::default();
         let kept = self.models.checkpoints.clone();
         self.disk.run(move |store| {
             if let Err(error) = store.begin(&entry) {

@@ -48,6 +48,8 @@ impl Daemon {
         if self.protocol.training().round().0 != self.tracker.progress.borrow().round {
             self.tracker.moved = Instant::now();
         }
+        let done = self.gradients(self.protocol.training().round().0);
+        self.life.speed.note(self.protocol.stats().running.as_secs_f64(), done);
         self.tell_addresses();
         let progress = Progress {
             round: self.protocol.training().round().0,

@@ -74,19 +74,24 @@ pub enum MemberState {
 }
 
 impl Daemon {
-    /// Seconds from this round to the end, at the speed so far.
+    /// About how many gradients a member computes before this round. The first two heights have fewer steps.
+    pub(super) fn gradients(&self, round: u64) -> f64 {
+        let manifest = self.protocol.manifest();
+        let short = round.min(2 * u64::from(manifest.rounds_per_height));
+        short as f64 * f64::from(Pace::first(manifest).usual)
+            + (round - short) as f64 * f64::from(manifest.local_steps)
+    }
+
+    /// Seconds from this round to the end, at the present speed.
     fn seconds_left(&self, round: u64, rounds: u64) -> Option<f64> {
         let manifest = self.protocol.manifest();
         let running_s = self.protocol.stats().running.as_secs_f64();
-        // The rounds of the first two heights have fewer steps.
-        let gradients = |round: u64| {
-            let short = round.min(2 * u64::from(manifest.rounds_per_height));
-            short as f64 * f64::from(Pace::first(manifest).usual)
-                + (round - short) as f64 * f64::from(manifest.local_steps)
-        };
-        let done = gradients(round) - gradients(self.life.first_round);
-        let by_rounds =
-            (done > 0.0).then(|| running_s / done * (gradients(rounds) - gradients(round)));
+        let done = self.gradients(round);
+        let by_rounds = self
+            .life
+            .speed
+            .pace_s(running_s, done)
+            .map(|pace_s| pace_s * (self.gradients(rounds) - done));
         let stopping = self.protocol.state().stopping(manifest);
         let by_time = manifest
             .time_limit_s()

@@ -47,7 +47,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
         .context("cannot start the runtime")?;
     let (outcomes, trace) = runtime.block_on(tasks(args, topology, identities, &plan))?;
     let seconds = started.elapsed().as_secs_f64();
-    let summary = summarize(args, &plan, &outcomes, seconds);
+    let summary = summarize(args, &plan, &outcomes, seconds).with_names(topology);
     let text = if args.json { serde_json::to_string(&summary)? + "\n" } else { summary.to_text() };
     crate::console::print(&text)?;
     summary.warnings(true).iter().for_each(|warning| eprintln!("warning: {warning}"));

@@ -1,0 +1,40 @@
+//! How fast a run has gone on lately. Its first rounds are slow, because models and links are being prepared.
+
+/// Two earlier states of a run, each as seconds and work done.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Speed {
+    marks: Option<[(f64, f64); 2]>,
+}
+
+/// The time grows by this factor from mark to mark. So the speed is that of the last third or half of the time.
+const GROWTH: f64 = 1.4;
+
+impl Speed {
+    /// Notes how much is done after these seconds.
+    pub(super) fn note(&mut self, seconds: f64, done: f64) {
+        let [older, newer] = self.marks.get_or_insert([(seconds, done); 2]);
+        if done > newer.1 && seconds > GROWTH * newer.0 {
+            *older = std::mem::replace(newer, (seconds, done));
+        }
+    }
+
+    /// Seconds per unit of work. `None` if none was done yet.
+    pub(super) fn pace_s(&self, seconds: f64, done: f64) -> Option<f64> {
+        let [(then, before), _] = self.marks?;
+        (done > before).then(|| (seconds - then) / (done - before))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_start_is_forgotten() {
+        let mut speed = Speed::default();
+        speed.note(0.0, 0.0);
+        assert_eq!(speed.pace_s(3.0, 0.0), None);
+        (1..=16).map(f64::from).for_each(|done| speed.note(4.0 + done / 2.0, done));
+        assert_eq!(speed.pace_s(12.0, 16.0), Some(0.5));
+    }
+}
