@@ -205,6 +205,13 @@ impl<V> Decision<V> {
         &self.voters
     }
 
+    /// The position of a member among the voters.
+    pub fn position(&self, voter: Origin) -> Option<usize> {
+        // Mostly, the voters are the first members.
+        let is_founder = self.voters.get(voter.index()) == Some(&voter);
+        if is_founder { Some(voter.index()) } else { self.voters.binary_search(&voter).ok() }
+    }
+
     /// Number of equal words that make a quorum.
     pub fn quorum(&self) -> usize {
         self.quorum
@@ -295,7 +302,7 @@ impl<V> Decision<V> {
     }
 
     fn vote_of(&self, count: &Count, voter: Origin) -> [Option<SetDigest>; 2] {
-        let voter = self.voters.binary_search(&voter).ok().and_then(|at| count.voters.get(at));
+        let voter = self.position(voter).and_then(|at| count.voters.get(at));
         voter.copied().unwrap_or_default().votes.map(|place| {
             match self.said.get((place as usize).checked_sub(1)?) {
                 Some(Said::Ballot(_, Ballot { word: Word::Vote(digest), .. })) => Some(*digest),
@@ -311,7 +318,7 @@ impl<V> Decision<V> {
 
     /// The place of a voter's word in [`Decision::said`], if it is there.
     pub fn find(&self, voter: Origin, ballot: &Ballot) -> Option<usize> {
-        let at = self.voters.binary_search(&voter).ok()?;
+        let at = self.position(voter)?;
         let known = self.views.get(&ballot.view)?.voters.get(at)?;
         let places = [known.votes[0], known.votes[1], known.skip, known.last];
         let places = places.into_iter().filter_map(|place| (place as usize).checked_sub(1));
@@ -338,7 +345,7 @@ impl<V> Decision<V> {
 
     /// Counts a ballot. The caller has checked its signature.
     pub fn hear(&mut self, voter: Origin, ballot: Ballot) -> Heard {
-        let Ok(at) = self.voters.binary_search(&voter) else { return Heard::Stranger };
+        let Some(at) = self.position(voter) else { return Heard::Stranger };
         if ballot.view == 0 || ballot.view > self.view.saturating_add(AHEAD_MAX) {
             return Heard::Early;
         }

@@ -302,8 +302,7 @@ pub struct Ledger {
     segments: Vec<Option<Arc<StoredSegment>>>,
     /// The lengths of `segments`, for comparisons with what neighbors hold.
     lens: Vec<u32>,
-    /// 1 if a segment is closed, otherwise 0, for the same comparisons.
-    closed: Vec<u16>,
+    closed_later: Vec<u16>,
     /// Origins that contradicted themselves, with the proof.
     evidence: BTreeMap<Origin, Evidence>,
     /// Origins with a changed segment, in the order of the changes.
@@ -316,7 +315,7 @@ impl Ledger {
         Ledger {
             segments: vec![None; roster_len],
             lens: vec![0; roster_len],
-            closed: vec![0; roster_len],
+            closed_later: vec![0; roster_len],
             evidence: BTreeMap::new(),
             changes: Vec::new(),
         }
@@ -347,9 +346,10 @@ impl Ledger {
         &self.lens
     }
 
-    /// By origin: 1 if the held segment is closed, otherwise 0.
-    pub fn closed(&self) -> &[u16] {
-        &self.closed
+    /// By origin: 1 if the held segment was closed after its last bytes came, otherwise 0. Only then can a neighbor have these
+    /// bytes from this node without knowing that they are the last ones.
+    pub fn closed_later(&self) -> &[u16] {
+        &self.closed_later
     }
 
     /// A number that changes whenever the ledger changes.
@@ -363,8 +363,10 @@ impl Ledger {
     }
 
     fn put(&mut self, origin: Origin, held: Option<Arc<StoredSegment>>) {
-        self.lens[origin.index()] = held.as_ref().map_or(0, |held| held.recent.len);
-        self.closed[origin.index()] = held.as_ref().map_or(0, |held| held.is_closed().into());
+        let len = held.as_ref().map_or(0, |held| held.recent.len);
+        let has_grown = std::mem::replace(&mut self.lens[origin.index()], len) < len;
+        self.closed_later[origin.index()] =
+            (!has_grown && held.as_ref().is_some_and(|held| held.is_closed())).into();
         self.segments[origin.index()] = held;
         self.changes.push(origin.0);
     }

@@ -19,8 +19,9 @@ use crate::selection::Rule;
 use crate::voters::VoteRule;
 
 /// The version of protocol and manifest. In its runs, members can take local steps ([`crate::pace`]), votes last
-/// ([`crate::voters`]), and the end can come early ([`crate::stopping`]).
-pub const PROTOCOL_VERSION: u16 = 17;
+/// ([`crate::voters`]), the end can come early ([`crate::stopping`]), and members that left make room
+/// ([`crate::roster`]).
+pub const PROTOCOL_VERSION: u16 = 18;
 
 /// The first version whose runs can end early.
 const STOPPING_VERSION: u16 = 17;
@@ -387,6 +388,11 @@ impl Manifest {
     /// Whether members take several steps in a round.
     pub fn has_local_steps(&self) -> bool {
         self.version > OLDEST_VERSION && self.local_steps_max > 1
+    }
+
+    /// Whether new members take the places of those that left.
+    pub fn reuses_places(&self) -> bool {
+        self.version > STOPPING_VERSION
     }
 
     /// Whether the run can end before its last round.

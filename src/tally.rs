@@ -45,29 +45,47 @@ pub struct Tally {
     value: bool,
     /// One bit for each voter, in the order of the roster: whether its vote for the value was heard.
     votes: Vec<u8>,
-    /// The same for *final*.
+    /// One bit for each voter: whether its *final* was heard.
     finals: Vec<u8>,
 }
 
-impl Tally {
-    /// What was heard in a decision. `None` if the node needs everything.
-    pub fn of<V>(decision: &Decision<V>) -> Option<Tally> {
+/// A node's own tally. It reads each word of a decision once.
+#[derive(Clone, Debug, Default)]
+pub struct Teller {
+    tally: Tally,
+    /// Number of words that were read.
+    read: usize,
+}
+
+impl Teller {
+    /// What was heard in a decision, which must be the same in all calls. `None` if the node needs everything.
+    pub fn count<V>(&mut self, decision: &Decision<V>) -> Option<&Tally> {
         let is_usual = |said: &Said| match said {
             Said::Ballot(_, ballot) => ballot.view == 1 && ballot.word != Word::Skip,
             Said::Value(_) => true,
         };
-        if !decision.said().iter().all(is_usual) {
+        let news = decision.said().get(self.read..)?;
+        if !news.iter().all(is_usual) {
             return None;
         }
-        let mut tally = Tally::default();
         if let Some(proposed) = decision.first_proposal() {
-            for said in decision.said() {
-                tally.add(decision, proposed, said, None);
+            for said in news {
+                self.tally.add(decision, proposed, said, None);
             }
+            self.read += news.len();
         }
-        Some(tally)
+        Some(&self.tally)
     }
+}
 
+/// Number of bits that are set.
+fn ones(bytes: &[u8]) -> usize {
+    let (words, rest) = bytes.as_chunks::<8>();
+    let words = words.iter().map(|word| u64::from_le_bytes(*word).count_ones());
+    words.chain(rest.iter().map(|byte| byte.count_ones())).sum::<u32>() as usize
+}
+
+impl Tally {
     /// Notes that a node with this tally is told something. Returns `false` if the node does not need it: it knows it,
     /// or a quorum that says the same. `to` is the node's place in the roster. Words that the node said itself are always
     /// needed, because it may have lost them.
@@ -89,12 +107,10 @@ impl Tally {
             },
             _ => return true,
         };
-        let Ok(at) = decision.voters().binary_search(voter) else { return true };
+        let Some(at) = decision.position(*voter) else { return true };
         let (byte, bit) = (at / 8, 1 << (at % 8));
         let is_known = heard.get(byte).is_some_and(|byte| byte & bit != 0);
-        let is_enough =
-            heard.iter().map(|byte| byte.count_ones() as usize).sum::<usize>() >= decision.quorum();
-        if is_known || (is_enough && to != Some(*voter)) {
+        if is_known || (to != Some(*voter) && ones(heard) >= decision.quorum()) {
             return false;
         }
         if heard.len() <= byte {
@@ -139,14 +155,17 @@ mod tests {
     #[test]
     fn a_node_is_told_what_it_lacks() {
         let (ours, theirs) = (decision(&[0, 1, 2, 9]), decision(&[0, 2, 3]));
-        assert_eq!(told(&ours, Tally::of(&theirs).unwrap(), 5), [1, 9]);
-        assert_eq!(told(&ours, Tally::of(&decision(&[])).unwrap(), 5), [0, 1, 2, 9]);
+        assert_eq!(told(&ours, Teller::default().count(&theirs).cloned().unwrap(), 5), [1, 9]);
+        assert_eq!(
+            told(&ours, Teller::default().count(&decision(&[])).cloned().unwrap(), 5),
+            [0, 1, 2, 9]
+        );
     }
 
     #[test]
     fn a_quorum_is_enough_but_a_voter_always_hears_its_own_words() {
         let ours = decision(&[0, 1, 2, 3, 4, 5, 9]);
-        let theirs = Tally::of(&decision(&[0, 1, 2, 6, 7])).unwrap();
+        let theirs = Teller::default().count(&decision(&[0, 1, 2, 6, 7])).cloned().unwrap();
         assert_eq!(told(&ours, theirs.clone(), 8), [3, 4]);
         assert_eq!(told(&ours, theirs, 9), [3, 4, 9]);
     }
@@ -165,7 +184,7 @@ mod tests {
         for trouble in [ballot(1, Word::Skip), ballot(2, Word::Vote(VALUE))] {
             let mut decision = decision(&[0, 1]);
             decision.hear(Origin(4), trouble);
-            assert_eq!(Tally::of(&decision), None);
+            assert_eq!(Teller::default().count(&decision).cloned(), None);
         }
     }
 }

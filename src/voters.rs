@@ -163,6 +163,8 @@ impl Voters {
         self.tick(news.clock);
         for origin in news.invited {
             self.candidates.entry(*origin).or_insert(None);
+            // The place may have been that of another member.
+            self.gone.remove(origin);
         }
         if !rule.lasts {
             return self.advance_released(news, rule, is_first);

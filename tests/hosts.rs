@@ -360,6 +360,14 @@ fn without_multicast_a_node_says_what_to_do_and_that_works() {
     let first = network.node("h0", &["--run", &path, "--data-dir", &a]);
     let says = first.wait_for("On another machine run: rumormill join ");
     let address = says.split("rumormill join ").nth(1).unwrap().split(' ').next().unwrap();
+    let survey = network.start("h0", &["doctor", "--data-dir", &a]).end().stderr;
+    let code = survey.split_whitespace().last().unwrap();
+    let compared =
+        network.start("h1", &["doctor", "--data-dir", &b, "--compare", code]).end().stdout;
+    assert!(
+        compared.contains("neither machine hears") && compared.contains("ok       other node"),
+        "{compared}"
+    );
     let args = ["join", address, "--json", "--log", "debug", "--data-dir", &b];
     let second = network.start("h1", &args);
     all_identical(vec![first, second]);

@@ -35,6 +35,7 @@ mod golden;
 mod hosts;
 #[cfg(feature = "language")]
 mod language;
+mod limits;
 mod local;
 mod members;
 mod model;
@@ -42,5 +43,7 @@ mod page;
 mod python;
 mod released;
 mod rivals;
+#[cfg(target_os = "linux")]
+mod service;
 mod trouble;
 mod wrong_input;

@@ -32,7 +32,7 @@ fn a_node_shows_its_run_to_its_own_machine_only() {
     let args = ["--rounds", "8000", "--slots-per-round", "64"];
     let run = init(folder.path(), 1, &args);
     let directory = folder.path().join("a");
-    let args = ["--run", text(&run), "--gradient-rate", "200"];
+    let args = ["--run", text(&run), "--gradient-rate", "200", "--page", "127.0.0.1:0"];
     let running = node(&directory, &args);
     let port = port_of(&running);
     running.wait_for(&certified(20));
@@ -42,7 +42,7 @@ fn a_node_shows_its_run_to_its_own_machine_only() {
     assert_eq!(view["rounds"], 8000);
     assert_eq!(view["members"][0]["state"], "working", "{view}");
     assert!(view["points"][0]["eval/loss"].as_f64().unwrap() > 0.0, "{view}");
-    let (_, metrics) = get(&port, "/metrics", &format!("127.0.0.1:{port}"));
+    let (_, metrics) = get(&port, "/metrics", &format!("node1.lan:{port}"));
     assert!(metrics.contains("rumormill_accuracy 0."), "{metrics}");
     for name in names(&interface()["metrics"]) {
         assert!(metrics.contains(&format!("# TYPE {name} ")), "{name}: {metrics}");

@@ -7,12 +7,9 @@ use anyhow::{Context, Result};
 #[error("{0}")]
 pub(crate) struct Usage(String);
 
-/// Fails with a usage error.
-///
-/// # Errors
-/// Always.
-pub(crate) fn usage(message: String) -> Result<()> {
-    Err(Usage(message).into())
+/// The error for a mistake on the command line.
+pub(crate) fn usage(message: impl Into<String>) -> anyhow::Error {
+    Usage(message.into()).into()
 }
 
 /// No peer could be reached. The program ends with exit code 4.
@@ -30,5 +27,16 @@ pub(crate) fn print(text: &str) -> Result<()> {
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),
         written => written.context("cannot write to stdout"),
+    }
+}
+
+/// A time span for people, such as `3 min 20 s`.
+pub(crate) fn span(seconds: f64) -> String {
+    let seconds = seconds.round() as u64;
+    match (seconds / 3600, seconds / 60 % 60, seconds % 60) {
+        (0, 0, seconds) => format!("{seconds} s"),
+        (0, minutes, seconds) => format!("{minutes} min {seconds} s"),
+        (hours @ 72.., ..) => format!("{} days", (hours + 12) / 24),
+        (hours, minutes, _) => format!("{hours} h {minutes} min"),
     }
 }

@@ -114,7 +114,9 @@ impl Protocol {
             }
             Stage::Close => return,
         }
-        self.neighbors.ask_history(&self.run, &self.deciding, from, now, out);
+        if !self.is_resting() {
+            self.neighbors.ask_history(&self.run, &self.deciding, from, now, out);
+        }
         if stage == Stage::Answer && self.neighbors.opens_again(&from) {
             self.open_exchange(from, now, out);
         }
@@ -149,8 +151,9 @@ impl Protocol {
         out: &mut Vec<Output>,
     ) -> Result<(), Offence> {
         let invalid = |what: String| Offence::InvalidStatement(what);
+        let me = self.deciding.origin(&self.run.me);
         for statement in segments {
-            let taken = self.take_segment(from, statement, out);
+            let taken = self.take_segment(from, statement, me, out);
             taken.map_err(|error| invalid(error.to_string()))?;
         }
         for evidence in exchange.evidence {
@@ -199,11 +202,13 @@ impl Protocol {
         &mut self,
         from: NodeId,
         statement: Statement,
+        me: Option<Origin>,
         out: &mut Vec<Output>,
     ) -> Result<(), InsertError> {
         let (height, origin) = statement.of();
         let (run, training) = (&self.run, &mut self.training);
-        if self.deciding.origin(&run.me) == Some(origin) {
+        let members = self.deciding.ledger(height).map_or(0, |ledger| ledger.roster_len());
+        if me == Some(origin) {
             match self.deciding.take_own(run, statement.into_delta())? {
                 Inserted::Extended(_) => {
                     let segment = self.deciding.ledger(height).and_then(|of| of.segment(origin));
@@ -217,8 +222,9 @@ impl Protocol {
             }
             return Ok(());
         }
-        let taken =
-            self.deciding.take_segment(run, statement, |round| training.note_changed(round))?;
+        let taken = self
+            .deciding
+            .take_segment(run, statement, |round| training.note_late(round, members))?;
         match taken {
             Taken::Nothing => {}
             Taken::NeedsWhole => self.neighbors.want_whole(from, height, origin),
@@ -226,7 +232,7 @@ impl Protocol {
                 if records > 0 && run.rules.manifest.has_local_steps() {
                     self.neighbors.note_records();
                 }
-                let members = self.deciding.ledger(height).map_or(0, |of| of.roster_len());
+
                 self.neighbors.note_held(from, (height, origin), members, len);
                 if is_equivocation {
                     self.on_equivocation(height, origin, out);

@@ -13,7 +13,7 @@ impl Protocol {
     /// Goes on with the decision on the lowest open height, and with everything that follows from it.
     pub(super) fn agree(&mut self, now: Time, out: &mut Vec<Output>) {
         self.complete_heights(now, out);
-        while self.speak(now, out) | self.certify(now, out) {
+        while !self.is_resting() && (self.speak(now, out) | self.certify(now, out)) {
             self.complete_heights(now, out);
         }
     }

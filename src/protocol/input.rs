@@ -4,6 +4,7 @@ use super::{Passed, Walk};
 use crate::id::NodeId;
 use crate::message::Response;
 use crate::step::Distance;
+use crate::time::Time;
 
 /// An event from outside.
 #[derive(Clone, Debug)]
@@ -60,4 +61,8 @@ pub enum Input {
     Leave(Option<NodeId>),
     /// Measure nothing more, but keep exchanging.
     StopMeasuring,
+    /// Whether this node only follows from now on. Then it abstains, passes on few records, and still votes.
+    Follow(bool),
+    /// Neither decide nor fetch a height for this time. If the other voters do the same, the run becomes slower.
+    Rest(Time),
 }

@@ -80,6 +80,7 @@ struct Times {
     started_at: Option<Time>,
     finished_at: Option<Time>,
     idle_since: Option<Time>,
+    rests_until: Option<Time>,
     idle: Time,
     running: Time,
 }
@@ -140,6 +141,8 @@ impl Protocol {
                 self.neighbors.note_declined(&from, now);
             }
             Input::StopMeasuring => self.training.stop(),
+            Input::Follow(follows) => self.run.follows = follows,
+            Input::Rest(time) => self.times.rests_until = Some(now + time),
             Input::Leave(to) => {
                 self.training.stop();
                 self.deciding.leave(to);
@@ -150,6 +153,10 @@ impl Protocol {
 
     /// Does everything that has become possible or due.
     fn step(&mut self, now: Time, out: &mut Vec<Output>) {
+        if self.times.rests_until.take_if(|until| *until <= now).is_some() {
+            self.deciding.restart_view_clock();
+            self.neighbors.hurry_all(now);
+        }
         self.deciding.found(&mut self.run, now, out);
         if self.is_started() {
             if self.times.started_at.is_none() {
@@ -193,7 +200,8 @@ impl Protocol {
     pub fn deadline(&self) -> Option<Time> {
         let is_started = self.times.started_at.is_some();
         let training = self.training.deadline(&self.run, &self.deciding, is_started);
-        let deciding = self.deciding.view_due(&self.run, self.situation());
+        let deciding =
+            self.times.rests_until.or_else(|| self.deciding.view_due(&self.run, self.situation()));
         let neighbors =
             self.neighbors.deadline().into_iter().chain(self.neighbors.recall_due(&self.run));
         neighbors.chain(training).chain(deciding).min()
@@ -286,6 +294,11 @@ impl Protocol {
         let (rules, manifest) = (self.rules(), self.manifest());
         let round = self.training.round().0.min(self.state().rounds(manifest) - 1);
         self.state().step_of(manifest, rules.height_of(round))
+    }
+
+    /// Whether this node rests, after [`Input::Rest`].
+    pub fn is_resting(&self) -> bool {
+        self.times.rests_until.is_some()
     }
 
     /// Whether every round is certified.

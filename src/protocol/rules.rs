@@ -83,6 +83,11 @@ impl Rules {
         by_updates + self.revocable()
     }
 
+    /// Number of heights whose outcomes the state of a run holds.
+    pub(super) fn remembered(&self) -> u64 {
+        self.looked_back().max(audit::WINDOW) + 2
+    }
+
     /// The longest foundation of this run, in bytes.
     pub fn foundation_len_max(&self) -> u64 {
         let manifest = &self.manifest;

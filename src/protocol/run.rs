@@ -16,6 +16,8 @@ pub(super) struct Run {
     pub(super) cache: Option<Cache>,
     /// Whether frames leave as values instead of bytes.
     pub(super) passes_frames: bool,
+    /// See [`Input::Follow`](super::Input::Follow).
+    pub(super) follows: bool,
 }
 
 impl Run {
@@ -28,6 +30,7 @@ impl Run {
             config,
             cache: None,
             passes_frames: false,
+            follows: false,
         }
     }
 }

@@ -52,6 +52,13 @@ impl Reputation {
         }
     }
 
+    /// Forgets the member at a roster position.
+    pub(crate) fn forget(&mut self, position: usize) {
+        if let Some(sums) = self.sums.get_mut(position) {
+            *sums = (0.0, 0.0);
+        }
+    }
+
     /// The reputation of every origin, by roster position. It is `None` for origins that were absent from most of the
     /// agreement.
     pub fn values(&self) -> Vec<Option<f64>> {

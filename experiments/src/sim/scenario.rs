@@ -262,13 +262,15 @@ pub struct Compute {
     /// Milliseconds that a node of average speed needs for a forward pass of a quarter of a minibatch. A probe takes
     /// this long per slot, and a backward pass of a whole minibatch twelve times as long.
     pub pass_ms: f64,
+    /// Twice `pass_ms`, as older scenarios say it.
+    pub probe_ms: Option<f64>,
     /// Ratio of the fastest node's speed to the slowest node's. Speeds are drawn log-uniformly within it.
     pub spread: f64,
 }
 
 impl Default for Compute {
     fn default() -> Compute {
-        Compute { pass_ms: 5.0, spread: 1.0 }
+        Compute { pass_ms: 5.0, probe_ms: None, spread: 1.0 }
     }
 }
 
@@ -328,6 +330,8 @@ pub struct Task {
     pub shards: Shards,
     /// Rows per minibatch, which a node draws once per round (for record sets; see `vector.batch`).
     pub batch: u32,
+    /// A key of older scenarios, which is ignored.
+    pub epsilon_log2: Option<i64>,
 }
 
 impl Default for Task {
@@ -339,11 +343,12 @@ impl Default for Task {
             model: ModelSpec::Mlp { hidden: vec![32], l2: 0.0 },
             shards: Shards::Public,
             batch: 256,
+            epsilon_log2: None,
         }
     }
 }
 
-/// Settings of the record-set algorithm. The defaults are those of `rumormill local`.
+/// Settings of the record-set algorithm.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Run {
@@ -383,6 +388,10 @@ pub struct Run {
     pub exchanges_per_round: f64,
     /// Model seconds that a round waits for records before a node closes it without them.
     pub patience_s: f64,
+    /// A key of older scenarios, which is ignored.
+    pub probes_per_round: Option<i64>,
+    /// A key of older scenarios, which is ignored.
+    pub block: Option<i64>,
 }
 
 impl Run {
@@ -427,6 +436,8 @@ impl Default for Run {
             tolerate: None,
             exchanges_per_round: 4.0,
             patience_s: 3.0,
+            probes_per_round: None,
+            block: None,
         }
     }
 }
@@ -566,6 +577,19 @@ impl Scenario {
             .map_err(|error| Usage(format!("cannot read scenario {shown}: {error}")))?;
         let mut scenario: Scenario =
             toml::from_str(&text).map_err(|error| Usage(format!("{shown}: {error}")))?;
+        if let Some(probe_ms) = scenario.compute.probe_ms {
+            scenario.compute.pass_ms = probe_ms / 2.0;
+        }
+        let Run { probes_per_round, block, .. } = scenario.run;
+        for (key, value) in [
+            ("run.probes_per_round", probes_per_round),
+            ("run.block", block),
+            ("task.epsilon_log2", scenario.task.epsilon_log2),
+        ] {
+            value.inspect(|_| {
+                eprintln!("warning: {shown}: {key} is ignored, because the nodes choose it")
+            });
+        }
         let folder = path.parent().unwrap_or(Path::new(""));
         if let Some(file) = &mut scenario.graph.file {
             *file = folder.join(&*file);

@@ -358,3 +358,15 @@ fn spoiled_scenarios_are_read_or_refused() {
         }
     }
 }
+
+#[test]
+fn keys_of_older_scenarios_are_read() {
+    let folder = folder();
+    let path = folder.path().join("old.toml");
+    fs::write(
+        &path,
+        "compute.probe_ms = 30\ntask.epsilon_log2 = -8\nrun = { probes_per_round = 8, block = 64 }",
+    )
+    .unwrap();
+    assert_eq!(scenario::Scenario::read(&path).unwrap().compute.pass_ms, 15.0);
+}

@@ -7,6 +7,7 @@ use rumormill::fault::{Fault, FaultKind};
 
 use crate::cli::directory::existing_directory;
 use crate::config::run_file::RunFile;
+use crate::console::usage;
 use crate::daemon::api::{Answer, MemberLine, Request};
 use crate::daemon::control::ask;
 use crate::daemon::course::Point;
@@ -138,7 +139,7 @@ pub(super) fn fault(args: &FaultArgs) -> Result<u8> {
         FaultCommand::Set { kind, factor, data_dir } => {
             let fault = match Fault::new(*kind, *factor) {
                 Ok(fault) => fault,
-                Err(error) => return crate::console::usage(error.to_string()).map(|()| 2),
+                Err(error) => return Err(usage(error.to_string())),
             };
             (Request::FaultSet { fault }, data_dir)
         }
@@ -189,7 +190,11 @@ fn check(directory: &Path) -> Result<u8> {
         _ if view.is_finished => (0, "ok: finished".into()),
         _ if status.members == 0 => (4, "waits for the founders of the run".into()),
         Some(reason) => (4, format!("waits: {reason}")),
-        None => (0, format!("ok: {}", view.progress())),
+        None => {
+            let follows =
+                status.follows_until.as_ref().map(|day| format!("; only follows until {day}"));
+            (0, format!("ok: {}{}", view.progress(), follows.unwrap_or_default()))
+        }
     };
     crate::console::print(&(text + "\n"))?;
     Ok(code)

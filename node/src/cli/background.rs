@@ -117,9 +117,11 @@ pub(super) fn stop(args: &StopArgs) -> Result<u8> {
     };
     match directories.len() {
         0 => eprintln!("no node runs"),
-        count @ 2.. if !args.all => usage(format!(
-            "{count} nodes run (`rumormill list`); name one with --data-dir, or add --all"
-        ))?,
+        count @ 2.. if !args.all => {
+            return Err(usage(format!(
+                "{count} nodes run (`rumormill list`); name one with --data-dir, or add --all"
+            )));
+        }
         _ => {}
     }
     for directory in directories {

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use rumormill_language::{ChatTemplate, Completion, Folder, Generator, Message, Sampling};
 
 use crate::config::language::look;
-use crate::console::print;
+use crate::console::{print, usage};
 
 /// Talk with a language model, or let it continue texts.
 ///
@@ -46,10 +46,10 @@ pub(super) struct ChatArgs {
 /// Runs the command.
 pub(super) fn run(args: &ChatArgs) -> Result<u8> {
     if !(args.temperature >= 0.0 && args.temperature.is_finite()) {
-        return crate::console::usage("--temperature must be 0 or more".into()).map(|()| 2);
+        return Err(usage("--temperature must be 0 or more"));
     }
     if !(args.top_p > 0.0 && args.top_p <= 1.0) {
-        return crate::console::usage("--top-p must be above 0, and at most 1".into()).map(|()| 2);
+        return Err(usage("--top-p must be above 0, and at most 1"));
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut sampling = Sampling {

@@ -60,7 +60,7 @@ pub(super) fn existing_directory(named: Option<&Path>) -> Result<PathBuf> {
 /// The folder of all data directories.
 pub(super) fn home() -> Result<PathBuf> {
     let base = match (std::env::var_os("XDG_DATA_HOME"), std::env::var_os("HOME")) {
-        (Some(data), _) if !data.is_empty() => PathBuf::from(data),
+        (Some(data), _) if Path::new(&data).is_absolute() => PathBuf::from(data),
         (_, Some(home)) if !home.is_empty() => Path::new(&home).join(".local/share"),
         _ => bail!("neither XDG_DATA_HOME nor HOME is set; name a folder with --data-dir"),
     };

@@ -1,29 +1,38 @@
 //! `rumormill doctor`: checks what a node needs from its machine and its network.
 
+mod survey;
+
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use libp2p::{Multiaddr, PeerId};
 
-use crate::cli::directory::{directory_or_default, home};
+use crate::cli::directory::{directory_or_default, existing_directory, home};
 use crate::cli::runtime;
 use crate::cli::visit::runs_nearby;
 use crate::config::address;
 use crate::config::run_file::RunFile;
 use crate::daemon::api::{Answer, Request};
 use crate::daemon::control::ask;
-use crate::net::{Network, NetworkConfig, NetworkEvent, Reach, reach, usable_here};
+use crate::net::{
+    Network, NetworkConfig, NetworkEvent, Reach, ip_of, reach, reservation_hint, usable_here,
+};
 use crate::storage::file::write_atomically;
 use crate::storage::identity::{DirectoryLock, Identity};
 use crate::storage::port::{free_port, kept_port};
+use survey::Survey;
 
 /// The first of December 2026, in Unix time. A clock that shows an earlier time is wrong.
 const RELEASED: u64 = 1_796_083_200;
 
 /// How long each search on the network takes.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
+
+/// Maximum number of machines that a code names as heard.
+const SURVEYED_MAX: usize = 32;
 
 /// Free space that a node should have.
 const SPACE_MIN: u64 = 1 << 30;
@@ -43,6 +52,9 @@ pub(super) struct DoctorArgs {
     /// Address of a node to try
     #[arg(long, value_name = "ADDRESS", value_parser = address::parse)]
     pub peer: Vec<Multiaddr>,
+    /// Compare with another machine, by the code in the last line of `rumormill doctor` there
+    #[arg(long, value_name = "CODE", value_parser = Survey::from_code)]
+    compare: Option<Survey>,
 }
 
 /// What a check has found: what is fine, or what is wrong and the remedy.
@@ -54,7 +66,7 @@ pub(super) fn run(args: &DoctorArgs) -> Result<u8> {
     let directory = match (&args.data_dir, &file) {
         (Some(directory), _) => directory.clone(),
         (None, Some(Ok(file))) => directory_or_default(None, &file.run.run_id().short())?,
-        (None, _) => home()?,
+        (None, _) => existing_directory(None).or_else(|_| home())?,
     };
     let mut problems = 0;
     let mut tell = |about: &str, finding: Finding| {
@@ -62,23 +74,48 @@ pub(super) fn run(args: &DoctorArgs) -> Result<u8> {
             Ok(text) => ("ok", text),
             Err(text) => ("PROBLEM", text),
         };
-        problems += u8::from(finding.is_err());
+        problems |= u8::from(finding.is_err());
         crate::console::print(&format!("{mark:<8} {about:<14} {text}\n"))
     };
     tell("disk", disk(&directory))?;
     let (port, sockets) = sockets(&directory);
     tell("sockets", sockets)?;
     tell("clock", clock())?;
+    let kept = RunFile::read(&crate::storage::file::newest(&directory).join("run.toml")).ok();
+    let run = kept
+        .as_ref()
+        .or(file.as_ref().and_then(|file| file.as_ref().ok()))
+        .map(|file| file.run.run_id().short());
+    let mut survey = Survey {
+        protocol: rumormill::manifest::PROTOCOL_VERSION,
+        unix_s: unix_s(),
+        run,
+        running: port.is_none(),
+        ..Survey::default()
+    };
     tell("data", data(file))?;
     runtime()?.block_on(async {
-        tell("local network", local_network().await)?;
-        tell("reachability", reachability(&directory, port, &args.relay).await)?;
+        tell("local network", local_network(&mut survey.heard).await)?;
+        tell(
+            "reachability",
+            reachability(&directory, port, &args.relay, &mut survey.addresses).await,
+        )?;
         for address in &args.peer {
             tell("node", node(address).await)?;
         }
-        anyhow::Ok(())
+        let Some(other) = &args.compare else { return anyhow::Ok(()) };
+        survey.compare(other).into_iter().try_for_each(|(about, finding)| tell(about, finding))?;
+        if other.running {
+            tell("other node", any_node(&other.addresses).await)?;
+        }
+        Ok(())
     })?;
-    Ok(problems.min(1))
+    survey.addresses.truncate(SURVEYED_MAX / 4);
+    eprintln!(
+        "\nIf this machine and another one do not meet, run this there:\nrumormill doctor --compare {}",
+        survey.to_code()
+    );
+    Ok(problems)
 }
 
 fn disk(directory: &Path) -> Finding {
@@ -136,9 +173,12 @@ fn sockets(directory: &Path) -> (Option<u16>, Finding) {
     }
 }
 
+fn unix_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
 fn clock() -> Finding {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    match now {
+    match unix_s() {
         ..RELEASED => Err("the clock is wrong: it shows a time before this program was made; \
                            set it, for instance with `timedatectl set-ntp true`"
             .into()),
@@ -163,25 +203,30 @@ fn network(config: NetworkConfig) -> Result<Network, String> {
 }
 
 /// Whether two programs on this machine find each other by multicast, and which runs are on this network.
-async fn local_network() -> Finding {
+async fn local_network(heard: &mut BTreeSet<IpAddr>) -> Finding {
     let listen: Vec<Multiaddr> = vec!["/ip4/0.0.0.0/tcp/0".parse().expect("a valid address")];
     let config = || NetworkConfig { kad: None, nat: false, ..NetworkConfig::default() };
     let mut announcer = network(NetworkConfig { listen, ..config() })?;
     let mut searcher = network(config())?;
     let wanted = announcer.local_peer_id();
-    let found = async {
+    let mut is_found = false;
+    let listening = async {
         loop {
-            tokio::select! {
-                event = searcher.next_event() => {
-                    if matches!(event, NetworkEvent::Discovered { peer, .. } if peer == wanted) {
-                        return;
-                    }
+            let event = tokio::select! {
+                event = searcher.next_event() => event,
+                _ = announcer.next_event() => continue,
+            };
+            match event {
+                NetworkEvent::Discovered { peer, .. } if peer == wanted => is_found = true,
+                NetworkEvent::Discovered { addresses, .. } if heard.len() < SURVEYED_MAX => {
+                    heard.extend(addresses.iter().filter_map(ip_of))
                 }
-                _ = announcer.next_event() => {}
+                _ => {}
             }
         }
     };
-    if tokio::time::timeout(SEARCH_TIME, found).await.is_err() {
+    let _ = tokio::time::timeout(SEARCH_TIME, listening).await;
+    if !is_found {
         return Err("multicast is blocked, so nodes of this network do not find each other by \
                     themselves: allow UDP port 5353 (mDNS) in this machine's firewall and turn off \
                     'client isolation' in the router, or join by address or ticket"
@@ -196,12 +241,19 @@ async fn local_network() -> Finding {
 }
 
 /// Whether machines elsewhere reach this one.
-async fn reachability(directory: &Path, port: Option<u16>, relays: &[Multiaddr]) -> Finding {
+async fn reachability(
+    directory: &Path,
+    port: Option<u16>,
+    relays: &[Multiaddr],
+    addresses: &mut Vec<Multiaddr>,
+) -> Finding {
     let Some(port) = port else {
         // The running node knows best.
         return match ask(directory, &Request::Status) {
             Ok(Answer::Status(status)) => {
-                judge(&status.addresses.iter().filter_map(|of| of.parse().ok()).collect::<Vec<_>>())
+                addresses
+                    .extend(status.addresses.iter().filter_map(|address| address.parse().ok()));
+                judge(addresses)
             }
             _ => Err("the running node does not answer; stop it, and try again".into()),
         };
@@ -219,7 +271,10 @@ async fn reachability(directory: &Path, port: Option<u16>, relays: &[Multiaddr])
             match network.next_event().await {
                 NetworkEvent::Listening(address) if reach(&address) == Reach::Relayed => return,
                 NetworkEvent::ReservationFailed { relay, reason } => {
-                    problems.insert(format!("relay {relay} refused a reservation: {reason}"));
+                    problems.insert(format!(
+                        "no reservation at relay {relay}: {reason} ({})",
+                        reservation_hint(&reason)
+                    ));
                 }
                 NetworkEvent::DialFailed { address, reason, hint, .. } => {
                     let address = address.map(|of| of.to_string()).unwrap_or_default();
@@ -230,10 +285,11 @@ async fn reachability(directory: &Path, port: Option<u16>, relays: &[Multiaddr])
         }
     };
     let _ = tokio::time::timeout(SEARCH_TIME, searching).await;
+    *addresses = network.addresses();
     if !problems.is_empty() {
         return Err(problems.into_iter().collect::<Vec<String>>().join("; "));
     }
-    judge(&network.addresses())
+    judge(addresses)
 }
 
 /// What a node's addresses say about its reachability.
@@ -253,6 +309,16 @@ fn judge(addresses: &[Multiaddr]) -> Finding {
                 .into(),
         ),
     }
+}
+
+/// Whether a node answers at one of its addresses. Otherwise, the problem is that of the best one.
+async fn any_node(addresses: &[Multiaddr]) -> Finding {
+    let findings =
+        libp2p::futures::future::join_all(addresses.iter().take(SURVEYED_MAX).map(node)).await;
+    findings
+        .into_iter()
+        .min_by_key(Result::is_err)
+        .unwrap_or(Err("it has no network address".into()))
 }
 
 /// Whether a node answers at an address.

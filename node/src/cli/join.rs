@@ -17,7 +17,7 @@ use crate::config::inputs::Inputs;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::Ticket;
-use crate::console::Unreachable;
+use crate::console::{Unreachable, usage};
 
 /// Take part in a run: with the ticket that `rumormill share` or `invite` prints, or with a node's address. Without
 /// both, list the runs of the local network
@@ -33,18 +33,39 @@ pub(super) struct JoinArgs {
     pub options: Options,
 }
 
+/// The run that the user has named.
+pub(super) struct Target {
+    ticket: Option<Ticket>,
+    addresses: Vec<Multiaddr>,
+}
+
+impl JoinArgs {
+    /// Reads the ticket or the address, if there is one.
+    pub(super) fn target(&self) -> Result<Option<Target>> {
+        // People paste the whole line, and tickets that were broken into several.
+        let words = self.from.iter().flat_map(|text| text.split_whitespace());
+        let from: String = words.filter(|word| !["rumormill", "join"].contains(word)).collect();
+        if from.is_empty() {
+            return Ok(None);
+        }
+        let ticket = Ticket::is_named(&from).then(|| Ticket::parse(&from)).transpose()?;
+        let addresses = match &ticket {
+            Some(ticket) => ticket.addresses.clone(),
+            None => vec![address::parse(&from).map_err(|problem| anyhow!("{problem}"))?],
+        };
+        Ok(Some(Target { ticket, addresses }))
+    }
+}
+
 /// Runs the command.
 pub(super) fn run(args: &JoinArgs) -> Result<u8> {
-    // People paste the whole line, and tickets that were broken into several.
-    let words = args.from.iter().flat_map(|text| text.split_whitespace());
-    let from: String = words.filter(|word| !["rumormill", "join"].contains(word)).collect();
-    if from.is_empty() {
+    let Some(Target { ticket, addresses }) = args.target()? else {
+        if args.options.no_mdns {
+            return Err(usage(
+                "name a ticket or an address; --no-mdns forbids searching the local network",
+            ));
+        }
         return list();
-    }
-    let ticket = Ticket::is_named(&from).then(|| Ticket::parse(&from)).transpose()?;
-    let addresses = match &ticket {
-        Some(ticket) => ticket.addresses.clone(),
-        None => vec![address::parse(&from).map_err(|problem| anyhow!("{problem}"))?],
     };
     let run = ticket.as_ref().map(Ticket::run);
     let run = run.as_deref();
@@ -148,7 +169,7 @@ fn list() -> Result<u8> {
             run.model,
             run.data,
             run.time_limit_s()
-                .map_or(format!("{} rounds", run.rounds_total()), crate::daemon::view::span),
+                .map_or(format!("{} rounds", run.rounds_total()), crate::console::span),
             if is_here(&run) { ", joined before" } else { "" }
         );
     }

@@ -30,11 +30,12 @@ use crate::config::busy::busy;
 use crate::config::fault::{Lab, cast, sends_too_much};
 use crate::config::prepared::{Prepared, cores};
 use crate::config::run_file::RunFile;
+use crate::console::{span, usage};
 use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
 use crate::daemon::course::CourseFiles;
 use crate::daemon::setup::{FinalModel, Neighbors, OnModel, Setup};
-use crate::daemon::view::{Measure, span};
+use crate::daemon::view::Measure;
 use crate::net::{NetworkConfig, allow_oversized, network_limits};
 use crate::storage::identity::Identity;
 use crate::storage::models::RunFolder;
@@ -44,33 +45,30 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     let args = &LocalArgs { run: with_earlier_model(&args.run), ..args.clone() };
     for (name, rate) in [("--edge-rate", args.edge_rate), ("--gradient-rate", args.gradient_rate)] {
         if rate.is_some_and(|rate| !(rate > 0.0 && rate.is_finite())) {
-            crate::console::usage(format!("{name} must be a positive number"))?;
+            return Err(usage(format!("{name} must be a positive number")));
         }
     }
     if !(args.timeout.is_none_or(|timeout| timeout > 0.0 && timeout < 1e9)
         && args.exchanges_per_round > 0.0)
     {
-        crate::console::usage("--timeout and --exchanges-per-round must be positive".into())?;
+        return Err(usage("--timeout and --exchanges-per-round must be positive"));
     }
     check_new_folder(args.export.as_deref())?;
     let topology = topology(args)?;
     if !args.algorithm.is_record_set() {
         if !args.faulty.is_empty() {
-            crate::console::usage(
+            return Err(usage(
                 "--faulty is for record sets; see `rumormill-lab sim` for faults of \
-                               the vector algorithms"
-                    .into(),
-            )?;
+                               the vector algorithms",
+            ));
         }
         if args.run.from.is_some() {
-            crate::console::usage(
-                "--from is not for the vector algorithms; see --algorithm".into(),
-            )?;
+            return Err(usage("--from is not for the vector algorithms; see --algorithm"));
         }
         return crate::cli::vector::run(args, &topology);
     }
     if args.vector.trace.is_some() {
-        crate::console::usage("--trace is for the vector algorithms; see --algorithm".into())?;
+        return Err(usage("--trace is for the vector algorithms; see --algorithm"));
     }
     let identities: Vec<Identity> =
         (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();
@@ -87,7 +85,7 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     let mut prepared = settings.prepare(founders, topology.node_count(), required(args))?;
     let faults = match cast(&args.faulty, &topology, &prepared.manifest) {
         Ok(faults) => faults,
-        Err(problem) => return crate::console::usage(problem).map(|()| 2),
+        Err(problem) => return Err(usage(problem)),
     };
     prepared.manifest.lab = !args.faulty.is_empty();
     prepared.task.threads = (cores() / topology.node_count()).max(1);

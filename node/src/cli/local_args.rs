@@ -17,6 +17,7 @@ use crate::config::fault::Role;
 use crate::config::gradient::GradientChoice;
 use crate::config::prepared::{Prepared, cores};
 use crate::config::run_args::RunArgs;
+use crate::console::usage;
 use crate::storage::identity::Identity;
 
 /// Maximum number of nodes in one process. With more, a complete graph has more sockets than a process may open.
@@ -177,18 +178,18 @@ pub(super) fn topology(args: &LocalArgs) -> Result<Topology> {
             let topology = crate::cli::topology::read(path, None)?;
             let nodes = topology.node_count();
             if let Some(asked) = args.nodes.filter(|&asked| asked != nodes) {
-                crate::console::usage(format!(
+                return Err(usage(format!(
                     "--nodes {asked} does not agree with {}, which has {nodes} nodes; leave \
                      --nodes out",
                     path.display()
-                ))?;
+                )));
             }
             topology
         }
         None => {
             let nodes = args.nodes.unwrap_or(if is_lean(args) { 2 } else { 8 });
             if nodes == 0 {
-                crate::console::usage("--nodes is 0, at least one node is needed".into())?;
+                return Err(usage("--nodes is 0, at least one node is needed"));
             }
             let family = family(args);
             match generate(family, nodes, Parameters::default(), args.run.seed) {

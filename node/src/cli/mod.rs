@@ -14,6 +14,7 @@ mod join;
 mod keeping;
 mod local;
 mod local_args;
+mod log;
 mod look;
 mod model;
 mod models;
@@ -24,7 +25,10 @@ mod processes;
 mod relay;
 mod report;
 mod running;
+#[cfg(unix)]
+mod service;
 mod share;
+mod signal;
 mod start;
 mod terminal;
 mod topology;
@@ -32,17 +36,13 @@ mod vector;
 mod visit;
 mod watch;
 
-use std::io::IsTerminal;
 use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
-use tracing_subscriber::Layer;
-use tracing_subscriber::filter::Targets;
-use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::util::SubscriberInitExt;
+use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use crate::cli::log::LogFormat;
 use crate::console::{Unreachable, Usage};
 
 /// Train one model on many machines by gossip, one byte at a time.
@@ -62,12 +62,6 @@ struct Cli {
     log_format: LogFormat,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
-enum LogFormat {
-    Text,
-    Json,
-}
-
 #[derive(Subcommand)]
 enum Command {
     Local(Box<local_args::LocalArgs>),
@@ -80,6 +74,8 @@ enum Command {
     Stop(background::StopArgs),
     /// List the running nodes of this user
     List,
+    #[cfg(unix)]
+    Service(service::ServiceArgs),
     Invite(invite::InviteArgs),
     Relay(relay::RelayArgs),
     Doctor(doctor::DoctorArgs),
@@ -157,11 +153,14 @@ pub fn main() -> ExitCode {
         Command::Local(_) | Command::Doctor(_) | Command::Predict(_) => "warn",
         _ => "info",
     };
-    if let Err(problem) = start_log(cli.log.as_deref().unwrap_or(default), cli.log_format) {
+    if let Err(problem) = log::start(cli.log.as_deref().unwrap_or(default), cli.log_format) {
         eprintln!("error: --log: {problem}");
         return ExitCode::from(2);
     }
     raise_file_limit();
+    if !matches!(cli.command, Command::Chat { .. }) {
+        signal::obey_as_first_process();
+    }
     let result = match &cli.command {
         Command::Local(args) => local::run(args),
         Command::Look(args) => look::run(args),
@@ -172,6 +171,8 @@ pub fn main() -> ExitCode {
         Command::Start(args) => background::start(args),
         Command::Stop(args) => background::stop(args),
         Command::List => background::list(),
+        #[cfg(unix)]
+        Command::Service(args) => service::run(args),
         Command::Invite(args) => invite::invite(args),
         Command::Relay(args) => relay::run(args),
         Command::Doctor(args) => doctor::run(args),
@@ -279,35 +280,4 @@ fn message(error: &anyhow::Error) -> String {
         }
     }
     one_line(&text)
-}
-
-fn start_log(level: &str, format: LogFormat) -> Result<(), String> {
-    // A level alone applies to this program. The libraries' own logs are shown only on request.
-    let directives = match level {
-        "error" | "warn" | "info" | "debug" | "trace" => {
-            // Their lines come in healthy runs, too: one for every interface without a route.
-            let silent = "yamux=off,libp2p_mdns=off,quinn_udp=off,libp2p_upnp=off";
-            format!("warn,libp2p=error,{silent},rumormill={level},rumormill_node={level}")
-        }
-        other => other.into(),
-    };
-    // An empty part would stand for errors of everything.
-    let parts = directives.split(',').filter(|part| !part.trim().is_empty());
-    let filter: Targets = parts
-        .collect::<Vec<_>>()
-        .join(",")
-        .parse()
-        .map_err(|error| format!("{directives}: {error}"))?;
-    let lines =
-        tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false).with_ansi(
-            std::io::stderr().is_terminal()
-                && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty()),
-        );
-    match format {
-        LogFormat::Text => tracing_subscriber::registry().with(lines.with_filter(filter)).init(),
-        LogFormat::Json => {
-            tracing_subscriber::registry().with(lines.json().with_filter(filter)).init()
-        }
-    }
-    Ok(())
 }

@@ -286,7 +286,7 @@ pub(super) fn run_export(args: &ExportArgs) -> Result<u8> {
         }
         (ExportFormat::Onnx, ModelSpec::Language(_) | ModelSpec::Program { .. }) => {
             let problem = "--format onnx: a language model, or that of a program, is exported as safetensors only";
-            usage(problem.into())?;
+            return Err(usage(problem));
         }
         (format, _) => {
             let (run, model) = (id.run.to_string(), file.run.model.clone());

@@ -18,8 +18,10 @@ use tokio::task::JoinHandle;
 use crate::cli::directory::kept_relays;
 use crate::cli::terminal;
 use crate::config::address;
+use crate::config::cost::Limits;
 use crate::config::given::Given;
 use crate::config::node_settings::Participation;
+use crate::console::usage;
 use crate::daemon::api::Handle;
 use crate::daemon::page;
 use crate::daemon::setup::Neighbors;
@@ -34,7 +36,7 @@ use crate::storage::port;
 pub(super) struct ShowArgs {
     /// Address of the page about this run, which also has metrics for Prometheus at /metrics [default: 127.0.0.1:7118]
     #[arg(long, value_name = "ADDRESS", env = "RUMORMILL_PAGE")]
-    page: Option<SocketAddr>,
+    pub page: Option<SocketAddr>,
     /// Serve no page
     #[arg(long, conflicts_with = "page")]
     no_page: bool,
@@ -66,7 +68,7 @@ impl ShowArgs {
             return Ok(None);
         }
         if !std::io::stdout().is_terminal() {
-            crate::console::usage("--ui needs a terminal".into())?;
+            return Err(usage("--ui needs a terminal"));
         }
         let runtime = tokio::runtime::Handle::current();
         let show = move || terminal::show_nodes(&runtime, &nodes);
@@ -216,6 +218,7 @@ pub(super) fn network_config(
         kad: (part.kad && !args.only_peers).then(|| run.run_id().short()),
         nat: part.nat && !is_loopback_only,
         dns: true,
+        up_limit_bytes_per_s: Limits::new(part, run).sent_per_s,
         announce: args.announce.clone(),
         relays,
         allow,

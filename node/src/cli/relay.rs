@@ -49,7 +49,7 @@ pub(super) fn run(args: &RelayArgs) -> Result<u8> {
             RelayServer::new(identity.to_keypair(), listen, announce, args.reservations as usize)?;
         tokio::select! {
             served = serve(relay) => served,
-            () = crate::cli::watch::signal() => Ok(()),
+            () = crate::cli::signal::signal() => Ok(()),
         }
     })?;
     Ok(0)

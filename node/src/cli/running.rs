@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::cli::options::ShowArgs;
-use crate::cli::watch::{interrupt, signal};
+use crate::cli::signal::{interrupt, signal};
 use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
 use crate::daemon::page;
@@ -38,7 +38,9 @@ pub(super) async fn run_nodes(
     handles: Vec<Handle>,
     (show, page): (&ShowArgs, Option<TcpListener>),
 ) -> Result<Vec<Outcome>> {
-    let _page = page.map(|listener| AbortOnDrop::spawn(page::serve(listener, handles.clone())));
+    let _page = page.map(|listener| {
+        AbortOnDrop::spawn(page::serve(listener, handles.clone(), show.page.is_some()))
+    });
     let screen = show.screen(handles.clone())?;
     let nodes = daemons.into_iter().map(|daemon| async { Ok(daemon.run().await?) });
     let outcomes = run_together(nodes, move || handles.iter().for_each(Handle::stop)).await?;

@@ -83,7 +83,7 @@ pub(super) fn run(args: &ShareArgs) -> Result<u8> {
     start::run(plan, &options, Some(Box::new(on_started)))
 }
 
-fn existing(args: &ShareArgs) -> Result<RunFile> {
+pub(super) fn existing(args: &ShareArgs) -> Result<RunFile> {
     let file = RunFile::read(&args.run)?;
     if let Some(contradiction) = contradiction(&args.settings, args.members, &file, &args.run)? {
         bail!("{contradiction}; for a new run, name a new file, such as --run new.toml",);
@@ -154,13 +154,19 @@ async fn tell(
         }
     );
     if let Some(Answer::Status(status)) = handle.ask(Request::Status).await {
-        eprintln!("{}\n", decides(&status));
+        eprintln!(
+            "{}\n",
+            decides(&status, handle.progress.borrow().gathering.map(|(_, needed)| needed))
+        );
     }
     Ok(())
 }
 
 /// Who decides which records count, for the maker of a run.
-fn decides(status: &Status) -> String {
+fn decides(status: &Status, founders: Option<usize>) -> String {
+    if let Some(founders @ 3..) = founders {
+        return format!("The first {founders} nodes will decide together which records count.");
+    }
     match status.voters.len() {
         0..3 => "Your node decides alone which records count. Once there are three friends who have joined with this line and \
                  worked for an hour, all four decide. Then the run needs three of them."

@@ -20,12 +20,13 @@ use crate::cli::report::NodeLine;
 use crate::cli::running::{AbortOnDrop, run_nodes};
 use crate::cli::runtime;
 use crate::cli::watch::watch;
+use crate::config::cost::{self, Limits};
 use crate::config::data_files;
 use crate::config::fault::Lab;
 use crate::config::prepared::cores;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::Ticket;
-use crate::console::Unreachable;
+use crate::console::{Unreachable, usage};
 use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
 use crate::daemon::course::CourseFiles;
@@ -95,12 +96,11 @@ pub(super) fn run(
     let timeout = match options.timeout.map(Duration::try_from_secs_f64).transpose() {
         Ok(timeout) if timeout != Some(Duration::ZERO) => timeout,
         _ => {
-            let usage = crate::console::usage("--timeout must be a positive number".into());
-            return usage.map(|()| 2);
+            return Err(usage("--timeout must be a positive number"));
         }
     };
     if !(options.exchanges_per_round > 0.0 && options.exchanges_per_round.is_finite()) {
-        crate::console::usage("--exchanges-per-round must be a positive number".into())?;
+        return Err(usage("--exchanges-per-round must be a positive number"));
     }
     let runtime = runtime()?;
     loop {
@@ -193,6 +193,13 @@ async fn start(
         identity.peer_id(),
         directory.display()
     );
+    let limits = if args.with_parent { Limits::default() } else { Limits::new(&part, &file.run) };
+    if !args.with_parent
+        && (entries.is_empty() || limits.written_per_day.or(limits.sent_per_month).is_some())
+    {
+        prepared.time_gradient(gradient);
+        tracing::info!("{}", cost::statement(&prepared, limits));
+    }
     let page = args.show.listen().await?;
     if let Some(page) = &page {
         tracing::info!("watch it at http://{}/", page.local_addr()?);
@@ -245,6 +252,7 @@ async fn start(
         retain_heights: part.retain_heights,
         timeout,
         stay: args.stay,
+        limits,
         lab,
         ..Setup::new(prepared, identity, config, network, neighbors)
     };

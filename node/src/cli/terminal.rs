@@ -16,11 +16,12 @@ use ratatui::widgets::{
 use tokio::runtime::Handle as Runtime;
 
 use crate::cli::directory::existing_directory;
+use crate::console::span;
 use crate::daemon::api::{Answer, Handle, Request};
 use crate::daemon::control::ask;
 use crate::daemon::course::Point;
 use crate::daemon::page;
-use crate::daemon::view::{Measure, MemberState, Panel, View, span};
+use crate::daemon::view::{Measure, MemberState, Panel, View};
 
 /// Time between two looks at the node.
 const PAUSE: Duration = Duration::from_secs(1);

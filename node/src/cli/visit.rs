@@ -10,14 +10,21 @@ use rumormill::id::NodeId;
 use rumormill::manifest::Manifest;
 use rumormill::message::{Request, Response};
 
+use crate::config::amount::Bytes;
 use crate::config::data_files::SETTINGS_LEN_MAX;
 use crate::console::Unreachable;
 use crate::daemon::fetch::Fetch;
 use crate::net::{Network, NetworkConfig, NetworkEvent, network_limits};
 use crate::storage::identity::Identity;
 
-/// Maximum time until a node answers a question.
+/// Maximum time for reaching a node. The network limits the time of its answers.
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
+
+/// Maximum number of times that a piece is asked for.
+const ATTEMPTS_MAX: u32 = 4;
+
+/// Time between two lines about a download.
+const NEWS: Duration = Duration::from_secs(5);
 
 /// How long nodes of the local network have to answer.
 const SEARCH_TIME: Duration = Duration::from_secs(4);
@@ -60,18 +67,39 @@ pub(super) async fn visit(addresses: &[Multiaddr], needs_data: bool) -> Result<J
     let mut problem = String::new();
     let mut joined: Option<Joined> = None;
     let mut wanted: Vec<Wanted> = Vec::new();
+    let (mut asked, mut attempts, mut news_at) = (None, 0, Instant::now() + NEWS);
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let Ok(event) = tokio::time::timeout(left, network.next_event()).await else {
+        let due = if asked.is_some() { news_at } else { deadline };
+        let Ok(event) = tokio::time::timeout_at(due.into(), network.next_event()).await else {
+            if asked.is_some() {
+                let whole =
+                    wanted.last_mut().map(|file| file.fetch().progress()).unwrap_or_default();
+                eprintln!(
+                    "fetching the files of the run{whole}; {} have arrived",
+                    Bytes(network.counters().transport_bytes_in as f64)
+                );
+                news_at = Instant::now() + NEWS;
+                continue;
+            }
             let names: Vec<String> = addresses.iter().map(Multiaddr::to_string).collect();
             let problem = if problem.is_empty() { "no answer" } else { &problem };
             let text = format!("cannot fetch the run from {}: {problem}", names.join(" or "));
             return Err(Unreachable(text).into());
         };
+        if let NetworkEvent::Response { id, .. } = &event {
+            // After a new connection, the question was asked again.
+            if asked.take_if(|asked| asked == id).is_none() {
+                continue;
+            }
+            attempts += 1;
+            if attempts < ATTEMPTS_MAX {
+                deadline = Instant::now() + ANSWER_WAIT;
+            }
+        }
         let (answer, peer) = match event {
-            NetworkEvent::Connected { peer, .. } => {
+            NetworkEvent::Connected { peer, .. } if attempts < ATTEMPTS_MAX => {
                 let question = wanted.last().map_or(Request::Manifest, Wanted::question);
-                network.request(peer, question.encode());
+                asked = Some(network.request(peer, question.encode()));
                 continue;
             }
             NetworkEvent::Response { result: Ok(bytes), peer, .. } => {
@@ -134,8 +162,7 @@ pub(super) async fn visit(addresses: &[Multiaddr], needs_data: bool) -> Result<J
         }
         match wanted.last() {
             Some(next) => {
-                deadline = Instant::now() + ANSWER_WAIT;
-                network.request(peer, next.question().encode());
+                (asked, attempts) = (Some(network.request(peer, next.question().encode())), 0);
             }
             None => {
                 if let Some(joined) = joined {

@@ -1,69 +1,13 @@
-//! What a running node tells its user, and how the user stops it.
+//! What a running node tells its user.
 
-#[cfg(unix)]
-use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use crate::console::span;
 use crate::daemon::api::{Handle, Progress};
-use crate::daemon::view::span;
 use crate::net::{Reach, reach};
 
 /// Time after which a node without peers explains what to do.
 const NO_PEER_WARNING: Duration = Duration::from_secs(20);
-
-/// Waits until the user or the system wants this program to end, or its terminal is closed.
-pub(super) async fn signal() {
-    tokio::select! {
-        () = interrupt() => {}
-        () = hangup() => {}
-    }
-}
-
-/// Waits until the user or the system wants this program to end.
-pub(super) async fn interrupt() {
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::{SignalKind, signal};
-        if let Ok(mut terminate) = signal(SignalKind::terminate()) {
-            tokio::select! {
-                _ = tokio::signal::ctrl_c() => {}
-                _ = terminate.recv() => {}
-            }
-            return;
-        }
-    }
-    if tokio::signal::ctrl_c().await.is_err() {
-        std::future::pending::<()>().await;
-    }
-}
-
-/// Waits until the terminal is closed. `nohup` wants the program to go on then.
-async fn hangup() {
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::{SignalKind, signal};
-        if !ignores_hangup()
-            && let Ok(mut hangup) = signal(SignalKind::hangup())
-            && hangup.recv().await.is_some()
-        {
-            return;
-        }
-    }
-    std::future::pending::<()>().await;
-}
-
-/// Whether this program was started so that the end of its terminal does not matter, or cannot tell.
-#[cfg(unix)]
-fn ignores_hangup() -> bool {
-    static IGNORES: LazyLock<bool> = LazyLock::new(|| {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        let ignored = ignored.and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
-        // The signal's number is 1, and so is its bit.
-        ignored.is_none_or(|signals| signals & 1 == 1)
-    });
-    *IGNORES
-}
 
 /// While nothing but the progress changes, the node's age grows by this factor from line to line. A month has about 500 lines.
 const PAUSE_GROWTH: f64 = 1.02;
@@ -90,7 +34,7 @@ pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
             continue;
         }
         let state = (progress.round, progress.slots, progress.peers, progress.waits_for.is_some());
-        if before.replace(state) == Some(state) && progress.round > 0 {
+        if before.replace((state, progress.gathering)) == Some((state, progress.gathering)) {
             continue;
         }
         let (kind, age) = ((progress.gathering, progress.waits_for.is_some()), started.elapsed());

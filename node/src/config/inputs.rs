@@ -1,6 +1,7 @@
 //! What a node learns from, and how it reads that.
 
 use std::fmt::Display;
+use std::path::Path;
 use std::str::FromStr;
 
 use rumormill::data::cells::{Columns, Missing};
@@ -130,6 +131,22 @@ impl Inputs {
         self.program_timeout = from.program_timeout;
     }
 
+    /// Looks for missing files in this folder. They may have moved there with their run file.
+    pub fn look_in(&mut self, folder: &Path) {
+        let paths = [&mut self.test, &mut self.weights, &mut self.base].into_iter().flatten();
+        for path in paths.chain([&mut self.data]).filter(|path| {
+            *path != DIGITS && !path.starts_with("hub:") && !Path::new(path).exists()
+        }) {
+            let Some(name) = Path::new(path).file_name() else { continue };
+            if let Some(found) = [folder.join(name), folder.join("data").join(name)]
+                .iter()
+                .find(|found| found.exists())
+            {
+                *path = found.to_string_lossy().into_owned();
+            }
+        }
+    }
+
     /// Where the data of a model are, and how they are read.
     pub fn source(&self, spec: &ModelSpec) -> DataSource {
         DataSource {
@@ -157,17 +174,17 @@ impl Inputs {
 }
 
 /// Optional values as texts in a file. An empty text stands for none.
-mod text {
+pub(super) mod text {
     use super::*;
 
-    pub(super) fn serialize<T: Display, S: Serializer>(
+    pub(crate) fn serialize<T: Display, S: Serializer>(
         value: &Option<T>,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         serializer.collect_str(&value.as_ref().map(T::to_string).unwrap_or_default())
     }
 
-    pub(super) fn deserialize<'de, T: FromStr<Err: Display>, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, T: FromStr<Err: Display>, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Option<T>, D::Error> {
         match &*String::deserialize(deserializer)? {

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use crate::config::inputs::{Inputs, LANGUAGE};
 #[cfg(feature = "language")]
 use crate::config::scorer::{Absent, Program, reward};
+use crate::console::usage;
 
 /// Opens what is at a path of this machine.
 pub(crate) fn look(path: &Path) -> std::io::Result<Found> {
@@ -107,7 +108,7 @@ impl LanguageArgs {
         });
         match spec {
             Ok(spec) => Ok(Some(ModelSpec::Language(spec))),
-            Err(error) => crate::console::usage(error.to_string()).map(|()| None),
+            Err(error) => Err(usage(error.to_string())),
         }
     }
 }

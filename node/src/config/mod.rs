@@ -1,7 +1,9 @@
 //! What a run and a node are made of: the run file, flags, data and models.
 
 pub mod address;
+pub mod amount;
 pub mod busy;
+pub mod cost;
 pub mod data_files;
 mod defaults;
 pub mod fault;

@@ -239,6 +239,20 @@ impl RunArgs {
     }
 }
 
+impl Prepared {
+    /// Measures how long this machine needs for a gradient of a run that was made before.
+    pub fn time_gradient(&mut self, gradient: Gradient) {
+        let mut rehearsal = rehearsal(self, gradient).with_rows(self.manifest.batch);
+        let (began, mut shortest_s) = (Instant::now(), f64::INFINITY);
+        for round in (0..5).take_while(|round| *round == 0 || began.elapsed().as_millis() < 200) {
+            let started = Instant::now();
+            busy("measuring how fast this machine is", || rehearsal.scale_exponent(Round(round)));
+            shortest_s = shortest_s.min(started.elapsed().as_secs_f64());
+        }
+        self.walk_s = shortest_s * if self.spec.is_built_in() { 1.0 } else { cores() as f64 };
+    }
+}
+
 fn rehearsal(run: &Prepared, gradient: Gradient) -> Rehearsal<'_> {
     let Task { objective, base, population, .. } = &run.task;
     Rehearsal::new(&run.manifest, &**objective, base, gradient, *population)

@@ -10,8 +10,9 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::config::address;
+use crate::config::amount::{Bytes, Rate};
 use crate::config::gradient::GradientChoice;
-use crate::config::inputs::Inputs;
+use crate::config::inputs::{Inputs, text};
 use crate::storage::log::Sync;
 
 /// A node's own settings: the `[node]` table of `run.toml`.
@@ -88,6 +89,19 @@ pub struct Participation {
     /// What the disk must confirm before the node sends it: always (all that it signs), votes (only its votes)
     #[arg(long)]
     pub sync: Sync,
+    /// What this node may send per second, such as 2Mbit/s or 250kB/s
+    #[arg(long, value_name = "RATE")]
+    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+    pub up_limit: Option<Rate>,
+    /// What this node may send in a calendar month (UTC), such as 20GB. After that it only follows the run, and keeps its vote
+    #[arg(long, value_name = "SIZE")]
+    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+    pub traffic_per_month: Option<Bytes>,
+    /// What this node may write to its disk per day, such as 5GB, or none. It rests between heights to keep this [default: 1GB in
+    /// runs of ten million gradients or more, unless they end within a week; otherwise none]
+    #[arg(long, value_name = "SIZE")]
+    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+    pub writes_per_day: Option<Bytes>,
 }
 
 impl Default for Participation {
@@ -109,6 +123,9 @@ impl Default for Participation {
             catch_up: CatchUp::Auto,
             retain_heights: 256,
             sync: Sync::Always,
+            up_limit: None,
+            traffic_per_month: None,
+            writes_per_day: None,
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::config::given::Given;
 use crate::config::inputs::Inputs;
 use crate::config::language::{LanguageArgs, look};
 use crate::config::node_settings::NodeSettings;
+use crate::console::usage;
 
 /// What to train and how. All nodes of a run have the same.
 #[derive(Clone, Debug, PartialEq, clap::Args)]
@@ -157,18 +158,14 @@ impl RunArgs {
             }
             (None, model @ ModelSpec::Regression { .. }, _) => Ok(model.clone()),
             (None, model, None) => Ok(model.clone()),
-            (Some(_), ..) => crate::console::usage(
-                "--task regression is for tables of numbers; leave --weights out".into(),
-            )
-            .map(|()| model),
-            (None, model, Some(TaskName::Regression)) => crate::console::usage(format!(
+            (Some(_), ..) => Err(usage(
+                "--task regression is for tables of numbers; leave --weights out")),
+            (None, model, Some(TaskName::Regression)) => Err(usage(format!(
                 "--task regression has the models linear and mlp:H, not {model}"
-            ))
+            )))
             .map(|()| model.clone()),
-            (None, model, Some(TaskName::Language(_))) => crate::console::usage(
-                "--task classify and --task causal are for language models; name one with --weights"
-                    .into(),
-            )
+            (None, model, Some(TaskName::Language(_))) => Err(usage(
+                "--task classify and --task causal are for language models; name one with --weights"))
             .map(|()| model.clone()),
         }
     }

@@ -148,7 +148,7 @@ impl RunFile {
                 path.display()
             )
         })?;
-        let file: RunFile = toml::from_str(&text).map_err(|error| {
+        let mut file: RunFile = toml::from_str(&text).map_err(|error| {
             let found = || (error.span().map_or(0, |span| span.start), error.message().to_owned());
             let (place, message) = wrong_setting(&text).unwrap_or_else(found);
             let line = 1 + text.get(..place).unwrap_or_default().matches('\n').count();
@@ -157,6 +157,7 @@ impl RunFile {
             anyhow::anyhow!("{}, line {line} ({words}): {message}", path.display())
         })?;
         file.run.check().with_context(|| path.display().to_string())?;
+        file.node.inputs.look_in(path.parent().unwrap_or(path));
         if let Some(fault) = file.faults {
             Fault::new(fault.kind, fault.factor).with_context(|| path.display().to_string())?;
             if !file.run.lab {

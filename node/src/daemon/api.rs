@@ -5,7 +5,9 @@ use rumormill::fault::Fault;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::config::amount::Bytes;
 use crate::daemon::view::View;
+use crate::net::LinkStatus;
 
 /// A node's progress.
 #[derive(Clone, Debug, Default)]
@@ -196,6 +198,17 @@ pub struct Status {
     pub differing: Vec<String>,
     /// libp2p names of the neighbors.
     pub peers: Vec<String>,
+    /// The links to them.
+    #[serde(default)]
+    pub neighbors: Vec<LinkStatus>,
+    /// Bytes that the node has sent in this calendar month, also before a restart.
+    #[serde(default)]
+    pub bytes_sent_this_month: u64,
+    /// The day on which the node measures again, if its traffic of this month is used up.
+    pub follows_until: Option<String>,
+    /// Whether the node rests between two heights, to keep its limits.
+    #[serde(default)]
+    pub resting: bool,
     /// The addresses at which others reach this node, the best first.
     #[serde(default)]
     pub addresses: Vec<String>,
@@ -274,8 +287,24 @@ impl Status {
             self.members,
             self.peers.len()
         );
-        for peer in &self.peers {
-            text += &format!("          {peer}\n");
+        for link in &self.neighbors {
+            text += &format!(
+                "          {}  {}, {}{} sent, {} received\n",
+                link.node,
+                if link.relayed { "relayed" } else { "direct" },
+                link.round_trip_ms.map(|time| format!("{time:.1} ms, ")).unwrap_or_default(),
+                Bytes(link.bytes_sent as f64),
+                Bytes(link.bytes_received as f64)
+            );
+        }
+        text +=
+            &format!("traffic   {} sent in this month\n", Bytes(self.bytes_sent_this_month as f64));
+        if let Some(day) = &self.follows_until {
+            text +=
+                &format!("follows   until {day} (UTC), because --traffic-per-month is used up\n");
+        }
+        if self.resting {
+            text += "rests     between two heights, to keep --writes-per-day, or because all members only follow\n";
         }
         for (at, address) in self.addresses.iter().enumerate() {
             text += &format!("{:<9} {address}\n", if at == 0 { "address" } else { "" });

@@ -67,6 +67,7 @@ impl Daemon {
         self.publish();
         self.peers.book.iter_mut().for_each(AddressBook::write_now);
         self.save_peers_if_due();
+        self.count_traffic(true);
         if self.models.checkpoints.is_some() && self.protocol.certified() > 0 {
             self.checkpoint(|written| {
                 if let Err(error) = written {
@@ -111,7 +112,7 @@ impl Daemon {
             origin: self.protocol.state().roster().origin(&id),
             round: self.protocol.training().round().0,
             certified: self.protocol.certified(),
-            members: self.protocol.state().roster().len(),
+            members: self.protocol.state().roster().members(),
             digest: self.protocol.digest().to_string(),
             length,
             report,

@@ -3,8 +3,10 @@
 //! Such a node fetches the model that the voters have signed, and its foundation, from a neighbor. The files that other
 //! nodes fetch from this one are also handled here.
 
+use std::collections::BTreeMap;
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use rumormill::header::Header;
@@ -14,6 +16,7 @@ use rumormill::message::{Part, Request};
 use rumormill::params::{Layout, State};
 use rumormill::protocol::Foundation;
 
+use crate::config::amount::Bytes;
 use crate::config::data_files::DATA_LEN_MAX;
 use crate::net::RequestId;
 use crate::storage::checkpoint;
@@ -113,6 +116,14 @@ impl Fetch {
         self.state
     }
 
+    /// How much of the present file is here, for people.
+    pub fn progress(&self) -> String {
+        let held = if self.part == Part::Foundation { &self.foundation } else { &self.state };
+        self.total
+            .map(|total| format!(" ({} of {})", Bytes(held.len() as f64), Bytes(total as f64)))
+            .unwrap_or_default()
+    }
+
     /// The next request.
     pub fn question(&self) -> Request {
         let held = match self.part {
@@ -189,6 +200,39 @@ impl Fetch {
     }
 }
 
+/// The models that other nodes are fetching. On a slow line, that takes longer than a model is usually kept.
+#[derive(Debug, Default)]
+pub struct Downloads {
+    /// When each was last asked for, by its number of certified heights.
+    asked: BTreeMap<u64, Instant>,
+}
+
+/// Maximum number of models that are kept for downloads, and the time for which each is kept after a request.
+const DOWNLOADS_MAX: usize = 4;
+const DOWNLOAD_WAIT: Duration = Duration::from_secs(600);
+
+/// A download that is this number of heights behind keeps nothing any more. Otherwise a peer could fill the disk.
+const BEHIND_MAX: u64 = 16_384;
+
+impl Downloads {
+    /// Notes a request for a model, at a node with this number of certified heights.
+    pub fn note(&mut self, model: Height, certified: u64, now: Instant) {
+        let kept = self.models(certified, now);
+        let is_recent = (certified.saturating_sub((SERVED + 1) * MODEL_EVERY).max(1)..=certified)
+            .contains(&model.0);
+        if kept.contains(&model.0) || (is_recent && kept.len() < DOWNLOADS_MAX) {
+            self.asked.insert(model.0, now);
+        }
+    }
+
+    /// The models that must stay, with the history after them.
+    pub fn models(&mut self, certified: u64, now: Instant) -> Vec<u64> {
+        self.asked
+            .retain(|model, asked| now - *asked < DOWNLOAD_WAIT && certified < model + BEHIND_MAX);
+        self.asked.keys().copied().collect()
+    }
+}
+
 /// Path of a file that other nodes may fetch.
 pub fn path_of(directory: &Path, certified: Height, part: Part) -> PathBuf {
     let suffix = match part {
@@ -232,11 +276,13 @@ fn remove(directory: &Path, prefix: &str, is_old: impl Fn(u64) -> bool) {
     }
 }
 
-/// Removes the models that are too old for other nodes to fetch.
-pub fn forget_served(directory: &Path, certified: Height) {
+/// Removes the models that are too old for other nodes to fetch, unless they are being `fetched`.
+pub fn forget_served(directory: &Path, certified: Height, fetched: &[u64]) {
     let oldest = certified.0.saturating_sub((SERVED - 1) * MODEL_EVERY);
     // The base model of a continued run stays.
-    remove(directory, "model-", |height| 0 < height && height < oldest);
+    remove(directory, "model-", |height| {
+        0 < height && height < oldest && !fetched.contains(&height)
+    });
 }
 
 /// Removes the models with which the log no longer begins.
@@ -310,7 +356,7 @@ mod tests {
             keep_as_base(folder.path(), Height(height)).unwrap();
         }
         std::fs::write(folder.path().join("model-x.safetensors"), [0]).unwrap();
-        forget_served(folder.path(), Height(48));
+        forget_served(folder.path(), Height(48), &[]);
         forget_bases(folder.path(), Height(32));
         for part in [Part::Foundation, Part::Model] {
             assert_eq!([16, 32, 48].map(|height| path(height, part).exists()), [false, true, true]);
@@ -320,5 +366,15 @@ mod tests {
         let last = path(48, Part::Model);
         assert_eq!(stretch(&last, 7).unwrap(), (10, vec![48; 3]));
         assert!(stretch(&last, 10).is_err() && stretch(&path(16, Part::Model), 0).is_err());
+    }
+
+    #[test]
+    fn a_model_stays_while_it_is_asked_for() {
+        let (mut downloads, now) = (Downloads::default(), Instant::now());
+        downloads.note(Height(160), 170, now);
+        downloads.note(Height(16), 170, now);
+        downloads.note(Height(160), 900, now + DOWNLOAD_WAIT / 2);
+        assert_eq!(downloads.models(1700, now + DOWNLOAD_WAIT), [160]);
+        assert!(downloads.models(1700, now + 2 * DOWNLOAD_WAIT).is_empty());
     }
 }

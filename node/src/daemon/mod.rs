@@ -19,13 +19,14 @@ use rumormill::time::Time;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, error, info, warn};
 
+use crate::daemon::allowance::Allowance;
 use crate::daemon::api::{Handle, Progress};
 use crate::daemon::course::Course;
 use crate::daemon::evaluator::{Evaluator, Measured, Report};
 use crate::daemon::fetch::{Begun, Fetch, FetchError};
 use crate::daemon::misbehave::Faults;
 use crate::daemon::models::{MODELS_MAX, Models, Named};
-use crate::daemon::peers::Peers;
+use crate::daemon::peers::{Peers, Pending};
 use crate::daemon::presence::Presence;
 use crate::daemon::setup::{DaemonError, Ending, OnModel, Outcome, Setup};
 use crate::daemon::speed::Speed;
@@ -37,6 +38,7 @@ use crate::storage::log::StoreError;
 use crate::storage::resume::{ModelUpdate, resume};
 
 mod address_book;
+mod allowance;
 pub mod api;
 pub mod budget;
 pub mod classes;
@@ -94,6 +96,7 @@ pub struct Daemon {
     /// Loss and accuracy so far, if the node measures them.
     course: Option<Course>,
     faults: Faults,
+    allowance: Allowance,
     life: Life,
 }
 
@@ -202,6 +205,7 @@ impl Daemon {
                 named_then: 0,
                 retain_heights: setup.retain_heights,
                 compacted_then: 0,
+                downloads: Default::default(),
             },
             protocol,
             config,
@@ -221,6 +225,7 @@ impl Daemon {
             },
             course: setup.follows_course.then(|| Course::new(setup.course_files, setup.dataset)),
             peers: Peers::new(setup.neighbors, setup.directory.as_deref()),
+            allowance: Allowance::new(setup.limits, setup.directory.as_deref()),
             presence: Presence::default(),
             process,
             tracker: Tracker {
@@ -289,6 +294,7 @@ impl Daemon {
         self.life.started = Instant::now();
         // A node that is started again after the end need not wait for others.
         let was_finished = self.protocol.is_finished();
+        self.keep_limits()?;
         self.feed(Input::Wake)?;
         let ending = loop {
             if !self.life.stay && self.protocol.is_finished() {
@@ -330,6 +336,7 @@ impl Daemon {
             self.save_peers_if_due();
             self.seek_again();
             self.note_absences();
+            self.keep_limits()?;
             let sleep = self.sleep_until_due();
             tokio::select! {
                 event = self.network.next_event(), if self.reads() => {
@@ -521,8 +528,11 @@ impl Daemon {
                 (!matches!(sent, Some(Ok(())))).then_some(Input::NotSent(to))
             }
             Parcel::Request(request) => {
+                if !self.peers.may_ask(to, &request) {
+                    return Some(Input::Response { from: to, response: None });
+                }
                 let id = self.network.request(peer.or_else(|| peer_of(to))?, request.encode());
-                self.peers.requests.insert(id, to);
+                self.peers.requests.insert(id, Pending { to, request, since: Instant::now() });
                 None
             }
         }
@@ -541,7 +551,7 @@ impl Daemon {
             }
             Event::Closed { round, impatient } => {
                 if *impatient {
-                    info!(
+                    debug!(
                         round = round.0,
                         "closed without waiting longer for records of other members"
                     );
@@ -594,7 +604,9 @@ impl Daemon {
                 let peer = peer_of(*from).map(|peer| peer.to_string()).unwrap_or_default();
                 // Each answer brings a part. The user is told now and then.
                 let now = Instant::now();
-                if self.tracker.told_catching_up.is_none_or(|at| now - at > CATCH_UP_NEWS) {
+                if self.tracker.told_catching_up.is_none_or(|told| {
+                    now - told > CATCH_UP_NEWS.max((now - self.life.started) / 10)
+                }) {
                     self.tracker.told_catching_up = Some(now);
                     info!(certified, target, from = peer, "catching up");
                 }

@@ -56,12 +56,14 @@ pub(super) struct Models {
     pub(super) retain_heights: u64,
     /// Heights certified when the log was last checked for old entries.
     pub(super) compacted_then: u64,
+    pub(super) downloads: fetch::Downloads,
 }
 
 impl Daemon {
     pub(super) fn checkpoint_if_due(&mut self) {
         let Some(every) = self.models.checkpoints.as_ref().and_then(|of| of.every) else { return };
         let certified = self.protocol.certified();
+        let every = every.max(self.allowance.checkpoint_pause(4 * self.models.layout.dim()));
         if self.models.checkpoint_at.elapsed() < every || certified == self.models.certified_then {
             return;
         }
@@ -215,6 +217,7 @@ impl Daemon {
         let Some(chain) = self.protocol.deciding().chain_after(certified) else { return };
         let Some(Checkpoints { directory, .. }) = self.models.checkpoints.clone() else { return };
         let id = CheckpointId { run: self.protocol.rules().id, height: certified.0, round, chain };
+        let fetched = self.models.downloads.models(certified.0, Instant::now());
         let named = self.models.named.clone();
         self.work.evaluator.show(beyond, move |state| {
             let foundation = foundation.encode();
@@ -228,7 +231,7 @@ impl Daemon {
                         crate::storage::checkpoint::write(&path(Part::Model), &id, state)
                     });
             match written {
-                Ok(()) => fetch::forget_served(&directory, certified),
+                Ok(()) => fetch::forget_served(&directory, certified, &fetched),
                 Err(error) => warn!("the model for late nodes was not written: {error:#}"),
             }
         });
@@ -244,7 +247,13 @@ impl Daemon {
         }
         self.models.compacted_then = certified;
         let every = self.models.retain_heights.checked_next_multiple_of(MODEL_EVERY);
-        let drops = every.is_some_and(|every| every > 0 && settled % every == 0);
+        let drops = every.is_some_and(|every| every > 0 && settled % every == 0)
+            && self
+                .models
+                .downloads
+                .models(certified, Instant::now())
+                .iter()
+                .all(|model| *model >= settled);
         let height = Height(settled);
         let base = self.models.checkpoints.as_ref().filter(|_| drops);
         let base = base.and_then(|of| {
@@ -289,6 +298,6 @@ fn drop_history(
     fetch::keep_as_base(directory, height)?;
     store.compact(height.0, Some((Box::new(foundation), handovers)))?;
     fetch::forget_bases(directory, height);
-    info!(height = height.0, "the history before this height was dropped");
+    debug!(height = height.0, "the history before this height was dropped");
     Ok(())
 }

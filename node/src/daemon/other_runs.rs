@@ -53,6 +53,11 @@ impl Daemon {
         }
         if self.peers.other_runs.len() < OTHERS_MAX && self.peers.other_runs.insert(peer) {
             match (succession, ours.difference(theirs)) {
+                (Some(Succession::Choose(height)), _) if height >= certified => warn!(
+                    "{} takes part in a run that continues this one, but was made without this run's run.key. This node stays. If you trust that node, \
+ use `rumormill join` with another --data-dir",
+                    name_of(&peer)
+                ),
                 (Some(Succession::Choose(height)), _) => warn!(
                     "{} takes part in a run that continues this one after {height} heights, but \
                      {certified} are certified here. This node stays. To follow, use \

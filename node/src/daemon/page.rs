@@ -8,7 +8,8 @@
 //!
 //! Nothing can be changed here. But every program that reaches the address can read it. So the default is the loopback
 //! interface. Requests for other host names are refused. Otherwise a foreign site could read the page through a name
-//! that points to this machine (DNS rebinding).
+//! that points to this machine (DNS rebinding). If the user has named the address, `/metrics` answers to all names,
+//! because Prometheus asks by name.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -58,7 +59,7 @@ pub async fn listen(address: Option<SocketAddr>) -> std::io::Result<TcpListener>
 }
 
 /// Answers requests until the task is dropped. With several nodes of one run, the page shows them together.
-pub async fn serve(listener: TcpListener, handles: Vec<Handle>) {
+pub async fn serve(listener: TcpListener, handles: Vec<Handle>, is_named: bool) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let handles = Arc::new(handles);
     loop {
@@ -70,7 +71,7 @@ pub async fn serve(listener: TcpListener, handles: Vec<Handle>) {
         };
         let handles = Arc::clone(&handles);
         tokio::spawn(async move {
-            let service = service_fn(|request| answer(request, Arc::clone(&handles)));
+            let service = service_fn(|request| answer(request, Arc::clone(&handles), is_named));
             let mut server = http1::Builder::new();
             server.timer(TokioTimer::new()).keep_alive(false);
             let served = server.serve_connection(TokioIo::new(stream), service);
@@ -94,6 +95,7 @@ fn is_direct(host: Option<&HeaderValue>) -> bool {
 async fn answer(
     request: Request<Incoming>,
     handles: Arc<Vec<Handle>>,
+    is_named: bool,
 ) -> Result<Response<String>, Infallible> {
     let respond = |status: StatusCode, kind: &'static str, text: String| {
         let mut response = Response::new(text);
@@ -107,7 +109,8 @@ async fn answer(
         response
     };
     const TEXT: &str = "text/plain; charset=utf-8";
-    if !is_direct(request.headers().get(HOST)) {
+    let is_for_all = is_named && request.uri().path() == "/metrics";
+    if !is_for_all && !is_direct(request.headers().get(HOST)) {
         let text = "this page answers only to an address of this machine, or to localhost\n";
         return Ok(respond(StatusCode::FORBIDDEN, TEXT, text.into()));
     }

@@ -15,7 +15,7 @@ use crate::daemon::budget::{self, Budget};
 use crate::daemon::setup::{DaemonError, Neighbors};
 use crate::daemon::status::name_of;
 use crate::daemon::{Daemon, Found, fetch};
-use crate::net::{DownReason, NetworkEvent, RequestId, ResponseToken};
+use crate::net::{DownReason, NetworkEvent, RequestId, ResponseToken, reservation_hint};
 use crate::storage::file::write_atomically;
 use crate::storage::identity::{node_of, peer_of};
 
@@ -38,11 +38,21 @@ const SEEK_EVERY: Duration = Duration::from_secs(10);
 /// Maximum number of bytes of history in one answer. It is well below the network's limit.
 const HISTORY_BYTES: usize = 1 << 19;
 
+/// Time for which history that is on its way from one neighbor is not asked of another one.
+const HISTORY_WAIT: Duration = Duration::from_secs(60);
+
+/// A request of the protocol that is not answered yet.
+pub(super) struct Pending {
+    pub(super) to: NodeId,
+    pub(super) request: Request,
+    pub(super) since: Instant,
+}
+
 /// What the node knows of its peers.
 pub(super) struct Peers {
     pub(super) neighbors: Neighbors,
     /// Requests of the protocol that are not answered yet.
-    pub(super) requests: BTreeMap<RequestId, NodeId>,
+    pub(super) requests: BTreeMap<RequestId, Pending>,
     /// libp2p names of the connected neighbors.
     pub(super) links: BTreeMap<NodeId, PeerId>,
     offences: BTreeMap<NodeId, u32>,
@@ -60,16 +70,25 @@ pub(super) struct Peers {
     /// Last addresses of the run's nodes; `None` without a data directory.
     pub(super) book: Option<AddressBook>,
     seek_at: Instant,
-    /// Why peers cannot be reached, as the user was told since the last connection. The same reason is not told again.
-    unreachable: BTreeMap<String, String>,
+    /// Why peers cannot be reached, as the user was told since their last connection. A reason is told once.
+    unreachable: BTreeSet<(String, String)>,
 }
 
 impl Peers {
+    /// Whether a request is worth its answer. On a slow line, copies of an answer would hold each other up.
+    pub(super) fn may_ask(&self, to: NodeId, request: &Request) -> bool {
+        let is_history = matches!(request, Request::History { .. });
+        let mut same = self.requests.values().filter(|pending| pending.request == *request);
+        !same.any(|pending| {
+            pending.to == to || (is_history && pending.since.elapsed() < HISTORY_WAIT)
+        })
+    }
+
     pub(super) fn new(neighbors: Neighbors, directory: Option<&Path>) -> Peers {
         Peers {
             book: directory.map(AddressBook::read),
             seek_at: Instant::now(),
-            unreachable: BTreeMap::new(),
+            unreachable: BTreeSet::new(),
             foreign: BTreeSet::new(),
             neighbors,
             requests: BTreeMap::new(),
@@ -113,7 +132,7 @@ impl Daemon {
     pub(super) fn save(&mut self, path: PathBuf, text: String) {
         self.disk.run(move |_| {
             if let Err(error) = write_atomically(&path, text) {
-                warn!("addresses were not saved: {error:#}");
+                warn!("{error:#}; the node goes on without this file");
             }
             None
         });
@@ -147,13 +166,13 @@ impl Daemon {
 
     /// Tells the user about a failure, unless that was said before.
     fn warn_once(&mut self, about: String, reason: &str, hint: &str) {
-        if self.peers.unreachable.get(&about).is_some_and(|said| said == reason) {
+        if self.peers.unreachable.contains(&(about.clone(), reason.to_owned())) {
             debug!("{about}: {reason}");
             return;
         }
         warn!("{about}: {reason} ({hint})");
         if self.peers.unreachable.len() < OTHERS_MAX {
-            self.peers.unreachable.insert(about, reason.to_owned());
+            self.peers.unreachable.insert((about, reason.to_owned()));
         }
     }
 
@@ -166,7 +185,8 @@ impl Daemon {
             }
             NetworkEvent::Connected { peer, address } => {
                 debug!(%peer, %address, "connected");
-                self.peers.unreachable.clear();
+                let name = peer.to_string();
+                self.peers.unreachable.retain(|(about, _)| !about.ends_with(&name));
                 if let Some(node) = self.neighbor(peer) {
                     self.peers.links.insert(node, peer);
                     self.feed(Input::Connected(node))?;
@@ -197,8 +217,11 @@ impl Daemon {
                 self.on_identified(peer, addresses, &agent, exchanges);
             }
             NetworkEvent::ReservationFailed { relay, reason } => {
-                let hint = "so others do not reach this node there; --relay names another one";
-                self.warn_once(format!("relay {relay} refused a reservation"), &reason, hint);
+                self.warn_once(
+                    format!("no reservation at relay {relay}"),
+                    &reason,
+                    reservation_hint(&reason),
+                );
             }
             // Peers that were found by themselves come and go. The user need not care, unless the node is alone.
             NetworkEvent::DialFailed { peer: Some(peer), reason, retry_in, .. }
@@ -225,7 +248,7 @@ impl Daemon {
                 if self.on_twin(id, result.as_deref().ok())? {
                     return Ok(());
                 }
-                let Some(from) = self.peers.requests.remove(&id) else {
+                let Some(Pending { to: from, .. }) = self.peers.requests.remove(&id) else {
                     return self.on_stretch(id, result.ok());
                 };
                 let response = match result {
@@ -433,6 +456,11 @@ impl Daemon {
                 });
             }
             Ok(Request::Checkpoint { certified, part, offset }) => {
+                self.models.downloads.note(
+                    Height(certified),
+                    self.protocol.certified(),
+                    Instant::now(),
+                );
                 let directory = self.models.checkpoints.as_ref().map(|of| of.directory.clone());
                 return self.disk.run(move |_| {
                     let path = directory.map(|of| fetch::path_of(&of, Height(certified), part));

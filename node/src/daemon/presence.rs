@@ -9,10 +9,10 @@ use rumormill::protocol::Input;
 use rumormill::voters::quorum;
 use tracing::{info, warn};
 
+use crate::console::span;
 use crate::daemon::Daemon;
 use crate::daemon::setup::DaemonError;
 use crate::daemon::status::{name_of, short_name};
-use crate::daemon::view::span;
 use crate::net::RequestId;
 use crate::storage::identity::peer_of;
 
@@ -99,6 +99,11 @@ impl Daemon {
 
     /// Tells the user about members that are away for a while.
     pub(super) fn note_absences(&mut self) {
+        let roster = self.protocol.state().roster();
+        if self.presence.away.len().max(self.presence.processes.len()) > roster.members() {
+            self.presence.away.retain(|node, _| roster.origin(node).is_some());
+            self.presence.processes.retain(|node, _| roster.origin(node).is_some());
+        }
         for (node, (since, is_told)) in &mut self.presence.away {
             if !*is_told && since.elapsed() >= AWAY {
                 *is_told = true;
@@ -206,7 +211,8 @@ impl Daemon {
     pub(super) fn waits_long_for(&self) -> Option<String> {
         let is_usual = self.spare_voters().is_some()
             && !self.protocol.awaits_company()
-            && self.tracker.moved.elapsed() < USUAL_WAIT;
+            && self.tracker.moved.elapsed()
+                < self.allowance.usual_rest(4 * self.models.layout.dim()).max(USUAL_WAIT);
         self.waits_for().filter(|_| !is_usual)
     }
 
@@ -224,7 +230,7 @@ impl Daemon {
         let voters = self.protocol.state().voters().voting().len();
         let missing = needed.saturating_sub(voters - absent.len());
         if missing == 0 {
-            return Some(stalled.to_owned());
+            return Some(stalled.to_owned()).filter(|_| !self.protocol.is_resting());
         }
         let name = |id: &NodeId| match self.presence.away.get(id) {
             Some((since, _)) => {

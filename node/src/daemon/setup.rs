@@ -17,6 +17,7 @@ use rumormill::params::State;
 use rumormill::protocol::{Config, Stats};
 use rumormill::slope::Gradient;
 
+use crate::config::cost::Limits;
 use crate::config::fault::Lab;
 use crate::config::prepared::Prepared;
 use crate::daemon::course::CourseFiles;
@@ -129,6 +130,8 @@ pub struct Setup {
     pub follows_course: bool,
     /// Files for these measurements.
     pub course_files: CourseFiles,
+    /// What the node may send and write.
+    pub limits: Limits,
     /// The data directory, where the node keeps its own addresses and those of others.
     pub directory: Option<PathBuf>,
     /// File for the list of founders, if this node has the run's key.
@@ -167,6 +170,7 @@ impl Setup {
             lab: None,
             follows_course: false,
             course_files: CourseFiles::default(),
+            limits: Limits::default(),
             directory: None,
             start_file: None,
         }

@@ -45,7 +45,9 @@ impl Daemon {
 
     pub(super) fn publish(&mut self) {
         self.tracker.progressed = Instant::now();
-        if self.protocol.training().round().0 != self.tracker.progress.borrow().round {
+        if self.protocol.training().round().0 != self.tracker.progress.borrow().round
+            || self.protocol.is_resting()
+        {
             self.tracker.moved = Instant::now();
         }
         let done = self.gradients(self.protocol.training().round().0);
@@ -56,8 +58,10 @@ impl Daemon {
             certified: self.protocol.certified(),
             slots: self.protocol.stats().slots,
             peers: self.network.peers().len(),
-            waits_for: match self.models.fetch {
-                Some(_) => Some("the model of the run is being fetched".into()),
+            waits_for: match &self.models.fetch {
+                Some(fetch) => {
+                    Some(format!("the model of the run is being fetched{}", fetch.progress()))
+                }
                 None => self.waits_long_for(),
             },
             gathering: self.protocol.deciding().gathering(self.now()),
@@ -128,7 +132,7 @@ impl Daemon {
             heights: self.protocol.state().heights(self.protocol.manifest()),
             probes: self.protocol.stats().slots,
             counts: Counts::new(&self.protocol.stats()),
-            members: roster.len(),
+            members: roster.members(),
             voters: {
                 let voters = self.protocol.state().voters().voting().iter();
                 voters.filter_map(|origin| roster.id(*origin)).map(name_of).collect()
@@ -139,6 +143,15 @@ impl Daemon {
             peers: self.peers.links.values().map(PeerId::to_string).collect(),
             addresses: self.tracker.addresses.iter().map(Multiaddr::to_string).collect(),
             stalled: self.waits_for(),
+            neighbors: self
+                .peers
+                .links
+                .values()
+                .filter_map(|peer| self.network.link(*peer))
+                .collect(),
+            bytes_sent_this_month: self.allowance.sent(),
+            follows_until: self.allowance.follows_until(),
+            resting: self.protocol.is_resting(),
             excluded: excluded
                 .keys()
                 .filter_map(|&origin| roster.id(origin))
@@ -178,7 +191,7 @@ impl Daemon {
                 cause,
             })
         };
-        (0..roster.len()).filter_map(line).collect()
+        roster.ids().filter_map(|(origin, _)| line(origin.index())).collect()
     }
 
     /// Excluded origins, with the first round in which their records do not count.

@@ -109,19 +109,20 @@ impl Daemon {
         let is_known = manifest.time_limit_ms == 0 || self.protocol.certified() > 0;
         let rounds = if is_known { rounds } else { 0 };
         let mut here = None;
+        let places: Vec<Origin> = roster.ids().map(|(origin, _)| origin).collect();
         let members = self.member_lines().into_iter().zip(0..);
         let active = self.protocol.state().active(self.protocol.manifest());
         let members = members.map(|(line, at)| {
             let is_here = line.node == name_of(&self.protocol.id());
             if is_here {
-                here = Some(usize::from(at));
+                here = Some(at);
             }
             let (state, why) = match (line.excluded_from_round, line.cause) {
                 (Some(round), Some(cause)) => {
                     (MemberState::Excluded, Some(format!("from round {round} on, by {cause}")))
                 }
                 _ if line.suspected => (MemberState::Suspected, Some("after audits".into())),
-                _ if !active.contains(&Origin(at)) => (MemberState::Away, None),
+                _ if !active.contains(&places[at]) => (MemberState::Away, None),
                 _ => (MemberState::Working, None),
             };
             MemberView { node: line.node, is_here, state, why }
@@ -129,7 +130,7 @@ impl Daemon {
         let members: Vec<MemberView> = members.collect();
         let neighbors = self.peers.links.keys().filter_map(|node| roster.origin(node));
         let links = neighbors.filter_map(|other| {
-            let (here, other) = (here?, other.index());
+            let (here, other) = (here?, places.binary_search(&other).ok()?);
             Some((here.min(other), here.max(other)))
         });
         View {
@@ -264,16 +265,6 @@ impl Measure {
             Measure::Loss => format!("loss {:.4}", -value),
             _ => format!("{} {value:.4}", self.name()),
         }
-    }
-}
-
-/// A time span for people, such as `3 min 20 s`.
-pub(crate) fn span(seconds: f64) -> String {
-    let seconds = seconds.round() as u64;
-    match (seconds / 3600, seconds / 60 % 60, seconds % 60) {
-        (0, 0, seconds) => format!("{seconds} s"),
-        (0, minutes, seconds) => format!("{minutes} min {seconds} s"),
-        (hours, minutes, _) => format!("{hours} h {minutes} min"),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Addresses: from where they can be reached, and how they are written.
 
-use std::net::{IpAddr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
@@ -70,12 +70,44 @@ pub fn usable_here(listen: Vec<Multiaddr>) -> Vec<Multiaddr> {
 }
 
 /// The IP address at the beginning; `None` for a name.
-pub(super) fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
+pub fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
     match address.iter().next()? {
         Protocol::Ip4(ip) => Some(ip.into()),
         Protocol::Ip6(ip) => Some(ip.into()),
         _ => None,
     }
+}
+
+/// The address from which this machine would reach another one. `None` if it has no route there. No packet is sent.
+pub(super) fn source_for(target: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr =
+        if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((target, 1)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+/// Whether two addresses begin alike, as those of one local network usually do.
+pub fn is_same_network(a: IpAddr, b: IpAddr) -> bool {
+    match (a, b) {
+        (IpAddr::V4(a), IpAddr::V4(b)) => a.octets()[..3] == b.octets()[..3],
+        (IpAddr::V6(a), IpAddr::V6(b)) => a.octets()[..8] == b.octets()[..8],
+        _ => false,
+    }
+}
+
+/// Replaces a name such as `box.local` by its IP address. Only the system's resolver asks for such names by multicast.
+pub(super) fn with_local_name_resolved(address: Multiaddr) -> Multiaddr {
+    let resolved = address.replace(0, |part| match part {
+        Protocol::Dns(name) | Protocol::Dns4(name)
+            if name.trim_end_matches('.').ends_with(".local") =>
+        {
+            let found = (&**name, 0).to_socket_addrs().ok()?.map(|socket| socket.ip());
+            found.min().map(Protocol::from)
+        }
+        _ => None,
+    });
+    resolved.unwrap_or(address)
 }
 
 /// The TCP or UDP port.

@@ -83,12 +83,13 @@ impl Behaviour {
         let codec = RawCodec {
             request_len_max: config.request_len_max,
             response_len_max: config.response_len_max,
+            patience: config.request_timeout,
         };
         let fetch = request_response::Behaviour::with_codec(
             codec,
             [(fetch::PROTOCOL, ProtocolSupport::Full)],
             request_response::Config::default()
-                .with_request_timeout(config.request_timeout)
+                .with_request_timeout(fetch::WHOLE_TIME_MAX)
                 .with_max_concurrent_streams(2 * config.requests_max),
         );
         let identify = identify::Config::new(PROTOCOL_VERSION.into(), keypair.public())

@@ -42,7 +42,7 @@ pub struct NetworkConfig {
     pub response_len_max: usize,
     /// Requests of one peer that are answered at the same time, and requests to one peer that may be under way.
     pub requests_max: usize,
-    /// How long a request may take, including its response.
+    /// How long a request or its response may make no progress.
     pub request_timeout: Duration,
     /// Peers connected at the same time. Wanted peers are accepted beyond this limit.
     pub max_peers: u32,
@@ -56,6 +56,8 @@ pub struct NetworkConfig {
     pub silence_max: Duration,
     /// The longest pause between two attempts to reach a wanted peer.
     pub redial_max: Duration,
+    /// What all connections may send together.
+    pub up_limit_bytes_per_s: Option<f64>,
     /// If set, connections with all other peers are refused.
     pub allow: Option<BTreeSet<PeerId>>,
 }
@@ -76,12 +78,13 @@ impl Default for NetworkConfig {
             request_len_max: 16 * 1024,
             response_len_max: 1024 * 1024,
             requests_max: 8,
-            request_timeout: Duration::from_secs(20),
+            request_timeout: Duration::from_secs(45),
             max_peers: 128,
             max_pending: 64,
             idle_timeout: Duration::from_secs(30),
             silence_max: Duration::from_secs(5),
             redial_max: Duration::from_secs(30),
+            up_limit_bytes_per_s: None,
             allow: None,
         }
     }

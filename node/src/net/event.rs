@@ -162,6 +162,21 @@ pub enum RespondError {
     Gone,
 }
 
+/// The link to a neighbor.
+#[derive(Debug, Clone, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct LinkStatus {
+    /// The neighbor's libp2p name.
+    pub node: String,
+    /// Whether a relay carries the link.
+    pub relayed: bool,
+    /// The last round trip, as measured by a ping.
+    pub round_trip_ms: Option<f64>,
+    /// Bytes of frames sent since the neighbor connected.
+    pub bytes_sent: u64,
+    /// Bytes of frames received since the neighbor connected.
+    pub bytes_received: u64,
+}
+
 /// What a network has sent, received and refused since its start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {

@@ -2,12 +2,16 @@
 
 use std::error::Error;
 use std::io;
+use std::net::IpAddr;
 
 use libp2p::core::transport::TransportError;
 use libp2p::swarm::DialError;
 use libp2p::{Multiaddr, allow_block_list, connection_limits};
 
-use super::address::{Reach, is_relayed, reach};
+use super::address::{Reach, ip_of, is_relayed, is_same_network, reach, source_for};
+
+/// The cause of a failed call through a relay to which there is no connection.
+pub(super) const SILENT_RELAY: &str = "the relay does not answer";
 
 /// The address of the failed dial (the best one, if there were several), the cause and the likely remedy.
 pub(super) fn describe(error: &DialError) -> (Option<Multiaddr>, String, &'static str) {
@@ -80,17 +84,24 @@ fn describe_transport(
     let (kind, text) = innermost(error);
     let lower = text.to_lowercase();
     let says = |words: &[&str]| words.iter().any(|word| lower.contains(word));
-    let is_private = reach(address) == Reach::Private;
+    let private = ip_of(address).filter(|_| reach(address) == Reach::Private);
+    let is_silent = says(&["timeout", "timed out", "unreachable", "no route"]);
+    if let Some(ip) = private.filter(|_| is_silent) {
+        return (text, private_hint(ip, source_for(ip)));
+    }
     let hint = match kind {
         _ if is_relayed(address) && lower.contains("canceled") => {
-            return (
-                "the relay does not answer".into(),
-                "is it running, and is its address right?",
-            );
+            return (SILENT_RELAY.into(), "is it running, and is its address right?");
         }
         _ if is_relayed(address) => {
             "the relay or the node behind it does not answer: are both running, and does the node use this \
              relay?"
+        }
+        _ if says(&["no connections available"]) => {
+            "no name server answers: is this machine online?"
+        }
+        _ if says(&["input error", "decrypt error", "address already in use"]) => {
+            return ("both ends dialed at the same moment".into(), "it is tried again");
         }
         _ if says(&["resolve", "record", "dns", "query refused"]) => {
             "the name does not resolve: check its spelling and the DNS"
@@ -99,14 +110,6 @@ fn describe_transport(
             "this program has too many open files: raise the limit with `ulimit -n`, or take fewer neighbors"
         }
         io::ErrorKind::ConnectionRefused => "is the node running and the port right?",
-        io::ErrorKind::TimedOut
-        | io::ErrorKind::NetworkUnreachable
-        | io::ErrorKind::HostUnreachable
-            if is_private =>
-        {
-            "this address is valid only inside one home or office: from outside, use the line that \
-             `rumormill share` prints there"
-        }
         io::ErrorKind::TimedOut => "is the address right, and does a firewall let it through?",
         io::ErrorKind::NetworkUnreachable | io::ErrorKind::HostUnreachable => {
             "this machine has no route there: check the network and the address"
@@ -121,6 +124,32 @@ fn describe_transport(
         _ => "is it a libp2p node of a compatible version?",
     };
     (text, hint)
+}
+
+/// Why nothing answers at a private address, which this machine reaches from `source`.
+fn private_hint(target: IpAddr, source: Option<IpAddr>) -> &'static str {
+    match source {
+        None => {
+            "this machine has no route there: check its cable or Wi-Fi; a node in another home needs `--relay ADDRESS` on its side"
+        }
+        Some(source) if is_same_network(source, target) => {
+            "if that machine is in this network, check that it is on, and the cables, Wi-Fi and firewalls of both; if it is in another home, \
+            it needs `--relay ADDRESS` and a new ticket"
+        }
+        Some(_) => {
+            "this address is valid only inside another network: the node there needs `--relay ADDRESS` and a new ticket"
+        }
+    }
+}
+
+/// What the user can do if a reservation at a relay failed for this reason.
+pub fn reservation_hint(reason: &str) -> &'static str {
+    match reason.to_lowercase().contains("expiration") {
+        true => {
+            "the clocks of this machine and the relay differ by more than an hour: set the wrong one"
+        }
+        false => "so others do not reach this node there; --relay names another one",
+    }
 }
 
 /// Kind and text of the innermost error, which is the system's.
@@ -147,4 +176,27 @@ pub(super) fn innermost(error: &io::Error) -> (io::ErrorKind, String) {
         (None, _) => error.kind(),
     };
     (kind, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hint_for_a_private_address_depends_on_this_machines_network() {
+        let hint = |source: &str| private_hint([192, 168, 1, 20].into(), source.parse().ok());
+        assert!(hint("none").contains("its cable"));
+        assert!(hint("192.168.1.7").contains("check that it is on"));
+        assert!(hint("10.0.0.7").contains("only inside another network"));
+    }
+
+    #[test]
+    fn crossed_calls_and_absent_name_servers_are_no_other_version() {
+        let address = "/dns/home.example.org/tcp/4001".parse().unwrap();
+        let hint = |text: &str| {
+            describe_transport(&address, &TransportError::Other(io::Error::other(text))).1
+        };
+        assert_eq!(hint("input error"), "it is tried again");
+        assert!(hint("no connections available").contains("name server"));
+    }
 }

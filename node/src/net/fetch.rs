@@ -4,19 +4,29 @@
 //! stream, which costs about 800 bytes over TCP. So they are too expensive for continuous data.
 
 use std::io;
+use std::time::Duration;
 
 use libp2p::StreamProtocol;
 use libp2p::futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use libp2p::request_response;
+use tokio::time::timeout;
 
 /// The protocol name that both ends negotiate.
 pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/rumormill/fetch/1");
+
+/// Maximum time for a request and its response. It suffices for a megabyte at 10 kbit/s.
+pub(super) const WHOLE_TIME_MAX: Duration = Duration::from_secs(900);
+
+/// Number of bytes that count as progress.
+const PIECE: usize = 1 << 14;
 
 /// Reads and writes messages up to the given lengths.
 #[derive(Debug, Clone)]
 pub(super) struct RawCodec {
     pub(super) request_len_max: usize,
     pub(super) response_len_max: usize,
+    /// Maximum time for each [`PIECE`] of a message.
+    pub(super) patience: Duration,
 }
 
 /// A message longer than this node accepts.
@@ -32,32 +42,36 @@ pub struct TooLong {
 /// The length in front of a message, little endian.
 const LEN_BYTES: usize = 4;
 
-async fn read<T>(io: &mut T, len_max: usize) -> io::Result<Vec<u8>>
+async fn read<T>(io: &mut T, len_max: usize, patience: Duration) -> io::Result<Vec<u8>>
 where
     T: AsyncRead + Unpin + Send,
 {
     let mut len = [0; LEN_BYTES];
-    io.read_exact(&mut len).await?;
+    timeout(patience, io.read_exact(&mut len)).await??;
     let len = u64::from(u32::from_le_bytes(len));
     if len > len_max as u64 {
         return Err(io::Error::new(io::ErrorKind::InvalidData, TooLong { len, max: len_max }));
     }
     // Memory grows with the bytes that arrive, not with the announced length.
     let mut message = Vec::new();
-    io.take(len).read_to_end(&mut message).await?;
-    if message.len() as u64 != len {
-        return Err(io::ErrorKind::UnexpectedEof.into());
+    for start in (0..len as usize).step_by(PIECE) {
+        message.resize((start + PIECE).min(len as usize), 0);
+        timeout(patience, io.read_exact(&mut message[start..])).await??;
     }
     Ok(message)
 }
 
-async fn write<T>(io: &mut T, message: &[u8]) -> io::Result<()>
+async fn write<T>(io: &mut T, message: &[u8], patience: Duration) -> io::Result<()>
 where
     T: AsyncWrite + Unpin + Send,
 {
     let len = u32::try_from(message.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
     io.write_all(&len.to_le_bytes()).await?;
-    io.write_all(message).await
+    for piece in message.chunks(PIECE) {
+        // The reader makes room for several pieces at a time.
+        timeout(4 * patience, io.write_all(piece)).await??;
+    }
+    Ok(())
 }
 
 impl request_response::Codec for RawCodec {
@@ -69,14 +83,14 @@ impl request_response::Codec for RawCodec {
     where
         T: AsyncRead + Unpin + Send,
     {
-        read(io, self.request_len_max).await
+        read(io, self.request_len_max, self.patience).await
     }
 
     async fn read_response<T>(&mut self, _: &StreamProtocol, io: &mut T) -> io::Result<Vec<u8>>
     where
         T: AsyncRead + Unpin + Send,
     {
-        read(io, self.response_len_max).await
+        read(io, self.response_len_max, self.patience).await
     }
 
     async fn write_request<T>(
@@ -88,7 +102,7 @@ impl request_response::Codec for RawCodec {
     where
         T: AsyncWrite + Unpin + Send,
     {
-        write(io, &request).await
+        write(io, &request, self.patience).await
     }
 
     async fn write_response<T>(
@@ -100,6 +114,6 @@ impl request_response::Codec for RawCodec {
     where
         T: AsyncWrite + Unpin + Send,
     {
-        write(io, &response).await
+        write(io, &response, self.patience).await
     }
 }

@@ -48,21 +48,26 @@ mod event;
 mod exchange;
 mod failure;
 mod fetch;
+mod heartbeat;
 mod limits;
 mod network;
 mod redial;
 mod relay_server;
 mod relays;
+mod throttle;
 mod transport;
 
 #[cfg(test)]
 mod tests;
 
-pub use address::{Reach, peer_of, port_of, reach, usable_here, with_peer};
+pub use address::{Reach, ip_of, is_same_network, peer_of, port_of, reach, usable_here, with_peer};
 pub use config::NetworkConfig;
 pub use error::NetworkError;
-pub use event::{Counters, NetworkEvent, RequestError, RequestId, RespondError, ResponseToken};
+pub use event::{
+    Counters, LinkStatus, NetworkEvent, RequestError, RequestId, RespondError, ResponseToken,
+};
 pub use exchange::{DownReason, FrameError, Garbage, SendError};
+pub use failure::reservation_hint;
 pub use fetch::TooLong;
 pub use libp2p::{Multiaddr, PeerId};
 pub use limits::{allow_oversized, network_limits};

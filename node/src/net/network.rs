@@ -13,11 +13,13 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError};
 use libp2p::{Multiaddr, PeerId, Swarm, relay};
 
-use super::address::{advertised, peer_of, with_peer, without_peer};
+use super::address::{advertised, peer_of, with_local_name_resolved, with_peer, without_peer};
 use super::behaviour::Behaviour;
 use super::config::NetworkConfig;
 use super::error::{NetworkError, refuse_port_in_use};
-use super::event::{Counters, NetworkEvent, RequestError, RequestId, RespondError, ResponseToken};
+use super::event::{
+    Counters, LinkStatus, NetworkEvent, RequestError, RequestId, RespondError, ResponseToken,
+};
 use super::exchange::SendError;
 use super::failure;
 use super::redial::{Redial, Source, Target};
@@ -77,9 +79,10 @@ impl Network {
     ///
     /// # Errors
     /// If the settings contradict each other, or the node cannot listen on an address.
-    pub fn new(keypair: Keypair, config: NetworkConfig) -> Result<Self, NetworkError> {
+    pub fn new(keypair: Keypair, mut config: NetworkConfig) -> Result<Self, NetworkError> {
+        config.relays = config.relays.into_iter().map(with_local_name_resolved).collect();
         config.check()?;
-        let bytes = Arc::new(ByteCounts::default());
+        let bytes = Arc::new(ByteCounts::new(config.up_limit_bytes_per_s));
         let local = keypair.public().to_peer_id();
         let (relay_transport, relay) = config.nat.then(|| relay::client::new(local)).unzip();
         let transport =
@@ -166,11 +169,6 @@ impl Network {
         self.swarm.behaviour().exchange.queue_len(&peer)
     }
 
-    /// Whether everything sent to the peer has been written to its connection.
-    pub fn queue_is_empty(&self, peer: PeerId) -> bool {
-        self.queue_len(peer) == 0
-    }
-
     /// Dials `address` once. `DialFailed` reports a failure.
     pub fn dial(&mut self, address: Multiaddr) {
         let options = match peer_of(&address) {
@@ -214,6 +212,7 @@ impl Network {
     /// As [`want`](Self::want), for an address that the user has given. The peer that answers there is wanted from then
     /// on. If the address contains a peer id, that peer is wanted.
     pub fn want_address(&mut self, address: Multiaddr) {
+        let address = with_local_name_resolved(address);
         match peer_of(&address) {
             Some(peer) => self.want_peer(peer, vec![address], Source::User),
             None => {
@@ -341,6 +340,12 @@ impl Network {
     /// The last round trip to a peer, as measured by a ping.
     pub fn round_trip(&self, peer: PeerId) -> Option<Duration> {
         self.connections.values().filter(|of| of.peer == peer).find_map(|of| of.round_trip)
+    }
+
+    /// The link to a peer, if there is one.
+    pub fn link(&self, peer: PeerId) -> Option<LinkStatus> {
+        let round_trip_ms = self.round_trip(peer).map(|time| 1000.0 * time.as_secs_f64());
+        Some(LinkStatus { round_trip_ms, ..self.swarm.behaviour().exchange.status(&peer)? })
     }
 
     /// The addresses where the node listens so far.
@@ -505,6 +510,12 @@ impl Network {
             self.redial.unwant(target);
         }
         let retry_in = target.as_ref().and_then(|target| self.redial.on_failed(target, now));
+        // A call through a relay is given up while the connection to that relay is still being opened.
+        if reason == failure::SILENT_RELAY
+            && retry_in.is_some_and(|pause| pause < Duration::from_millis(750))
+        {
+            return;
+        }
         let address = address.or(match target {
             Some(Target::Address(address)) => Some(address),
             Some(Target::Peer(_)) | None => None,

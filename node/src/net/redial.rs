@@ -68,6 +68,9 @@ enum State {
 
 const ADDRESSES_MAX: usize = 16;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
+
+/// The longest pause for a lost peer that the user has named. If it is a relay, other links may wait for it.
+const NAMED_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How long the peer with the larger id waits for the other one to dial. A guess: slightly longer than a handshake.
 const PATIENCE: Duration = Duration::from_millis(1500);
 /// A connection that ends sooner counts as a failure, because the peer may refuse this node each time. A guess.
@@ -180,9 +183,20 @@ impl Redial {
             return None;
         }
         wanted.attempts = wanted.attempts.saturating_add(1);
+        let pause_max =
+            if wanted.is_named && wanted.met { pause_max.min(NAMED_PAUSE_MAX) } else { pause_max };
         let pause = pause(local, target, wanted.attempts, pause_max);
         wanted.state = State::Waiting { until: now + pause };
         Some(pause)
+    }
+
+    /// Tries all lost peers again soon, because there is a new way to them.
+    pub(super) fn hurry(&mut self, now: Instant) {
+        for wanted in self.wanted.values_mut() {
+            if let State::Waiting { until } = &mut wanted.state {
+                (*until, wanted.attempts) = ((now + PATIENCE).min(*until), 0);
+            }
+        }
     }
 
     /// Tries again after `pause`, without counting a failure.
@@ -237,7 +251,7 @@ fn pause(local: PeerId, target: &Target, attempts: u32, pause_max: Duration) -> 
     let mut hasher = DefaultHasher::new();
     (local, target, attempts).hash(&mut hasher);
     let stretch = 0.75 + 0.5 * (hasher.finish() as f64 / u64::MAX as f64);
-    doubled.mul_f64(stretch).min(pause_max)
+    doubled.mul_f64(stretch).min(pause_max.mul_f64(0.375 + stretch / 2.0))
 }
 
 #[cfg(test)]

@@ -6,13 +6,18 @@ use libp2p::swarm::{NetworkBehaviour, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, autonat, connection_limits, identify, ping, relay};
 
 use super::NetworkConfig;
-use super::address::{advertised, is_link_local, is_loopback, is_relayed, with_peer, without_peer};
+use super::address::{
+    advertised, is_link_local, is_loopback, is_relayed, reach, with_peer, without_peer,
+};
 use super::behaviour::{PROTOCOL_VERSION, connection_limits};
 use super::error::{NetworkError, refuse_port_in_use};
 use super::relays;
 use super::transport;
 
 const AGENT_VERSION: &str = concat!("rumormill-relay/", env!("CARGO_PKG_VERSION"));
+
+/// Maximum number of addresses. A node names those of two relays and its own in one identify message of 4,096 bytes.
+const ADDRESSES_MAX: usize = 8;
 
 #[derive(NetworkBehaviour)]
 #[behaviour(prelude = "libp2p::swarm::derive_prelude")]
@@ -106,6 +111,17 @@ impl RelayServer {
             .collect()
     }
 
+    /// Adds an address to those that nodes pass on, and drops the least useful one if there are too many.
+    fn announce(&mut self, address: Multiaddr) {
+        self.swarm.add_external_address(address);
+        let addresses = || self.swarm.external_addresses();
+        // The newest one comes first.
+        let worst = addresses().min_by_key(|address| std::cmp::Reverse(reach(address))).cloned();
+        if let Some(worst) = worst.filter(|_| addresses().count() > ADDRESSES_MAX) {
+            self.swarm.remove_external_address(&worst);
+        }
+    }
+
     /// Waits for the next event. Dropping the future loses no event.
     pub async fn next_event(&mut self) -> RelayEvent {
         loop {
@@ -114,7 +130,7 @@ impl RelayServer {
                     // libp2p refuses reservations while the relay has no external address.
                     if !is_link_local(&address) && (self.is_loopback_only || !is_loopback(&address))
                     {
-                        self.swarm.add_external_address(address.clone());
+                        self.announce(address.clone());
                     }
                     return RelayEvent::Listening(address);
                 }

@@ -21,7 +21,7 @@ const RESERVATIONS_MAX: usize = 2;
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Maximum number of addresses that a relay may name for a reservation. An honest one names them once.
+/// Maximum number of addresses that a relay may name for a reservation. It names them again at each renewal.
 const ADDRESSES_MAX: u32 = 64;
 
 /// Maximum number of bytes of a relayed connection. Small models need it for hours of training; then the nodes connect
@@ -98,7 +98,7 @@ impl Relays {
     pub(super) fn offer(&mut self, peer: PeerId, address: Multiaddr, now: Instant) {
         if let Some(relay) = self.known.get_mut(&peer) {
             if relay.reservation.is_none() {
-                relay.address = address;
+                (relay.address, relay.ask_at) = (address, relay.ask_at.min(now + PAUSE));
             }
         } else if self.known.len() < KNOWN_MAX || self.named.contains(&peer) {
             let relay =
@@ -155,7 +155,7 @@ impl Relays {
     /// Notes that a relay has agreed.
     pub(super) fn on_accepted(&mut self, peer: &PeerId) {
         if let Some(relay) = self.known.get_mut(peer) {
-            relay.pause = PAUSE;
+            (relay.pause, relay.addresses) = (PAUSE, 0);
         }
     }
 

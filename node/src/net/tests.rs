@@ -305,7 +305,7 @@ async fn an_oversize_frame_is_reported_and_costs_the_connection() {
 
 /// A swarm that uses the exchange protocol's name for another protocol.
 fn impostor() -> libp2p::Swarm<request_response::Behaviour<RawCodec>> {
-    let codec = RawCodec { request_len_max: 100, response_len_max: 100 };
+    let codec = RawCodec { request_len_max: 100, response_len_max: 100, patience: LIMIT };
     let protocol = (PROTOCOL, request_response::ProtocolSupport::Full);
     let behaviour = request_response::Behaviour::with_codec(codec, [protocol], Default::default());
     let keypair = Keypair::generate_ed25519();

@@ -21,14 +21,22 @@ use libp2p::futures::{AsyncRead, AsyncWrite};
 use libp2p::identity::Keypair;
 use libp2p::{PeerId, Transport, dns, noise, quic, relay, tcp, yamux};
 
-/// Bytes since the start over all connections.
+use super::heartbeat::Heartbeat;
+use super::throttle::{Throttle, Turn};
+
+/// Bytes since the start over all connections, and the limit on those that are sent.
 #[derive(Debug, Default)]
 pub(super) struct ByteCounts {
     incoming: AtomicU64,
     outgoing: AtomicU64,
+    throttle: Option<Throttle>,
 }
 
 impl ByteCounts {
+    pub(super) fn new(up_limit_bytes_per_s: Option<f64>) -> ByteCounts {
+        ByteCounts { throttle: up_limit_bytes_per_s.map(Throttle::new), ..ByteCounts::default() }
+    }
+
     pub(super) fn incoming(&self) -> u64 {
         self.incoming.load(Ordering::Relaxed)
     }
@@ -96,13 +104,15 @@ fn tcp_and_quic(
     let tcp = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
         .map(move |inner, _| {
             let inner = Watched::new(inner, silence_max);
-            Counted { inner, counts: tcp_counts.clone() }
+            Counted { inner, counts: tcp_counts.clone(), turn: Turn::default() }
         })
         .upgrade(upgrade::Version::V1Lazy)
         .authenticate(noise.clone())
         .multiplex(yamux.clone())
         .timeout(HANDSHAKE_TIMEOUT)
-        .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
+        .map(move |(peer, muxer), _| {
+            (peer, StreamMuxerBox::new(Heartbeat::new(muxer, silence_max / 2)))
+        });
 
     let mut config = quic::Config::new(keypair);
     config.max_concurrent_stream_limit = STREAMS_MAX as u32;
@@ -164,14 +174,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         Pin::new(&mut self.inner).poll_write(cx, buffer)
     }
 
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffers: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write_vectored(cx, buffers)
-    }
-
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.inner).poll_flush(cx)
     }
@@ -183,6 +185,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
 
 /// A stream whose bytes are counted.
 struct Counted<S> {
+    turn: Turn,
     inner: S,
     counts: Arc<ByteCounts>,
 }
@@ -205,17 +208,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<S> {
         cx: &mut Context<'_>,
         buffer: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let len = ready!(Pin::new(&mut self.inner).poll_write(cx, buffer))?;
-        self.counts.outgoing.fetch_add(len as u64, Ordering::Relaxed);
-        Poll::Ready(Ok(len))
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffers: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let len = ready!(Pin::new(&mut self.inner).poll_write_vectored(cx, buffers))?;
+        let Counted { inner, counts, turn } = &mut *self;
+        let mut write =
+            |cx: &mut Context<'_>, buffer: &[u8]| Pin::new(&mut *inner).poll_write(cx, buffer);
+        let len = ready!(match &counts.throttle {
+            Some(throttle) => turn.poll_write(throttle, cx, buffer, write),
+            None => write(cx, buffer),
+        })?;
         self.counts.outgoing.fetch_add(len as u64, Ordering::Relaxed);
         Poll::Ready(Ok(len))
     }
@@ -237,7 +236,7 @@ struct CountedMuxer<M> {
 
 impl<M> CountedMuxer<M> {
     fn counted<S>(&self, inner: S) -> Counted<S> {
-        Counted { inner, counts: self.counts.clone() }
+        Counted { inner, counts: self.counts.clone(), turn: Turn::default() }
     }
 }
 

@@ -3,10 +3,24 @@
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result};
 
 use crate::storage::identity::private_file;
+
+static WRITTEN: AtomicU64 = AtomicU64::new(0);
+
+/// About how many bytes of logs and files this process has written to disks.
+pub(crate) fn written() -> u64 {
+    WRITTEN.load(Ordering::Relaxed)
+}
+
+/// Counts a write. A disk writes whole pages, and one more for the length of the file.
+pub(super) fn count_written(bytes: u64) {
+    const PAGE: u64 = 4096;
+    WRITTEN.fetch_add(bytes + 2 * PAGE, Ordering::Relaxed);
+}
 
 /// Writes a whole file or nothing.
 pub(crate) fn write_atomically(path: &Path, bytes: impl AsRef<[u8]>) -> Result<()> {
@@ -54,7 +68,9 @@ pub(crate) fn write_atomically_with(
     let written = || -> Result<()> {
         let mut file = BufWriter::new(File::create(&part)?);
         write(&mut file)?;
-        file.into_inner().map_err(|error| error.into_error())?.sync_all()?;
+        let file = file.into_inner().map_err(|error| error.into_error())?;
+        file.sync_all()?;
+        count_written(file.metadata()?.len());
         Ok(std::fs::rename(&part, path)?)
     };
     written().map_err(|error| {

@@ -171,7 +171,12 @@ impl Identity {
     pub fn load(path: &Path) -> Result<Self, IdentityError> {
         let failed = |source| IdentityError::Read { path: path.into(), source };
         let file = File::open(path).map_err(failed)?;
-        if let Some(mode) = open_to_others(&file).map_err(failed)? {
+        // systemd grants a service its credentials by an access list, which looks like access for a group.
+        let is_credential = std::env::var_os("CREDENTIALS_DIRECTORY")
+            .is_some_and(|folder| !folder.is_empty() && path.starts_with(folder));
+        if let Some(mode) =
+            open_to_others(&file).map_err(failed)?.filter(|mode| !(is_credential && *mode == 0o440))
+        {
             return Err(IdentityError::Open { path: path.into(), mode });
         }
         let mut text = Vec::new();

@@ -22,6 +22,8 @@ use rumormill::height::CertifiedHeight;
 use rumormill::id::RunId;
 use rumormill::protocol::{Entry, Foundation};
 
+use super::file::count_written;
+
 /// Name of the log in a data directory.
 pub const LOG_NAME: &str = "ledger.log";
 
@@ -314,6 +316,7 @@ impl Store {
                     path: path.clone(),
                     source,
                 })?;
+                count_written(self.buffer.len() as u64);
                 self.len += self.buffer.len() as u64;
                 self.buffer.clear();
             }
@@ -507,6 +510,7 @@ impl Store {
         }
         self.place = Place::Disk { file, path };
         self.len = head.len() as u64 + len;
+        count_written(self.len);
         Ok(())
     }
 

@@ -88,6 +88,7 @@ impl Deciding {
         let set = set.expect("the caller has settled on it");
         self.report(&next, &verdicts, out);
         self.verdicts.extend(verdicts);
+        self.verdicts.retain(|origin, _| next.failed_audits().contains_key(origin));
         let before = std::mem::replace(&mut self.state, next);
         let before = Arc::clone(self.earlier.entry(height).or_insert(before));
         self.report_members(run, &before, &set, out);

@@ -246,7 +246,7 @@ impl Deciding {
 
     /// The position of a node in the roster of a height.
     pub(super) fn origin_at(&self, id: &NodeId, settings: &HeightSettings) -> Option<Origin> {
-        self.origin(id).filter(|origin| origin.index() < settings.roster_len)
+        self.origin(id).filter(|origin| self.state.has_member(*origin, settings))
     }
 
     /// The digest chain after `certified` heights. `None` if they are not certified yet, or were certified long ago.

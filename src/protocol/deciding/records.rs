@@ -64,7 +64,7 @@ impl Deciding {
         let Some(state) = self.heights.get_mut(&height).filter(|_| is_open) else {
             return Ok(Taken::Nothing);
         };
-        if origin.index() >= state.settings.roster_len {
+        if !self.state.has_member(origin, &state.settings) {
             return Err(InsertError::UnknownOrigin(origin.0));
         }
         let before = state.ledger.len_of(origin);
@@ -168,7 +168,7 @@ impl Deciding {
             return Ok(None);
         };
         let id = self.state.roster().id(origin);
-        let Some(id) = id.filter(|_| origin.index() < state.settings.roster_len) else {
+        let Some(id) = id.filter(|_| self.state.has_member(origin, &state.settings)) else {
             return Err(InsertError::UnknownOrigin(evidence.origin));
         };
         self.stats.signatures += 2;

@@ -212,6 +212,13 @@ impl Deciding {
         }
     }
 
+    /// Gives the leader of the present view its whole time again.
+    pub(in crate::protocol) fn restart_view_clock(&mut self) {
+        if let Some(state) = self.heights.get_mut(&self.certified()) {
+            state.agreement.view_since = None;
+        }
+    }
+
     /// When this node gives up the present view.
     fn skip_due(&self, run: &Run, at: Situation) -> Option<Time> {
         let me = self.origin(&run.me)?;

@@ -40,8 +40,9 @@ impl Neighbors {
         exchange: &Exchange,
         out: &mut Vec<Output>,
     ) {
-        if exchange.stage != Stage::Open && self.asked.is_some_and(|(peer, _)| peer == from) {
-            self.asked = None;
+        if exchange.stage != Stage::Open && self.asking.asked.is_some_and(|(peer, _)| peer == from)
+        {
+            self.asking.asked = None;
         }
         self.cut_off.remove(&from);
         let mine = deciding.certified();

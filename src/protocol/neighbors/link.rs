@@ -18,6 +18,9 @@ const ANSWER_WAIT_MIN: Time = Time::from_millis(500);
 /// How long this node does not ask a neighbor for a model after the neighbor had none.
 const DECLINED: Time = Time::from_millis(2_000);
 
+/// Maximum number of exchanges in a row without other members' records. A guess.
+const WITHHELD_MAX: usize = 7;
+
 /// The state of the link to a neighbor.
 pub(super) struct Link {
     greeted: bool,
@@ -73,6 +76,8 @@ pub(super) struct Records {
     pub(super) peer_wants: BTreeSet<(u64, u16)>,
     /// Segments that this node wants whole.
     pub(super) we_want: BTreeSet<(u64, u16)>,
+    /// Number of exchanges in a row that left out the records of other members.
+    withheld: usize,
 }
 
 /// What the neighbor has heard of decisions and members.
@@ -170,6 +175,15 @@ impl Link {
     pub(super) fn answer_wait(&self) -> Time {
         let usual = self.exchanges.round_trip_s.map(|usual| Time::from_secs_f64(16.0 * usual));
         usual.map_or(ANSWER_WAIT, |usual| usual.max(ANSWER_WAIT_MIN).min(ANSWER_WAIT))
+    }
+
+    /// Whether the next frame leaves out other members' records, because the neighbor is asking another node. That one may be
+    /// faulty, so some frames have them anyway.
+    pub(super) fn is_served_by_another(&mut self) -> bool {
+        let is_served =
+            self.news.heard.wish == Wish::Nothing && self.records.withheld < WITHHELD_MAX;
+        self.records.withheld = if is_served { self.records.withheld + 1 } else { 0 };
+        is_served
     }
 
     pub(super) fn due(&self) -> Time {

@@ -48,8 +48,7 @@ pub struct Neighbors {
     has_spoken: bool,
     /// Whether records have come that end a round of local steps. Neighbors wait for them.
     has_records: bool,
-    /// The neighbor that was asked for ballots, and how long the others are not asked.
-    asked: Option<(NodeId, Time)>,
+    asking: telling::Asking,
     /// Set while neighbors are asked what they hold of this node, after a restart.
     recall: Option<Recall>,
     stats: Stats,

@@ -13,7 +13,7 @@ use crate::height::RecordSet;
 use crate::id::{Height, NodeId, Origin};
 use crate::ledger::{Evidence, SegmentRef};
 use crate::message::{Ballots, Exchange, Frame, Have, Stage, Sums};
-use crate::tally::{Tally, Wish};
+use crate::tally::{Teller, Wish};
 use crate::time::Time;
 
 /// Approximate maximum number of segment bytes in one frame. The rest waits for the next exchange.
@@ -21,6 +21,20 @@ const SEGMENT_BUDGET: usize = 1 << 18;
 
 /// Maximum number of ballots in one frame. They fill up to a quarter of it. The rest waits for the next exchange.
 const BALLOTS_MAX: usize = 2048;
+
+/// With more neighbors, exchanges overlap so often that most records would arrive several times. Then a neighbor that is
+/// asking another node gets only this node's own records.
+const FEW_NEIGHBORS: usize = 10;
+
+/// What this node asks its neighbors for.
+#[derive(Default)]
+pub(super) struct Asking {
+    /// The neighbor that was asked, and how long the others are not asked.
+    pub(super) asked: Option<(NodeId, Time)>,
+    /// The height whose ballots are counted.
+    height: u64,
+    teller: Teller,
+}
 
 /// Heights of which a neighbor may still need something. Heights that are open only here are left out. The neighbor
 /// would ignore their records, and this node would believe that the neighbor holds them.
@@ -42,7 +56,7 @@ impl Neighbors {
         out: &mut Vec<Output>,
     ) {
         let usual_s = self.round_trip_without(Some(&peer));
-        let is_recalling = self.is_recalling();
+        let (is_recalling, is_dense) = (self.is_recalling(), self.all.len() > FEW_NEIGHBORS);
         let Some(link) = self.all.get_mut(&peer) else { return };
         link.forget(deciding.oldest());
         let mut exchange = empty_exchange(deciding, link, stage, is_recalling);
@@ -52,10 +66,15 @@ impl Neighbors {
             link.records.advertised.clear();
             link.frames.send_full = false;
         }
+        let me = own_origin(run, deciding);
+        let is_served = is_dense && stage != Stage::Open && link.is_served_by_another();
         let (mut segments, mut used) = (Vec::new(), 0);
         for height in window(deciding, link.history.certified) {
             if stage != Stage::Open {
-                add_segments(deciding, height, link, &mut used, &mut segments);
+                // A follower passes on only what others have failed to.
+                let passes_on = !is_served && (!run.follows || deciding.is_complete(height));
+                let is_sent = |origin| passes_on || Some(origin) == me;
+                add_segments(deciding, height, link, is_sent, &mut used, &mut segments);
             }
             if stage != Stage::Close {
                 exchange.have.extend(changed_lens(deciding, height, link, exchange.full));
@@ -64,7 +83,7 @@ impl Neighbors {
         }
         add_ballots(deciding, peer, link, &mut exchange);
         if stage != Stage::Close {
-            exchange.wish = wish(deciding, &mut self.asked, peer, link, usual_s, now);
+            exchange.wish = wish(deciding, &mut self.asking, peer, link, usual_s, now);
         }
         if stage == Stage::Open {
             // Once per exchange is enough.
@@ -168,6 +187,7 @@ fn add_segments(
     deciding: &Deciding,
     height: u64,
     link: &mut Link,
+    is_sent: impl Fn(Origin) -> bool,
     used: &mut usize,
     segments: &mut Vec<SegmentRef>,
 ) {
@@ -182,10 +202,11 @@ fn add_segments(
     } else {
         let known = lens_of(&mut link.records.peer_has, height, held.len());
         for_each_longer(held, known, |at| candidates.push(at as u16));
-        for_each_longer(ledger.closed(), closed, |at| candidates.push(at as u16));
+        for_each_longer(ledger.closed_later(), closed, |at| candidates.push(at as u16));
         candidates.sort_unstable();
         candidates.dedup();
     }
+    candidates.retain(|origin| is_sent(Origin(*origin)));
     segments.reserve(candidates.len());
     let lens = ledger.lens();
     let known = lens_of(&mut link.records.peer_has, height, lens.len());
@@ -195,7 +216,7 @@ fn add_segments(
         let (Some(held), len) = (ledger.held(Origin(at)), lens[index]) else { continue };
         let whole = link.records.peer_wants.contains(&(height, at));
         // That a segment is closed may be news without new records.
-        let closing = held.is_closed() && closed[index] == 0;
+        let closing = ledger.closed_later()[index] > closed[index];
         let news = len > known[index] || closing;
         // A prefix that only a certificate covers has no signature.
         let unsigned = is_certified && held.segment().signature == UNSIGNED;
@@ -257,20 +278,25 @@ fn add_ballots(deciding: &Deciding, peer: NodeId, link: &mut Link, exchange: &mu
 /// slower than most does not hold up the others: they usually take `usual_s`.
 fn wish(
     deciding: &Deciding,
-    asked: &mut Option<(NodeId, Time)>,
+    Asking { asked, height, teller }: &mut Asking,
     peer: NodeId,
     link: &Link,
     usual_s: f64,
     now: Time,
 ) -> Wish {
     let decision = deciding.decision(deciding.certified());
-    let Some(tally) = decision.and_then(Tally::of) else { return Wish::Everything };
+    if std::mem::replace(height, deciding.certified()) != deciding.certified() {
+        *teller = Teller::default();
+    }
+    let Some(tally) = decision.and_then(|decision| teller.count(decision)) else {
+        return Wish::Everything;
+    };
     if asked.is_some_and(|(_, until)| now < until) {
         return Wish::Nothing;
     }
     let round_trip_s = link.exchanges.round_trip_s.unwrap_or(0.0).min(usual_s);
     *asked = Some((peer, now + Time::from_secs_f64(2.0 * round_trip_s)));
-    Wish::Rest(tally)
+    Wish::Rest(tally.clone())
 }
 
 /// Adds what this node itself said in the decision, and the sets that it proposed.

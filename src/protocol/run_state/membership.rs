@@ -5,11 +5,18 @@ use super::RunState;
 use crate::height::{CONTROLS_MAX, Control, Electorate, RecordSet, voters_digest};
 use crate::id::{Height, NodeId, Origin};
 use crate::manifest::{Admission, ROSTER_LEN_MAX};
+use crate::ticket::Invitation;
 use crate::voters::{News, Voters, quorum};
 
 /// Each height admits one stranger, and one more per this number of working members. Invented members would leave their
 /// slots empty, so there is a limit.
 const WORKERS_PER_STRANGER: usize = 16;
+
+/// Up to this number of members, those that are away keep their places.
+const KEPT_MEMBERS: usize = 32;
+
+/// Up to this number of members, excluded ones keep their places. So they cannot simply join again.
+const KEPT_EXCLUDED: usize = ROSTER_LEN_MAX / 4;
 
 impl Rules {
     /// Whether a wish is signed by its node, and fits the run's admission. This does not check whether the ticket is
@@ -20,7 +27,7 @@ impl Rules {
                 Control::Leave { .. } => true,
                 Control::Hand { .. } => self.manifest.vote_rule().lasts,
                 Control::Join { id, invitation, .. } => {
-                    let is_for = |of: &crate::ticket::Invitation| {
+                    let is_for = |of: &Invitation| {
                         let key = self.manifest.key.as_ref();
                         key.is_some_and(|key| of.is_for(&self.id, self.scheme, key, id))
                     };
@@ -35,6 +42,50 @@ impl Rules {
 }
 
 impl RunState {
+    /// The places for new members. No height looks back at the records of their earlier members, or at audits of these.
+    fn free_places(&self, rules: &Rules) -> impl Iterator<Item = Origin> + '_ {
+        self.roster.free_places(Height(self.certified.saturating_sub(rules.remembered() + 2)))
+    }
+
+    /// The nodes that join by a set, with their places.
+    pub(super) fn newcomers<'a>(
+        &self,
+        rules: &Rules,
+        set: &'a RecordSet,
+    ) -> Vec<(Origin, &'a NodeId, Option<&'a Invitation>)> {
+        let joining = set.controls.iter().filter_map(|control| match control {
+            Control::Join { id, invitation, .. } if self.roster.origin(id).is_none() => {
+                Some((id, invitation.as_ref()))
+            }
+            _ => None,
+        });
+        joining
+            .zip(self.free_places(rules))
+            .map(|((id, invitation), place)| (place, id, invitation))
+            .collect()
+    }
+
+    /// The members that lose their places now. They have measured nothing in the remembered heights. They are no founders,
+    /// and have no claim to a vote.
+    pub(super) fn departed(&self, rules: &Rules) -> Vec<Origin> {
+        let members = self.roster.members();
+        if !rules.manifest.reuses_places() || members <= KEPT_MEMBERS {
+            return Vec::new();
+        }
+        let joined_long_ago = 1..self.certified.saturating_sub(rules.remembered());
+        let has_left = |origin: &Origin| {
+            self.roster.from(*origin).is_some_and(|from| joined_long_ago.contains(&from.0))
+                && self
+                    .outcomes
+                    .iter()
+                    .all(|outcome| outcome.quotas.get(origin.index()) == Some(&0))
+                && !self.voters.is_candidate(*origin)
+                && !self.voters.is_elector(*origin)
+                && (members > KEPT_EXCLUDED || !self.is_excluded(*origin, self.certified + 1))
+        };
+        self.roster.ids().map(|(origin, _)| origin).filter(has_left).collect()
+    }
+
     /// The wishes that the next height can grant, sorted by key.
     pub(in crate::protocol) fn admissible(
         &self,
@@ -49,7 +100,7 @@ impl RunState {
         let workers =
             self.last().map_or(0, |of| of.quotas.iter().filter(|quota| **quota > 0).count());
         let strangers_max = 1 + workers / WORKERS_PER_STRANGER;
-        let mut room = ROSTER_LEN_MAX.saturating_sub(self.roster.len());
+        let mut room = self.free_places(rules).count();
         wishes.retain(|wish| match wish {
             Control::Leave { id, .. } => {
                 self.roster.origin(id).is_some_and(|of| self.voters.may_leave(of, vote_rule))
@@ -100,18 +151,15 @@ impl RunState {
     pub(super) fn voters_after(&self, rules: &Rules, set: &RecordSet) -> Voters {
         let mut voters = self.voters.clone();
         let (mut invited, mut left, mut handed) = (Vec::new(), Vec::new(), Vec::new());
-        // A new member gets the next place.
-        let mut place = self.roster.len() as u16;
+        for (place, _, invitation) in self.newcomers(rules, set) {
+            if let Some(invitation) = invitation {
+                voters.use_ticket(invitation.ticket.key);
+                invited.push(place);
+            }
+        }
         for control in &set.controls {
             match control {
-                Control::Join { id, .. } if self.roster.origin(id).is_some() => {}
-                Control::Join { invitation, .. } => {
-                    if let Some(invitation) = invitation {
-                        voters.use_ticket(invitation.ticket.key);
-                        invited.push(Origin(place));
-                    }
-                    place += 1;
-                }
+                Control::Join { .. } => {}
                 Control::Leave { id, .. } => left.extend(self.roster.origin(id)),
                 Control::Hand { id, to, .. } => {
                     handed.extend(self.roster.origin(id).zip(self.roster.origin(to)));
@@ -121,7 +169,8 @@ impl RunState {
         let records = set.lens.iter().enumerate().filter(|(_, len)| **len > 0);
         let worked: Vec<Origin> = records.map(|(at, _)| Origin(at as u16)).collect();
         let rule = rules.manifest.vote_rule();
-        let failed = self.failed_audits.keys().filter(|_| rule.lasts);
+        let failed =
+            self.failed_audits.keys().filter(|origin| rule.lasts && !invited.contains(origin));
         let convicted: Vec<Origin> = set.equivocators.iter().chain(failed).copied().collect();
         let news = News {
             clock: set.clock,

@@ -29,9 +29,9 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use super::rules::Rules;
-use crate::audit::{Score, WINDOW};
+use crate::audit::Score;
 use crate::digest::{ChainDigest, SetDigest};
-use crate::height::{Control, RecordSet};
+use crate::height::RecordSet;
 use crate::id::{Height, NodeId, Origin};
 use crate::roster::Roster;
 use crate::round::RoundUpdate;
@@ -112,13 +112,17 @@ impl RunState {
         let mut next = self.clone();
         next.certified = height + 1;
         next.chains.push_back(chain);
-        next.outcomes.push_back(Arc::new(outcome));
         next.failed_audits.extend(verdicts.iter().map(|(origin, _)| (*origin, height + 2)));
         next.voters = self.voters_after(rules, certified.set);
-        for control in &certified.set.controls {
-            if let Control::Join { id, .. } = control {
-                Arc::make_mut(&mut next.roster).admit(*id, Height(height + 2));
-            }
+        for (place, id, _) in self.newcomers(rules, certified.set) {
+            Arc::make_mut(&mut next.roster).seat(*id, place, Height(height + 2));
+            next.equivocators.remove(&place);
+            next.failed_audits.remove(&place);
+            outcome.reputation.forget(place.index());
+        }
+        next.outcomes.push_back(Arc::new(outcome));
+        for origin in next.departed(rules) {
+            Arc::make_mut(&mut next.roster).retire(origin, Height(height + 2));
         }
         next.forget(rules);
         (next, verdicts)
@@ -140,7 +144,7 @@ impl RunState {
         while self.chains.len() > back + 1 {
             self.chains.pop_front();
         }
-        while self.outcomes.len() > back.max(WINDOW as usize) + 2 {
+        while self.outcomes.len() > rules.remembered() as usize {
             self.outcomes.pop_front();
         }
     }
@@ -193,8 +197,11 @@ impl RunState {
     }
 
     /// Whether the records of a member do not count at a height.
+    #[inline]
     pub(super) fn is_excluded(&self, origin: Origin, height: u64) -> bool {
-        self.is_equivocator(origin, height) || self.has_failed_audits(origin, height)
+        self.roster.is_vacant(origin, Height(height))
+            || self.is_equivocator(origin, height)
+            || self.has_failed_audits(origin, height)
     }
 
     fn is_equivocator(&self, origin: Origin, height: u64) -> bool {
@@ -219,6 +226,11 @@ impl RunState {
     /// Members that failed the audits, with the height from which on their records do not count.
     pub fn failed_audits(&self) -> &BTreeMap<Origin, u64> {
         &self.failed_audits
+    }
+
+    /// Whether no member has measured anything in the last certified height.
+    pub fn is_idle(&self) -> bool {
+        self.last().is_some_and(|outcome| outcome.quotas.iter().all(|quota| *quota == 0))
     }
 
     /// Members that are suspected after the last audits.

@@ -14,7 +14,7 @@ use crate::id::Origin;
 use crate::lb8;
 use crate::ledger::Ledger;
 use crate::pace::{self, Pace};
-use crate::round::{RoundUpdate, Walked};
+use crate::round::RoundUpdate;
 use crate::selection::Reputation;
 use crate::step::{self, Lengths};
 use crate::stopping::{self, Stopping};
@@ -55,9 +55,7 @@ impl Outcome {
         let mut counts: Vec<Vec<u32>> = vec![Vec::new(); settings.roster_len];
         let mut magnitudes = Vec::new();
         for within in 0..rules.manifest.rounds_per_height as usize {
-            for Walked { values, .. } in records.walks(within) {
-                magnitudes.extend(values.iter().flatten());
-            }
+            magnitudes.extend(records.walks(within).values());
             for (origin, part) in records.parts(within) {
                 let records = part.iter().filter(|&&byte| byte != lb8::ABSTAIN).count();
                 counts[origin.index()].push(records as u32);

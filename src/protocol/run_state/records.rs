@@ -7,7 +7,7 @@ use crate::id::{Height, Origin};
 use crate::keys::Signature;
 use crate::lb8;
 use crate::ledger::Ledger;
-use crate::round::Walked;
+use crate::round::Walks;
 
 /// The records that a node holds of a height, with what says which of them count.
 #[derive(Clone, Copy)]
@@ -29,6 +29,7 @@ pub(in crate::protocol) struct OwnRecords<'a> {
 
 impl<'a> Records<'a> {
     /// The bytes of one member in a round of the height, at most a walk's length.
+    #[inline]
     pub(in crate::protocol) fn part(&self, within: usize, origin: Origin) -> &'a [u8] {
         let own = self.own.filter(|own| own.origin == origin).map(|own| (own.counts, own.bytes));
         let held = || self.ledger.segment(origin).map(|held| (&held.counts[..], &held.bytes[..]));
@@ -62,7 +63,7 @@ impl<'a> Records<'a> {
     }
 
     /// The decoded records of a round, without those that have no weight.
-    pub(in crate::protocol) fn walks(&self, within: usize) -> Vec<Walked> {
+    pub(in crate::protocol) fn walks(&self, within: usize) -> Walks {
         let exponent = self.settings.exponent;
         let decoded: Vec<Option<f64>> =
             (0..=u8::MAX).map(|byte| lb8::decode(byte, exponent).map(f64::from)).collect();
@@ -70,11 +71,11 @@ impl<'a> Records<'a> {
         let counted = self
             .parts(within)
             .filter(|(of, part)| !part.is_empty() && !self.settings.is_suspected(*of));
-        let walked = |(origin, part): (Origin, &[u8])| {
-            let values = part.iter().map(|&byte| decoded[usize::from(byte)]).collect();
-            Walked { origin, values }
-        };
-        counted.map(walked).collect()
+        let mut walks = Walks::with_capacity(self.settings.active.len(), self.settings.walk_len);
+        for (origin, part) in counted {
+            walks.push(origin, part.iter().map(|&byte| decoded[usize::from(byte)]));
+        }
+        walks
     }
 
     /// The records of a member at these positions of its walk.

@@ -103,6 +103,12 @@ impl RunState {
         })
     }
 
+    /// Whether a place has a member at a height.
+    pub(in crate::protocol) fn has_member(&self, place: Origin, settings: &HeightSettings) -> bool {
+        place.index() < settings.roster_len
+            && !self.roster.is_vacant(place, Height(settings.height))
+    }
+
     /// The members that are expected to work at a height. Others have sent no records for a while.
     fn active_at(&self, height: u64) -> Vec<Origin> {
         let all = || (0..self.roster.len_at(Height(height)) as u16).map(Origin);
@@ -115,7 +121,9 @@ impl RunState {
         // Equivocators of height − 1 are not left out yet. That height is still open when this height's first records are
         // made.
         let counts = |origin: &Origin| {
-            !self.is_equivocator(*origin, height - 2) && !self.has_failed_audits(*origin, height)
+            !self.roster.is_vacant(*origin, Height(height))
+                && !self.is_equivocator(*origin, height - 2)
+                && !self.has_failed_audits(*origin, height)
         };
         let worked = |origin: &Origin| before.quotas.get(origin.index()).is_some_and(|&of| of > 0);
         let active: Vec<Origin> =

@@ -60,6 +60,10 @@ struct Holdings {
 }
 
 impl Holdings {
+    fn is_full(&self, origin: Origin) -> bool {
+        self.held.get(origin.index()) == self.quotas.get(origin.index())
+    }
+
     fn hold(&mut self, origin: Origin, records: usize) {
         let Some(held) = self.held.get_mut(origin.index()) else { return };
         let now = self.quotas[origin.index()].min(records as u32);
@@ -136,7 +140,17 @@ impl Training {
                 }
             }
             if at == height {
-                changed.extend(news.iter().copied().map(Origin));
+                // Segments only grow, unless their member contradicts itself.
+                let is_full = |origin: &u16| {
+                    tally.as_ref().is_some_and(|tally| tally.is_full(Origin(*origin)))
+                };
+                let may_shrink = !ledger.evidence().is_empty();
+                changed.extend(
+                    news.iter()
+                        .copied()
+                        .filter(|origin| may_shrink || !is_full(origin))
+                        .map(Origin),
+                );
             }
         }
         let mut tally = tally.unwrap_or_else(|| {

@@ -100,6 +100,10 @@ impl Training {
             // Their records of later rounds do not count either.
             self.rounds.dirty.extend(rounds.end..self.rounds.closed.max(rounds.end));
         }
+        if self.rounds.closed == run.rules.first_round(deciding.open().end) {
+            // No member could begin the next round before this decision.
+            self.closing.since = now;
+        }
         while self.rounds.closed < rounds.end {
             self.close(run, self.rounds.closed, now);
         }

@@ -7,6 +7,7 @@ use super::Training;
 use super::audits::Work;
 use super::worker::Job;
 use crate::id::{NodeId, Origin};
+use crate::keys::Signature;
 use crate::lb8;
 use crate::ledger::Segment;
 use crate::slope::Gradient;
@@ -33,6 +34,7 @@ pub(super) struct Own {
     pub(super) counts: Vec<u16>,
     pub(super) bytes: Vec<u8>,
     signed_len: usize,
+    signed_rounds: usize,
     closed: bool,
 }
 
@@ -100,13 +102,17 @@ impl Training {
         let has_news = own.bytes.len() > own.signed_len || (closed && !own.closed);
         let has_left_round =
             !self.worker.is_on || self.worker.round >= first + own.counts.len() as u64;
-        if !has_news || !(all || has_left_round || is_idle || closed) {
+        // A signature is longer than a few records. If members may run far ahead, it covers several rounds.
+        let is_enough = own.bytes.len() >= own.signed_len + size_of::<Signature>()
+            || own.counts.len() >= own.signed_rounds + run.rules.manifest.staleness as usize / 4;
+        if !has_news || !(all || (has_left_round && is_enough) || is_idle || closed) {
             return None;
         }
         let context = run.rules.context(height);
         let (counts, bytes) = (own.counts.clone(), own.bytes.clone());
         let segment = Segment::sign(&context, &run.keys, own.gradient, counts, bytes, closed);
         (own.signed_len, own.closed) = (segment.bytes.len(), closed);
+        own.signed_rounds = segment.counts.len();
         Some((origin, segment))
     }
 
@@ -166,6 +172,7 @@ impl Training {
             counts: segment.counts.clone(),
             bytes: segment.bytes.clone(),
             signed_len: segment.bytes.len(),
+            signed_rounds: segment.counts.len(),
             closed: segment.closed,
         };
         let rounds = run.rules.rounds_of(height);

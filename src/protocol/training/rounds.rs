@@ -16,13 +16,16 @@ use crate::direction::Frames;
 use crate::id::{Height, Round};
 use crate::params::{Update, scaled};
 use crate::round::{
-    Candidates, GROWTH_ROUNDS, RoundUpdate, SlotOrder, Stride, Walked, by_slot, growth, level,
-    mean_update, round_update,
+    Candidates, GROWTH_ROUNDS, RoundUpdate, SlotOrder, Stride, Walks, growth, mean_update,
+    round_update,
 };
 use crate::selection::{RoundRecords, Rule};
 
 /// The smallest part of a round's slots that stands for all of them. With fewer, updates are shorter.
 const FILLED_MIN: f64 = 0.25;
+
+/// With more members, one of them changes a round so little that it is not worth reading all records again.
+const MANY_MEMBERS: usize = 256;
 
 /// The state of rounds, and what was applied of them.
 #[derive(Debug, Default)]
@@ -40,6 +43,8 @@ pub(super) struct Rounds {
     settled: u64,
     /// Rounds whose coefficients may have changed since they were applied.
     pub(super) dirty: BTreeSet<u64>,
+    /// Number of members' records that came after each round was closed, in a large run.
+    late: BTreeMap<u64, usize>,
     /// The first round that the trailing model does not include. `None` if there is no such model.
     pub(super) trailing: Option<u64>,
     /// A number of certified heights whose model the caller already has, and the digest chain after them. Until they
@@ -106,6 +111,7 @@ impl Rounds {
         self.applied =
             self.applied.split_off(&rules.first_round(height.saturating_sub(rules.revocable())));
         self.told = self.told.split_off(&round);
+        self.late = self.late.split_off(&round);
         self.values = self.values.split_off(&round.saturating_sub(window));
     }
 
@@ -162,9 +168,9 @@ fn stride(rules: &Rules, round: u64, settings: &HeightSettings) -> Stride {
 }
 
 /// The decoded records of a round, with all walks scaled down to the usual size.
-fn levelled(records: &Records<'_>, within: usize) -> Vec<Walked> {
+fn levelled(records: &Records<'_>, within: usize) -> Walks {
     let mut walks = records.walks(within);
-    level(&mut walks);
+    walks.level();
     walks
 }
 
@@ -187,6 +193,19 @@ impl Training {
         if round < self.rounds.closed {
             self.rounds.dirty.insert(round);
         }
+    }
+
+    /// Notes records of one of `members` members. In a large run, a closed round changes only when many of them came late, or
+    /// when its height is decided.
+    pub(in crate::protocol) fn note_late(&mut self, round: u64, members: usize) {
+        if members > MANY_MEMBERS && round < self.rounds.closed {
+            let late = self.rounds.late.entry(round).or_default();
+            *late += 1;
+            if !late.is_multiple_of(members / 3) {
+                return;
+            }
+        }
+        self.note_changed(round);
     }
 
     /// Applies what changed in closed rounds.
@@ -283,7 +302,7 @@ impl Training {
         let settings = deciding.settings(run.rules.height_of(round))?;
         let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
         let (records, within) = self.records_of(run, deciding, round)?;
-        Some(by_slot(&slot_order, &levelled(&records, within)).into())
+        Some(levelled(&records, within).by_slot(&slot_order).into())
     }
 
     /// What the rounds of a height add to the model.

@@ -171,6 +171,13 @@ impl Training {
         }
         self.worker.due = None;
         match self.next_task(run, deciding, now, out) {
+            Ok(Job::Measure(walk)) if run.follows => {
+                // One byte shows that this member is there, so its vote does not lapse.
+                self.add_slopes(run, deciding, &walk, &[f64::NAN]);
+                self.worker.enter(walk.round.0 + 1);
+                (self.worker.due, self.worker.stalled) = (Some(now), None);
+                return true;
+            }
             Ok(Job::Measure(walk)) if self.is_overdue(run) => {
                 self.add_slopes(run, deciding, &walk, &vec![f64::NAN; walk.slots.len()]);
                 self.worker.due = Some(now);
@@ -237,7 +244,7 @@ impl Training {
             if self.claim_distance(run, deciding, height) {
                 return Ok(Job::Distance);
             }
-            let has_time = !self.is_overdue(run);
+            let has_time = !self.is_overdue(run) && !run.follows;
             if has_time && let Some(changes) = self.claim_validation(run, height) {
                 return Ok(Job::Validate(changes));
             }

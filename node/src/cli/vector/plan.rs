@@ -17,6 +17,7 @@ use rumormill_topology::{Topology, spectrum};
 
 use super::Work;
 use crate::cli::local_args::{AlgorithmName, LocalArgs, VectorArgs, shares_of};
+use crate::console::usage;
 use crate::storage::identity::Identity;
 
 /// Default number of gradients per node.
@@ -221,15 +222,15 @@ fn check(args: &LocalArgs, topology: &Topology) -> Result<()> {
         &args.vector;
     let name = args.algorithm.name();
     if args.run.inputs.program.is_some() {
-        crate::console::usage(format!(
+        return Err(usage(format!(
             "--algorithm {name} has only built-in models; with --program, use rumormill or justonebyte"
-        ))?;
+        )));
     }
     if args.run.inputs.weights.is_some() {
-        crate::console::usage(format!(
+        return Err(usage(format!(
             "--algorithm {name} needs exact gradients, but --weights is trained without gradients \
              here; use rumormill or justonebyte"
-        ))?;
+        )));
     }
     for (flag, value) in [
         ("--unit-ms", *unit_ms),
@@ -239,60 +240,58 @@ fn check(args: &LocalArgs, topology: &Topology) -> Result<()> {
         ("--seconds", args.run.seconds),
     ] {
         if value.is_some_and(|value| !(value > 0.0 && value.is_finite())) {
-            crate::console::usage(format!("{flag} must be a positive number"))?;
+            return Err(usage(format!("{flag} must be a positive number")));
         }
     }
     if unit_ms.is_some_and(|unit| !(1e-3..=1e9).contains(&unit)) || *exchange_factor > 1e3 {
-        crate::console::usage(
-            "--unit-ms must be between 0.001 and 1e9, --exchange-factor at most 1000".into(),
-        )?;
+        return Err(usage(
+            "--unit-ms must be between 0.001 and 1e9, --exchange-factor at most 1000",
+        ));
     }
     if args.run.decay_from.is_some() {
-        crate::console::usage(format!(
+        return Err(usage(format!(
             "--decay-from is for the steps of rounds; leave it out with --algorithm {name}"
-        ))?;
+        )));
     }
     if args.run.selection.is_some() {
-        crate::console::usage(format!(
+        return Err(usage(format!(
             "--selection is for record sets; leave it out with --algorithm {name}"
-        ))?;
+        )));
     }
     if let Some(folder) = args.vector.trace.as_ref().and_then(|path| path.parent())
         && !(folder.as_os_str().is_empty() || folder.is_dir())
     {
-        crate::console::usage(format!("--trace: there is no folder {}", folder.display()))?;
+        return Err(usage(format!("--trace: there is no folder {}", folder.display())));
     }
     if penalty.is_some_and(|penalty| !(0.0..f64::INFINITY).contains(&penalty)) {
-        crate::console::usage("--penalty must be 0 or a positive number".into())?;
+        return Err(usage("--penalty must be 0 or a positive number"));
     }
     if momentum.is_some_and(|momentum| !(0.0..1.0).contains(&momentum)) {
-        crate::console::usage("--momentum must be at least 0 and below 1".into())?;
+        return Err(usage("--momentum must be at least 0 and below 1"));
     }
     if !(1.0..=1e3).contains(margin) {
-        crate::console::usage("--margin must be between 1 and 1000".into())?;
+        return Err(usage("--margin must be between 1 and 1000"));
     }
     if args.run.rounds == Some(0) || args.run.batch == Some(0) {
-        crate::console::usage("--rounds and --batch must be at least 1".into())?;
+        return Err(usage("--rounds and --batch must be at least 1"));
     }
     if args.processes {
-        crate::console::usage(format!(
+        return Err(usage(format!(
             "--processes starts nodes of the record set; leave it out with --algorithm {name}"
-        ))?;
+        )));
     }
     if topology.edge_count() == 0 {
-        crate::console::usage(format!("--algorithm {name} needs at least two nodes"))?;
+        return Err(usage(format!("--algorithm {name} needs at least two nodes")));
     }
     let nodes = topology.node_count();
     let faulty = args.run.tolerate.map_or(0, usize::from);
     if args.algorithm == AlgorithmName::Monna && 2 * faulty >= nodes {
-        crate::console::usage(format!(
+        return Err(usage(format!(
             "--tolerate {faulty} of {nodes} nodes: fewer than half may be faulty"
-        ))?;
+        )));
     }
     if args.algorithm == AlgorithmName::Monna && topology.edge_count() != nodes * (nodes - 1) / 2 {
-        crate::console::usage(
-            "MoNNA needs every node to hear every other: use --family complete".into(),
-        )?;
+        return Err(usage("MoNNA needs every node to hear every other: use --family complete"));
     }
     Ok(())
 }

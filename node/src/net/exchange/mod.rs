@@ -35,6 +35,7 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId, StreamProtocol};
 
+use super::LinkStatus;
 pub(super) use frame::FRAME_LEN_LIMIT;
 pub use frame::FrameError;
 pub use handler::Garbage;
@@ -156,6 +157,8 @@ struct Peer {
     connections: Vec<Connection>,
     /// The connection that is the link, after `Up` was reported.
     link: Option<ConnectionId>,
+    bytes_sent: u64,
+    bytes_received: u64,
 }
 
 struct Connection {
@@ -207,6 +210,7 @@ impl Behaviour {
         match link.outbox.push(frame) {
             Ok(()) => {
                 self.counts.frames_out += 1;
+                self.peers.entry(*peer).and_modify(|peer| peer.bytes_sent += len as u64);
                 self.counts.frame_bytes_out += len as u64;
                 Ok(())
             }
@@ -236,6 +240,19 @@ impl Behaviour {
     /// Peers with a link.
     pub(super) fn links(&self) -> impl Iterator<Item = PeerId> {
         self.peers.iter().filter(|(_, peer)| peer.link.is_some()).map(|(id, _)| *id)
+    }
+
+    /// The link to a peer, without its round trip.
+    pub(super) fn status(&self, peer: &PeerId) -> Option<LinkStatus> {
+        let Peer { bytes_sent, bytes_received, .. } = *self.peers.get(peer)?;
+        let relayed = self.link(peer)?.shape.relayed;
+        Some(LinkStatus {
+            node: peer.to_string(),
+            relayed,
+            round_trip_ms: None,
+            bytes_sent,
+            bytes_received,
+        })
     }
 
     pub(super) fn is_linked(&self, peer: &PeerId) -> bool {
@@ -383,6 +400,7 @@ impl Behaviour {
         let Some(from) = self.connection_mut(&id, connection) else { return };
         if is_link && from.closing.is_none() {
             self.counts.frames_in += 1;
+            self.peers.entry(id).and_modify(|peer| peer.bytes_received += bytes.len() as u64);
             self.counts.frame_bytes_in += bytes.len() as u64;
             self.emit(Event::Frame { peer: id, bytes });
         } else {

@@ -116,7 +116,10 @@ impl Network {
             BehaviourEvent::RelayClient(relay::client::Event::ReservationReqAccepted {
                 relay_peer_id,
                 ..
-            }) => self.relays.on_accepted(&relay_peer_id),
+            }) => {
+                self.relays.on_accepted(&relay_peer_id);
+                self.redial.hurry(Instant::now());
+            }
             BehaviourEvent::AutonatClient(test) if test.result.is_err() => {
                 tracing::debug!(address = %test.tested_addr, "others do not reach this node there");
                 let mut confirmed = self.swarm.external_addresses();
@@ -239,7 +242,9 @@ impl Network {
             }
             let is_named = self.relays.is_named(&peer);
             // A relay in this node's own network is of no use to others.
-            if relays && (is_named || is_behind_router || reach(address) == Reach::Public) {
+            let is_useful = is_behind_router || reach(address) == Reach::Public;
+            // A visitor listens nowhere, and nobody is to call it back.
+            if relays && (is_named || (is_useful && !self.config.listen.is_empty())) {
                 let address = without_peer(address.clone());
                 self.relays.offer(peer, address, Instant::now());
             }
@@ -277,6 +282,9 @@ fn request_error(failure: OutboundFailure) -> RequestError {
         OutboundFailure::UnsupportedProtocols => RequestError::Unsupported,
         OutboundFailure::DialFailure => RequestError::NotConnected,
         OutboundFailure::ConnectionClosed => RequestError::NoAnswer("connection closed".into()),
+        OutboundFailure::Io(error) if error.kind() == std::io::ErrorKind::TimedOut => {
+            RequestError::TimedOut
+        }
         OutboundFailure::Io(error) => {
             match error.get_ref().and_then(|inner| inner.downcast_ref::<TooLong>()) {
                 Some(too_long) => RequestError::ResponseTooLong(*too_long),
