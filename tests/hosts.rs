@@ -243,10 +243,9 @@ fn hosts_find_each_other_and_a_cut_network_goes_on_where_the_majority_is() {
     wait_until("the majority goes on", || goes_to(went + 6));
     for (directory, stood) in minority.iter().zip(&stood) {
         assert!(*stood < went + 4, "a minority certified");
+        wait_until("it says what it waits for", || status(directory)["stalled"].is_string());
         let now = status(directory);
         assert_eq!(now["certified"], *stood, "a minority certified");
-        let why = now["stalled"].as_str().expect("it says what it waits for");
-        println!("minority: {why}");
     }
     network.cable("up");
     wait_until("the minority has caught up", || {
