@@ -394,6 +394,8 @@ impl<V> Decision<V> {
             return Heard::At(*slot as usize - 1);
         }
         *slot = place;
+        // Most decisions have a value, a quorum of votes, and a quorum of finals. Doubling would waste much in a large run.
+        self.said.reserve_exact((2 * quorum + 2).saturating_sub(self.said.len()));
         self.said.push(Said::Ballot(voter, ballot));
         let last = count.finals.iter().find(|(_, finals)| **finals >= quorum);
         if let (Some((&digest, _)), None) = (last, self.decided) {

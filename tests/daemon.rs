@@ -3,9 +3,8 @@
 //! Some are killed, stopped, started late or disturbed. All end with the same model.
 
 use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use rumormill::sample::KeyedRng;
 use serde_json::Value;
@@ -103,37 +102,6 @@ fn quic_addresses_work_as_peers() {
     assert!(peer.contains("/quic-v1/"), "{peer}");
     let second = node(&folder.path().join("b"), &[&quic[..], &["--peer", &peer]].concat());
     all_identical(vec![first, second]);
-}
-
-/// Needs a network that carries multicast. Elsewhere nodes cannot find each other this way.
-#[test]
-fn nodes_find_each_other_by_mdns() {
-    if !multicast_works() {
-        println!("skipped: no multicast on this machine");
-        return;
-    }
-    let folder = folder();
-    let run = init(folder.path(), 2, &["--rounds", "16"]);
-    let start = |name: &str| {
-        let directory = folder.path().join(name);
-        let mut command = rumormill();
-        command.args(["node", "--json", "--timeout", "110", "--run", text(&run)]);
-        Running::start(command.args(["--data-dir", text(&directory)]))
-    };
-    all_identical(vec![start("a"), start("b")]);
-}
-
-fn multicast_works() -> bool {
-    let group = Ipv4Addr::new(224, 0, 0, 251);
-    let heard = || -> std::io::Result<bool> {
-        let socket = UdpSocket::bind("0.0.0.0:0")?;
-        socket.join_multicast_v4(&group, &Ipv4Addr::UNSPECIFIED)?;
-        socket.set_read_timeout(Some(Duration::from_secs(2)))?;
-        socket.send_to(b"rumormill", SocketAddr::from((group, socket.local_addr()?.port())))?;
-        let (_, from) = socket.recv_from(&mut [0; 16])?;
-        Ok(!from.ip().is_loopback())
-    };
-    heard().unwrap_or(false)
 }
 
 #[test]

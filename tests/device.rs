@@ -60,7 +60,7 @@ impl Host {
             assert!(output.status.success(), "{compiler} refuses the kernels: {said}");
             return Some(Host { program, _folder: folder });
         }
-        println!("skipped: there is no compiler of C++ here (set CXX)");
+        println!("skipped: the package g++ is missing, and CXX names no other compiler");
         None
     }
 

@@ -42,7 +42,9 @@ impl Network {
         match build(&mut network) {
             Ok(()) => Some(network),
             Err(problem) => {
-                println!("skipped: no such network here ({problem})");
+                println!(
+                    "skipped: this needs root, and the packages iproute2 and nftables ({problem})"
+                );
                 None
             }
         }

@@ -295,7 +295,7 @@ fn a_card_and_a_processor_end_one_run_alike() {
     alone.extend(["--labels", "0:bad,1:good"]);
     let ended = run(&alone);
     if ended.stderr.contains("cannot be used") {
-        println!("skipped: {}", ended.stderr);
+        println!("not tested: the graphics card: {}", ended.stderr);
         return;
     }
     assert_eq!(ended.code, 0, "{ended:#?}");

@@ -74,7 +74,7 @@ fn in_browser(url: &str) {
         command.arg("--no-sandbox");
     }
     let Ok(output) = command.output() else {
-        println!("skipped: no Chromium here");
+        println!("skipped: the package chromium is missing");
         return;
     };
     let page = String::from_utf8_lossy(&output.stdout);

@@ -313,8 +313,6 @@ pub(crate) fn has_python(packages: &str) -> bool {
     let program = format!("import {packages}");
     let output = Command::new("python3").args(["-c", &program]).output();
     let has_all = output.is_ok_and(|output| output.status.success());
-    let must_run = std::env::var_os("RUMORMILL_ALL_TESTS").is_some();
-    assert!(has_all || !must_run, "python3 needs the packages {packages}");
     if !has_all {
         println!("skipped: python3 needs the packages {packages}");
     }

@@ -337,7 +337,7 @@ impl SmallDisk {
         match Command::new("mount").args(args).output() {
             Ok(output) if output.status.success() => Some(SmallDisk(path)),
             _ => {
-                println!("skipped: no file system may be mounted here");
+                println!("skipped: this needs root, and the package mount");
                 None
             }
         }

@@ -10,7 +10,7 @@
 
 use multiversion::multiversion;
 
-use rumormill::vector::monna::{average, nearest};
+use rumormill_rivals::monna::{average, nearest};
 
 /// The direction in which an attack moves away from the mean of the honest vectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

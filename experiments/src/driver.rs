@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rumormill::id::NodeId;
 use rumormill::time::Time;
-use rumormill::vector::peer::{Input, Output};
+use rumormill_rivals::peer::{Input, Output};
 
 use crate::link::{Agenda, LinkModel, Links};
 use crate::method::Member;

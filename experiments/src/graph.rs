@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rumormill::vector::dadao::Chi;
+use rumormill_rivals::dadao::Chi;
 use rumormill_topology::family::{Family, Parameters, generate};
 use rumormill_topology::{Topology, rate, spectrum};
 

@@ -5,9 +5,9 @@
 
 use rumormill::id::{Origin, RunId};
 use rumormill::time::Time;
-use rumormill::vector::acid;
-use rumormill::vector::dadao::{self, Constants};
-use rumormill::vector::onebyte::{self, Link, ScalarCodec, Stream};
+use rumormill_rivals::acid;
+use rumormill_rivals::dadao::{self, Constants};
+use rumormill_rivals::onebyte::{self, Link, ScalarCodec, Stream};
 
 use crate::event::Network;
 use crate::problem::Objective;
@@ -245,8 +245,8 @@ mod tests {
     use crate::event::{self, Clocks, End};
     use crate::graph::Graph;
     use crate::problem::LeastSquares;
-    use rumormill::vector::dadao::Rates;
-    use rumormill::vector::onebyte::TrackedLb8;
+    use rumormill_rivals::dadao::Rates;
+    use rumormill_rivals::onebyte::TrackedLb8;
     use rumormill_topology::family::Family;
 
     fn constants(problem: &LeastSquares, graph: &Graph, margin: f64) -> Constants {

@@ -4,7 +4,7 @@
 //! nodes see every honest node and send the same vector to all nodes. There are three schemes:
 //!
 //! - *MoNNA*: each honest node holds its own half step, those of `n − 2f − 1` random other honest nodes, and those of
-//!   all faulty nodes. It averages the `n − 2f` nearest. This is exactly [`rumormill::vector::monna`], but all
+//!   all faulty nodes. It averages the `n − 2f` nearest. This is exactly [`rumormill_rivals::monna`], but all
 //!   distances come from one [`Gram`] matrix per round instead of one pass each.
 //! - *Selection*: what the combined protocol does on agreed records, here on whole vectors. All nodes hold the same
 //!   model and see the same momenta. [`selected`] weighs them by size, trust and nearest-neighbor mixing. The model
@@ -20,8 +20,8 @@ use rand_chacha::rand_core::SeedableRng;
 use rumormill::data::Dataset;
 use rumormill::id::Origin;
 use rumormill::objective::{Mlp, Objective, Scratch, Split};
-use rumormill::vector::monna::{Config, Node, distance};
-use rumormill::vector::rule::Rule;
+use rumormill_rivals::monna::{Config, Node, distance};
+use rumormill_rivals::rule::Rule;
 
 use crate::attack::{self, Attack, Gram, combine};
 use crate::problem::{below, uniform};
@@ -568,7 +568,7 @@ fn cpu_seconds() -> f64 {
 mod tests {
     use super::*;
     use crate::problem::normal;
-    use rumormill::vector::monna::Received;
+    use rumormill_rivals::monna::Received;
 
     const SETUP: Setup =
         Setup { nodes: 11, faulty: 2, batch: 1, beta: 0.5, step: 1.0, span: 1, hidden: &[] };

@@ -131,7 +131,7 @@ mod tests {
         match fs::read_to_string(&path) {
             Ok(text) => Some(serde_json::from_str(&text).unwrap()),
             Err(error) => {
-                println!("skipped: {}: {error}", path.display());
+                println!("skipped: {} is not here: {error}", path.display());
                 None
             }
         }

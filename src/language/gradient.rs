@@ -7,8 +7,8 @@
 use candle_core::{Result, Tensor};
 use rayon::prelude::*;
 
-use super::model::backward::{Parts, Product};
 use super::op;
+use super::weights::backward::{Parts, Product};
 use rumormill::params::TensorSpec;
 
 /// Approximate number of values that one thread sums at a time: half of a core's cache.

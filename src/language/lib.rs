@@ -44,6 +44,7 @@ pub mod memory;
 
 mod adapter;
 mod batch;
+mod block;
 mod chat_template;
 mod classifier;
 mod config;
@@ -51,10 +52,8 @@ mod conversation;
 #[cfg(feature = "cuda")]
 mod cuda;
 mod data;
-mod decoder;
 mod device;
 mod embedding;
-mod encoder;
 mod export;
 mod folder;
 mod generate;
@@ -63,12 +62,11 @@ mod gradient;
 mod kernel;
 mod load;
 mod model;
-mod modernbert;
 mod norm;
 mod objective;
 mod op;
-mod opt;
 mod packed;
+mod recipe;
 mod reward;
 mod rotary;
 #[cfg(test)]

@@ -387,7 +387,7 @@ pub(super) fn exported_name(folder: &Folder, part: &str) -> String {
 fn entries(folder: &Folder, spec: &LanguageSpec, classes: usize, origin: &Origin) -> Vec<Entry> {
     let config = &folder.config;
     let mut entries = Vec::new();
-    for (name, shape) in model::tensors(config) {
+    for (name, shape) in crate::recipe::tensors(config) {
         let plain = format!("{}{name}", folder.prefix);
         let stored = folder.stored_name(&name).unwrap_or(plain);
         entries.push(Entry { name, source: Some(stored.clone()), stored, shape });
@@ -401,7 +401,7 @@ fn entries(folder: &Folder, spec: &LanguageSpec, classes: usize, origin: &Origin
     }
     if spec.lora > 0 {
         let rank = usize::from(spec.lora);
-        for name in model::adapted(config) {
+        for name in crate::recipe::adapted(config) {
             let matrix = entries.iter().find(|entry| entry.name == format!("{name}.weight"));
             let matrix = matrix.expect("adapters are for the model's own matrices");
             let (outputs, inputs) = (matrix.shape[0], matrix.shape[1]);

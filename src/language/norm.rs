@@ -1,4 +1,4 @@
-//! Layer normalization, forwards and backwards.
+//! Normalization of rows, forwards and backwards.
 
 use candle_core::{Result, Tensor};
 
@@ -6,48 +6,80 @@ use super::kernel;
 use super::op::{self, backward::change};
 use super::weights::{Weight, Weights, backward::Parts};
 
-/// A layer normalization.
+/// A layer normalization, or a division by the root mean square.
 pub(super) struct Norm {
     weight: Weight,
-    /// Zeros if the model has no bias here.
-    bias: Weight,
+    /// `None` for the root mean square. A layer normalization without a bias has zeros.
+    bias: Option<Weight>,
     epsilon: f32,
 }
 
 impl Norm {
-    pub(super) fn new(weights: &Weights<'_>, name: &str, epsilon: f32) -> Result<Norm> {
+    pub(super) fn new(
+        weights: &Weights<'_>,
+        name: &str,
+        epsilon: f32,
+        is_rms: bool,
+    ) -> Result<Norm> {
         let weight = weights.get(&format!("{name}.weight"));
         let bias = match weights.find(&format!("{name}.bias")) {
-            Some(bias) => bias,
-            None => Weight::fixed(weight.zeros_like()?),
+            None if !is_rms => Some(Weight::fixed(weight.zeros_like()?)),
+            bias => bias,
         };
         Ok(Norm { weight, bias, epsilon })
     }
 
-    /// Normalizes every row in place.
+    /// The same values, in rows of this normalization's width.
+    pub(super) fn rows(&self, x: &Tensor) -> Result<Tensor> {
+        x.reshape(((), self.weight.elem_count()))
+    }
+
+    /// Normalizes every row. `x` may be overwritten.
     pub(super) fn apply(&self, x: Tensor) -> Result<Tensor> {
-        op::layer_norm(x, &self.weight, &self.bias, self.epsilon)
+        match &self.bias {
+            Some(bias) => op::layer_norm(x, &self.weight, bias, self.epsilon),
+            None => op::rms_norm(&x, &self.weight, self.epsilon),
+        }
     }
 
     /// The normalized rows of `x`, which stays as it is.
-    pub(super) fn of(&self, x: &Tensor) -> Result<Tensor> {
-        self.apply(x.force_contiguous()?)
+    pub(super) fn normalized(&self, x: &Tensor) -> Result<Tensor> {
+        self.apply(if self.bias.is_some() { x.force_contiguous()? } else { x.clone() })
     }
 
     /// Whether the weight or the bias is trained.
     pub(super) fn is_trained(&self) -> bool {
-        self.weight.trained.is_some() || self.bias.trained.is_some()
+        self.bias.iter().chain([&self.weight]).any(|weight| weight.trained.is_some())
     }
 
-    /// Turns the inputs `x` into `dx`, given `dy` for the outputs.
-    pub(super) fn back(&self, x: Tensor, dy: &Tensor, parts: &mut Parts) -> Result<Tensor> {
+    /// `dx` for the inputs `x`, given `dy` for the outputs. `dy` may be overwritten.
+    pub(super) fn back(&self, x: &Tensor, dy: Tensor, parts: &mut Parts) -> Result<Tensor> {
+        if self.bias.is_some() {
+            return self.back_in_place(x.force_contiguous()?, &dy, parts);
+        }
+        let mut by_weight = vec![0.0; self.weight.elem_count()];
+        change(&dy, [x, &self.weight], |dy, [x, weight]| {
+            kernel::backward::rms_norm(x, dy, weight, self.epsilon, &mut by_weight);
+        })?;
+        parts.add_vector(&self.weight, by_weight);
+        Ok(dy)
+    }
+
+    /// As [`Norm::back`], but `x` may be overwritten, and `dy` stays.
+    pub(super) fn back_in_place(
+        &self,
+        x: Tensor,
+        dy: &Tensor,
+        parts: &mut Parts,
+    ) -> Result<Tensor> {
+        let Some(bias) = &self.bias else { return self.back(&x, dy.copy()?, parts) };
         let [mut by_weight, mut by_bias] = [(); 2].map(|()| vec![0.0; self.weight.elem_count()]);
         let slopes = [&mut by_weight[..], &mut by_bias[..]];
         change(&x, [dy, &self.weight], |x, [dy, weight]| {
             kernel::backward::layer_norm(x, dy, weight, self.epsilon, slopes);
         })?;
         parts.add_vector(&self.weight, by_weight);
-        parts.add_vector(&self.bias, by_bias);
+        parts.add_vector(bias, by_bias);
         Ok(x)
     }
 }

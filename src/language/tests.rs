@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::model;
 use super::objective::inspect::{outputs_of, tokens_of};
 use super::view::{Place, Source};
 use super::*;
@@ -125,7 +124,7 @@ type Named = Vec<(String, Vec<usize>, Vec<f32>)>;
 fn weights(config: &Value, prefix: &str) -> Named {
     let parsed = Config::parse(config.to_string().as_bytes()).unwrap();
     let mut rng = KeyedRng::from_seed("rumormill v1 test", 7, 0);
-    let tensors = model::tensors(&parsed).into_iter();
+    let tensors = crate::recipe::tensors(&parsed).into_iter();
     let drawn = tensors.map(|(name, shape)| {
         let offset = if name.contains("orm") && name.ends_with("weight") { 1.0 } else { 0.0 };
         let values = (0..shape.iter().product()).map(|_| offset + rng.symmetric(0.5)).collect();

@@ -156,33 +156,6 @@ impl TableRows {
     }
 }
 
-/// The shapes of a linear layer's tensors.
-pub(super) fn linear_shapes(
-    all: &mut Vec<(String, Vec<usize>)>,
-    name: String,
-    outputs: usize,
-    inputs: usize,
-    bias: bool,
-) {
-    if bias {
-        all.push((format!("{name}.bias"), vec![outputs]));
-    }
-    all.push((format!("{name}.weight"), vec![outputs, inputs]));
-}
-
-/// The shapes of a normalization's tensors.
-pub(super) fn norm_shapes(
-    all: &mut Vec<(String, Vec<usize>)>,
-    name: String,
-    width: usize,
-    bias: bool,
-) {
-    all.push((format!("{name}.weight"), vec![width]));
-    if bias {
-        all.push((format!("{name}.bias"), vec![width]));
-    }
-}
-
 /// A linear layer. Its tensors share memory with the weights.
 pub(super) struct Linear {
     /// Inputs × outputs.

@@ -18,7 +18,7 @@ use rumormill::message::{Frame, Part, Request, Response};
 use rumormill::protocol::{Config, Entry, Input, Output, Protocol};
 use rumormill::step::Distance;
 use rumormill::time::Time;
-use rumormill::vector::peer;
+use rumormill_rivals::peer;
 
 /// A decoder: its name, a check that runs it on bytes, and real encodings.
 pub struct Target {
@@ -415,7 +415,7 @@ fn packets(all: &[Vec<u8>], skip: usize) -> Vec<Vec<u8>> {
 }
 
 fn vector_peer(index: u64, monna: bool) -> peer::Peer {
-    use rumormill::vector::{acid, monna as rule};
+    use rumormill_rivals::{acid, monna as rule};
     let ids: Vec<NodeId> = (0..2).map(|i| Keys::simulated(i).id()).collect();
     let schedule = peer::Schedule::Linear { step: 0.1 };
     let algorithm = match monna {

@@ -157,28 +157,6 @@ impl Topology {
         }
     }
 
-    /// The same graph with `rates[k]` as the rate of edge `k`, in exchanges per second.
-    ///
-    /// # Errors
-    ///
-    /// If a rate is not finite and positive.
-    ///
-    /// # Panics
-    ///
-    /// If the number of rates is not the number of edges.
-    pub fn with_rates(&self, rates: &[f64]) -> Result<Self, TopologyError> {
-        assert_eq!(rates.len(), self.edges.len(), "one rate for every edge");
-        let mut rated = self.clone();
-        for (edge, &rate) in rated.edges.iter_mut().zip(rates) {
-            edge.rate = Some(rate);
-            check_attributes(self.name(edge.a), self.name(edge.b), edge.attributes())?;
-        }
-        for (weight, edge) in rated.graph.edge_weights_mut().zip(&rated.edges) {
-            *weight = edge.attributes();
-        }
-        Ok(rated)
-    }
-
     /// The underlying petgraph graph. Node weights are the names. Edge `k` is [`Topology::edges`]`[k]`.
     pub fn as_petgraph(&self) -> &UnGraph<String, Attributes> {
         &self.graph

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use rumormill::vector::peer::Output;
+use rumormill_rivals::peer::Output;
 
 use super::{Seat, add, read};
 

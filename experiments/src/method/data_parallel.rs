@@ -5,7 +5,7 @@
 //! ```
 
 use rumormill::time::Time;
-use rumormill::vector::peer::{Input, Output};
+use rumormill_rivals::peer::{Input, Output};
 
 use super::all_reduce::AllReduce;
 use super::{Member, Seat, add, ask};

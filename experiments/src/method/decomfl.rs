@@ -10,7 +10,7 @@
 //! A slope is a forward difference. So P slopes cost P + 1 forward passes.
 
 use rumormill::time::Time;
-use rumormill::vector::peer::{Input, Output};
+use rumormill_rivals::peer::{Input, Output};
 
 use super::{LOSS_PASSES, Member, Seat, add, ask, direction, read, slope};
 

@@ -10,7 +10,7 @@
 //! The inner steps are SGD. (The paper has AdamW for language models.)
 
 use rumormill::time::Time;
-use rumormill::vector::peer::{Input, Output};
+use rumormill_rivals::peer::{Input, Output};
 
 use super::all_reduce::AllReduce;
 use super::{LocalSteps, Member, Seat, add, ask};

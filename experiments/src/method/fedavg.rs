@@ -7,7 +7,7 @@
 //! ```
 
 use rumormill::time::Time;
-use rumormill::vector::peer::{Input, Output};
+use rumormill_rivals::peer::{Input, Output};
 
 use super::{LocalSteps, Member, Seat, add, ask, read};
 

@@ -8,7 +8,7 @@
 //! ```
 
 use rumormill::time::Time;
-use rumormill::vector::peer::{Input, Output};
+use rumormill_rivals::peer::{Input, Output};
 
 use super::{LocalSteps, Member, Seat, Trip, add, ask, read};
 

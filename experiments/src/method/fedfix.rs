@@ -10,7 +10,7 @@
 //! All nodes have equally important data here. Changes that took more than [`INTERVALS_MAX`] intervals are dropped.
 
 use rumormill::time::Time;
-use rumormill::vector::peer::{Input, Output};
+use rumormill_rivals::peer::{Input, Output};
 
 use super::{LocalSteps, Member, Seat, Trip, add, ask, read};
 

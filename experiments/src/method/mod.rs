@@ -21,8 +21,8 @@ pub mod seedflood;
 
 use rumormill::id::{NodeId, Origin, RunId};
 use rumormill::time::Time;
-use rumormill::vector::onebyte::{self, Stream};
-use rumormill::vector::peer::{Input, Output, Peer};
+use rumormill_rivals::onebyte::{self, Stream};
+use rumormill_rivals::peer::{Input, Output, Peer};
 
 /// One node of a method.
 pub trait Member {

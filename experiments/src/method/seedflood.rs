@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 
 use rumormill::time::Time;
-use rumormill::vector::peer::{Input, Output};
+use rumormill_rivals::peer::{Input, Output};
 
 use super::{LOSS_PASSES, Member, Seat, add, ask, direction, read, slope};
 

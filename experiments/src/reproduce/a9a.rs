@@ -15,9 +15,9 @@ use rumormill::data::shard::Shards;
 use rumormill::data::source::{Content, DataFormat};
 use rumormill::id::RunId;
 use rumormill::objective::Logistic;
-use rumormill::vector::acid;
-use rumormill::vector::dadao::{Constants, Rates};
-use rumormill::vector::onebyte::TrackedLb8;
+use rumormill_rivals::acid;
+use rumormill_rivals::dadao::{Constants, Rates};
+use rumormill_rivals::onebyte::TrackedLb8;
 use rumormill_topology::family::Family;
 
 use super::Report;

@@ -12,7 +12,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
 use rumormill::time::Time;
-use rumormill::vector::acid::{self, Constants};
+use rumormill_rivals::acid::{self, Constants};
 use rumormill_topology::family::Family;
 
 use super::{Report, mean, spread};

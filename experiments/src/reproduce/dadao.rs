@@ -14,8 +14,8 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
 use rumormill::id::RunId;
-use rumormill::vector::dadao::{Constants, Rates};
-use rumormill::vector::onebyte::{Exact, ScalarCodec, TrackedLb8};
+use rumormill_rivals::dadao::{Constants, Rates};
+use rumormill_rivals::onebyte::{Exact, ScalarCodec, TrackedLb8};
 use rumormill_topology::family::Family;
 
 use super::{Report, mean, spread_percent};

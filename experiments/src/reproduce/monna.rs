@@ -15,7 +15,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use rumormill::data::source::Content;
-use rumormill::vector::rule::{
+use rumormill_rivals::rule::{
     CenteredClipping, ClippedSum, GeometricMedian, Krum, Mean, Median, Nna, Nnm, Rule, TrimmedMean,
 };
 use rumormill_topology::family::{Family, Parameters, generate};

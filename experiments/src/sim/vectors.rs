@@ -18,9 +18,9 @@ use rumormill::keys::Keys;
 use rumormill::objective::{Objective, Scratch, Split};
 use rumormill::sample::KeyedRng;
 use rumormill::time::Time;
-use rumormill::vector::dadao::{self, Chi, Rates};
-use rumormill::vector::peer::{self, Peer, Precision, Schedule, Settings};
-use rumormill::vector::{acid, monna};
+use rumormill_rivals::dadao::{self, Chi, Rates};
+use rumormill_rivals::peer::{self, Peer, Precision, Schedule, Settings};
+use rumormill_rivals::{acid, monna};
 use rumormill_topology::{Topology, spectrum};
 
 use super::plan::Plan;

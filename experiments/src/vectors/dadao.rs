@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
 use rumormill::time::Time;
-use rumormill::vector::acid;
-use rumormill::vector::dadao::{self, Chi, Constants, Flow, Rates};
-use rumormill::vector::monna::distance;
+use rumormill_rivals::acid;
+use rumormill_rivals::dadao::{self, Chi, Constants, Flow, Rates};
+use rumormill_rivals::monna::distance;
 use rumormill_topology::family::Family;
 use serde::Deserialize;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
-use rumormill::vector::monna::{average, distance, nearest};
+use rumormill_rivals::monna::{average, distance, nearest};
 use serde::Deserialize;
 use serde_json::Value;
 

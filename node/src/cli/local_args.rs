@@ -7,7 +7,7 @@ use rumormill::fault::Fault;
 use rumormill::protocol::{CatchUp, Config, EdgeRate, GradientClock};
 use rumormill::slope::Gradient;
 use rumormill::time::Time;
-use rumormill::vector::peer::Precision;
+use rumormill_rivals::peer::Precision;
 use rumormill_topology::Topology;
 use rumormill_topology::family::{Family, Parameters, generate};
 use rumormill_topology::rate::{RateScheme, probabilities};

@@ -10,7 +10,7 @@ use rumormill::id::NodeId;
 use rumormill::objective::{Objective, Scratch};
 use rumormill::sample::KeyedRng;
 use rumormill::time::Time;
-use rumormill::vector::peer::{Event, Input, Output, Peer, Stats};
+use rumormill_rivals::peer::{Event, Input, Output, Peer, Stats};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, error, warn};
 

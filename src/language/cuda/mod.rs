@@ -131,7 +131,7 @@ pub(super) mod tests {
         match rumormill::objective::device::Device::Cuda(0).open() {
             Ok(device) => Some(device),
             Err(error) => {
-                println!("skipped: {error}");
+                println!("not tested: the graphics card: {error}");
                 None
             }
         }

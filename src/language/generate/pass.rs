@@ -12,7 +12,8 @@ use crate::LanguageError;
 use crate::config::{Config, Kind};
 use crate::folder::Folder;
 use crate::kernel;
-use crate::model::{self, ADAPTER_SCALE};
+use crate::model::ADAPTER_SCALE;
+use crate::recipe::{self, Recipe};
 use crate::rotary::{cosines_and_sines, frequencies};
 use rumormill::params::{End, State};
 
@@ -183,33 +184,34 @@ impl Decoder {
     /// Reads the weights of a folder.
     pub(super) fn new(folder: &Folder) -> Result<Decoder, LanguageError> {
         let config = folder.config.clone();
-        let Kind::Decoder { theta, ref stretch, tied, norms, window, .. } = config.kind else {
+        let Kind::Decoder { theta, ref stretch, tied, window, .. } = config.kind else {
             return Err(LanguageError::Task(format!(
                 "this program does not write texts with {} models; name one of Llama, Mistral or Qwen",
                 config.model_type
             )));
         };
-        let reader = Reader { folder, shapes: model::tensors(&config).into_iter().collect() };
+        let reader = Reader { folder, shapes: recipe::tensors(&config).into_iter().collect() };
+        let recipe @ Recipe { attention, feed_forward, .. } = Recipe::new(&config);
         let layer = |layer: usize| {
-            let name = |part: &str| format!("layers.{layer}.{part}");
+            let name = |part: &str| recipe.name(layer, part);
             let vector = |part: &str| reader.read(&name(&format!("{part}.weight")));
             let linear =
                 |parts: &[&str]| reader.linear(&parts.iter().map(|p| name(p)).collect::<Vec<_>>());
             Ok(Layer {
-                attention_norm: vector("input_layernorm")?,
-                inputs: linear(&["self_attn.q_proj", "self_attn.k_proj", "self_attn.v_proj"])?,
-                head_norms: match norms {
-                    true => Some([vector("self_attn.q_norm")?, vector("self_attn.k_norm")?]),
-                    false => None,
+                attention_norm: vector(attention.norm)?,
+                inputs: linear(attention.inputs)?,
+                head_norms: match recipe.head_norms {
+                    [queries, keys] => Some([vector(queries)?, vector(keys)?]),
+                    _ => None,
                 },
-                output: linear(&["self_attn.o_proj"])?,
-                norm: vector("post_attention_layernorm")?,
-                gates: linear(&["mlp.gate_proj", "mlp.up_proj"])?,
-                down: linear(&["mlp.down_proj"])?,
+                output: linear(&[attention.output])?,
+                norm: vector(feed_forward.norm)?,
+                gates: linear(feed_forward.inputs)?,
+                down: linear(&[feed_forward.output])?,
             })
         };
         Ok(Decoder {
-            words: reader.linear(&["embed_tokens".into()])?,
+            words: reader.linear(&[recipe.words.into()])?,
             output: (!tied).then(|| reader.linear(&["lm_head".into()])).transpose()?,
             layers: (0..config.layers).map(layer).collect::<Result<_, LanguageError>>()?,
             norm: reader.read("norm.weight")?,

@@ -12,14 +12,15 @@ use candle_core::{Result, Tensor};
 
 use super::heads::backward::LOGITS_MAX;
 use super::{LanguageModel, PASS_TOKENS, Pass, Rows};
+use crate::block::Trace;
 use crate::config::Config;
 use crate::gradient::Gradient;
 use crate::load::Core;
-use crate::model::backward::{Parts, Trace};
 use crate::model::{self, Batch, Half};
 use crate::op;
 use crate::spec::LanguageTask;
 use crate::view::{Source, View, frozen};
+use crate::weights::backward::Parts;
 use rumormill::objective::{Scratch, Split};
 use rumormill::params::TensorSpec;
 
@@ -175,7 +176,7 @@ impl LanguageModel {
             view.write_half(source, half)?;
             if Lowest::Half(half.place()) < lowest {
                 passes = self.spread(passes, |Pass { end, batch, x }| {
-                    let x = view.ends[end].model.half(half, &x, &batch)?;
+                    let x = view.ends[end].model.block(half).forward(&x, &batch)?;
                     Ok(Pass { end, batch, x })
                 })?;
                 continue;
@@ -185,10 +186,10 @@ impl LanguageModel {
                 let model = &view.ends[end].model;
                 let (y, trace) = match is_traced {
                     true => {
-                        let trace = model.trace(half, &x, &batch)?;
-                        (model.end(half, &x, &trace)?, Some(trace))
+                        let trace = model.block(half).trace(&x, &batch)?;
+                        (model.block(half).end(&x, &trace)?, Some(trace))
                     }
-                    false => (model.half(half, &x, &batch)?, None),
+                    false => (model.block(half).forward(&x, &batch)?, None),
                 };
                 Ok((Pass { end, batch, x: y }, Kept { x, trace }))
             })?;
@@ -223,9 +224,9 @@ impl LanguageModel {
                 let rest = waiting.split_off(rayon::current_num_threads().min(waiting.len()));
                 let some = std::mem::replace(&mut waiting, rest);
                 let given = self.spread(some, |((Kept { x, trace }, dy), batch)| {
-                    let trace = trace.map_or_else(|| model.trace(half, &x, batch), Ok)?;
+                    let trace = trace.map_or_else(|| model.block(half).trace(&x, batch), Ok)?;
                     let mut parts = Parts::default();
-                    let dx = model.back(half, (&x, trace, &dy), batch, deeper, &mut parts)?;
+                    let dx = model.block(half).back(&x, trace, &dy, batch, deeper, &mut parts)?;
                     Ok((dx, parts))
                 })?;
                 let (slopes, parts): (Vec<_>, Vec<_>) = given.into_iter().unzip();

@@ -177,7 +177,7 @@ impl LanguageModel {
         for half in model::halves(first..layer) {
             view.write_half(source, half)?;
             passes = self.spread(passes, |Pass { end, batch, x }| {
-                let x = view.ends[end].model.half(half, &x, &batch)?;
+                let x = view.ends[end].model.block(half).forward(&x, &batch)?;
                 Ok(Pass { end, batch, x })
             })?;
         }

@@ -99,10 +99,10 @@ impl Linear {
 
 /// The backward pass of linear layers with the same inputs `x`. `slopes` holds those of each layer's outputs. Adds the
 /// gradient of the trained tensors to `parts`. Returns the slopes of `x` if something below is trained (`deeper`).
-pub(crate) fn inputs_back<const N: usize>(
-    layers: [&Linear; N],
+pub(crate) fn inputs_back(
+    layers: &[Linear],
     x: &Tensor,
-    slopes: &[Tensor; N],
+    slopes: &[Tensor],
     deeper: bool,
     parts: &mut Parts,
 ) -> Result<Option<Tensor>> {
@@ -115,24 +115,4 @@ pub(crate) fn inputs_back<const N: usize>(
     let mut each = layers.iter().zip(slopes).map(|(linear, dy)| linear.slopes(dy));
     let first = each.next().transpose()?;
     first.map(|first| each.try_fold(first, |sum, dx| op::add(sum, &dx?))).transpose()
-}
-
-/// Values that half a layer computes in its forward pass and needs again in its backward pass.
-pub(crate) struct Trace(Vec<Tensor>);
-
-impl Trace {
-    pub(crate) fn new<const N: usize>(tensors: [Tensor; N]) -> Trace {
-        Trace(tensors.into())
-    }
-
-    /// The last values of the trace. The outputs of the half are computed from them.
-    pub(crate) fn last(&self) -> &Tensor {
-        self.0.last().expect("a trace has values")
-    }
-
-    /// # Panics
-    /// If the trace belongs to the other half.
-    pub(crate) fn into_tensors<const N: usize>(self) -> [Tensor; N] {
-        self.0.try_into().expect("a trace of this half")
-    }
 }

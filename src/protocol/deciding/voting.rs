@@ -197,7 +197,9 @@ impl Deciding {
     /// How long a view may take: twice as long as the one before. A vote and its answers need two round trips.
     fn view_patience(&self, run: &Run, view: View, at: Situation) -> Time {
         let usual = Time::from_secs_f64(4.0 * self.view_s.max(at.round_trip_s));
-        let first = Time(run.config.patience.0 / 2).max(usual);
+        // With hundreds of voters, a ballot passes more nodes before a quorum has heard it.
+        let hops = (self.state.voters().voting().len() / 128).max(2).ilog2();
+        let first = Time(run.config.patience.0 / 2 * u64::from(hops)).max(usual);
         Time(first.0.saturating_mul(1 << (view - 1).min(VIEW_GROWTH_MAX)))
     }
 

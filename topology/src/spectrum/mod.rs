@@ -101,16 +101,6 @@ fn check(topology: &Topology, weights: &[f64]) -> Result<(), SpectrumError> {
     }
 }
 
-/// DADAO's smallest total edge rate with uniform rates, in exchanges per unit of time. Each node computes one gradient
-/// per unit of time.
-///
-/// # Errors
-///
-/// As for [`uniform`].
-pub fn uniform_rate(topology: &Topology) -> Result<f64, SpectrumError> {
-    Ok(uniform(topology)?.rate_min())
-}
-
 /// The constants of A2CiD2.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Acid {

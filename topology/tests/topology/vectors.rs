@@ -16,7 +16,7 @@ fn vectors() -> Option<Value> {
     match std::fs::read_to_string(&path) {
         Ok(text) => Some(serde_json::from_str(&text).unwrap()),
         Err(error) => {
-            eprintln!("skipped: {}: {error}", path.display());
+            eprintln!("skipped: {} is not here: {error}", path.display());
             None
         }
     }

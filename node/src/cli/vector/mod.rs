@@ -15,7 +15,7 @@ use libp2p::Multiaddr;
 use plan::Plan;
 use rumormill::objective::{Objective, Scratch, Split};
 use rumormill::params::State;
-use rumormill::vector::peer::{FRAME_LEN_MAX, Peer};
+use rumormill_rivals::peer::{FRAME_LEN_MAX, Peer};
 use rumormill_topology::Topology;
 use tokio::sync::watch;
 
@@ -216,8 +216,8 @@ fn train_losses(objective: &dyn Objective, rows: &[u32], x: &[&[f64]]) -> Vec<f6
 /// The largest Euclidean distance between a vector of parameters and the mean of all.
 fn consensus_distance(x: &[&[f64]]) -> f64 {
     let mut mean = vec![0.0; x[0].len()];
-    rumormill::vector::monna::average(x.iter().copied(), &mut mean);
-    x.iter().map(|x| rumormill::vector::monna::distance(x, &mean)).fold(0.0, f64::max)
+    rumormill_rivals::monna::average(x.iter().copied(), &mut mean);
+    x.iter().map(|x| rumormill_rivals::monna::distance(x, &mean)).fold(0.0, f64::max)
 }
 
 fn summarize(args: &LocalArgs, plan: &Plan, outcomes: &[Outcome], seconds: f64) -> Summary {

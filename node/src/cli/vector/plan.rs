@@ -10,8 +10,8 @@ use rumormill::id::{NodeId, RunId};
 use rumormill::objective::{Objective, Scratch, build};
 use rumormill::sample::KeyedRng;
 use rumormill::time::Time;
-use rumormill::vector::peer::{Algorithm, Precision, Schedule, Settings};
-use rumormill::vector::{acid, dadao, monna};
+use rumormill_rivals::peer::{Algorithm, Precision, Schedule, Settings};
+use rumormill_rivals::{acid, dadao, monna};
 use rumormill_topology::rate::{RateScheme, probabilities};
 use rumormill_topology::{Topology, spectrum};
 

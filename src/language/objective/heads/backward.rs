@@ -8,9 +8,9 @@ use super::{LanguageModel, PROTOTYPE_SCALE, Rows, Targets, write_logits};
 use crate::gradient::Gradient;
 use crate::kernel;
 use crate::model::Table;
-use crate::model::backward::Parts;
 use crate::op::{self, backward::change};
 use crate::view::{Source, View};
+use crate::weights::backward::Parts;
 
 /// Maximum number of logits that a backward pass holds: 128 MB.
 pub(in super::super) const LOGITS_MAX: usize = 1 << 25;

@@ -4,7 +4,7 @@ use bincode::{Decode, Encode};
 use serde::Deserialize;
 
 use super::{Algorithm, Settings};
-use crate::codec::{self, DecodeError};
+use rumormill::codec::{self, DecodeError};
 
 /// Length of the longest frame, in bytes: two million numbers in `f64`.
 pub const FRAME_LEN_MAX: usize = 16 << 20;
@@ -32,7 +32,7 @@ impl Precision {
     }
 }
 
-crate::named!(Precision, "precision");
+rumormill::named!(Precision, "precision");
 
 /// Length of the longest frame of a run, in bytes.
 pub fn frame_len(settings: &Settings) -> usize {

@@ -32,9 +32,9 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::dadao;
-use crate::id::{Origin, RunId};
-use crate::lb8;
-use crate::time::Time;
+use rumormill::id::{Origin, RunId};
+use rumormill::lb8;
+use rumormill::time::Time;
 
 /// A code for a stream of scalars. Both ends of a link hold one copy per stream. Decoding the same symbols keeps the
 /// copies equal, so the scale can follow the stream without being sent.
@@ -280,7 +280,7 @@ impl<C: ScalarCodec> Track<C> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vector::dadao::{Chi, Constants, Rates};
+    use crate::dadao::{Chi, Constants, Rates};
 
     fn constants() -> Constants {
         let rates = Rates { chi: Chi { chi_1: 0.5, chi_2: 0.5 }, margin: 1.0 };

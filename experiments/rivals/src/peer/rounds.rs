@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 
 use super::frame::{Body, Frame};
 use super::{Event, Input, Output, PATIENCE, Precision, Schedule, Settings, SettingsError, Stats};
-use crate::id::{NodeId, Origin, RunId};
-use crate::manifest::PROTOCOL_VERSION;
-use crate::time::Time;
-use crate::vector::monna::{self, Received};
+use crate::monna::{self, Received};
+use rumormill::id::{NodeId, Origin, RunId};
+use rumormill::manifest::PROTOCOL_VERSION;
+use rumormill::time::Time;
 
 /// Maximum number of half steps that are kept per peer.
 const ROUNDS_AHEAD: usize = 4;

@@ -29,7 +29,7 @@
 
 use thiserror::Error;
 
-use crate::id::Origin;
+use rumormill::id::Origin;
 
 /// The configuration of a MoNNA node.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::frame::{Body, Frame};
 use super::*;
-use crate::keys::Keys;
-use crate::vector::dadao::{Chi, Constants, Rates};
+use crate::dadao::{Chi, Constants, Rates};
+use rumormill::keys::Keys;
 
 /// Each node's objective is `curvature/2 · |x − center|²`. All curvatures are 2, so the minimizer of the sum is the
 /// mean of the centers.
@@ -271,7 +271,7 @@ fn frames_that_the_algorithm_does_not_allow_change_nothing() {
         true => (0, 3),
         false => (3, 0),
     };
-    let hello = |run| Frame::Hello { version: crate::manifest::PROTOCOL_VERSION, run };
+    let hello = |run| Frame::Hello { version: rumormill::manifest::PROTOCOL_VERSION, run };
     let offer = |number, body| Frame::Offer { number, body };
     let cases = [
         (owner, hello([1; 32]).encode(), "takes part in run"),
@@ -309,7 +309,7 @@ fn arbitrary_bytes_neither_panic_nor_count_as_exchanges() {
     let (rate, constants) = cycle(4);
     let edges = edge_rates(4, false, rate);
     let mut network = Network::new(4, &edges, Algorithm::Dadao(constants), 5.0);
-    let mut rng = crate::sample::KeyedRng::from_seed("rumormill test frames", 1, 0);
+    let mut rng = rumormill::sample::KeyedRng::from_seed("rumormill test frames", 1, 0);
     let from = network.ids[1];
     for _ in 0..5_000 {
         let len = rng.index(40);

@@ -1,4 +1,4 @@
-//! One node of a vector algorithm as a value, in the style of [`Protocol`](crate::protocol). Inputs and the time go in,
+//! One node of a vector algorithm as a value, in the style of [`Protocol`](rumormill::protocol). Inputs and the time go in,
 //! outputs come out. The daemon adds sockets, a clock and gradients.
 //!
 //! - [`pairwise`]: DADAO, one-byte DADAO, A2CiD2 and plain gossip. Each node has a gradient clock, and each edge has a
@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 pub use frame::{FRAME_LEN_MAX, Precision, frame_len};
 
 use super::{acid, dadao, monna};
-use crate::id::{NodeId, RunId};
-use crate::time::Time;
+use rumormill::id::{NodeId, RunId};
+use rumormill::time::Time;
 
 /// How the step size changes over a run.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -25,7 +25,7 @@
 use thiserror::Error;
 
 use super::dadao::Chi;
-use crate::time::Time;
+use rumormill::time::Time;
 
 /// A2CiD2's three constants.
 #[derive(Clone, Copy, Debug, PartialEq)]

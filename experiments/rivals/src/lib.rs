@@ -8,7 +8,7 @@
 //! - [`peer`]: a node that runs one of these algorithms over links, as the daemon does.
 //!
 //! Each algorithm is the state machine of one node. The caller passes in the time, gradients and what a neighbor sent.
-//! The state changes, and the caller reads out what to send. Time is [`Time`](crate::time::Time): one second stands for
+//! The state changes, and the caller reads out what to send. Time is [`Time`](rumormill::time::Time): one second stands for
 //! the expected interval of one node's gradient clock. A caller with another unit converts its times first. Nothing
 //! here draws random numbers, sends or waits.
 

@@ -37,7 +37,7 @@
 
 use thiserror::Error;
 
-use crate::time::Time;
+use rumormill::time::Time;
 
 /// One node of DADAO: its six vectors of length `dim` and the time at which they hold.
 #[derive(Clone, Debug)]

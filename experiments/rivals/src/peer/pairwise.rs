@@ -27,12 +27,12 @@ use std::collections::BTreeMap;
 
 use super::frame::{Body, Frame};
 use super::{Algorithm, Event, Input, Output, PATIENCE, Precision, Schedule, Settings, Stats};
-use crate::clock::PoissonClock;
-use crate::id::{NodeId, Origin, RunId};
-use crate::manifest::PROTOCOL_VERSION;
-use crate::time::Time;
-use crate::vector::onebyte::{self, Stream, TrackedLb8};
-use crate::vector::{acid, dadao};
+use crate::onebyte::{self, Stream, TrackedLb8};
+use crate::{acid, dadao};
+use rumormill::clock::PoissonClock;
+use rumormill::id::{NodeId, Origin, RunId};
+use rumormill::manifest::PROTOCOL_VERSION;
+use rumormill::time::Time;
 
 /// Maximum number of an edge clock's events that are made up for when a link comes back.
 const BACKLOG_MAX: u32 = 4;
