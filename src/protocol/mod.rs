@@ -153,7 +153,12 @@ impl Protocol {
 
     /// Does everything that has become possible or due.
     fn step(&mut self, now: Time, out: &mut Vec<Output>) {
-        if self.times.rests_until.take_if(|until| *until <= now).is_some() {
+        if self
+            .times
+            .rests_until
+            .take_if(|until| *until <= now || self.deciding.has_leaving_voter())
+            .is_some()
+        {
             self.deciding.restart_view_clock();
             self.neighbors.hurry_all(now);
         }

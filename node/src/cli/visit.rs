@@ -98,14 +98,16 @@ pub(super) async fn visit(addresses: &[Multiaddr], needs_data: bool) -> Result<J
         }
         let (answer, peer) = match event {
             NetworkEvent::Connected { peer, .. } if attempts < ATTEMPTS_MAX => {
-                let question = wanted.last().map_or(Request::Manifest, Wanted::question);
-                asked = Some(network.request(peer, question.encode()));
+                asked = Some(network.request(peer, question(&wanted)));
                 continue;
             }
             NetworkEvent::Response { result: Ok(bytes), peer, .. } => {
                 (Response::decode(&bytes), peer)
             }
-            NetworkEvent::Response { result: Err(error), .. } => {
+            NetworkEvent::Response { result: Err(error), peer, .. } => {
+                if attempts < ATTEMPTS_MAX && network.is_connected(peer) {
+                    asked = Some(network.request(peer, question(&wanted)));
+                }
                 problem = error.to_string();
                 continue;
             }
@@ -172,6 +174,11 @@ pub(super) async fn visit(addresses: &[Multiaddr], needs_data: bool) -> Result<J
             }
         }
     }
+}
+
+/// The next request of a visit.
+fn question(wanted: &[Wanted]) -> Vec<u8> {
+    wanted.last().map_or(Request::Manifest, Wanted::question).encode()
 }
 
 impl Wanted {

@@ -212,7 +212,7 @@ const DOWNLOADS_MAX: usize = 4;
 const DOWNLOAD_WAIT: Duration = Duration::from_secs(600);
 
 /// A download that is this number of heights behind keeps nothing any more. Otherwise a peer could fill the disk.
-const BEHIND_MAX: u64 = 16_384;
+pub(super) const BEHIND_MAX: u64 = 16_384;
 
 impl Downloads {
     /// Notes a request for a model, at a node with this number of certified heights.

@@ -247,13 +247,10 @@ impl Daemon {
         }
         self.models.compacted_then = certified;
         let every = self.models.retain_heights.checked_next_multiple_of(MODEL_EVERY);
-        let drops = every.is_some_and(|every| every > 0 && settled % every == 0)
-            && self
-                .models
-                .downloads
-                .models(certified, Instant::now())
-                .iter()
-                .all(|model| *model >= settled);
+        let drops = every.is_some_and(|every| every > 0 && settled % every == 0);
+        let fetched = self.models.downloads.models(certified, Instant::now());
+        let spared =
+            if fetched.iter().any(|model| *model < settled) { fetch::BEHIND_MAX } else { 0 };
         let height = Height(settled);
         let base = self.models.checkpoints.as_ref().filter(|_| drops);
         let base = base.and_then(|of| {
@@ -261,7 +258,7 @@ impl Daemon {
         });
         let handovers = self.protocol.deciding().handovers(height);
         self.disk.run(move |store| {
-            let done = match base.filter(|_| settled > store.first()) {
+            let done = match base.filter(|_| settled > store.first() + spared) {
                 Some((directory, chain)) => {
                     drop_history(store, &directory, height, chain, handovers)
                 }

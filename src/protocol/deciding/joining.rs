@@ -2,7 +2,7 @@
 
 use super::super::run::Run;
 use super::Deciding;
-use crate::height::{CONTROLS_MAX, Control};
+use crate::height::{CONTROLS_MAX, Control, ControlKey};
 use crate::id::{Height, NodeId};
 use crate::manifest::Admission;
 
@@ -66,16 +66,27 @@ impl Deciding {
         true
     }
 
+    /// Whether this node or another one waits to give up its vote.
+    pub(in crate::protocol) fn has_leaving_voter(&self) -> bool {
+        let mut wishes = self.open().filter_map(|height| self.controls(height)).flatten();
+        self.wishes.leaves.is_some() || wishes.any(|(key, _)| matches!(key, ControlKey::Leave(_)))
+    }
+
     /// Asks to become a member, in the next height that is not being decided on yet.
     pub(in crate::protocol) fn wish_to_join(&mut self, run: &Run) {
         let rules = &run.rules;
         let height = self.certified() + 1;
         let is_member = self.origin(&run.me).is_some();
-        let may_ask = rules.manifest.admission != Admission::Closed && self.is_started();
+        let may_ask =
+            rules.manifest.admission != Admission::Closed && self.is_started() && !run.follows;
         if is_member || !may_ask || self.wishes.join_asked.is_some_and(|asked| asked >= height) {
             return;
         }
-        let guest = run.config.guest.as_ref();
+        // An open run takes a node with a spent ticket as a stranger.
+        let guest = run.config.guest.as_ref().filter(|guest| {
+            let used = self.state.voters().tickets().get(&guest.ticket.key);
+            rules.manifest.admission != Admission::Open || used < Some(&guest.ticket.uses)
+        });
         let invitation = guest.map(|guest| guest.invite(&rules.id, &run.me));
         let control = Control::join(&rules.era, Height(height), &run.keys, invitation);
         if let Some(state) = self.heights.get_mut(&height) {

@@ -67,12 +67,15 @@ impl Neighbors {
             link.frames.send_full = false;
         }
         let me = own_origin(run, deciding);
-        let is_served = is_dense && stage != Stage::Open && link.is_served_by_another();
+        let asks_another = is_dense && link.news.heard.wish == Wish::Nothing;
+        let withholds = stage != Stage::Open && link.withholds(asks_another || run.follows);
+        let fetches_history =
+            link.history.certified.saturating_add(OPEN_HEIGHTS) < deciding.certified();
         let (mut segments, mut used) = (Vec::new(), 0);
         for height in window(deciding, link.history.certified) {
-            if stage != Stage::Open {
-                // A follower passes on only what others have failed to.
-                let passes_on = !is_served && (!run.follows || deciding.is_complete(height));
+            if stage != Stage::Open && !fetches_history {
+                // A follower passes on what the decision needs.
+                let passes_on = !withholds || (!asks_another && deciding.is_complete(height));
                 let is_sent = |origin| passes_on || Some(origin) == me;
                 add_segments(deciding, height, link, is_sent, &mut used, &mut segments);
             }

@@ -172,9 +172,7 @@ impl Training {
         self.worker.due = None;
         match self.next_task(run, deciding, now, out) {
             Ok(Job::Measure(walk)) if run.follows => {
-                // One byte shows that this member is there, so its vote does not lapse.
-                self.add_slopes(run, deciding, &walk, &[f64::NAN]);
-                self.worker.enter(walk.round.0 + 1);
+                self.abstain(run, deciding, &walk);
                 (self.worker.due, self.worker.stalled) = (Some(now), None);
                 return true;
             }
@@ -209,6 +207,19 @@ impl Training {
         false
     }
 
+    /// Abstains from as many slots as the others still wait for. At least one byte shows that this member is there, so its
+    /// vote does not lapse.
+    fn abstain(&mut self, run: &Run, deciding: &Deciding, walk: &Walk) {
+        let settings = deciding.settings(run.rules.height_of(walk.round.0));
+        let quota =
+            settings.and_then(|settings| settings.quotas.get(deciding.origin(&run.me)?.index()));
+        let count = quota.map_or(1, |quota| (*quota as usize).max(1));
+        self.add_slopes(run, deciding, walk, &vec![f64::NAN; count]);
+        if self.worker.position >= count {
+            self.worker.enter(walk.round.0 + 1);
+        }
+    }
+
     /// The next piece of work. The error is what this node waits for, or `None` if it has nothing more to measure.
     fn next_task(
         &mut self,
@@ -241,7 +252,7 @@ impl Training {
                 let waits = "this node is no member yet: its wish to join is not certified";
                 return Err(Some(waits.into()));
             };
-            if self.claim_distance(run, deciding, height) {
+            if !run.follows && self.claim_distance(run, deciding, height) {
                 return Ok(Job::Distance);
             }
             let has_time = !self.is_overdue(run) && !run.follows;
