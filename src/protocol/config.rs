@@ -75,6 +75,9 @@ pub struct Config {
     /// How long a node that has certified the whole run waits for neighbors that have not. It waits equally long for
     /// members whose links were lost.
     pub linger: Time,
+    /// Minimum time after which an exchange without an answer counts as lost. A short time suits links that lose frames. On a
+    /// slow line, it would send each long frame several times.
+    pub answer_wait_min: Time,
 }
 
 impl Default for Config {
@@ -95,6 +98,7 @@ impl Default for Config {
             edge_shares: BTreeMap::new(),
             patience: Time::from_millis(1_500),
             linger: Time::from_millis(10_000),
+            answer_wait_min: Time::from_millis(500),
         }
     }
 }

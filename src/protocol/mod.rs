@@ -104,6 +104,7 @@ impl Protocol {
 
     /// Shares results with other nodes of this process. This changes nothing that the node does.
     pub fn set_cache(&mut self, cache: Cache) {
+        self.deciding.share_state(&cache);
         self.run.cache = Some(cache);
     }
 

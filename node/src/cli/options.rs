@@ -155,6 +155,9 @@ fn edge_share(text: &str) -> Result<(NodeId, f64), String> {
 /// when the first one connects again, which takes about a second, and longer on a busy machine.
 const QUARANTINE: Time = Time::from_millis(3_500);
 
+/// How long an exchange may take. Links lose no frames, and a full one needs 20 s at 100 kbit/s.
+const ANSWER_WAIT: Time = Time::from_millis(30_000);
+
 /// The protocol's settings.
 pub(super) fn protocol_config(
     args: &Options,
@@ -183,6 +186,7 @@ pub(super) fn protocol_config(
         edge_shares: args.edge_share.iter().copied().collect(),
         is_alone: args.alone,
         quarantine: QUARANTINE,
+        answer_wait_min: ANSWER_WAIT,
         ..Config::default()
     })
 }

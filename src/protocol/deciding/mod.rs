@@ -139,6 +139,15 @@ impl Deciding {
         deciding
     }
 
+    /// Holds the first state of the run once for all nodes of a process.
+    pub(super) fn share_state(&mut self, cache: &super::Cache) {
+        let mut store = cache.lock();
+        let first = store.first_state.get_or_insert_with(|| Arc::clone(&self.state));
+        if *first == self.state {
+            self.state = Arc::clone(first);
+        }
+    }
+
     /// Makes the states of the heights in which records are taken, and begins the next decision.
     fn open_heights(&mut self, rules: &Rules) {
         for height in self.open() {

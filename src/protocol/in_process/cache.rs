@@ -42,6 +42,7 @@ struct Dealt {
 #[derive(Debug, Default)]
 pub(in crate::protocol) struct Store {
     pub(in crate::protocol) segments: VerifiedSegments,
+    pub(in crate::protocol) first_state: Option<Arc<RunState>>,
     slot_orders: BTreeMap<u64, Vec<Dealt>>,
     /// Updates of certified rounds.
     updates: BTreeMap<u64, Keyed<Key, Arc<RoundUpdate>>>,

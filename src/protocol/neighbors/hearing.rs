@@ -107,7 +107,7 @@ impl Neighbors {
     /// Notes that the neighbor has answered an exchange. Returns whether the next one is to be opened at once.
     pub(in crate::protocol) fn answered(&mut self, from: NodeId, now: Time, is_first: bool) {
         let link = self.link_mut(from);
-        link.exchanges.timeouts.note_answer();
+
         if let Some(opened) = link.exchanges.opened.take() {
             link.exchanges.completed += 1;
             link.exchanges.answered_at = Some(link.exchanges.opened_at);

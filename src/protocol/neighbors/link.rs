@@ -12,9 +12,6 @@ use crate::time::Time;
 /// How long an exchange or a request may stay unanswered.
 const ANSWER_WAIT: Time = Time::from_millis(10_000);
 
-/// Minimum time for which an exchange may stay unanswered, even on a fast link.
-const ANSWER_WAIT_MIN: Time = Time::from_millis(500);
-
 /// How long this node does not ask a neighbor for a model after the neighbor had none.
 const DECLINED: Time = Time::from_millis(2_000);
 
@@ -52,33 +49,6 @@ pub(super) struct Exchanges {
     pub(super) answered_at: Option<u64>,
     /// Mean time from opening an exchange to its answer, in seconds.
     pub(super) round_trip_s: Option<f64>,
-    pub(super) timeouts: Timeouts,
-}
-
-/// Tells a slow line from one that loses frames. On a slow line, each timeout would send a long frame once more.
-#[derive(Default)]
-pub(super) struct Timeouts {
-    /// Number of exchanges without an answer, from the first timeout on.
-    unanswered: u32,
-    /// Whether all answers came after all.
-    were_needless: bool,
-}
-
-impl Timeouts {
-    fn note_timeout(&mut self) {
-        if std::mem::take(&mut self.were_needless) || self.unanswered == 0 {
-            self.unanswered = 1;
-        }
-    }
-
-    fn note_opened(&mut self) {
-        self.unanswered = self.unanswered.saturating_add(u32::from(self.unanswered > 0));
-    }
-
-    pub(super) fn note_answer(&mut self) {
-        self.were_needless |= self.unanswered == 1;
-        self.unanswered = self.unanswered.saturating_sub(1);
-    }
 }
 
 /// The numbers of frames. They show which frames were lost.
@@ -186,7 +156,6 @@ impl Link {
                 opened_at: 0,
                 answered_at: None,
                 round_trip_s: None,
-                timeouts: Timeouts::default(),
             },
             frames: Frames { send_full: true, ..Frames::default() },
             records: Records::default(),
@@ -202,9 +171,7 @@ impl Link {
     /// How long an exchange may stay unanswered. If it takes much longer than usual, frames were lost.
     pub(super) fn answer_wait(&self) -> Time {
         let usual = self.exchanges.round_trip_s.map(|usual| Time::from_secs_f64(16.0 * usual));
-        usual
-            .filter(|_| !self.exchanges.timeouts.were_needless)
-            .map_or(ANSWER_WAIT, |usual| usual.max(ANSWER_WAIT_MIN).min(ANSWER_WAIT))
+        usual.map_or(ANSWER_WAIT, |usual| usual.min(ANSWER_WAIT))
     }
 
     /// Whether the next frame leaves out other members' records, if the neighbor probably `has_source` for them. That source
@@ -239,18 +206,15 @@ impl Link {
     }
 
     /// Notes that the edge's clock has fired. Returns whether the next exchange can begin.
-    pub(super) fn fire(&mut self, now: Time) -> bool {
+    pub(super) fn fire(&mut self, wait_min: Time, now: Time) -> bool {
         self.exchanges.fired += 1;
         match self.exchanges.opened {
             // The last exchange is under way. This one follows right after it.
-            Some(opened) if now.since(opened) < self.answer_wait() => {
+            Some(opened) if now.since(opened) < self.answer_wait().max(wait_min) => {
                 self.exchanges.again = true;
                 return false;
             }
-            Some(_) => {
-                self.exchanges.timeouts.note_timeout();
-                self.lose_track();
-            }
+            Some(_) => self.lose_track(),
             None => {}
         }
         true
@@ -261,7 +225,6 @@ impl Link {
         self.exchanges.opened = Some(now);
         self.exchanges.opened_at = certified;
         self.exchanges.again = false;
-        self.exchanges.timeouts.note_opened();
     }
 
     /// A link to a neighbor that has greeted, and that claims `certified` heights. `answered` says whether it has
@@ -427,22 +390,4 @@ pub(super) fn lens_of(
         lens.resize(roster_len, 0);
     }
     lens
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_late_answer_makes_the_wait_longer_and_a_lost_one_does_not() {
-        for (answers, wait) in [(2, ANSWER_WAIT), (1, ANSWER_WAIT_MIN)] {
-            let mut link = Link::greeted(PoissonClock::new(&[0; 32], 0), 0, true);
-            link.exchanges.round_trip_s = Some(0.001);
-            link.open(0, Time::ZERO);
-            assert!(link.fire(ANSWER_WAIT_MIN));
-            link.open(0, ANSWER_WAIT_MIN);
-            (0..answers).for_each(|_| link.exchanges.timeouts.note_answer());
-            assert_eq!(link.answer_wait(), wait);
-        }
-    }
 }

@@ -184,7 +184,7 @@ impl Neighbors {
             self.send_frame(peer, &Frame::Start { present, founding: None }, out);
             return false;
         }
-        link.fire(now)
+        link.fire(run.config.answer_wait_min, now)
     }
 
     /// Tells neighbors on slow links at once what this node said in the decision. An exchange with them may be under

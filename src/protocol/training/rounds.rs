@@ -253,7 +253,12 @@ impl Training {
         {
             return Some(update);
         }
-        let update = Arc::new(self.derive_update(run, deciding, round)?);
+        let mut update = self.derive_update(run, deciding, round)?;
+        if run.cache.is_some() && known.is_none() && update.weights.len() > MANY_MEMBERS {
+            // Tentative weights are only for a daemon's status. Those of thousands of simulated nodes would fill the memory.
+            update.weights = Vec::new();
+        }
+        let update = Arc::new(update);
         if let Some((cache, key)) = known {
             cache.lock().remember_update(round, key, Arc::clone(&update));
         }
