@@ -28,7 +28,7 @@ use crate::cli::report::{Loss, NodeLine, Summary};
 use crate::cli::running::{AbortOnDrop, run_nodes};
 use crate::config::busy::busy;
 use crate::config::fault::{Lab, cast, sends_too_much};
-use crate::config::prepared::{Prepared, cores};
+use crate::config::prepared::{Prepared, cores, round_s};
 use crate::config::run_file::RunFile;
 use crate::console::{span, usage};
 use crate::daemon::Daemon;
@@ -335,6 +335,7 @@ async fn tasks(
             timeout: Some(Duration::from_secs_f64(args.timeout_s(prepared.expected_s(nodes)))),
             lab: fault.map(|fault| Lab { fault: Some(fault), ..lab.clone() }),
             follows_course: is_first_honest,
+            gradient_s: Some(round_s(&prepared.spec, prepared.walk_s, nodes)),
             course_files: match is_first_honest {
                 true => CourseFiles {
                     metrics: results.and_then(|results| {

@@ -41,7 +41,7 @@ pub(super) struct Loaded {
 }
 
 /// Seconds of a round with one step, if this many nodes share this machine. Exchanges take as long as short measurements.
-pub(super) fn round_s(spec: &ModelSpec, walk_s: f64, nodes: usize) -> f64 {
+pub(crate) fn round_s(spec: &ModelSpec, walk_s: f64, nodes: usize) -> f64 {
     let used = if spec.is_built_in() { cores().min(nodes) } else { cores() };
     (walk_s + walk_s.min(EXCHANGE_S)) * nodes as f64 / used.max(1) as f64
 }

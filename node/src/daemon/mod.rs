@@ -249,7 +249,7 @@ impl Daemon {
             },
             life: Life {
                 started: now,
-                speed: Speed::default(),
+                speed: Speed::new(setup.gradient_s),
                 timeout: setup.timeout,
                 stay: setup.stay,
                 stop,

@@ -130,6 +130,8 @@ pub struct Setup {
     pub follows_course: bool,
     /// Files for these measurements.
     pub course_files: CourseFiles,
+    /// About how long the run takes per gradient of a member, if that is known.
+    pub gradient_s: Option<f64>,
     /// What the node may send and write.
     pub limits: Limits,
     /// The data directory, where the node keeps its own addresses and those of others.
@@ -170,6 +172,7 @@ impl Setup {
             lab: None,
             follows_course: false,
             course_files: CourseFiles::default(),
+            gradient_s: None,
             limits: Limits::default(),
             directory: None,
             start_file: None,

@@ -51,7 +51,10 @@ impl Daemon {
             self.tracker.moved = Instant::now();
         }
         let done = self.gradients(self.protocol.training().round().0);
-        self.life.speed.note(self.protocol.stats().running.as_secs_f64(), done);
+        // The first point of the course holds the training up for long.
+        if self.course.as_ref().is_none_or(|course| !course.points.is_empty()) {
+            self.life.speed.note(self.protocol.stats().running.as_secs_f64(), done);
+        }
         self.tell_addresses();
         let progress = Progress {
             round: self.protocol.training().round().0,
