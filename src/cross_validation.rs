@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::data::Dataset;
-use crate::objective::{Mlp, ModelSpec, Objective, Scratch, TensorSpec};
+use crate::objective::{ModelSpec, Objective, Scratch, TableModel};
 use crate::sample::KeyedRng;
 
 /// Tables with fewer rows are small. They cannot spare rows for early stopping.
@@ -75,8 +75,8 @@ struct Trial {
 /// The best penalty for a model. `None` if there are too few rows, or if it would take too long.
 fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<Trial> {
     let rows = dataset.train.rows();
-    let model = Mlp::new(Arc::clone(dataset), hidden);
-    let parameters: usize = model.tensors().iter().map(TensorSpec::len).sum();
+    let model = TableModel::mlp(Arc::clone(dataset), hidden, 0.0);
+    let parameters: usize = model.dim();
     let folds = if rows < SMALL_TABLE { FOLDS } else { 1 };
     let work = parameters * rows.min(BATCH) * (STEPS[0] + STEPS[1] * (PENALTIES.len() - 1));
     // All candidates must be judged on the same rows.
@@ -91,7 +91,7 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
         let (unseen, seen) = order.split_at(fold_rows);
         let mut params: Vec<f64> = model.base(seed).into_iter().map(f64::from).collect();
         for (index, trial) in trials.iter_mut().enumerate() {
-            let penalized = model.clone().with_penalty(trial.l2);
+            let penalized = TableModel::mlp(Arc::clone(dataset), hidden, trial.l2);
             let rate = if hidden.is_empty() { 0.1 } else { 0.03 };
             adam(&penalized, &mut params, seen, STEPS[index.min(1)], rate);
             trial.loss += balanced_loss(&model, &params, unseen, &dataset.train.labels);
@@ -105,16 +105,16 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
 }
 
 /// The sum of the classes' mean losses over these rows. Numbers to predict are one class.
-fn balanced_loss(model: &Mlp, params: &[f64], rows: &[u32], labels: &[u16]) -> f64 {
+fn balanced_loss(model: &TableModel, params: &[f64], rows: &[u32], labels: &[u16]) -> f64 {
     let (mut rows, mut scratch) = (rows.to_vec(), Scratch::default());
     rows.sort_by_key(|row| labels[*row as usize]);
     let classes = rows.chunk_by(|a, b| labels[*a as usize] == labels[*b as usize]);
-    let narrow = || params.iter().map(|param| *param as f32).collect();
-    classes.map(|rows| model.squared_error(narrow(), rows, &mut scratch)).sum()
+    let narrow: Vec<f32> = params.iter().map(|param| *param as f32).collect();
+    classes.map(|rows| model.squared_error(&narrow, rows, &mut scratch)).sum()
 }
 
 /// Trains on these rows. The learning rate falls linearly to zero.
-fn adam(model: &Mlp, params: &mut [f64], rows: &[u32], steps: usize, rate: f64) {
+fn adam(model: &TableModel, params: &mut [f64], rows: &[u32], steps: usize, rate: f64) {
     const KEPT: [f64; 2] = [0.9, 0.99];
     let (mut scratch, mut slopes) = (Scratch::default(), vec![0.0; params.len()]);
     let mut moments = vec![[0.0_f64; 2]; params.len()];

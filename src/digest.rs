@@ -11,7 +11,8 @@ pub type SetDigest = [u8; 32];
 pub type ModelDigest = [u8; 32];
 
 /// The digest chain: `D_h = BLAKE3(D_{h−1} ‖ certified set ‖ coefficients)`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, derive_more::Display)]
+#[display("{}", hex::encode(_0))]
 pub struct ChainDigest(pub [u8; 32]);
 
 impl ChainDigest {
@@ -39,14 +40,6 @@ impl std::str::FromStr for ChainDigest {
     /// 64 hexadecimal digits.
     fn from_str(text: &str) -> Result<ChainDigest, String> {
         let wrong = || format!("'{}' is no digest of 64 hexadecimal digits", text.escape_debug());
-        let mut bytes = [0; 32];
-        hex::decode_to_slice(text, &mut bytes).map_err(|_| wrong())?;
-        Ok(ChainDigest(bytes))
-    }
-}
-
-impl std::fmt::Display for ChainDigest {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&hex::encode(self.0))
+        hex::FromHex::from_hex(text).map(ChainDigest).map_err(|_| wrong())
     }
 }

@@ -1,12 +1,13 @@
 //! Node identities, and the indices that must not be mixed up.
 
-use std::fmt;
-
 use bincode::{Decode, Encode};
+use derive_more::{Debug, Display};
 use serde::{Deserialize, Serialize};
 
 /// The identity of a run: the hash of its manifest. All shared random draws start from a value of this type.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, Debug, Display)]
+#[debug("{}", hex::encode(&_0[..RunId::SHORT]))]
+#[display("{}", hex::encode(_0))]
 pub struct RunId(pub [u8; 32]);
 
 impl RunId {
@@ -20,7 +21,9 @@ impl RunId {
 }
 
 /// A node: its Ed25519 public key.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, Debug, Display)]
+#[debug("{}", hex::encode(&_0[..RunId::SHORT]))]
+#[display("{}", hex::encode(_0))]
 pub struct NodeId(pub [u8; 32]);
 
 /// In files a node is 64 hexadecimal digits.
@@ -45,20 +48,11 @@ pub struct InvalidNodeId;
 impl std::str::FromStr for NodeId {
     type Err = InvalidNodeId;
     fn from_str(text: &str) -> Result<NodeId, InvalidNodeId> {
-        let digits = text.as_bytes();
-        let mut bytes = [0; 32];
-        if digits.len() != 64 {
-            return Err(InvalidNodeId);
-        }
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks(2)) {
-            let nibble = |digit: u8| char::from(digit).to_digit(16).ok_or(InvalidNodeId);
-            *byte = (nibble(pair[0])? * 16 + nibble(pair[1])?) as u8;
-        }
-        Ok(NodeId(bytes))
+        hex::FromHex::from_hex(text).map(NodeId).map_err(|_| InvalidNodeId)
     }
 }
 
-/// A member's position in the roster. Positions are given once and never reused.
+/// A member's position in the roster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Origin(pub u16);
 
@@ -84,33 +78,5 @@ impl Origin {
     /// The position as an index into per-member arrays.
     pub fn index(self) -> usize {
         usize::from(self.0)
-    }
-}
-
-fn hex(bytes: &[u8], f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-}
-
-impl fmt::Display for RunId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        hex(&self.0, f)
-    }
-}
-
-impl fmt::Debug for RunId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        hex(&self.0[..6], f)
-    }
-}
-
-impl fmt::Display for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        hex(&self.0, f)
-    }
-}
-
-impl fmt::Debug for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        hex(&self.0[..6], f)
     }
 }

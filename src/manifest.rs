@@ -3,6 +3,8 @@
 //! Its hash is the [`RunId`], which all signatures name. So two nodes with different manifests cannot mix their
 //! records. Numbers that influence the coefficients are integers or exact binary fractions.
 
+use std::collections::BTreeSet;
+
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
@@ -23,10 +25,7 @@ use crate::voters::VoteRule;
 /// ([`crate::roster`]).
 pub const PROTOCOL_VERSION: u16 = 18;
 
-/// The first version whose runs can end early.
-const STOPPING_VERSION: u16 = 17;
-
-/// The oldest version whose runs go on with this program.
+/// The version of release 0.1.0, whose runs go on. The versions between it and [`PROTOCOL_VERSION`] were never released.
 pub const OLDEST_VERSION: u16 = 15;
 
 /// Maximum number of steps that a member takes in a round.
@@ -109,7 +108,7 @@ pub enum Admission {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// Version of protocol and manifest: [`OLDEST_VERSION`] to [`PROTOCOL_VERSION`].
+    /// Version of protocol and manifest: [`OLDEST_VERSION`] or [`PROTOCOL_VERSION`].
     pub version: u16,
     /// A name for people, at most 64 bytes.
     pub name: String,
@@ -205,7 +204,17 @@ fn is_zero<T: From<u8> + PartialEq>(value: &T) -> bool {
     *value == T::from(0)
 }
 
-/// Encodes and decodes a manifest field by field. Between the first lists is the staleness, or both numbers of local steps in
+/// Returns the first of these fields that differs.
+macro_rules! first_difference {
+    ($ours:ident, $theirs:ident; $($field:ident)*) => {
+        $(if $ours.$field != $theirs.$field {
+            let [ours, theirs] = [$ours, $theirs].map(|run| shorten(format!("{:?}", run.$field)));
+            return Some(Difference { field: stringify!($field), ours, theirs });
+        })*
+    };
+}
+
+/// Encodes, decodes and compares a manifest field by field. Between the first lists is the staleness, or both numbers of local steps in
 /// one. What ends a run early is text behind the scales. So older programs can decode it, and say which version they would need.
 macro_rules! on_the_wire {
     ($($before:ident)*; $($between:ident)*; $($after:ident)*) => {
@@ -221,6 +230,18 @@ macro_rules! on_the_wire {
                 self.scales_and_limits().encode(encoder)?;
                 $(self.$after.encode(encoder)?;)*
                 Ok(())
+            }
+        }
+
+        impl Manifest {
+            /// The first field in which `theirs` differs. `None` if the manifests are equal.
+            pub fn difference(&self, theirs: &Manifest) -> Option<Difference> {
+                // The first ones are the causes of other differences.
+                first_difference! { self, theirs;
+                    version data data_hash model base_hash $($before)* validation_rows time_limit_ms
+                    staleness local_steps local_steps_max $($between)* scales $($after)*
+                }
+                None
             }
         }
 
@@ -290,6 +311,15 @@ pub struct ManifestError {
     pub field: &'static str,
     /// What is wrong and what would be right.
     pub problem: String,
+}
+
+/// Returns a [`ManifestError`] unless the condition holds.
+macro_rules! require {
+    ($condition:expr, $field:expr, $problem:literal) => {
+        if !$condition {
+            return Err(ManifestError { field: $field, problem: format!($problem) });
+        }
+    };
 }
 
 /// A field in which two manifests differ.
@@ -392,7 +422,7 @@ impl Manifest {
 
     /// Whether new members take the places of those that left.
     pub fn reuses_places(&self) -> bool {
-        self.version > STOPPING_VERSION
+        self.version > OLDEST_VERSION
     }
 
     /// Whether the run can end before its last round.
@@ -476,36 +506,54 @@ impl Manifest {
     /// # Errors
     /// The first field that is out of its range, with the range.
     pub fn check(&self) -> Result<(), ManifestError> {
-        let fail = |field, problem: String| Err(ManifestError { field, problem });
-        if !(OLDEST_VERSION..=PROTOCOL_VERSION).contains(&self.version) {
-            let older = self.version < OLDEST_VERSION;
-            let remedy = if older { "take the program that made it" } else { "update the program" };
-            return fail(
-                "version",
-                format!(
-                    "is {}, this program speaks versions {OLDEST_VERSION} to {PROTOCOL_VERSION}: {remedy}",
-                    self.version
-                ),
-            );
-        }
-        if self.version < STOPPING_VERSION && self.may_stop_early() {
-            return fail(
-                "version",
-                format!("must be {STOPPING_VERSION} for validation_rows and time_limit_ms"),
-            );
-        }
-        if self.name.is_empty() || self.name.len() > 64 {
-            return fail("name", "must have 1 to 64 bytes".into());
-        }
-        if self.model.len() > MODEL_LEN_MAX {
-            return fail(
-                "model",
-                format!("has {} bytes, at most {MODEL_LEN_MAX}", self.model.len()),
-            );
-        }
-        if self.data.len() > 256 || self.shards.len() > 64 {
-            return fail("data", "data or shards is longer than 256 bytes".into());
-        }
+        let Manifest { version, scale_exponent, selection, .. } = *self;
+        let is_older = version < PROTOCOL_VERSION;
+        let remedy = if is_older { "take the program that made it" } else { "update the program" };
+        require!(
+            [OLDEST_VERSION, PROTOCOL_VERSION].contains(&version),
+            "version",
+            "is {version}, this program speaks versions {OLDEST_VERSION} and {PROTOCOL_VERSION}: {remedy}"
+        );
+        require!(
+            !(is_older && self.may_stop_early()),
+            "version",
+            "must be {PROTOCOL_VERSION} for validation_rows and time_limit_ms"
+        );
+        require!((1..=64).contains(&self.name.len()), "name", "must have 1 to 64 bytes");
+        let len = self.model.len();
+        require!(len <= MODEL_LEN_MAX, "model", "has {len} bytes, at most {MODEL_LEN_MAX}");
+        require!(
+            self.data.len() <= 256 && self.shards.len() <= 64,
+            "data",
+            "data or shards is longer than 256 bytes"
+        );
+        self.check_sizes()?;
+        let least = 2 * self.common_slots();
+        require!(
+            self.slots_per_round >= least,
+            "selection",
+            "{selection} compares members along the slots that they share: have at least {least} slots a round, or a \
+             redundancy of 3"
+        );
+        require!(
+            (-60..=60).contains(&scale_exponent),
+            "scale_exponent",
+            "is {scale_exponent}, must be between -60 and 60"
+        );
+        require!(
+            self.scales.len() <= SCALES_LEN_MAX && self.scales.bytes().all(|b| b.is_ascii_digit()),
+            "scales",
+            "must be at most {SCALES_LEN_MAX} decimal digits"
+        );
+        require!(
+            self.audit_permille == 0 || self.data_mode == DataMode::Public,
+            "audit_permille",
+            "must be 0 with private data: no other node can repeat a measurement"
+        );
+        self.check_founders()
+    }
+
+    fn check_sizes(&self) -> Result<(), ManifestError> {
         let (staleness_max, steps_max) = match self.has_local_steps() {
             true => (1, LOCAL_STEPS_MAX),
             false => (64, 1),
@@ -531,165 +579,64 @@ impl Manifest {
             ("audit_permille", self.audit_permille.into(), 0, 1000),
         ];
         for (field, value, low, high) in ranges {
-            if !(low..=high).contains(&value) {
-                return fail(field, format!("is {value}, must be between {low} and {high}"));
-            }
+            require!(
+                (low..=high).contains(&value),
+                field,
+                "is {value}, must be between {low} and {high}"
+            );
         }
         let rows = u64::from(self.batch) * u64::from(self.local_steps_max);
-        if rows > ROWS_MAX {
-            return fail(
-                "batch",
-                format!("times local_steps_max is {rows}, must be at most {ROWS_MAX}"),
-            );
+        let segment = u64::from(self.slots_per_round) * u64::from(self.rounds_per_height);
+        let height = segment * u64::from(self.redundancy);
+        for (field, factors, value, most) in [
+            ("batch", "local_steps_max", rows, ROWS_MAX),
+            ("slots_per_round", "rounds_per_height", segment, SEGMENT_LEN_MAX),
+            ("redundancy", "slots_per_round times rounds_per_height", height, HEIGHT_LEN_MAX),
+        ] {
+            require!(value <= most, field, "times {factors} is {value}, must be at most {most}");
         }
-        let segment_len = u64::from(self.slots_per_round) * u64::from(self.rounds_per_height);
-        if segment_len > SEGMENT_LEN_MAX {
-            return fail(
-                "slots_per_round",
-                format!(
-                    "times rounds_per_height is {segment_len}, must be at most {SEGMENT_LEN_MAX}"
-                ),
-            );
-        }
-        let height_len = segment_len * u64::from(self.redundancy);
-        if height_len > HEIGHT_LEN_MAX {
-            return fail(
-                "redundancy",
-                format!(
-                    "times slots_per_round times rounds_per_height is {height_len}, must be at most {HEIGHT_LEN_MAX}"
-                ),
-            );
-        }
-        if self.slots_per_round < 2 * self.common_slots() {
-            return fail(
-                "selection",
-                format!(
-                    "{} compares members along the slots that they share: have at least {} slots a round, or a \
-                     redundancy of 3",
-                    self.selection,
-                    2 * self.common_slots()
-                ),
-            );
-        }
-        if !(-60..=60).contains(&self.scale_exponent) {
-            return fail(
-                "scale_exponent",
-                format!("is {}, must be between -60 and 60", self.scale_exponent),
-            );
-        }
-        if self.scales.len() > SCALES_LEN_MAX || !self.scales.bytes().all(|b| b.is_ascii_digit()) {
-            return fail("scales", format!("must be at most {SCALES_LEN_MAX} decimal digits"));
-        }
-        if self.audit_permille > 0 && self.data_mode == DataMode::Private {
-            return fail(
-                "audit_permille",
-                "must be 0 with private data: no other node can repeat a measurement".into(),
-            );
-        }
-        let names_founders = matches!(self.founders, Founders::Members(_));
-        if self.key.is_none() && (!names_founders || self.admission == Admission::Invited) {
-            return fail("key", "is missing: rumormill init makes one".into());
-        }
-        if self.admission == Admission::Closed && !names_founders {
-            return fail(
-                "admission",
-                "is closed, so founders must name the members: founders = { members = [\"NODE ID\", …] }".into(),
-            );
-        }
-        if self.admission == Admission::Invited && matches!(self.founders, Founders::Minimum(2..)) {
-            return fail(
-                "admission",
-                "is invited, so the run begins with one node: the others join with their tickets"
-                    .into(),
-            );
-        }
-        match &self.founders {
-            Founders::Minimum(0) => fail("founders", "minimum must be at least 1".into()),
-            Founders::Minimum(n) if usize::from(*n) > FOUNDERS_MAX => fail(
-                "founders",
-                format!("minimum is {n}, at most {FOUNDERS_MAX}; nodes beyond it join the run"),
-            ),
-            Founders::Members(members) => {
-                let mut sorted = members.clone();
-                sorted.sort();
-                sorted.dedup();
-                if members.is_empty() || members.len() > ROSTER_LEN_MAX {
-                    fail("founders", format!("must name 1 to {ROSTER_LEN_MAX} members"))
-                } else if sorted.len() != members.len() {
-                    fail("founders", "names a member twice".into())
-                } else {
-                    self.check_faulty(members.len())
-                }
+        Ok(())
+    }
+
+    fn check_founders(&self) -> Result<(), ManifestError> {
+        let is_invited = self.admission == Admission::Invited;
+        let needs_key = is_invited || matches!(self.founders, Founders::Minimum(_));
+        require!(self.key.is_some() || !needs_key, "key", "is missing: rumormill init makes one");
+        let len = match self.founders {
+            Founders::Minimum(n) => {
+                require!(
+                    self.admission != Admission::Closed,
+                    "admission",
+                    "is closed, so founders must name the members: founders = {{ members = [\"NODE ID\", …] }}"
+                );
+                require!(
+                    !is_invited || n < 2,
+                    "admission",
+                    "is invited, so the run begins with one node: the others join with their tickets"
+                );
+                require!(n > 0, "founders", "minimum must be at least 1");
+                require!(
+                    usize::from(n) <= FOUNDERS_MAX,
+                    "founders",
+                    "minimum is {n}, at most {FOUNDERS_MAX}; nodes beyond it join the run"
+                );
+                n.into()
             }
-            Founders::Minimum(n) => self.check_faulty(usize::from(*n)),
-        }
-    }
-
-    fn check_faulty(&self, roster_len: usize) -> Result<(), ManifestError> {
-        match self.faulty {
-            Some(f) if roster_len < 3 * usize::from(f) + 1 => Err(ManifestError {
-                field: "faulty",
-                problem: format!(
-                    "is {f}, but {roster_len} members tolerate at most {} (R ≥ 3f + 1)",
-                    roster_len.saturating_sub(1) / 3
-                ),
-            }),
-            _ => Ok(()),
-        }
-    }
-
-    /// The first field in which `theirs` differs. `None` if the manifests are equal.
-    pub fn difference(&self, theirs: &Manifest) -> Option<Difference> {
-        macro_rules! first_difference {
-            ($($field:ident),* $(,)?) => {
-                $(if self.$field != theirs.$field {
-                    return Some(Difference {
-                        field: stringify!($field),
-                        ours: shorten(format!("{:?}", self.$field)),
-                        theirs: shorten(format!("{:?}", theirs.$field)),
-                    });
-                })*
-            };
-        }
-        first_difference!(
-            version,
-            data,
-            data_hash,
-            model,
-            base_hash,
-            name,
-            seed,
-            data_mode,
-            shards,
-            rounds,
-            validation_rows,
-            time_limit_ms,
-            rounds_per_height,
-            slots_per_round,
-            redundancy,
-            staleness,
-            local_steps,
-            local_steps_max,
-            batch,
-            step_24,
-            step_auto,
-            decay_from_permille,
-            scale_exponent,
-            scales,
-            selection,
-            window,
-            beta_permille,
-            faulty,
-            founders,
-            key,
-            admission,
-            trial_s,
-            lapse_s,
-            lab,
-            audit_permille,
-            continues,
+            Founders::Members(ref members) => {
+                let (len, distinct) = (members.len(), BTreeSet::from_iter(members).len());
+                let fits = (1..=ROSTER_LEN_MAX).contains(&len);
+                require!(fits, "founders", "must name 1 to {ROSTER_LEN_MAX} members");
+                require!(distinct == len, "founders", "names a member twice");
+                len
+            }
+        };
+        let (f, most) = (self.faulty.map_or(0, usize::from), (len - 1) / 3);
+        require!(
+            f <= most,
+            "faulty",
+            "is {f}, but {len} members tolerate at most {most} (R ≥ 3f + 1)"
         );
-        None
+        Ok(())
     }
 }
 
@@ -778,5 +725,12 @@ mod tests {
         let manifest =
             Manifest { faulty: Some(2), founders: Founders::Minimum(6), ..Manifest::template() };
         assert_eq!(manifest.check().unwrap_err().field, "faulty");
+    }
+
+    #[test]
+    fn only_released_versions_are_accepted() {
+        let accepts =
+            |version: &u16| Manifest { version: *version, ..Manifest::template() }.check().is_ok();
+        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 18]);
     }
 }

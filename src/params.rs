@@ -389,6 +389,13 @@ impl State {
         }
     }
 
+    /// All parameters.
+    pub fn to_vec(&self) -> Vec<f32> {
+        let mut params = vec![0.0; self.layout().dim()];
+        self.write(None, &mut params);
+        params
+    }
+
     /// Writes the weights: `LSB · state`, rounded once to `f32`. At an end of a probe, `ε · direction` is added or
     /// subtracted, and the result is rounded once more.
     ///

@@ -22,7 +22,7 @@ use rumormill::id::{NodeId, Round, RunId, Slot};
 use rumormill::lb8;
 use rumormill::learner::{Learner, Task, slopes_along};
 use rumormill::manifest::{LocalSteps, Manifest};
-use rumormill::objective::{ModelSpec, Objective, Scratch, Split, build};
+use rumormill::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::params::{End, State, TensorSpec, Update, coefficient};
 use rumormill::protocol::{LocalPath, Walk};
 use rumormill::sample::{KeyedRng, minibatch};
@@ -256,9 +256,9 @@ fn gradients() {
     for (name, dataset) in [("784-pixel images", mnist), ("built-in digits", digits)] {
         for model in ["softmax", "mlp:32", "mlp:128"] {
             let spec: ModelSpec = model.parse().expect("a model");
-            let objective = build(&spec, dataset.clone()).expect("it fits");
-            gradient(&format!("{model} on {name}"), &*objective, dataset.train.rows());
-            local_steps(&format!("{model} on {name}"), Arc::from(objective), dataset.train.rows());
+            let objective = TableModel::new(&spec, dataset.clone()).expect("it fits");
+            gradient(&format!("{model} on {name}"), &objective, dataset.train.rows());
+            local_steps(&format!("{model} on {name}"), Arc::new(objective), dataset.train.rows());
         }
     }
 }

@@ -16,13 +16,16 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use rumormill::sample::KeyedRng;
 use rumormill::time::Time;
+use smart_default::SmartDefault;
 
 /// The properties of all links. Frames keep their order unless `reorder` is positive.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SmartDefault)]
 pub struct LinkModel {
     /// The shortest delay.
+    #[default(Time::from_millis(1))]
     pub latency: Time,
     /// An additional delay, drawn uniformly from 0 to this.
+    #[default(Time::from_millis(1))]
     pub jitter: Time,
     /// Standard deviation of the logarithm of a log-normal factor on the whole delay. The factor's median is 1.
     pub sigma: f64,
@@ -35,22 +38,8 @@ pub struct LinkModel {
     /// Probability that a packet is lost and sent again.
     pub packet_loss: f64,
     /// Bytes per second that a node can send to all other nodes together; infinity means no limit.
+    #[default(f64::INFINITY)]
     pub upload: f64,
-}
-
-impl Default for LinkModel {
-    fn default() -> LinkModel {
-        LinkModel {
-            latency: Time::from_millis(1),
-            jitter: Time::from_millis(1),
-            sigma: 0.0,
-            loss: 0.0,
-            duplication: 0.0,
-            reorder: 0.0,
-            packet_loss: 0.0,
-            upload: f64::INFINITY,
-        }
-    }
 }
 
 /// Payload of a TCP packet on Ethernet, in bytes.

@@ -7,7 +7,8 @@ use std::cell::RefCell;
 use nalgebra::{DMatrix, DVector};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
-use rumormill::objective::{self, Scratch};
+use rumormill::objective::{Scratch, TableModel};
+use rumormill_rivals::model::VectorModel;
 
 /// A sum of per-node objectives.
 pub trait Objective {
@@ -172,7 +173,7 @@ impl Logistic {
 /// `f_i` is the mean loss over shard `i` times `m_i n / m`. So the mean of the `f_i` is the mean loss over all `m`
 /// dealt rows, whatever the sizes `m_i` of the `n` shards.
 pub struct Sharded<'a> {
-    model: &'a dyn objective::Objective,
+    model: &'a TableModel,
     dim: usize,
     shards: Vec<Vec<u32>>,
     /// `m_i n / m`.
@@ -190,13 +191,13 @@ impl<'a> Sharded<'a> {
     /// # Panics
     /// If a shard is empty.
     pub fn new(
-        model: &'a dyn objective::Objective,
+        model: &'a TableModel,
         shards: Vec<Vec<u32>>,
         batch: Option<usize>,
         seed: u64,
     ) -> Sharded<'a> {
         assert!(shards.iter().all(|shard| !shard.is_empty()), "every node has rows");
-        let dim = model.tensors().iter().map(objective::TensorSpec::len).sum();
+        let dim = model.dim();
         let mean = shards.iter().map(Vec::len).sum::<usize>() as f64 / shards.len() as f64;
         let weights = shards.iter().map(|shard| shard.len() as f64 / mean).collect();
         let scratch = (Scratch::default(), ChaCha8Rng::seed_from_u64(seed), Vec::new());
@@ -210,10 +211,9 @@ impl<'a> Sharded<'a> {
 
     /// μ and L over all nodes; `None` if the model is not convex.
     pub fn curvature(&self) -> Option<(f64, f64)> {
-        let mut scratch = self.scratch.borrow_mut();
         let mut range = (f64::INFINITY, 0.0f64);
         for (shard, weight) in self.shards.iter().zip(&self.weights) {
-            let (mu, smoothness) = self.model.curvature(shard, &mut scratch.0)?;
+            let (mu, smoothness) = VectorModel::new(self.model).curvature(&[shard])?;
             range = (range.0.min(weight * mu), range.1.max(weight * smoothness));
         }
         Some(range)

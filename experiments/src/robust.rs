@@ -19,9 +19,9 @@ use rand_chacha::rand_core::SeedableRng;
 
 use rumormill::data::Dataset;
 use rumormill::id::Origin;
-use rumormill::objective::{Mlp, Objective, Scratch, Split};
+use rumormill::objective::{Objective, Scratch, Split, TableModel};
 use rumormill_rivals::monna::{Config, Node, distance};
-use rumormill_rivals::rule::Rule;
+use rumormill_rivals::rule::VectorRule;
 
 use crate::attack::{self, Attack, Gram, combine};
 use crate::problem::{below, uniform};
@@ -76,11 +76,9 @@ pub enum Scheme<'a> {
     /// A rule on the half steps of the neighbors; the last f nodes are the faulty ones.
     Rule {
         /// The rule. A node's own half step is the first of its list.
-        rule: &'a dyn Rule,
+        rule: VectorRule<'a>,
         /// The neighbors of each of the n nodes; `None` is the complete graph.
         graph: Option<&'a [Vec<usize>]>,
-        /// Whether the result depends on which vector of the list is the node's own.
-        own: bool,
     },
 }
 
@@ -99,8 +97,8 @@ pub struct Outcome {
 
 /// The data of a run, with a second set of labels for label flipping.
 pub struct Task {
-    model: Mlp,
-    flipped: Mlp,
+    model: TableModel,
+    flipped: TableModel,
     labels: Vec<u16>,
     classes: usize,
     hidden: &'static [usize],
@@ -115,8 +113,8 @@ impl Task {
         let mut flipped = dataset.clone();
         let last = (classes - 1) as u16;
         flipped.train.labels.iter_mut().for_each(|label| *label = last - *label);
-        let model = Mlp::new(dataset.into(), hidden);
-        let flipped = Mlp::new(flipped.into(), hidden);
+        let model = TableModel::mlp(dataset.into(), hidden, 0.0);
+        let flipped = TableModel::mlp(flipped.into(), hidden, 0.0);
         Task { model, flipped, labels, classes, hidden, features }
     }
 
@@ -265,16 +263,19 @@ impl<'a> Group<'a> {
     fn mix(&mut self, step: f64, scheme: Scheme<'_>) -> Result<()> {
         let half: Vec<&[f64]> = self.nodes.iter().map(Node::x).collect();
         let mean = attack::mean(&half);
+        let attack = || {
+            let direction = self.fault.direction(&half, &mean, &self.flipped, step);
+            let gram = Gram::new(&half, &direction, &mean);
+            let factor = self.fault.factor(|factor| gram.score(factor, self.setup.faulty));
+            (gram, factor, moved(&mean, &direction, factor))
+        };
         match scheme {
             Scheme::Average => {
                 self.nodes.iter_mut().for_each(|node| node.replace(&mean));
                 return Ok(());
             }
             Scheme::Monna => {
-                let direction = self.fault.direction(&half, &mean, &self.flipped, step);
-                let gram = Gram::new(&half, &direction, &mean);
-                let factor = self.fault.factor(|factor| gram.score(factor, self.setup.faulty));
-                let faulty = moved(&mean, &direction, factor);
+                let (gram, factor, faulty) = attack();
                 let weights: Vec<_> = (0..half.len())
                     .map(|node| {
                         let heard = heard(&mut self.rng, node, half.len(), self.setup);
@@ -290,12 +291,20 @@ impl<'a> Group<'a> {
                 // The momentum follows from the half step: m = (x − half)/step.
                 let zero = vec![0.0; mean.len()];
                 let center = attack::mean(&momenta);
-                let direction = self.fault.direction_of_momenta(
-                    &momenta,
-                    (&mean, &center),
-                    &self.flipped,
-                    step,
-                );
+                let direction = match self.fault {
+                    // Negates the momenta instead of the half steps, because the size alone would reveal negated half steps.
+                    Fault::SignFlip
+                    | Fault::Searched(Attack::Alie)
+                    | Fault::Adaptive(Attack::Alie)
+                    | Fault::Fixed(Attack::Alie, _) => {
+                        self.fault.direction(&momenta, &center, &[], step)
+                    }
+                    // A half step moved by `v` is a momentum moved by `−v/step`.
+                    _ => {
+                        let direction = self.fault.direction(&[], &mean, &self.flipped, step);
+                        direction.iter().map(|value| value / -step).collect()
+                    }
+                };
                 let gram = Gram::new(&momenta, &direction, &zero);
                 let products = |factor| with_copies(&gram, factor, self.setup);
                 let score =
@@ -323,12 +332,9 @@ impl<'a> Group<'a> {
                 let model = self.next[0].clone();
                 self.next.iter_mut().skip(1).for_each(|next| next.copy_from_slice(&model));
             }
-            Scheme::Rule { rule, graph, own } => {
-                let direction = self.fault.direction(&half, &mean, &self.flipped, step);
-                let gram = Gram::new(&half, &direction, &mean);
-                let factor = self.fault.factor(|factor| gram.score(factor, self.setup.faulty));
-                let faulty = moved(&mean, &direction, factor);
-                let shared = graph.is_none() && !own;
+            Scheme::Rule { rule, graph } => {
+                let (.., faulty) = attack();
+                let shared = graph.is_none() && !rule.is_centered();
                 for node in 0..half.len() {
                     if shared && node > 0 {
                         let (first, rest) = self.next.split_at_mut(1);
@@ -364,31 +370,6 @@ impl Fault {
             Fault::LabelFlip => flipped.iter().map(|value| -step * value).collect(),
             Fault::Searched(attack) | Fault::Adaptive(attack) | Fault::Fixed(attack, _) => {
                 attack.direction(half, mean)
-            }
-        }
-    }
-
-    /// The vector per unit of factor that is added to the mean of honest momenta, so that the same half step is sent.
-    ///
-    /// A half step moved by `v` is a momentum moved by `−v/step`. `half` and `center` are the means of half steps and
-    /// momenta.
-    fn direction_of_momenta(
-        self,
-        momenta: &[&[f64]],
-        (half, center): (&[f64], &[f64]),
-        flipped: &[f64],
-        step: f64,
-    ) -> Vec<f64> {
-        match self {
-            // Negates the momenta instead of the half steps, because the size alone would reveal negated half steps.
-            Fault::SignFlip => center.iter().map(|value| -2.0 * value).collect(),
-            Fault::Searched(Attack::Alie)
-            | Fault::Adaptive(Attack::Alie)
-            | Fault::Fixed(Attack::Alie, _) => Attack::Alie.direction(momenta, center),
-            _ => {
-                let mut direction = self.direction(&[], half, flipped, step);
-                direction.iter_mut().for_each(|value| *value /= -step);
-                direction
             }
         }
     }

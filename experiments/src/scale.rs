@@ -13,7 +13,7 @@ use rumormill::data::{Dataset, Raw, Scaling, Values};
 use rumormill::direction::different_slots;
 use rumormill::keys::Keys;
 use rumormill::manifest::{Founders, Manifest};
-use rumormill::objective::{Logistic, Objective, Scratch, Split};
+use rumormill::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::params::State;
 use rumormill::protocol::{Config, EdgeRate};
 use rumormill::sample::KeyedRng;
@@ -199,7 +199,8 @@ fn synthetic(seed: u64) -> Result<LearningTask> {
     };
     let (train, test) = (table(ROWS), table(ROWS));
     let dataset = Arc::new(Dataset::assemble("synthetic", train, Some(test))?);
-    let objective: Arc<dyn Objective> = Arc::new(Logistic::new(dataset, 0.0));
+    let model = TableModel::new(&ModelSpec::Logistic { l2: 0.0, bias: true }, dataset);
+    let objective: Arc<dyn Objective> = Arc::new(model.expect("the rows have two classes"));
     let base = State::from_base(objective.tensors(), objective.base(seed))?;
     Ok(LearningTask { objective, flipped: None, population: ROWS, base })
 }

@@ -326,7 +326,7 @@ impl Features {
     }
 
     /// The common offset of all features: the feature of a zero byte.
-    pub(crate) fn offset(&self) -> f32 {
+    pub fn offset(&self) -> f32 {
         match *self {
             Features::U8 { offset, .. } => offset,
             Features::F32(_) | Features::Text(_) => 0.0,

@@ -1,4 +1,4 @@
-//! Half a layer of any family, forwards and backwards.
+//! Half a layer of any family, forwards and backwards. Training and generation both use it.
 //!
 //! ```text
 //! y = x + output(mix(inputs(norm(x))))        or        y = norm(x + output(mix(inputs(x))))
@@ -19,8 +19,8 @@ use super::op::backward::{
 };
 use super::op::{self, Angles};
 use super::recipe::{Inner, Recipe};
-use super::weights::Linear;
 use super::weights::backward::{Parts, inputs_back};
+use super::weights::{Linear, Multiply, Weight};
 
 /// Half of a layer, with the index of the layer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,11 +40,11 @@ impl Half {
 }
 
 /// Half a layer over a set of weights.
-pub(super) struct Block {
+pub(super) struct Block<M = Weight> {
     pub(super) norm_before: Option<Norm>,
-    pub(super) inputs: Vec<Linear>,
+    pub(super) inputs: Vec<Linear<M>>,
     pub(super) mix: Mix,
-    pub(super) output: Linear,
+    pub(super) output: Linear<M>,
     pub(super) norm_after: Option<Norm>,
 }
 
@@ -63,6 +63,9 @@ pub(super) struct Attention {
     pub(super) angles: Option<Arc<Angles>>,
     pub(super) reach: Reach,
 }
+
+/// Takes queries, keys and values, keeps the keys and values, and attends to all that it has.
+pub(super) type Memory<'a> = &'a mut dyn FnMut([&Tensor; 3], Reach) -> Result<Tensor>;
 
 /// Values that a block computes in its forward pass and needs again in its backward pass.
 pub(crate) struct Trace {
@@ -86,11 +89,17 @@ impl Trace {
     }
 }
 
-impl Block {
-    pub(super) fn forward(&self, x: &Tensor, batch: &Batch) -> Result<Tensor> {
+impl<M: Multiply> Block<M> {
+    /// The outputs. With a `memory`, the tokens also attend to earlier tokens of their texts.
+    pub(super) fn forward(
+        &self,
+        x: &Tensor,
+        batch: &Batch,
+        memory: Option<Memory<'_>>,
+    ) -> Result<Tensor> {
         let read = self.read(x)?;
         let mixed = match &self.mix {
-            Mix::Attention(attention) => attention.forward(self.project(&read)?, batch)?.0,
+            Mix::Attention(attention) => attention.forward(self.project(&read)?, batch, memory)?.0,
             Mix::FeedForward(Inner::Plain(bend)) => self.inputs[0].apply_bent(&read, *bend)?,
             Mix::FeedForward(inner) => match (inner, self.project(&read)?) {
                 (Inner::SiluGated, [gate, up]) => op::silu_times(gate, &up)?,
@@ -101,11 +110,26 @@ impl Block {
         self.norm_after.iter().try_fold(sum, |sum, norm| norm.apply(sum))
     }
 
+    fn read(&self, x: &Tensor) -> Result<Tensor> {
+        self.norm_before.as_ref().map_or(Ok(x.clone()), |norm| norm.normalized(x))
+    }
+
+    /// The products of the input matrices. They share no memory, so each can be changed in place.
+    fn project<const N: usize>(&self, x: &Tensor) -> Result<[Tensor; N]> {
+        let products: Result<Vec<Tensor>> = match &self.inputs[..] {
+            [fused] => fused.apply(x)?.chunk(N, 1)?.iter().map(Tensor::force_contiguous).collect(),
+            inputs => inputs.iter().map(|linear| linear.apply(x)).collect(),
+        };
+        Ok(products?.try_into().expect("the recipe has one matrix, or one for each product"))
+    }
+}
+
+impl Block {
     /// Runs forward, up to the values that the backward pass needs.
     pub(super) fn trace(&self, x: &Tensor, batch: &Batch) -> Result<Trace> {
         let read = self.read(x)?;
         let (mixed, kept) = match &self.mix {
-            Mix::Attention(attention) => attention.forward(self.project(&read)?, batch)?,
+            Mix::Attention(attention) => attention.forward(self.project(&read)?, batch, None)?,
             Mix::FeedForward(Inner::Plain(bend)) => {
                 let [mixed, slope] = self.inputs[0].apply_bent_with_slope(&read, *bend)?;
                 (mixed, vec![slope])
@@ -179,24 +203,16 @@ impl Block {
         let dx = self.norm_before.iter().try_fold(d_read, |dy, norm| norm.back(x, dy, parts))?;
         op::add(dx, &d_sum).map(Some)
     }
-
-    fn read(&self, x: &Tensor) -> Result<Tensor> {
-        self.norm_before.as_ref().map_or(Ok(x.clone()), |norm| norm.normalized(x))
-    }
-
-    /// The products of the input matrices. They share no memory, so each can be changed in place.
-    fn project<const N: usize>(&self, x: &Tensor) -> Result<[Tensor; N]> {
-        let products: Result<Vec<Tensor>> = match &self.inputs[..] {
-            [fused] => fused.apply(x)?.chunk(N, 1)?.iter().map(Tensor::force_contiguous).collect(),
-            inputs => inputs.iter().map(|linear| linear.apply(x)).collect(),
-        };
-        Ok(products?.try_into().expect("the recipe has one matrix, or one for each product"))
-    }
 }
 
 impl Attention {
     /// The output of attention, and the queries, keys and values that it has read.
-    fn forward(&self, mut inputs: [Tensor; 3], batch: &Batch) -> Result<(Tensor, Vec<Tensor>)> {
+    fn forward(
+        &self,
+        mut inputs: [Tensor; 3],
+        batch: &Batch,
+        memory: Option<Memory<'_>>,
+    ) -> Result<(Tensor, Vec<Tensor>)> {
         for (norm, x) in self.head_norms.iter().zip(&mut inputs) {
             *x = norm.normalized(&norm.rows(x)?)?.reshape(x.shape())?;
         }
@@ -204,7 +220,11 @@ impl Attention {
             |x| self.angles.iter().try_fold(x, |x, angles| op::rotate(x, self.head, batch, angles));
         let [q, k, v] = inputs;
         let (q, k) = (rotated(q)?, rotated(k)?);
-        Ok((op::attention([&q, &k, &v], batch, self.head, self.reach)?, vec![q, k, v]))
+        let attended = match memory {
+            Some(memory) => memory([&q, &k, &v], self.reach),
+            None => op::attention([&q, &k, &v], batch, self.head, self.reach),
+        };
+        Ok((attended?, vec![q, k, v]))
     }
 
     /// The slopes of queries, keys and values, before their rotation.

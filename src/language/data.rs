@@ -7,6 +7,7 @@ use super::load::{Core, LanguageError};
 use super::tokenizer::Tokenizer;
 use crate::spec::LanguageTask;
 use rumormill::data::{Dataset, Features, Table};
+use rumormill::objective::Split;
 
 /// Maximum size of the kept hidden states, in bytes. States that do not fit are computed again.
 const CACHE_LEN_MAX: usize = 3 << 29;
@@ -120,6 +121,11 @@ pub(super) struct Texts {
 }
 
 impl Texts {
+    /// The training texts, or the held-out ones.
+    pub(super) fn split(&self, split: Split) -> &Tokens {
+        if split == Split::Train { &self.train } else { &self.test }
+    }
+
     pub(super) fn new(
         dataset: &Dataset,
         tokenizer: &Tokenizer,

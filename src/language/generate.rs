@@ -6,8 +6,11 @@
 //! A completion depends on the prompt, the settings, and its index in the batch, which selects its random numbers. It
 //! does not depend on the other texts. The same seed gives the same tokens on the same kind of processor.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
+
+use candle_core::Tensor;
 
 use super::adapter;
 use super::folder::Folder;
@@ -17,7 +20,7 @@ use rumormill::data::source::Look;
 use rumormill::params::{End, State};
 use rumormill::sample::KeyedRng;
 
-use self::pass::{Decoder, Seen};
+use self::pass::{Decoder, Reading};
 
 mod matrix;
 mod pass;
@@ -121,7 +124,7 @@ impl Generator {
     /// If the folder cannot be read, or if its adapters do not fit this model.
     pub fn adapt(&mut self, path: &Path, look: Look<'_>) -> Result<(), LanguageError> {
         for (name, matrices) in adapter::read(path, look)? {
-            if !self.decoder.adapt(&name, &matrices) {
+            if self.decoder.adapt(&name, &matrices).is_none() {
                 return Err(LanguageError::Task(format!(
                     "the adapter {name} in {} belongs to another model",
                     path.display()
@@ -160,16 +163,18 @@ impl Generator {
             .zip(0..)
             .map(|(prompt, index)| Text::new(&self.tokenizer, prompt, sampling, index))
             .collect();
-        let mut seen: Vec<Seen> = prompts.iter().map(|_| self.decoder.unread()).collect();
-        let mut hidden = self.read_prompts(prompts, &mut seen);
+        let longest = prompts.iter().map(Vec::len).max().unwrap_or(0);
+        let positions = longest.saturating_add(sampling.max_tokens).min(self.positions);
+        let mut reading = self.decoder.begin(prompts.len(), positions)?;
+        let mut hidden = read_prompts(prompts, &mut reading)?;
         let mut open: Vec<usize> = (0..prompts.len()).collect();
         if sampling.max_tokens == 0 {
             open.clear();
         }
         while !open.is_empty() {
-            let mut scores = self.decoder.scores(&hidden);
+            let mut scores = reading.scores(&hidden)?;
             let mut next = Vec::with_capacity(open.len());
-            for (&index, scores) in open.iter().zip(scores.chunks_exact_mut(self.vocabulary)) {
+            for (&index, scores) in open.iter().zip(&mut scores) {
                 let text = &mut texts[index];
                 let token = text.choose(scores, sampling);
                 if self.ends.contains(&token) {
@@ -198,7 +203,7 @@ impl Generator {
                     .iter()
                     .map(|(index, token)| (*index, std::slice::from_ref(token)))
                     .collect();
-                hidden = self.decoder.read(&rows, &mut seen);
+                hidden = reading.read(&rows)?;
             }
         }
         Ok(texts.into_iter().map(Text::finish).collect())
@@ -230,34 +235,29 @@ impl Generator {
         }
         Ok(())
     }
+}
 
-    /// Reads all prompts. Returns the last hidden state of each.
-    fn read_prompts(&self, prompts: &[Vec<u32>], seen: &mut [Seen]) -> Vec<f32> {
-        let mut hidden = vec![Vec::new(); prompts.len()];
-        let mut pass: Vec<(usize, &[u32])> = Vec::new();
-        let mut read = |pass: &mut Vec<(usize, &[u32])>| {
-            if !pass.is_empty() {
-                let last = self.decoder.read(pass, seen);
-                let width = last.len() / pass.len();
-                for (&(index, _), last) in pass.iter().zip(last.chunks_exact(width)) {
-                    hidden[index] = last.to_vec();
-                }
-                pass.clear();
-            }
-        };
-        for (index, prompt) in prompts.iter().enumerate() {
-            for tokens in prompt.chunks(PASS_TOKENS) {
-                let waiting: usize = pass.iter().map(|(_, tokens)| tokens.len()).sum();
-                // This also separates the pieces of one prompt, because all but the last fill a pass.
-                if waiting + tokens.len() > PASS_TOKENS {
-                    read(&mut pass);
-                }
-                pass.push((index, tokens));
+/// Reads all prompts. Returns the last hidden state of each.
+fn read_prompts(
+    prompts: &[Vec<u32>],
+    reading: &mut Reading<'_>,
+) -> candle_core::Result<Vec<Tensor>> {
+    let mut passes: Vec<Vec<(usize, &[u32])>> = Vec::new();
+    for (index, prompt) in prompts.iter().enumerate() {
+        for tokens in prompt.chunks(PASS_TOKENS) {
+            let waiting: usize = passes.last().into_iter().flatten().map(|text| text.1.len()).sum();
+            // This also separates the pieces of one prompt, because all but the last fill a pass.
+            match passes.last_mut() {
+                Some(pass) if waiting + tokens.len() <= PASS_TOKENS => pass.push((index, tokens)),
+                _ => passes.push(vec![(index, tokens)]),
             }
         }
-        read(&mut pass);
-        hidden.concat()
     }
+    let mut hidden = BTreeMap::new();
+    for pass in passes {
+        hidden.extend(pass.iter().map(|(index, _)| *index).zip(reading.read(&pass)?));
+    }
+    Ok(hidden.into_values().collect())
 }
 
 /// A completion that grows.

@@ -74,8 +74,7 @@ pub(super) struct Core {
     pub(super) tensors: Vec<TensorSpec>,
     /// The architecture's names of the same tensors.
     pub(super) trained: Vec<String>,
-    /// The start of each trained tensor among the flat parameters.
-    pub(super) offsets: Vec<usize>,
+
     /// The frozen tensors, except for those in `packed`.
     pub(super) fixed: BTreeMap<String, Tensor>,
     /// Frozen matrices that have fewer than 32 bits per value in their file. They stay like that in main memory.
@@ -138,7 +137,6 @@ impl Core {
         };
         let mut tensors = Vec::new();
         let mut trained = Vec::new();
-        let mut offsets = Vec::new();
         let (mut fixed, mut packed) = (BTreeMap::new(), BTreeMap::new());
         for entry in &entries {
             if let Some(source) = &entry.source {
@@ -163,7 +161,6 @@ impl Core {
                 if entry.name.ends_with(".lora_A.weight") {
                     adapters.push((base.len(), len, entry.shape[1]));
                 }
-                offsets.push(base.len());
                 values(&mut base)?;
                 tensors.push(TensorSpec::new(entry.stored, &entry.shape));
                 trained.push(entry.name);
@@ -228,7 +225,6 @@ impl Core {
             config,
             tensors,
             trained,
-            offsets,
             fixed,
             packed,
             base: Mutex::new(base),

@@ -32,32 +32,33 @@ pub(super) fn half_of(config: &Config, name: &str) -> Option<Half> {
 }
 
 /// A transformer over a set of weights.
-pub(super) struct Model {
+pub(super) struct Model<M = Weight> {
     embedding: Embedding,
     types: Option<Weight>,
     embedding_norm: Option<Norm>,
     /// The halves of all layers, in the order of a forward pass.
-    blocks: Vec<Block>,
+    blocks: Vec<Block<M>>,
     last_norm: Option<Norm>,
     output: Option<Table>,
 }
 
-impl Model {
-    /// `positions` is the length of the longest sequence that the model will read.
+impl<M> Model<M> {
+    /// `matrix` finds the matrices of the layers by name. `positions` is the length of the longest sequence that the model will read.
     pub(super) fn new(
         config: &Config,
         weights: &Weights<'_>,
+        matrix: impl Fn(&str) -> Option<M>,
         positions: usize,
         device: &Device,
-    ) -> Result<Model> {
+    ) -> Result<Model<M>> {
         let recipe = Recipe::new(config);
         let norm = |name: &str| Norm::new(weights, name, config.epsilon, recipe.has_rms_norms);
         let table = |name: &str| weights.table(&format!("{name}.weight"));
         let mut blocks = Vec::new();
         for (layer, (angles, reach)) in sights(config, positions, device)?.into_iter().enumerate() {
-            let linear = |part: &&str| weights.linear(&recipe.name(layer, part));
+            let linear = |part: &&str| weights.linear(&recipe.name(layer, part), &matrix);
             let norm = |part: &&str| norm(&recipe.name(layer, part));
-            let block = |names: HalfNames, has_norm: bool, mix| -> Result<Block> {
+            let block = |names: HalfNames, has_norm: bool, mix| -> Result<Block<M>> {
                 let mut norm_after = has_norm.then(|| norm(&names.norm)).transpose()?;
                 let norm_before = norm_after.take_if(|_| recipe.normalizes_first());
                 let inputs = names.inputs.iter().map(linear).collect();
@@ -116,7 +117,7 @@ impl Model {
     }
 
     /// Half a layer. It runs on the outputs of the previous half, or of the embedding.
-    pub(super) fn block(&self, half: Half) -> &Block {
+    pub(super) fn block(&self, half: Half) -> &Block<M> {
         &self.blocks[half.place()]
     }
 

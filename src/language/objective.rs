@@ -8,7 +8,6 @@ use super::data::{Texts, Tokens};
 use super::folder::Folder;
 use super::kernel;
 use super::load::{Core, LanguageError};
-use super::model;
 use super::view::{self, Source, View};
 use crate::spec::{LanguageSpec, LanguageTask};
 use rumormill::data::Dataset;
@@ -25,7 +24,7 @@ mod heads;
 pub(super) mod inspect;
 mod passes;
 
-use self::passes::{PASS_TOKENS, Pass, Rows};
+use self::passes::{PASS_TOKENS, Pass, Passes, Rows};
 
 /// Number of tokens in a forward pass of an evaluation: on the processor, and on a device.
 const EVALUATION_TOKENS: [usize; 2] = [1 << 11, 1 << 14];
@@ -159,132 +158,26 @@ impl LanguageModel {
         &batch[..fits.count().max(1)]
     }
 
-    fn with_view<T>(
+    /// Runs passes at the ends of a source.
+    fn with_passes<T>(
         &self,
+        source: Source<'_>,
         scratch: &mut Scratch,
-        f: impl FnOnce(&mut View) -> CandleResult<T>,
+        work: impl FnOnce(Passes<'_>) -> CandleResult<T>,
     ) -> T {
         let held = scratch.room.take::<View>().filter(|view| Arc::ptr_eq(&view.core, &self.core));
         let view = held.map_or_else(|| View::new(Arc::clone(&self.core)).map(Box::new), Ok);
         let result = view.and_then(|mut view| {
-            let result = f(&mut view);
+            view.begin(&source)?;
+            let result = work(Passes { core: &self.core, texts: &self.texts, view: &view, source });
             scratch.room.put(view);
             result
         });
         // Names and shapes were checked when the model was loaded. But a device may run out of memory or fail. Then
         // nothing can be measured.
         result.unwrap_or_else(|error| {
-            let error = error.to_string();
-            panic!("{}", error.lines().next().unwrap_or_default())
+            panic!("{}", error.to_string().lines().next().unwrap_or_default())
         })
-    }
-
-    fn tokens(&self, split: Split) -> &Tokens {
-        match split {
-            Split::Train => &self.texts.train,
-            Split::Test | Split::Glance => &self.texts.test,
-        }
-    }
-
-    fn rows<'a>(&'a self, split: Split, rows: &[u32]) -> Rows<'a> {
-        let tokens = self.tokens(split);
-        let first = match split {
-            Split::Train => 0,
-            Split::Test | Split::Glance => self.texts.train.sequences.len(),
-        };
-        let entry = |row: &u32| (self.core.depth > 0).then_some(first + *row as usize);
-        Rows {
-            sequences: rows.iter().map(|row| &*tokens.sequences[*row as usize]).collect(),
-            entries: rows.iter().map(entry).collect(),
-            weights: rows
-                .iter()
-                .filter_map(|row| tokens.weights.get(*row as usize))
-                .map(|of| &**of)
-                .collect(),
-            divisor: tokens.divisor,
-        }
-    }
-
-    /// Mean losses on rows of the training texts, at each end of a source. A source has at most two ends.
-    fn losses_at(
-        &self,
-        view: &mut View,
-        source: &Source<'_>,
-        batch: &[u32],
-    ) -> CandleResult<Vec<f64>> {
-        if source.ends() > view.ends.len() {
-            // A device holds the weights of only one end.
-            let ends = (0..source.ends()).map(|end| self.losses_at(view, &source.at(end), batch));
-            return Ok(ends.collect::<CandleResult<Vec<_>>>()?.concat());
-        }
-        view.begin(source)?;
-        let sums = self.measure(view, source, Split::Train, batch, &mut Confusion::default())?;
-        Ok(sums.into_iter().map(Sum::mean).collect())
-    }
-
-    /// Does the work of a probe except its two forward passes, so that this work can be measured. It writes the weights
-    /// at both ends. Of the tables, it writes the rows that the minibatch reads, but not those of the labels' words.
-    pub fn write_ends(
-        &self,
-        state: &State,
-        ends: &[Option<End<'_>>; 2],
-        batch: &[u32],
-        scratch: &mut Scratch,
-    ) {
-        let rows = self.rows(Split::Train, self.within_budget(batch));
-        self.with_view(scratch, |view| {
-            let both = Source::Ends(state, ends);
-            if view.ends.len() < both.ends() {
-                // A device writes all weights of an end at once, in `begin`.
-                (0..both.ends()).try_for_each(|end| view.begin(&both.at(end)))?;
-                return self.core.device.synchronize();
-            }
-            view.begin(&both)?;
-            if !rows.are_kept() {
-                self.write_rows(view, &both, both.ends(), &rows)?;
-            }
-            let mut halves = model::halves(0..self.core.config.layers);
-            halves.try_for_each(|half| view.write_half(&both, half))
-        });
-    }
-
-    /// Sums at each end of the source. The view must have begun with this source. A classifier's rows are added to `confusion`.
-    fn measure(
-        &self,
-        view: &View,
-        source: &Source<'_>,
-        split: Split,
-        rows: &[u32],
-        confusion: &mut Confusion,
-    ) -> CandleResult<Vec<Sum>> {
-        if self.core.spec.task.predicts() {
-            return self.predict(view, source, &self.rows(split, rows));
-        }
-        let labels = &self.tokens(split).labels;
-        let sum = |mut logits: Vec<f32>| {
-            let mut sum = Sum::default();
-            for (logits, &row) in logits.chunks_exact_mut(self.core.classes).zip(rows) {
-                confusion.add_outputs(labels[row as usize].into(), logits);
-                sum.add(kernel::cross_entropy(logits, labels[row as usize].into()), 1.0);
-            }
-            sum
-        };
-        Ok(self.logits(view, source, split, rows)?.into_iter().map(sum).collect())
-    }
-
-    /// The logits of all classes at each end, text by text. The model must be a classifier.
-    fn logits(
-        &self,
-        view: &View,
-        source: &Source<'_>,
-        split: Split,
-        rows: &[u32],
-    ) -> CandleResult<Vec<Vec<f32>>> {
-        let rows = self.rows(split, rows);
-        match self.core.config.is_decoder() {
-            true => self.answer(view, source, &rows),
-            false => self.classify(view, source, rows),
-        }
     }
 
     /// The probability of each class for each held-out text. The model must be a classifier.
@@ -292,13 +185,11 @@ impl LanguageModel {
     /// # Panics
     /// If the model predicts tokens, or if a device fails.
     pub fn probabilities(&self, state: &State) -> Vec<Vec<f32>> {
-        let (source, split) = (Source::Ends(state, &[None]), Split::Test);
         assert!(self.core.spec.task == LanguageTask::Classify, "only a classifier has classes");
-        self.with_view(&mut Scratch::default(), |view| {
-            view.begin(&source)?;
+        self.with_passes(Source::new(state), &mut Scratch::default(), |passes| {
             let mut all = Vec::new();
-            for rows in self.pieces(split) {
-                for mut logits in self.logits(view, &source, split, &rows)? {
+            for rows in self.pieces(Split::Test) {
+                for mut logits in passes.logits(passes.rows(Split::Test, &rows))? {
                     kernel::softmax(&mut logits, self.core.classes, 1.0, kernel::Reach::ALL);
                     all.extend(logits.chunks_exact(self.core.classes).map(<[f32]>::to_vec));
                 }
@@ -311,7 +202,7 @@ impl LanguageModel {
     fn pieces(&self, split: Split) -> Vec<Vec<u32>> {
         let most = EVALUATION_TOKENS[usize::from(!view::by_half(&self.core.device))];
         let (mut pieces, mut tokens) = (Vec::<Vec<u32>>::new(), 0);
-        let sequences = &self.tokens(split).sequences;
+        let sequences = &self.texts.split(split).sequences;
         let stride = split.stride(sequences.len(), GLANCE_ROWS);
         for (sequence, row) in sequences.iter().zip(0..).step_by(stride) {
             tokens += sequence.len();
@@ -327,17 +218,11 @@ impl LanguageModel {
     }
 
     /// The quality of a source with one end.
-    fn quality_of(
-        &self,
-        view: &mut View,
-        source: &Source<'_>,
-        split: Split,
-    ) -> CandleResult<Evaluation> {
-        view.begin(source)?;
+    fn quality_of(&self, passes: Passes<'_>, split: Split) -> CandleResult<Evaluation> {
         let (mut total, mut count, mut confusion) = (Sum::default(), 0, Confusion::default());
         for rows in self.pieces(split) {
             count += rows.len();
-            for sum in self.measure(view, source, split, &rows, &mut confusion)? {
+            for sum in passes.measure(split, &rows, &mut confusion)? {
                 total.loss += sum.loss;
                 total.right += sum.right;
                 total.count += sum.count;
@@ -366,25 +251,6 @@ impl Objective for LanguageModel {
         base
     }
 
-    fn loss_pair(
-        &self,
-        plus: &[f32],
-        minus: &[f32],
-        batch: &[u32],
-        scratch: &mut Scratch,
-    ) -> (f64, f64) {
-        let batch = self.within_budget(batch);
-        let ends = [plus, minus];
-        let both = Source::Given(&ends, &self.core);
-        let losses = self.with_view(scratch, |view| self.losses_at(view, &both, batch));
-        (losses[0], losses[1])
-    }
-
-    fn evaluate(&self, params: &[f32], split: Split, scratch: &mut Scratch) -> Evaluation {
-        let source = Source::Given(&[params], &self.core);
-        self.with_view(scratch, |view| self.quality_of(view, &source, split))
-    }
-
     fn losses(
         &self,
         state: &State,
@@ -393,11 +259,12 @@ impl Objective for LanguageModel {
         scratch: &mut Scratch,
     ) -> Vec<f64> {
         let batch = self.within_budget(batch);
-        let pairs = ends.chunks(2);
-        self.with_view(scratch, |view| {
-            let losses = pairs.map(|pair| self.losses_at(view, &Source::Ends(state, pair), batch));
-            Ok(losses.collect::<CandleResult<Vec<_>>>()?.concat())
-        })
+        // A device holds the weights of only one end.
+        let together = if view::by_half(&self.core.device) { 2 } else { 1 };
+        let sums =
+            |passes: Passes<'_>| passes.measure(Split::Train, batch, &mut Confusion::default());
+        let sums = |ends| self.with_passes(Source { state, ends }, scratch, sums);
+        ends.chunks(together).flat_map(sums).map(Sum::mean).collect()
     }
 
     fn applied(&self, before: &Mark, updates: &[Update], state: &State, scratch: &mut Scratch) {
@@ -421,31 +288,16 @@ impl Objective for LanguageModel {
         {
             return evaluation.clone();
         }
-        let source = Source::Ends(state, &[None]);
-        let evaluation = self.with_view(scratch, |view| self.quality_of(view, &source, split));
+        let evaluation =
+            self.with_passes(Source::new(state), scratch, |passes| self.quality_of(passes, split));
         *known = Some((hash, split, evaluation.clone()));
         evaluation
     }
 
-    /// # Panics
-    /// As for the other methods, and on a card: see [`Objective::is_differentiable`].
-    fn gradient(
-        &self,
-        params: &[f64],
-        batch: &[u32],
-        out: &mut [f64],
-        scratch: &mut Scratch,
-    ) -> f64 {
-        let params: Vec<f32> = params.iter().map(|value| *value as f32).collect();
-        let mut slopes = vec![0.0; out.len()];
-        let ends = [&params[..]];
-        let loss = self.slopes_at(&Source::Given(&ends, &self.core), batch, &mut slopes, scratch);
-        out.iter_mut().zip(slopes).for_each(|(out, slope)| *out = slope.into());
-        loss
-    }
-
     fn slopes(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
-        self.slopes_at(&Source::Ends(state, &[None]), batch, out, scratch)
+        assert!(self.core.device.is_cpu(), "gradients are computed on the processor");
+        let batch = self.within_budget(batch);
+        self.with_passes(Source::new(state), scratch, |passes| passes.differentiate(batch, out))
     }
 
     /// That of the largest of some minibatches.
@@ -469,10 +321,6 @@ impl Objective for LanguageModel {
             Some(tokens) if tokens < FEW_TOKENS => FEW_TOKENS_SHARE,
             _ => 1.0,
         }
-    }
-
-    fn curvature(&self, _: &[u32], _: &mut Scratch) -> Option<(f64, f64)> {
-        None
     }
 
     fn fixed_hash(&self) -> Option<[u8; 32]> {

@@ -246,10 +246,6 @@ impl RewardedModel {
         answers.map_or(f64::NAN, sum) / prompts.len() as f64
     }
 
-    fn state(&self, params: &[f32]) -> State {
-        State::from_base(self.tensors(), params.to_vec()).expect("as many as there are parameters")
-    }
-
     fn rows(&self, rows: &[u32]) -> Vec<&Prompt> {
         rows.iter().map(|row| &self.train[*row as usize]).collect()
     }
@@ -315,23 +311,6 @@ impl Objective for RewardedModel {
         }
     }
 
-    fn loss_pair(
-        &self,
-        plus: &[f32],
-        minus: &[f32],
-        batch: &[u32],
-        scratch: &mut Scratch,
-    ) -> (f64, f64) {
-        let rows = self.rows(batch);
-        let [plus, minus] = [plus, minus]
-            .map(|params| -self.mean_reward((&self.state(params), None), &rows, scratch));
-        (plus, minus)
-    }
-
-    fn evaluate(&self, params: &[f32], split: Split, scratch: &mut Scratch) -> Evaluation {
-        self.quality(&self.state(params), split, scratch)
-    }
-
     fn losses(
         &self,
         state: &State,
@@ -378,24 +357,6 @@ impl Objective for RewardedModel {
                 0.0
             }
         }
-    }
-
-    fn gradient(
-        &self,
-        params: &[f64],
-        batch: &[u32],
-        out: &mut [f64],
-        scratch: &mut Scratch,
-    ) -> f64 {
-        let params: Vec<f32> = params.iter().map(|value| *value as f32).collect();
-        let mut slopes = vec![0.0; out.len()];
-        let loss = self.slopes(&self.state(&params), batch, &mut slopes, scratch);
-        out.iter_mut().zip(slopes).for_each(|(out, slope)| *out = slope.into());
-        loss
-    }
-
-    fn curvature(&self, _: &[u32], _: &mut Scratch) -> Option<(f64, f64)> {
-        None
     }
 
     fn slopes_memory(&self, batch: usize) -> usize {

@@ -5,25 +5,7 @@ use candle_core::{Device, Result};
 use super::config::Stretch;
 use super::op::Angles;
 
-/// The angle between neighboring positions, in radians, for each pair of a head's values. `theta` is the base of the angles.
-pub(super) fn frequencies(theta: f64, stretch: &Stretch, head: usize) -> Vec<f64> {
-    let frequency = |pair: usize| stretch.frequency(theta.powf(-2.0 * pair as f64 / head as f64));
-    (0..head / 2).map(frequency).collect()
-}
-
-/// Cosines and sines of the angles: half a head per position.
-pub(super) fn cosines_and_sines(
-    frequencies: &[f64],
-    positions: impl Iterator<Item = usize> + Clone,
-) -> [Vec<f32>; 2] {
-    let angles = || {
-        let positions = positions.clone();
-        positions.flat_map(|position| frequencies.iter().map(move |f| position as f64 * f))
-    };
-    [f64::cos, f64::sin].map(|f| angles().map(|angle| f(angle) as f32).collect())
-}
-
-/// The angles of the first positions, for heads of `head` values.
+/// The angles of the first positions, for heads of `head` values. `theta` is their base.
 pub(super) fn angles(
     theta: f64,
     stretch: &Stretch,
@@ -31,6 +13,10 @@ pub(super) fn angles(
     positions: usize,
     device: &Device,
 ) -> Result<Angles> {
-    let frequencies = frequencies(theta, stretch, head);
-    Angles::new(cosines_and_sines(&frequencies, 0..positions), head / 2, device)
+    // The angle between neighboring positions, in radians, for each pair of a head's values.
+    let frequency = |pair: usize| stretch.frequency(theta.powf(-2.0 * pair as f64 / head as f64));
+    let frequencies: Vec<f64> = (0..head / 2).map(frequency).collect();
+    let row = |position: usize| frequencies.iter().map(move |angle| position as f64 * angle);
+    let table = |f: fn(f64) -> f64| (0..positions).flat_map(row).map(move |angle| f(angle) as f32);
+    Angles::new([table(f64::cos).collect(), table(f64::sin).collect()], head / 2, device)
 }

@@ -247,6 +247,20 @@ fn probe(
     (losses[0], losses[1])
 }
 
+impl LanguageModel {
+    /// The losses at two vectors of parameters.
+    fn loss_pair(
+        &self,
+        plus: &[f32],
+        minus: &[f32],
+        batch: &[u32],
+        scratch: &mut Scratch,
+    ) -> (f64, f64) {
+        let state = |params: &[f32]| State::from_base(self.tensors(), params.to_vec()).unwrap();
+        [plus, minus].map(|params| self.losses(&state(params), &[None], batch, scratch)[0]).into()
+    }
+}
+
 /// The largest difference.
 fn apart(a: &[f32], b: &[f32]) -> f32 {
     assert_eq!(a.len(), b.len());

@@ -29,45 +29,21 @@ pub(super) mod frozen;
 
 /// The source from which weights are written.
 #[derive(Clone, Copy)]
-pub(super) enum Source<'a> {
-    /// A state with one or two ends. `None` is the state itself; the others are ends of probes around it.
-    Ends(&'a State, &'a [Option<End<'a>>]),
-    /// Values in the order of the flat parameters, for one or two ends.
-    Given(&'a [&'a [f32]], &'a Core),
+pub(super) struct Source<'a> {
+    pub(super) state: &'a State,
+    /// One or two ends. `None` is the state itself; the others are ends of probes around it.
+    pub(super) ends: &'a [Option<End<'a>>],
 }
 
 impl<'a> Source<'a> {
-    /// Number of ends.
-    pub(super) fn ends(&self) -> usize {
-        match self {
-            Source::Ends(_, ends) => ends.len(),
-            Source::Given(ends, _) => ends.len(),
-        }
-    }
-
-    /// A source with only this end.
-    pub(super) fn at(&self, end: usize) -> Source<'a> {
-        match *self {
-            Source::Ends(state, ends) => Source::Ends(state, &ends[end..=end]),
-            Source::Given(ends, core) => Source::Given(&ends[end..=end], core),
-        }
+    /// The state itself.
+    pub(super) fn new(state: &'a State) -> Source<'a> {
+        Source { state, ends: &[None] }
     }
 
     /// Writes parameters of a tensor for one end, from index `first` on.
-    pub(super) fn write(&self, end: usize, tensor: usize, first: usize, out: &mut [f32]) {
-        match self {
-            Source::Ends(state, ends) => state.write_part(tensor, first, ends[end], out),
-            Source::Given(ends, core) => {
-                let from = core.offsets[tensor] + first;
-                out.copy_from_slice(&ends[end][from..from + out.len()]);
-            }
-        }
-    }
-
-    /// Writes parameters of a tensor for both ends, from index `first` on.
-    pub(super) fn write_both(&self, tensor: usize, first: usize, [a, b]: [&mut [f32]; 2]) {
-        self.write(0, tensor, first, a);
-        self.write(1, tensor, first, b);
+    fn write(&self, end: usize, tensor: usize, first: usize, out: &mut [f32]) {
+        self.state.write_part(tensor, first, self.ends[end], out);
     }
 }
 
@@ -151,11 +127,12 @@ impl InplaceOp1 for Write<'_> {
         let out = slice_mut(storage, layout)?;
         let (plus, minus) = out.split_at_mut(out.len() / layout.dims()[0]);
         let plus = self.chunks(plus).into_par_iter();
-        if self.source.ends() == 1 {
+        if self.source.ends.len() == 1 {
             plus.for_each(|(tensor, first, out)| self.source.write(0, tensor, first, out));
         } else {
             plus.zip(self.chunks(minus)).for_each(|((tensor, first, plus), (.., minus))| {
-                self.source.write_both(tensor, first, [plus, minus]);
+                self.source.write(0, tensor, first, plus);
+                self.source.write(1, tensor, first, minus);
             });
         }
         Ok(())
@@ -185,17 +162,8 @@ impl InplaceOp1 for WriteAll<'_> {
     }
     #[cfg(feature = "cuda")]
     fn cuda_fwd(&self, storage: &mut CudaStorage, layout: &Layout) -> Result<()> {
-        match (self.source, self.copy) {
-            (&Source::Ends(state, &[end]), Some(copy)) => copy.write(state, end, storage, layout),
-            (&Source::Given(&[values], core), _) => {
-                let device = storage.device().clone();
-                let out = storage.as_cuda_slice_mut::<f32>()?;
-                for (&(at, len), &from) in self.places.iter().zip(&core.offsets) {
-                    let mut out = out.slice_mut(at..at + len);
-                    device.memcpy_htod(&values[from..from + len], &mut out)?;
-                }
-                Ok(())
-            }
+        match (self.source.ends, self.copy) {
+            (&[end], Some(copy)) => copy.write(self.source.state, end, storage, layout),
             _ => bail!("a device has the weights of one end, and a copy of their state"),
         }
     }
@@ -267,7 +235,8 @@ impl View {
                 tables: &tables,
                 packed: &core.packed,
             };
-            let model = Model::new(&core.config, &weights, positions, &core.device)?;
+            let matrix = |name: &str| weights.matrix(name);
+            let model = Model::new(&core.config, &weights, matrix, positions, &core.device)?;
             Ok(Weighted { model, classifier })
         };
         let ends = match by_half {
@@ -341,7 +310,7 @@ impl View {
             }
         };
         #[cfg(feature = "cuda")]
-        if let (Device::Cuda(device), Source::Ends(state, _)) = (&self.core.device, source) {
+        if let (Device::Cuda(device), state) = (&self.core.device, source.state) {
             match &mut self.copy {
                 Some(copy) if copy.is_of(&state.mark()) => (),
                 Some(copy) if copy.fits(state) => copy.renew(state)?,
@@ -372,10 +341,10 @@ impl View {
     pub(super) fn rows(
         &self,
         source: &Source<'_>,
-        ends: usize,
         table: impl for<'m> Fn(&'m Model) -> &'m Table,
         numbers: Vec<u32>,
     ) -> Result<Vec<TableRows>> {
+        let ends = source.ends.len();
         let (tensor, width) = match table(&self.ends[0].model) {
             Table::Whole(_) => {
                 let whole = |end: &Weighted| table(&end.model).whole().cloned();
@@ -398,8 +367,8 @@ impl View {
                 let minus = minus.par_chunks_mut(ROWS_CHUNK * width);
                 some.zip(plus).zip(minus).for_each(|((numbers, plus), minus)| {
                     for (first, range) in runs(numbers, width) {
-                        let ends = [&mut plus[range.clone()], &mut minus[range]];
-                        source.write_both(tensor, first, ends);
+                        source.write(0, tensor, first, &mut plus[range.clone()]);
+                        source.write(1, tensor, first, &mut minus[range]);
                     }
                 });
             }

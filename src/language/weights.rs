@@ -70,17 +70,18 @@ impl Weights<'_> {
         }
     }
 
-    /// A linear layer, with its adapter if there is one.
-    pub(super) fn linear(&self, name: &str) -> Linear {
-        let part = |part: &str| self.find(&format!("{name}.{part}"));
-        let turned =
-            |Weight { values, trained }| Weight { values: values.t().expect("a matrix"), trained };
+    /// The matrix with this name, if the model has it: inputs × outputs.
+    pub(super) fn matrix(&self, name: &str) -> Option<Weight> {
+        self.find(name).map(|weight| Weight { values: weight.t().expect("a matrix"), ..weight })
+    }
+
+    /// A linear layer, with its adapter if there is one. `matrix` finds their matrices by name.
+    pub(super) fn linear<M>(&self, name: &str, matrix: impl Fn(&str) -> Option<M>) -> Linear<M> {
+        let part = |part: &str| matrix(&format!("{name}.{part}"));
         Linear {
-            weight: turned(self.get(&format!("{name}.weight"))),
-            bias: part("bias"),
-            adapter: part("lora_A.weight")
-                .zip(part("lora_B.weight"))
-                .map(|(a, b)| (turned(a), turned(b))),
+            weight: part("weight").expect("the loader knows all tensors"),
+            bias: self.find(&format!("{name}.bias")),
+            adapter: part("lora_A.weight").zip(part("lora_B.weight")),
         }
     }
 }
@@ -156,21 +157,33 @@ impl TableRows {
     }
 }
 
-/// A linear layer. Its tensors share memory with the weights.
-pub(super) struct Linear {
-    /// Inputs × outputs.
-    weight: Weight,
-    bias: Option<Weight>,
-    /// Inputs × rank, and rank × outputs.
-    adapter: Option<(Weight, Weight)>,
+/// The matrix of a linear layer. Training multiplies many rows with it, and generation a few, so each stores it in its own way.
+pub(super) trait Multiply {
+    /// The outputs for each row of inputs.
+    fn multiply(&self, x: &Tensor) -> Result<Tensor>;
 }
 
-impl Linear {
+impl Multiply for Weight {
+    fn multiply(&self, x: &Tensor) -> Result<Tensor> {
+        x.matmul(self)
+    }
+}
+
+/// A linear layer. Its tensors share memory with the weights.
+pub(super) struct Linear<M = Weight> {
+    /// Inputs × outputs.
+    weight: M,
+    bias: Option<Weight>,
+    /// Inputs × rank, and rank × outputs.
+    adapter: Option<(M, M)>,
+}
+
+impl<M: Multiply> Linear<M> {
     fn product(&self, x: &Tensor) -> Result<Tensor> {
-        let y = x.matmul(&self.weight)?;
+        let y = self.weight.multiply(x)?;
         let Some((down, up)) = &self.adapter else { return Ok(y) };
-        let low = (x.matmul(down)? * ADAPTER_SCALE)?;
-        op::add(y, &low.matmul(up)?)
+        let low = (down.multiply(x)? * ADAPTER_SCALE)?;
+        op::add(y, &up.multiply(&low)?)
     }
 
     /// `x Wᵀ + b`.

@@ -9,6 +9,7 @@ use crate::slope::Gradient;
 use crate::start::Founding;
 use crate::ticket::Guest;
 use crate::time::Time;
+use smart_default::SmartDefault;
 
 /// When gradient events happen. A gradient event is the measurement of one walk, or of a part of it.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -39,7 +40,7 @@ pub const EDGE_RATE_MIN: f64 = 0.2;
 pub const EDGE_RATE_MAX: f64 = 400.0;
 
 /// A node's own settings.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SmartDefault)]
 pub struct Config {
     /// Seed of this node's clocks.
     pub clock_seed: [u8; 32],
@@ -58,47 +59,31 @@ pub struct Config {
     /// The ticket with which this node joins, if it has one.
     pub guest: Option<Guest>,
     /// Where the model comes from when this node is far behind.
+    #[default(CatchUp::Auto)]
     pub catch_up: CatchUp,
     /// Number of parameters of the model. [`CatchUp::Auto`] needs it for its estimate.
     pub parameters: u64,
     /// How this node measures slopes.
+    #[default(Gradient::Probe)]
     pub gradient: Gradient,
     /// When gradient events happen.
+    #[default(GradientClock::Auto)]
     pub clock: GradientClock,
     /// How often edges exchange.
+    #[default(EdgeRate::PerRound(4.0))]
     pub edge_rate: EdgeRate,
     /// Relative rates of the edges to neighbors. The default is 1.
     pub edge_shares: BTreeMap<NodeId, f64>,
     /// How long a round waits for records before it is closed without them. This is tentative: the decision on the
     /// height counts in the end.
+    #[default(Time::from_millis(1_500))]
     pub patience: Time,
     /// How long a node that has certified the whole run waits for neighbors that have not. It waits equally long for
     /// members whose links were lost.
+    #[default(Time::from_millis(10_000))]
     pub linger: Time,
     /// Minimum time after which an exchange without an answer counts as lost. A short time suits links that lose frames. On a
     /// slow line, it would send each long frame several times.
+    #[default(Time::from_millis(500))]
     pub answer_wait_min: Time,
-}
-
-impl Default for Config {
-    fn default() -> Config {
-        Config {
-            clock_seed: [0; 32],
-            unix_s: 0,
-            run_key: None,
-            founding: None,
-            is_alone: false,
-            quarantine: Time::ZERO,
-            guest: None,
-            catch_up: CatchUp::Auto,
-            parameters: 0,
-            gradient: Gradient::Probe,
-            clock: GradientClock::Auto,
-            edge_rate: EdgeRate::PerRound(4.0),
-            edge_shares: BTreeMap::new(),
-            patience: Time::from_millis(1_500),
-            linger: Time::from_millis(10_000),
-            answer_wait_min: Time::from_millis(500),
-        }
-    }
 }

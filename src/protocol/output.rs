@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use derive_more::Add;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{Change, Foundation, Passed, Trail, Walk};
@@ -150,31 +152,39 @@ pub enum Offence {
 }
 
 /// What happened so far, for people and metrics.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Add, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Stats {
     /// Slots filled.
+    #[serde(skip)]
     pub slots: u64,
     /// Forward passes of minibatches, including those of audits.
+    #[serde(skip)]
     pub forward: u64,
     /// Backward passes.
+    #[serde(skip)]
     pub backward: u64,
     /// Records of other members that were accepted for the first time, without abstentions.
     pub accepted: u64,
     /// Bytes of these records.
+    #[serde(skip)]
     pub accepted_bytes: u64,
     /// Records received again.
     pub duplicates: u64,
     /// Bytes of all frames sent.
     pub bytes_sent: u64,
     /// How many of them were ballots, and the record sets that ballots name.
+    #[serde(skip)]
     pub agreement_bytes: u64,
     /// Bytes of all frames received.
     pub bytes_received: u64,
     /// Exchanges begun.
     pub exchanges: u64,
     /// Time without anything to measure, while the run was on.
+    #[serde(skip)]
     pub idle: Time,
     /// Time since the run started, until it was finished here.
+    #[serde(skip)]
     pub running: Time,
     /// Rounds that were closed without enough records, because the patience time was over.
     pub impatient: u64,
@@ -187,37 +197,11 @@ pub struct Stats {
     /// Walks of other members that this node repeated.
     pub audits: u64,
     /// Passes for these walks, forward and backward.
+    #[serde(skip)]
     pub audit_passes: u64,
     /// Signatures of other nodes that were checked.
+    #[serde(skip)]
     pub signatures: u64,
-}
-
-impl std::ops::Add for Stats {
-    type Output = Stats;
-
-    fn add(self, other: Stats) -> Stats {
-        Stats {
-            slots: self.slots + other.slots,
-            forward: self.forward + other.forward,
-            backward: self.backward + other.backward,
-            accepted: self.accepted + other.accepted,
-            accepted_bytes: self.accepted_bytes + other.accepted_bytes,
-            duplicates: self.duplicates + other.duplicates,
-            bytes_sent: self.bytes_sent + other.bytes_sent,
-            agreement_bytes: self.agreement_bytes + other.agreement_bytes,
-            bytes_received: self.bytes_received + other.bytes_received,
-            exchanges: self.exchanges + other.exchanges,
-            idle: self.idle + other.idle,
-            running: self.running + other.running,
-            impatient: self.impatient + other.impatient,
-            offences: self.offences + other.offences,
-            ballots: self.ballots + other.ballots,
-            dropped: self.dropped + other.dropped,
-            audits: self.audits + other.audits,
-            audit_passes: self.audit_passes + other.audit_passes,
-            signatures: self.signatures + other.signatures,
-        }
-    }
 }
 
 /// News for people, logs and metrics.

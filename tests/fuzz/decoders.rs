@@ -261,7 +261,7 @@ fn gguf(bytes: &[u8]) {
 fn topology(bytes: &[u8]) {
     use rumormill_topology::format::{Format, parse};
     let text = String::from_utf8_lossy(bytes);
-    for format in Format::ALL.into_iter().map(Some).chain([None]) {
+    for format in Format::ALL.iter().copied().map(Some).chain([None]) {
         let _ = parse(&text, format);
     }
 }
@@ -524,7 +524,7 @@ fn topologies() -> Vec<Vec<u8>> {
         builder.add_edge(nodes[a], nodes[b], rated).expect("new");
     }
     let graph = builder.finish().expect("connected").0;
-    let written = Format::ALL.into_iter().filter_map(|format| write(&graph, format).ok());
+    let written = Format::ALL.iter().copied().filter_map(|format| write(&graph, format).ok());
     let mut all: Vec<Vec<u8>> = written.map(String::into_bytes).collect();
     all.push(b">>graph6<<DQc\n".to_vec());
     all

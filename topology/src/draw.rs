@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn picture_is_well_formed_and_the_same_every_time() {
-        for family in Family::ALL {
+        for &family in Family::ALL {
             let topology = generate(family, 64, Parameters::default(), 0).unwrap();
             let picture = svg(&topology);
             assert_eq!(picture, svg(&topology), "{family}");

@@ -5,7 +5,6 @@
 //! family, size, parameters and seed.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::str::FromStr;
 
 use thiserror::Error;
@@ -14,7 +13,10 @@ use crate::graph::{EDGES_MAX, NODES_MAX, Topology, TopologyError};
 use crate::random::Random;
 
 /// A shape of graph. The name in parentheses is its text form.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::VariantArray,
+)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Family {
     /// Every node is joined to every other node (`complete`).
     Complete,
@@ -337,7 +339,7 @@ fn draw_connected(
     seed: u64,
     mut draw: impl FnMut(&mut Random) -> Edges,
 ) -> Result<Topology, FamilyError> {
-    let mut random = Random::new(family.name(), seed);
+    let mut random = Random::new(&family.to_string(), seed);
     for _ in 0..ATTEMPTS_MAX {
         let topology = Topology::from_edges(nodes, draw(&mut random))?;
         if topology.is_connected() {
@@ -377,71 +379,7 @@ fn sorted((a, b): (usize, usize)) -> (usize, usize) {
     (a.min(b), a.max(b))
 }
 
-impl Family {
-    /// All families, in the order of their declaration.
-    pub const ALL: [Self; 13] = [
-        Self::Complete,
-        Self::Ring,
-        Self::Line,
-        Self::Star,
-        Self::Grid,
-        Self::Torus,
-        Self::Hypercube,
-        Self::Exponential,
-        Self::Barbell,
-        Self::RandomRegular,
-        Self::ErdosRenyi,
-        Self::RandomGeometric,
-        Self::SmallWorld,
-    ];
-
-    /// The name by which users choose the family.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Complete => "complete",
-            Self::Ring => "ring",
-            Self::Line => "line",
-            Self::Star => "star",
-            Self::Grid => "grid",
-            Self::Torus => "torus",
-            Self::Hypercube => "hypercube",
-            Self::Exponential => "exponential",
-            Self::Barbell => "barbell",
-            Self::RandomRegular => "random-regular",
-            Self::ErdosRenyi => "erdos-renyi",
-            Self::RandomGeometric => "random-geometric",
-            Self::SmallWorld => "small-world",
-        }
-    }
-}
-
-impl fmt::Display for Family {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
-    }
-}
-
-impl FromStr for Family {
-    type Err = UnknownFamily;
-
-    fn from_str(name: &str) -> Result<Self, UnknownFamily> {
-        Self::ALL
-            .into_iter()
-            .find(|family| family.name() == name)
-            .ok_or_else(|| UnknownFamily { name: name.to_owned() })
-    }
-}
-
-/// The error for a name that is no family.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error(
-    "no family is called {name:?}; expected complete, ring, line, star, grid, torus, hypercube, \
-     exponential, barbell, random-regular, erdos-renyi, random-geometric or small-world"
-)]
-pub struct UnknownFamily {
-    /// The name that was given.
-    pub name: String,
-}
+crate::name::named!(Family, "family");
 
 /// Why a graph of a family cannot be made.
 #[derive(Debug, Clone, PartialEq, Error)]
@@ -533,7 +471,7 @@ mod tests {
     #[test]
     fn every_family_of_16_is_connected_and_of_the_right_size() {
         let edges = [120, 16, 15, 15, 24, 32, 32, 56, 57, 32];
-        for (family, edges) in Family::ALL.into_iter().zip(edges) {
+        for (family, edges) in Family::ALL.iter().copied().zip(edges) {
             let topology = make(family, 16);
             topology.require_connected().unwrap();
             assert_eq!((topology.node_count(), topology.edge_count()), (16, edges), "{family}");
@@ -545,7 +483,7 @@ mod tests {
 
     #[test]
     fn names_parse_back() {
-        for family in Family::ALL {
+        for &family in Family::ALL {
             assert_eq!(family.to_string().parse(), Ok(family));
         }
         assert!("circle".parse::<Family>().is_err());

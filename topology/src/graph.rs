@@ -4,7 +4,7 @@
 //! All rules for a topology are checked here, so every [`Topology`] is valid. A topology may be disconnected, because a
 //! user may want to look at such a graph. [`Topology::require_connected`] checks this separately.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use petgraph::graph::{NodeIndex, UnGraph};
@@ -133,25 +133,13 @@ impl Topology {
     ///
     /// [`TopologyError::Disconnected`] with the first node that cannot be reached.
     pub fn require_connected(&self) -> Result<(), TopologyError> {
-        let mut reached = vec![false; self.node_count()];
-        let mut queue = VecDeque::from([NodeIndex::new(0)]);
-        reached[0] = true;
-        let mut count = 1;
-        while let Some(node) = queue.pop_front() {
-            for neighbor in self.graph.neighbors(node) {
-                if !reached[neighbor.index()] {
-                    reached[neighbor.index()] = true;
-                    count += 1;
-                    queue.push_back(neighbor);
-                }
-            }
-        }
-        match reached.iter().position(|reached| !reached) {
+        let steps = crate::structure::distances(self, 0);
+        match steps.iter().position(Option::is_none) {
             None => Ok(()),
             Some(lost) => Err(TopologyError::Disconnected {
                 unreachable: self.name(lost).to_owned(),
                 from: self.name(0).to_owned(),
-                reached: count,
+                reached: steps.iter().flatten().count(),
                 nodes: self.node_count(),
             }),
         }

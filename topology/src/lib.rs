@@ -18,6 +18,7 @@ pub mod draw;
 pub mod family;
 pub mod format;
 mod graph;
+pub mod name;
 mod random;
 pub mod rate;
 pub mod report;

@@ -28,7 +28,6 @@
 //! ([`OptimalRates::gap`]).
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::ops::{AddAssign, SubAssign};
 use std::str::FromStr;
 
@@ -39,7 +38,8 @@ use crate::graph::Topology;
 use crate::spectrum::{self, Spectrum, SpectrumError};
 
 /// The source of the edge rates. The name in parentheses is its text form.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::Display, strum::VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum RateScheme {
     /// The same rate for all edges (`uniform`).
     Uniform,
@@ -519,44 +519,7 @@ const PROBABILITY_MIN: f64 = 1e-12;
 /// Maximum number of nodes for [`optimal`], which uses dense matrices.
 pub const OPTIMAL_NODES_MAX: usize = 512;
 
-impl RateScheme {
-    /// All schemes.
-    pub const ALL: [Self; 3] = [Self::Uniform, Self::File, Self::Optimal];
-
-    /// The name by which users choose the scheme.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Uniform => "uniform",
-            Self::File => "file",
-            Self::Optimal => "optimal",
-        }
-    }
-}
-
-impl fmt::Display for RateScheme {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
-    }
-}
-
-impl FromStr for RateScheme {
-    type Err = UnknownScheme;
-
-    fn from_str(name: &str) -> Result<Self, UnknownScheme> {
-        Self::ALL
-            .into_iter()
-            .find(|scheme| scheme.name() == name)
-            .ok_or_else(|| UnknownScheme { name: name.to_owned() })
-    }
-}
-
-/// The error for a name that is no scheme.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("no rate scheme is called {name:?}; expected uniform, file or optimal")]
-pub struct UnknownScheme {
-    /// The name that was given.
-    pub name: String,
-}
+crate::name::named!(RateScheme, "rate scheme");
 
 /// Why rates cannot be computed.
 #[derive(Debug, Clone, PartialEq, Error)]
@@ -620,7 +583,7 @@ mod tests {
 
     #[test]
     fn optimum_is_never_worse_than_uniform() {
-        for family in Family::ALL {
+        for &family in Family::ALL {
             let best = optimal(&graph(family, 16)).unwrap();
             assert!(best.spectrum.rate_min() <= best.uniform.rate_min(), "{family}");
             assert!((best.probabilities.iter().sum::<f64>() - 1.0).abs() < 1e-12, "{family}");

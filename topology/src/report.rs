@@ -81,7 +81,7 @@ impl Report {
         Self {
             names: topology.names().into_iter().map(str::to_owned).collect(),
             edges: topology.edges().iter().map(|edge| (edge.a, edge.b)).collect(),
-            components: structure::components(topology).len(),
+            components: structure::components(topology),
             degree_counts: structure::degree_counts(topology),
             bridges: structure::bridges(topology),
             articulation_points: structure::articulation_points(topology),
@@ -122,7 +122,7 @@ struct Contract<'a> {
     rate_optimal: Option<f64>,
     optimal_rates: Vec<EdgeProbability<'a>>,
     vertex_connectivity: usize,
-    acid: Option<AcidConstants>,
+    acid: Option<Acid>,
 }
 
 #[derive(Serialize)]
@@ -130,14 +130,6 @@ struct EdgeProbability<'a> {
     a: &'a str,
     b: &'a str,
     probability: f64,
-}
-
-#[derive(Serialize)]
-struct AcidConstants {
-    chi_1: f64,
-    chi_2: f64,
-    eta: f64,
-    alpha_tilde: f64,
 }
 
 impl Serialize for Report {
@@ -158,12 +150,7 @@ impl Serialize for Report {
             rate_optimal: self.optimal.as_ref().map(|optimal| optimal.spectrum.rate_min()),
             optimal_rates: optimal_rates.collect(),
             vertex_connectivity: self.vertex_connectivity.lower,
-            acid: self.acid.map(|Acid { chi_1, chi_2, eta, alpha_tilde }| AcidConstants {
-                chi_1,
-                chi_2,
-                eta,
-                alpha_tilde,
-            }),
+            acid: self.acid,
         }
         .serialize(serializer)
     }

@@ -31,32 +31,9 @@ impl Bounds {
     }
 }
 
-/// The connected components. Nodes are in ascending order, and components are ordered by their first node.
-pub fn components(topology: &Topology) -> Vec<Vec<usize>> {
-    let lists = topology.adjacency();
-    let mut component_of = vec![None; lists.len()];
-    let mut count = 0;
-    for start in 0..lists.len() {
-        if component_of[start].is_some() {
-            continue;
-        }
-        component_of[start] = Some(count);
-        let mut stack = vec![start];
-        while let Some(node) = stack.pop() {
-            for &(neighbor, _) in &lists[node] {
-                if component_of[neighbor].is_none() {
-                    component_of[neighbor] = Some(count);
-                    stack.push(neighbor);
-                }
-            }
-        }
-        count += 1;
-    }
-    let mut components = vec![Vec::new(); count];
-    for (node, component) in component_of.into_iter().enumerate() {
-        components[component.expect("every node was visited")].push(node);
-    }
-    components
+/// Number of connected components.
+pub fn components(topology: &Topology) -> usize {
+    algo::connected_components(topology.as_petgraph())
 }
 
 /// The edges that disconnect their ends if they fail, as indices into [`Topology::edges`], in ascending order.
@@ -364,9 +341,9 @@ mod tests {
     }
 
     #[test]
-    fn components_are_listed_by_first_node() {
+    fn a_graph_in_parts_has_no_diameter() {
         let topology = Topology::from_edges(5, [(0, 3), (1, 4)]).unwrap();
-        assert_eq!(components(&topology), [vec![0, 3], vec![1, 4], vec![2]]);
+        assert_eq!(components(&topology), 3);
         assert_eq!(diameter(&topology), None);
         assert_eq!(vertex_connectivity(&topology), Bounds::exactly(0));
     }

@@ -5,6 +5,7 @@
 //! - [`onebyte`]: DADAO with every jump restricted to a shared direction, one byte per exchange;
 //! - [`monna`]: MoNNA, momentum and nearest-neighbor averaging;
 //! - [`rule`]: other aggregation rules, for comparison;
+//! - [`model`]: gradients and curvature of the core's models, on plain vectors;
 //! - [`peer`]: a node that runs one of these algorithms over links, as the daemon does.
 //!
 //! Each algorithm is the state machine of one node. The caller passes in the time, gradients and what a neighbor sent.
@@ -13,7 +14,9 @@
 //! here draws random numbers, sends or waits.
 
 pub mod acid;
+mod curvature;
 pub mod dadao;
+pub mod model;
 pub mod monna;
 pub mod onebyte;
 pub mod peer;

@@ -18,7 +18,7 @@
 //! | γ | `step_size` | step of the round |
 //!
 //! [`nearest`] works on any list and keeps any number of vectors. On a *full* list of `n` vectors it gives the variant
-//! that keeps `n − f`. Attack searches and [`rule::Nna`](super::rule::Nna) use this variant.
+//! that keeps `n − f`. Attack searches and [`Nna`](super::rule::VectorRule::Nna) use this variant.
 //!
 //! If distances are equal, the node's own vector comes first, then the smaller [`Origin`]. Two things differ from the
 //! published program. Vectors that are not finite are rejected before any distance is computed. (In the program, a NaN

@@ -68,10 +68,7 @@ impl Member for Peer {
     }
 
     fn round(&self) -> Option<u64> {
-        match self {
-            Peer::Pairwise(_) => None,
-            Peer::Rounds(rounds) => Some(rounds.round()),
-        }
+        Peer::round(self)
     }
 }
 

@@ -13,8 +13,7 @@ use anyhow::{Context, Result, ensure};
 
 use rumormill::data::shard::Shards;
 use rumormill::data::source::{Content, DataFormat};
-use rumormill::id::RunId;
-use rumormill::objective::Logistic;
+use rumormill::objective::{ModelSpec, TableModel};
 use rumormill_rivals::acid;
 use rumormill_rivals::dadao::{Constants, Rates};
 use rumormill_rivals::onebyte::TrackedLb8;
@@ -25,7 +24,7 @@ use crate::baseline;
 use crate::event::Clocks;
 use crate::graph::Graph;
 use crate::learning_curve::{LearningCurve, Plan, Point, follow};
-use crate::network::{Acid, Dadao, OneByte};
+use crate::network::{Agents, Gossiper, OneByte, dense};
 use crate::problem::{Objective, Sharded};
 
 const NODES: usize = 16;
@@ -86,7 +85,7 @@ pub fn reproduce(data: &Path, seed: u64) -> Result<Report> {
     let rows = dataset.train.rows();
     ensure!(dataset.classes == 2, "{name} has {} classes, not 2", dataset.classes);
     let shards = Shards::Iid.split(&dataset.train.labels, NODES, seed)?;
-    let model = Logistic::new(dataset.into(), MU).without_bias();
+    let model = TableModel::new(&ModelSpec::Logistic { l2: MU, bias: false }, dataset.into())?;
     let problem = Sharded::new(&model, shards, None, seed);
     let (mu, smoothness) = problem.curvature().context("the logistic loss is convex")?;
     let mut report = Report::default();
@@ -152,12 +151,12 @@ fn entries(
     {
         let graph = rated.clone().scaled(rate);
         let constants = constants(margin)?;
-        let mut network = Dadao::new(problem, &graph.edges, &constants, &start, optimum);
+        let mut network = Agents::new(problem, &graph, dense(&constants, &start), optimum);
         let mut clocks = Clocks::new(seed, &graph, 1.0);
         add(name, vectors, follow(&mut network, NODES, &mut clocks, &plan, loss));
     }
 
-    let constant = |t: f64| constant_step(smoothness, t);
+    let constant = |_| 1.0 / smoothness;
     let falling = |t: f64| falling_step(mu, smoothness, t);
     let accelerated = acid::Constants::new(rated.chi())?;
     type Step<'a> = &'a dyn Fn(f64) -> f64;
@@ -168,7 +167,8 @@ fn entries(
         ("plain gossip, falling step", acid::Constants::PLAIN, &falling),
     ];
     for (name, constants, step) in gossips {
-        let mut network = Acid::new(problem, &rated.edges, constants, step, &start, optimum);
+        let nodes = start.iter().map(|x| Gossiper(acid::Node::new(constants, x.clone()), step));
+        let mut network = Agents::new(problem, &rated, nodes.collect(), optimum);
         let mut clocks = Clocks::new(seed, &rated, 1.0);
         add(name, vectors, follow(&mut network, NODES, &mut clocks, &plan, loss));
     }
@@ -181,20 +181,15 @@ fn entries(
 
     let faster = problem.dim() as f64;
     let fast = rated.clone().scaled(faster);
-    let mut key = [0; 32];
-    key[..8].copy_from_slice(&seed.to_le_bytes());
-    let (run, constants, codec) = (RunId(key), constants(1.0)?, TrackedLb8::new(0));
-    let mut network = OneByte::new(run, problem, &rated.edges, &constants, &start, optimum, &codec);
+    let (constants, codec) = (constants(1.0)?, TrackedLb8::new(0));
+    let nodes = OneByte::all(seed, &constants, &start, &codec);
+    let mut network = Agents::new(problem, &rated, nodes, optimum);
     let mut clocks = Clocks::new(seed, &fast, faster);
     add(ONE_BYTE, 2, follow(&mut network, NODES, &mut clocks, &plan, loss));
     Ok(entries)
 }
 
 const ONE_BYTE: &str = "one-byte DADAO";
-
-fn constant_step(smoothness: f64, _time: f64) -> f64 {
-    1.0 / smoothness
-}
 
 /// The step size: `1/L` at first, then `2/(μ t)`. A fixed step would leave an error proportional to the step. With the
 /// falling step, strongly convex SGD approaches the optimum.

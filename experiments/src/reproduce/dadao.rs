@@ -13,7 +13,6 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
-use rumormill::id::RunId;
 use rumormill_rivals::dadao::{Constants, Rates};
 use rumormill_rivals::onebyte::{Exact, ScalarCodec, TrackedLb8};
 use rumormill_topology::family::Family;
@@ -21,7 +20,7 @@ use rumormill_topology::family::Family;
 use super::{Report, mean, spread_percent};
 use crate::event::{self, Clocks, End, Mark, Network, Outcome};
 use crate::graph::Graph;
-use crate::network::{Dadao, OneByte};
+use crate::network::{Agents, OneByte, dense};
 use crate::problem::{LeastSquares, Objective};
 
 /// Errors at which events are counted.
@@ -169,7 +168,7 @@ impl Setup {
     fn dense(&self, instance: &Instance, stream: u64, goals: &[f64]) -> Result<Outcome> {
         let (graph, constants) = self.rated(instance)?;
         let Instance { problem, start, optimum, .. } = instance;
-        let mut network = Dadao::new(problem, &graph.edges, &constants, start, optimum);
+        let mut network = Agents::new(problem, &graph, dense(&constants, start), optimum);
         Ok(event::run(&mut network, &mut Clocks::new(stream, &graph, 1.0), goals, TIME_MAX))
     }
 
@@ -184,11 +183,9 @@ impl Setup {
         let (graph, constants) = self.rated(instance)?;
         let Instance { problem, start, optimum, .. } = instance;
         let faster = problem.dim() as f64;
-        let mut key = [0; 32];
-        key[..8].copy_from_slice(&stream.to_le_bytes());
-        let run = RunId(key);
-        let mut network =
-            OneByte::new(run, problem, &graph.edges, &constants, start, optimum, codec);
+
+        let nodes = OneByte::all(stream, &constants, start, codec);
+        let mut network = Agents::new(problem, &graph, nodes, optimum);
         let fast = graph.clone().scaled(faster);
         Ok(event::run(&mut network, &mut Clocks::new(stream, &fast, faster), goals, TIME_MAX))
     }
@@ -398,7 +395,7 @@ fn speed(instance: &Instance, report: &mut Report) -> Result<()> {
     let setup = Setup::uniform(Family::Ring);
     let (graph, constants) = setup.rated(instance)?;
     let Instance { problem, start, optimum, .. } = instance;
-    let mut network = Dadao::new(problem, &graph.edges, &constants, start, optimum);
+    let mut network = Agents::new(problem, &graph, dense(&constants, start), optimum);
     let mut clocks = Clocks::new(1, &graph, 1.0);
     const EVENTS: u32 = 1_000_000;
     let begin = Instant::now();

@@ -15,8 +15,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use rumormill::data::source::Content;
-use rumormill_rivals::rule::{
-    CenteredClipping, ClippedSum, GeometricMedian, Krum, Mean, Median, Nna, Nnm, Rule, TrimmedMean,
+use rumormill_rivals::rule::VectorRule::{
+    CenteredClipping, ClippedSum, GeometricMedian, Krum, Mean, Median, Nna, Nnm, TrimmedMean,
 };
 use rumormill_topology::family::{Family, Parameters, generate};
 
@@ -35,39 +35,21 @@ struct Row {
     fault: Fault,
     scheme: Scheme<'static>,
     /// Accuracy of the reference's node 0 in percent, for one seed, at steps 50, 100 and 150.
-    reference: [Option<f64>; 3],
+    reference: &'static [f64],
 }
 
-const NO_REFERENCE: [Option<f64>; 3] = [None; 3];
-
 const ROWS: [Row; 11] = [
-    Row {
-        fault: Fault::None,
-        scheme: Scheme::Average,
-        reference: [Some(87.40), Some(89.47), Some(90.23)],
-    },
-    Row { fault: FOE, scheme: Scheme::Monna, reference: [Some(86.45), Some(85.12), Some(82.44)] },
-    Row { fault: FOE, scheme: Scheme::Selection, reference: NO_REFERENCE },
-    Row { fault: ALIE, scheme: Scheme::Monna, reference: [Some(85.94), Some(86.04), None] },
-    Row { fault: ALIE, scheme: Scheme::Selection, reference: NO_REFERENCE },
-    Row { fault: Fault::Adaptive(Attack::Foe), scheme: Scheme::Selection, reference: NO_REFERENCE },
-    Row {
-        fault: Fault::Adaptive(Attack::Alie),
-        scheme: Scheme::Selection,
-        reference: NO_REFERENCE,
-    },
-    Row {
-        fault: Fault::SignFlip,
-        scheme: Scheme::Monna,
-        reference: [Some(86.32), Some(86.44), Some(89.91)],
-    },
-    Row { fault: Fault::SignFlip, scheme: Scheme::Selection, reference: NO_REFERENCE },
-    Row {
-        fault: Fault::LabelFlip,
-        scheme: Scheme::Monna,
-        reference: [Some(86.32), Some(86.44), Some(89.91)],
-    },
-    Row { fault: Fault::LabelFlip, scheme: Scheme::Selection, reference: NO_REFERENCE },
+    Row { fault: Fault::None, scheme: Scheme::Average, reference: &[87.40, 89.47, 90.23] },
+    Row { fault: FOE, scheme: Scheme::Monna, reference: &[86.45, 85.12, 82.44] },
+    Row { fault: FOE, scheme: Scheme::Selection, reference: &[] },
+    Row { fault: ALIE, scheme: Scheme::Monna, reference: &[85.94, 86.04] },
+    Row { fault: ALIE, scheme: Scheme::Selection, reference: &[] },
+    Row { fault: Fault::Adaptive(Attack::Foe), scheme: Scheme::Selection, reference: &[] },
+    Row { fault: Fault::Adaptive(Attack::Alie), scheme: Scheme::Selection, reference: &[] },
+    Row { fault: Fault::SignFlip, scheme: Scheme::Monna, reference: &[86.32, 86.44, 89.91] },
+    Row { fault: Fault::SignFlip, scheme: Scheme::Selection, reference: &[] },
+    Row { fault: Fault::LabelFlip, scheme: Scheme::Monna, reference: &[86.32, 86.44, 89.91] },
+    Row { fault: Fault::LabelFlip, scheme: Scheme::Selection, reference: &[] },
 ];
 
 impl Row {
@@ -171,18 +153,19 @@ fn claims(row: &Row, outcomes: &[Outcome], fault_free: f64, report: &mut Report)
         outcomes.iter().map(|outcome| outcome.worst).fold(f64::INFINITY, f64::min),
         outcomes.iter().map(consensus).fold(0.0, f64::max),
     ));
-    if row.reference[0].is_some() {
+    if !row.reference.is_empty() {
         let theirs = row.reference.iter().enumerate();
         let below: Vec<String> = theirs
-            .filter_map(|(k, theirs)| theirs.map(|theirs| (k, theirs - at(outcomes, k))))
+            .map(|(k, theirs)| (k, theirs - at(outcomes, k)))
             .filter(|(_, lack)| *lack > 1.5)
             .map(|(k, lack)| format!("{lack:.1} points below at step {}", (k + 1) * SETUP.span))
             .collect();
-        let shown = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.2}"));
+        let shown =
+            |k: usize| row.reference.get(k).map_or("-".into(), |value| format!("{value:.2}"));
         report.explained(
             format!("{}: at or above the reference at steps 50, 100, 150, or within 1.5", row.name()),
             format!("{:.2} {:.2} {:.2}", at(outcomes, 0), at(outcomes, 1), at(outcomes, 2)),
-            row.reference.map(shown).join(" "),
+            [0, 1, 2].map(shown).join(" "),
             below.is_empty(),
             format!(
                 "{}; the reference is one seed, early accuracies of ours vary by {:.1} between seeds",
@@ -231,8 +214,7 @@ fn claims(row: &Row, outcomes: &[Outcome], fault_free: f64, report: &mut Report)
 }
 
 /// The smaller network on which rival rules are compared.
-const RULES: Setup =
-    Setup { nodes: 26, faulty: 5, batch: 25, beta: 0.99, step: 0.75, span: 50, hidden: &[32] };
+const RULES: Setup = Setup { hidden: &[32], ..SETUP };
 
 /// Steps of a run with a rival rule.
 const RULES_STEPS: usize = 100;
@@ -260,33 +242,14 @@ pub fn rules(data: &Path, seeds: Range<u64>) -> Result<Report> {
     let median = GeometricMedian { iterations: 8, smoothing: 1e-3 };
     let krum = Krum { faulty, keep: 1 };
     let trimmed = TrimmedMean { faulty };
-    let complete: Vec<(Box<dyn Rule>, bool)> = vec![
-        (Box::new(Mean), false),
-        (Box::new(Median), false),
-        (Box::new(trimmed), false),
-        (Box::new(median), false),
-        (Box::new(krum), false),
-        (Box::new(Krum { faulty, keep: honest }), false),
-        (Box::new(CenteredClipping { radius: 0.3, iterations: 3 }), true),
-        (Box::new(Nna { faulty }), true),
-        (Box::new(Nnm { faulty, rule: Mean }), false),
-        (Box::new(Nnm { faulty, rule: Median }), false),
-        (Box::new(Nnm { faulty, rule: trimmed }), false),
-        (Box::new(Nnm { faulty, rule: median }), false),
-        (Box::new(Nnm { faulty, rule: krum }), false),
-    ];
-    let sparse: Vec<Box<dyn Rule>> = vec![
-        Box::new(Mean),
-        Box::new(Nna { faulty: local }),
-        Box::new(ClippedSum { faulty: local }),
-    ];
-    let on_complete =
-        complete.iter().map(|(rule, own)| Scheme::Rule { rule: &**rule, graph: None, own: *own });
-    let on_sparse = sparse.iter().map(|rule| Scheme::Rule {
-        rule: &**rule,
-        graph: Some(&neighbors),
-        own: true,
-    });
+    let mixed = [Mean, Median, trimmed, median, krum];
+    let clipping = CenteredClipping { radius: 0.3, iterations: 3 };
+    let mut complete = mixed.to_vec();
+    complete.extend([Krum { faulty, keep: honest }, clipping, Nna { faulty }]);
+    complete.extend(mixed.iter().map(|rule| Nnm { faulty, rule }));
+    let sparse = [Mean, Nna { faulty: local }, ClippedSum { faulty: local }];
+    let on_complete = complete.into_iter().map(|rule| Scheme::Rule { rule, graph: None });
+    let on_sparse = sparse.map(|rule| Scheme::Rule { rule, graph: Some(&neighbors) });
     let schemes =
         [Scheme::Monna, Scheme::Selection].into_iter().chain(on_complete).chain(on_sparse);
 

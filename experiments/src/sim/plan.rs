@@ -9,7 +9,7 @@ use rumormill::data::source::Content;
 use rumormill::fault::value::Lie;
 use rumormill::fault::{Fault, FaultKind};
 use rumormill::manifest::usual_rounds_per_height;
-use rumormill::objective::{ModelSpec, Objective, build};
+use rumormill::objective::{ModelSpec, Objective, TableModel};
 use rumormill::params::State;
 use rumormill::sample::KeyedRng;
 use rumormill::time::Time;
@@ -68,9 +68,9 @@ pub struct Loaded {
 impl Loaded {
     /// A model that needs nothing but the data.
     pub fn new(model: ModelSpec, dataset: Dataset) -> Loaded {
-        let model = move |dataset| {
-            let built = build(&model, dataset);
-            built.map(Arc::from).map_err(|error| format!("task.model: {error}"))
+        let model = move |dataset| -> Result<Arc<dyn Objective>, String> {
+            let built = TableModel::new(&model, dataset);
+            Ok(Arc::new(built.map_err(|error| format!("task.model: {error}"))?))
         };
         Loaded { dataset: Arc::new(dataset), model: Arc::new(model) }
     }

@@ -19,12 +19,13 @@ use rumormill::time::Time;
 use rumormill_topology::family::Family;
 use rumormill_topology::rate::RateScheme;
 use serde::{Deserialize, Deserializer};
+use smart_default::SmartDefault;
 
 use super::Usage;
 use crate::link::LinkModel;
 
 /// A scenario as written in its file.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, SmartDefault, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Scenario {
     /// The claim that the scenario tests; it goes into the result's README.
@@ -32,9 +33,11 @@ pub struct Scenario {
     /// Number of nodes. Default: 8, or the number of nodes in `graph.file`.
     pub nodes: Option<usize>,
     /// `rumormill`, or another method to compare it with; see [`Algorithm`].
+    #[default(Algorithm::Rumormill)]
     pub algorithm: Algorithm,
     /// Seeds, one run each; the command line's `--seeds` replaces them. A seed decides the graph (of random families),
     /// base model, shards, speeds, clocks and links.
+    #[default(vec![1])]
     pub seeds: Vec<u64>,
     /// Model seconds after which a run ends. Default: record sets run until every round is certified, vector algorithms
     /// for 100 gradient intervals (`vector.unit_ms`).
@@ -62,29 +65,6 @@ pub struct Scenario {
     pub vector: Vector,
     /// Faulty nodes.
     pub fault: Vec<Fault>,
-}
-
-impl Default for Scenario {
-    fn default() -> Scenario {
-        Scenario {
-            claim: String::new(),
-            nodes: None,
-            algorithm: Algorithm::Rumormill,
-            seeds: vec![1],
-            time_s: None,
-            sample_s: None,
-            graph: Graph::default(),
-            link: Link::default(),
-            partition: Vec::new(),
-            compute: Compute::default(),
-            straggler: Vec::new(),
-            churn: Vec::new(),
-            task: Task::default(),
-            run: Run::default(),
-            vector: Vector::default(),
-            fault: Vec::new(),
-        }
-    }
 }
 
 /// The algorithm that the nodes run.
@@ -127,25 +107,7 @@ impl Algorithm {
     }
 }
 
-impl fmt::Display for Algorithm {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Algorithm::Rumormill => "rumormill",
-            Algorithm::Dadao => "dadao",
-            Algorithm::Acid => "acid",
-            Algorithm::Gossip => "gossip",
-            Algorithm::Monna => "monna",
-            Algorithm::DataParallel => "data-parallel",
-            Algorithm::Diloco => "diloco",
-            Algorithm::Fedavg => "fedavg",
-            Algorithm::Fedbuff => "fedbuff",
-            Algorithm::Fedfix => "fedfix",
-            Algorithm::LtAdmm => "lt-admm",
-            Algorithm::Decomfl => "decomfl",
-            Algorithm::Seedflood => "seedflood",
-        })
-    }
-}
+rumormill::named!(Algorithm, "algorithm");
 
 /// The neighbors of each node, and how often they exchange.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -175,10 +137,11 @@ pub struct Graph {
 /// How messages travel.
 ///
 /// `loss`, `duplication` and `reorder` are for `rumormill`. The other methods need links that deliver, as TCP does.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, SmartDefault, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Link {
     /// One-way delay in milliseconds. Default: uniform from 1 to 2.
+    #[default(Latency::Uniform { min: 1.0, max: 2.0 })]
     pub latency_ms: Latency,
     /// Probability that a frame is lost and not sent again.
     pub loss: f64,
@@ -205,19 +168,6 @@ impl Link {
         let Link { loss, duplication, reorder, packet_loss, .. } = *self;
         let upload = self.upload_mbit.map_or(f64::INFINITY, |mbit| mbit * 1e6 / 8.0);
         LinkModel { latency, jitter, sigma, loss, duplication, reorder, packet_loss, upload }
-    }
-}
-
-impl Default for Link {
-    fn default() -> Link {
-        Link {
-            latency_ms: Latency::Uniform { min: 1.0, max: 2.0 },
-            loss: 0.0,
-            duplication: 0.0,
-            reorder: 0.0,
-            packet_loss: 0.0,
-            upload_mbit: None,
-        }
     }
 }
 
@@ -311,11 +261,12 @@ pub enum ChurnAction {
 }
 
 /// The data and the model.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, SmartDefault, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Task {
     /// `digits` (built in), a folder of MNIST-style idx files, a .csv file or a .libsvm file. A relative path starts at
     /// the scenario's folder.
+    #[default("digits".into())]
     pub data: String,
     /// File of held-out rows. Without it, 20 % of the rows are held out.
     pub test: Option<PathBuf>,
@@ -324,35 +275,25 @@ pub struct Task {
     pub format: Option<DataFormat>,
     /// The model: softmax, logistic[:L2] or mlp:H[,H2…].
     #[serde(deserialize_with = "text")]
+    #[default(ModelSpec::Mlp { hidden: vec![32], l2: 0.0 })]
     pub model: ModelSpec,
     /// Which training rows each node holds: public, iid or dirichlet:ALPHA.
     #[serde(deserialize_with = "text")]
+    #[default(Shards::Public)]
     pub shards: Shards,
     /// Rows per minibatch, which a node draws once per round (for record sets; see `vector.batch`).
+    #[default(256)]
     pub batch: u32,
     /// A key of older scenarios, which is ignored.
     pub epsilon_log2: Option<i64>,
 }
 
-impl Default for Task {
-    fn default() -> Task {
-        Task {
-            data: "digits".into(),
-            test: None,
-            format: None,
-            model: ModelSpec::Mlp { hidden: vec![32], l2: 0.0 },
-            shards: Shards::Public,
-            batch: 256,
-            epsilon_log2: None,
-        }
-    }
-}
-
 /// Settings of the record-set algorithm.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, SmartDefault, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Run {
     /// Number of gradients that a node computes, rounded up to whole heights. With local steps, a round has several.
+    #[default(200)]
     pub rounds: u64,
     /// Maximum number of steps that a node takes in a round. Default: 1, or chosen by the nodes if `step` is `auto` and the
     /// model is no language model.
@@ -360,21 +301,27 @@ pub struct Run {
     /// Step size: `auto`, or the distance that a round moves the model along the gradient, divided by the gradient's
     /// length. With `local_steps`, it is the learning rate.
     #[serde(deserialize_with = "step")]
+    #[default(StepChoice::Size(0.2))]
     pub step: StepChoice,
     /// Selection rule: mean, median, nna, nnm, ….
     #[serde(deserialize_with = "text")]
+    #[default(Rule::Mean)]
     pub selection: Rule,
     /// Audits: walks of other nodes that a node repeats for every thousand of its own. Needs public data.
     pub audit_permille: u16,
     /// How faulty nodes audit.
+    #[default(Auditors::Honest)]
     pub auditors: Auditors,
     /// Number of past rounds that the selection uses.
+    #[default(20)]
     pub window: u32,
     /// How nodes measure slopes: `backprop`, `probe`, or `mixed` (both, in turn by node number).
+    #[default(Gradients::Backprop)]
     pub gradient: Gradients,
     /// K, the number of slots per round. Default: 4096, fewer for models with fewer parameters, 16384 for large models.
     pub slots_per_round: Option<u32>,
     /// r, the number of nodes that measure each slot.
+    #[default(1)]
     pub redundancy: u16,
     /// E, the number of rounds that are certified together. Default: 8, with audits 4, with more than 32
     /// founders twice as many.
@@ -385,8 +332,10 @@ pub struct Run {
     /// Number of faulty members to tolerate. Default: the most that R ≥ 3f + 1 allows.
     pub tolerate: Option<u16>,
     /// Exchanges of a node with its neighbors, in the time that the node needs for its part of a round.
+    #[default(4.0)]
     pub exchanges_per_round: f64,
     /// Model seconds that a round waits for records before a node closes it without them.
+    #[default(3.0)]
     pub patience_s: f64,
     /// A key of older scenarios, which is ignored.
     pub probes_per_round: Option<i64>,
@@ -418,47 +367,27 @@ impl Run {
     }
 }
 
-impl Default for Run {
-    fn default() -> Run {
-        Run {
-            rounds: 200,
-            local_steps: None,
-            step: StepChoice::Size(0.2),
-            selection: Rule::Mean,
-            audit_permille: 0,
-            auditors: Auditors::Honest,
-            window: 20,
-            gradient: Gradients::Backprop,
-            slots_per_round: None,
-            redundancy: 1,
-            rounds_per_height: None,
-            staleness: None,
-            tolerate: None,
-            exchanges_per_round: 4.0,
-            patience_s: 3.0,
-            probes_per_round: None,
-            block: None,
-        }
-    }
-}
-
 /// Settings of all algorithms except `rumormill`.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, SmartDefault, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Vector {
     /// Milliseconds per unit of time of `dadao`, `acid` and `gossip`. In one unit a node asks for one gradient (a
     /// Poisson clock of rate 1). A unit takes longer if gradients or exchanges do.
+    #[default(1000.0)]
     pub unit_ms: f64,
     /// Exchanges of an average node per unit of time. Default: 1; for `dadao` the lowest rate that its theory allows on
     /// the graph.
     pub rate: Option<f64>,
     /// Step size of all but `dadao`.
+    #[default(0.1)]
     pub step: f64,
     /// Momentum of `acid` and `gossip`: the step goes along v ← momentum · v + gradient.
     pub momentum: f64,
     /// Momentum factor of `monna`: m ← β m + (1 − β) gradient.
+    #[default(0.9)]
     pub beta: f64,
     /// Margin of `dadao`, at least 1. Edge rates may be lower by this factor.
+    #[default(1.0)]
     pub margin: f64,
     /// Last part of the run in which gradients shrink linearly to zero, as step sizes usually do. 0 turns it off.
     pub decay: f64,
@@ -468,23 +397,6 @@ pub struct Vector {
     pub faulty: Option<usize>,
     /// Rows per minibatch. With 0 the gradient is exact, over all rows of the node.
     pub batch: usize,
-}
-
-impl Default for Vector {
-    fn default() -> Vector {
-        Vector {
-            unit_ms: 1000.0,
-            rate: None,
-            step: 0.1,
-            momentum: 0.0,
-            beta: 0.9,
-            margin: 1.0,
-            decay: 0.0,
-            mu: 0.0,
-            faulty: None,
-            batch: 0,
-        }
-    }
 }
 
 /// Faulty nodes and their fault.

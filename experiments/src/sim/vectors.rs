@@ -15,10 +15,10 @@ use rumormill::fault::value::{HonestValues, Lie, Moment};
 use rumormill::fault::value_attack::SIMULATED_MAX;
 use rumormill::id::{NodeId, RunId};
 use rumormill::keys::Keys;
-use rumormill::objective::{Objective, Scratch, Split};
 use rumormill::sample::KeyedRng;
 use rumormill::time::Time;
 use rumormill_rivals::dadao::{self, Chi, Rates};
+use rumormill_rivals::model::VectorModel;
 use rumormill_rivals::peer::{self, Peer, Precision, Schedule, Settings};
 use rumormill_rivals::{acid, monna};
 use rumormill_topology::{Topology, spectrum};
@@ -61,7 +61,8 @@ struct Gradients<'a> {
     stale: Vec<Option<Vec<f64>>>,
     rng: KeyedRng,
     batch: Vec<u32>,
-    scratch: Scratch,
+    model: VectorModel<'a>,
+    flipped: Option<VectorModel<'a>>,
 }
 
 impl<'a> Gradients<'a> {
@@ -76,7 +77,8 @@ impl<'a> Gradients<'a> {
             stale: vec![None; plan.nodes],
             rng: KeyedRng::from_seed("rumormill v1 simulated gradients", seed, 0),
             batch: Vec::new(),
-            scratch: Scratch::default(),
+            model: VectorModel::new(&*plan.objective),
+            flipped: plan.flipped.as_deref().map(VectorModel::new),
         }
     }
 
@@ -95,12 +97,9 @@ impl<'a> Gradients<'a> {
             }
         };
         let flips = self.plan.lies[node].is_some_and(|lie| lie.kind == FaultKind::LabelFlip);
-        let objective: &Arc<dyn Objective> = match &self.plan.flipped {
-            Some(flipped) if flips => flipped,
-            _ => &self.plan.objective,
-        };
+        let model = self.flipped.as_mut().filter(|_| flips).unwrap_or(&mut self.model);
         let mut gradient = vec![0.0; x.len()];
-        objective.gradient(x, rows, &mut gradient, &mut self.scratch);
+        model.gradient(x, rows, &mut gradient);
         gradient.iter_mut().zip(x).for_each(|(slope, x)| *slope += vector.mu * x);
         gradient
     }
@@ -261,19 +260,10 @@ fn chi(topology: &Topology, parts: &[f64]) -> Result<Chi, String> {
 /// μ and L over all nodes, including the penalty.
 fn curvature(plan: &Plan, seed: u64) -> Result<(f64, f64), String> {
     let gradients = Gradients::new(plan, seed);
-    let mut scratch = Scratch::default();
-    let mut range = (f64::INFINITY, 0.0f64);
-    let mut rows = gradients.rows;
-    rows.dedup_by(|a, b| Arc::ptr_eq(a, b));
-    for rows in rows {
-        let Some((mu, smoothness)) = plan.objective.curvature(&rows, &mut scratch) else {
-            let model = &plan.scenario.task.model;
-            return Err(format!(
-                "task.model: {model} is not convex; dadao needs softmax or logistic"
-            ));
-        };
-        range = (range.0.min(mu), range.1.max(smoothness));
-    }
+    let Some(range) = gradients.model.curvature(&gradients.rows) else {
+        let model = &plan.scenario.task.model;
+        return Err(format!("task.model: {model} is not convex; dadao needs softmax or logistic"));
+    };
     let mu = plan.scenario.vector.mu;
     if range.0 + mu <= 0.0 {
         return Err(format!(
@@ -323,7 +313,7 @@ pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<Out
         let time_s = (samples.len() as f64 * span_s).min(end_s);
         let now = Time::from_secs_f64(time_s);
         driver.run(now, &mut |node, x, now| gradients.told(node, x, now));
-        let sample = sample(plan, &driver, time_s, &mut gradients);
+        let sample = sample(&driver, time_s, &mut gradients);
         watch(&sample);
         samples.push(sample);
         let lost = sample.up > 0 && !sample.is_finite();
@@ -337,12 +327,12 @@ pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<Out
     Ok(Outcome { seed, verdict, samples, models: None, assessments: Vec::new() })
 }
 
-fn sample(plan: &Plan, driver: &Driver, time_s: f64, gradients: &mut Gradients<'_>) -> Sample {
+fn sample(driver: &Driver, time_s: f64, gradients: &mut Gradients<'_>) -> Sample {
     let mut gathering = Gathering::default();
     let up = gradients.honest.iter().filter_map(|&node| driver.member(node));
     for member in up.clone() {
         gathering.add(member.x().to_vec(), |params| {
-            let evaluation = plan.objective.evaluate(params, Split::Test, &mut gradients.scratch);
+            let evaluation = gradients.model.evaluate(params);
             (evaluation.loss, evaluation.accuracy)
         });
     }

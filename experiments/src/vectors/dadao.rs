@@ -12,6 +12,7 @@ use serde::Deserialize;
 
 use super::{Check, SPECTRAL, STATE, Tally};
 use crate::graph::Graph;
+use crate::network::{Agent, Gossiper};
 use crate::problem::{LeastSquares, Logistic, Objective};
 
 #[derive(Deserialize)]
@@ -95,7 +96,8 @@ struct Numbers {
 
 pub(super) fn dadao_file(file: &DadaoFile, tally: &mut Tally) -> Result<()> {
     let linear = &file.linear_cycle4;
-    let squares = least_squares(&linear.problem).context("linear_cycle4")?;
+    linear.problem.check().context("linear_cycle4")?;
+    let squares = LeastSquares::new(&linear.problem.A, &linear.problem.b);
     let minimizer = squares.minimizer();
     tally.beside(|check| match (&minimizer, &linear.problem.x_star) {
         (Some(ours), Some(theirs)) => check.all_near(ours, theirs, STATE),
@@ -132,11 +134,6 @@ impl ProblemEntry {
         }
         Ok(())
     }
-}
-
-fn least_squares(problem: &ProblemEntry) -> Result<LeastSquares> {
-    problem.check()?;
-    Ok(LeastSquares::new(&problem.A, &problem.b))
 }
 
 fn named(constants: &Constants) -> [(&'static str, f64); 12] {
@@ -222,10 +219,9 @@ fn dadao_run(
         bail!("{} events but {} states", run.events.len(), run.after_event_f64.len());
     }
     let mut nodes = start(&run.x0, &run.problem, |x| dadao::Node::new(&constants, x))?;
-    let mut scratch = vec![0.0; problem.dim()];
     for (event, after) in run.events.iter().zip(&run.after_event_f64) {
         let (time, kind) = parse(event, nodes.len())?;
-        dadao_event(&mut nodes, problem, time, kind, &mut scratch);
+        happen(&mut nodes, problem, time, kind);
         let field = |pick: fn(&dadao::State) -> &Vec<f64>| -> Vec<f64> {
             nodes.iter().flat_map(|node| pick(node.state()).iter().copied()).collect()
         };
@@ -286,20 +282,13 @@ fn parse(event: &(f64, String, usize, i64), nodes: usize) -> Result<(Time, Kind)
     }
 }
 
-fn dadao_event(
-    nodes: &mut [dadao::Node],
-    problem: &impl Objective,
-    time: Time,
-    kind: Kind,
-    scratch: &mut [f64],
-) {
+fn happen(nodes: &mut [impl Agent], problem: &impl Objective, time: Time, kind: Kind) {
+    let scratch = &mut vec![0.0; problem.dim()];
     match kind {
-        Kind::Gradient(i) => {
-            nodes[i].on_gradient(time, scratch, |x, out| problem.gradient(i, x, out));
-        }
+        Kind::Gradient(i) => nodes[i].step(time, scratch, |x, out| problem.gradient(i, x, out)),
         Kind::Edge(i, j) => {
             let [a, b] = nodes.get_disjoint_mut([i, j]).expect("an edge joins two nodes");
-            dadao::exchange(time, a, b, scratch);
+            a.exchange(b, time, scratch);
         }
     }
 }
@@ -315,7 +304,7 @@ fn dadao_long(
     let (constants, _) = run_constants(run)?;
     let mut nodes = start(&run.x0, &run.problem, |x| dadao::Node::new(&constants, x))?;
     let x_star = run.problem.x_star.as_ref().context("linear_cycle4 has no x_star")?;
-    let (n, mut scratch) = (nodes.len(), vec![0.0; problem.dim()]);
+    let n = nodes.len();
     let mut done = 0;
     for checkpoint in &long.checkpoints {
         if checkpoint.events_done > 1_000_000 || checkpoint.events_done < done {
@@ -330,7 +319,7 @@ fn dadao_long(
             };
             done += 1;
             let time = Time::from_millis(125 * done as u64);
-            dadao_event(&mut nodes, problem, time, kind, &mut scratch);
+            happen(&mut nodes, problem, time, kind);
         }
         let x: Vec<f64> = nodes.iter().flat_map(|node| node.state().x.iter().copied()).collect();
         let squared: f64 = nodes.iter().map(|node| distance(&node.state().x, x_star).powi(2)).sum();
@@ -348,7 +337,7 @@ fn acid_run(
     problem: &impl Objective,
     tally: &mut Tally,
 ) -> Result<()> {
-    let chi = neighborly(Family::Ring, linear.problem.n, 1.0);
+    let chi = Graph::neighborly(Family::Ring, linear.problem.n, 1.0).chi();
     let constants = acid::Constants::new(chi)?;
     let pairs = [
         (chi.chi_1, run.chi1),
@@ -363,29 +352,17 @@ fn acid_run(
     if linear.events.len() != run.after_event.len() {
         bail!("{} events but {} states", linear.events.len(), run.after_event.len());
     }
-    let mut nodes = start(&run.x0, &linear.problem, |x| acid::Node::new(constants, x))?;
-    let mut scratch = vec![0.0; problem.dim()];
+    let step = |_| run.lr;
+    let mut nodes =
+        start(&run.x0, &linear.problem, |x| Gossiper(acid::Node::new(constants, x), &step))?;
     for (event, after) in linear.events.iter().zip(&run.after_event) {
-        match parse(event, nodes.len())? {
-            (time, Kind::Gradient(i)) => {
-                let gradient = |x: &[f64], out: &mut [f64]| problem.gradient(i, x, out);
-                nodes[i].on_gradient(time, run.lr, &mut scratch, gradient);
-            }
-            (time, Kind::Edge(i, j)) => {
-                let [a, b] = nodes.get_disjoint_mut([i, j]).expect("an edge joins two nodes");
-                acid::exchange(time, a, b, &mut scratch);
-            }
-        }
+        let (time, kind) = parse(event, nodes.len())?;
+        happen(&mut nodes, problem, time, kind);
         let x = nodes.iter().flat_map(|node| node.x().iter().copied()).collect();
-        let x_tilde = nodes.iter().flat_map(|node| node.x_tilde().iter().copied()).collect();
+        let x_tilde = nodes.iter().flat_map(|node| node.0.x_tilde().iter().copied()).collect();
         tally.case(|check| states(check, &[("x", x), ("x_tilde", x_tilde)], after));
     }
     Ok(())
-}
-
-/// χ's of the Laplacian rate·(I − W) with W_ij = 1/degree, for a regular family.
-fn neighborly(family: Family, nodes: usize, rate: f64) -> Chi {
-    Graph::neighborly(family, nodes, rate).chi()
 }
 
 fn acid_constants(
@@ -406,7 +383,7 @@ fn acid_constants(
         if !(3..=512).contains(&nodes) {
             bail!("{name:?} has {nodes} nodes, not 3 to 512");
         }
-        let chi = neighborly(family, nodes, rate);
+        let chi = Graph::neighborly(family, nodes, rate).chi();
         let constants = acid::Constants::new(chi)?;
         let ours = [
             ("chi1", chi.chi_1),

@@ -5,9 +5,8 @@ use std::io::IsTerminal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
-use libp2p::Multiaddr;
 use rumormill::data::shard::Shards;
 use rumormill::fault::Fault;
 use rumormill::learner::Task;
@@ -20,11 +19,11 @@ use crate::cli::directory::check_new_folder;
 use crate::cli::init::AUDITS;
 use crate::cli::keeping::Keeper;
 use crate::cli::local_args::{
-    AlgorithmName, Cast, LocalArgs, config, edge_shares, gradients, identity, required, shares_of,
-    topology,
+    AlgorithmName, Cast, LocalArgs, config, edge_shares, gradients, identity, network, required,
+    runtime, shares_of, topology,
 };
 use crate::cli::models::with_earlier_model;
-use crate::cli::report::{Loss, NodeLine, Summary};
+use crate::cli::report::Summary;
 use crate::cli::running::{AbortOnDrop, run_nodes};
 use crate::config::busy::busy;
 use crate::config::fault::{Lab, cast, sends_too_much};
@@ -34,9 +33,11 @@ use crate::console::{span, usage};
 use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
 use crate::daemon::course::CourseFiles;
+use crate::daemon::line::NodeLine;
 use crate::daemon::setup::{FinalModel, Neighbors, OnModel, Setup};
+use crate::daemon::snapshot::Snapshot;
 use crate::daemon::view::Measure;
-use crate::net::{NetworkConfig, allow_oversized, network_limits};
+use crate::net::{allow_oversized, network_limits};
 use crate::storage::identity::Identity;
 use crate::storage::models::RunFolder;
 
@@ -91,16 +92,12 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     prepared.task.threads = (cores() / topology.node_count()).max(1);
     let gradients = gradients(args, &prepared, topology.node_count())?;
     let shares = edge_shares(args, &topology)?;
-    let rounds = prepared.manifest.rounds_total();
+
     let before =
         busy("judging the base model", || judge_base(args, &mut prepared, identities.len(), began));
     announce(args, &topology, &prepared);
     let results = (!args.processes).then(|| Arc::new(Results::open(args, &prepared)));
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(cores().min(topology.node_count()))
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
+    let runtime = runtime(&topology)?;
     let run = |faults: &[Option<Fault>], results: Option<&Arc<Results>>| {
         let gradients = &gradients;
         let nodes = Cast { args, topology: &topology, shares: &shares, gradients, faults };
@@ -125,20 +122,11 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     let started = Instant::now();
     let lines = run(&faults, results.as_ref())?;
     prepared.works()?;
-    let measure = Measure::of(&prepared.manifest.model);
-    let name = args.algorithm.name();
-    let summary =
-        Summary::new(name, rounds, started.elapsed().as_secs_f64(), lines).with_names(&topology);
-    let slots_per_round = Some(prepared.manifest.slots_per_round);
-    let rmse = prepared.dataset.target.map(|(scale, _)| summary.loss.mean.sqrt() / scale);
-    let summary = Summary {
-        baseline_accuracy: baseline,
-        rmse,
-        loss: Loss { before: Some(before.loss), ..summary.loss },
-        slots_per_round,
-        measure,
-        ..summary
-    };
+    let mut summary = Summary::new(args, &topology, started.elapsed().as_secs_f64(), lines);
+    summary.measure = Measure::of(&prepared.manifest.model);
+    summary.slots_per_round = Some(prepared.manifest.slots_per_round);
+    summary.rmse = prepared.dataset.target.map(|(scale, _)| summary.loss.mean.sqrt() / scale);
+    (summary.baseline_accuracy, summary.loss.before) = (baseline, Some(before.loss));
     if args.json {
         crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
         // The Python package reads stdout, and shows its user the rest.
@@ -290,10 +278,6 @@ async fn tasks(
 ) -> Result<Vec<NodeLine>> {
     let &Cast { args, topology, shares, gradients, faults } = cast;
     let nodes = identities.len();
-    let listen: Multiaddr = match args.quic {
-        true => "/ip4/127.0.0.1/udp/0/quic-v1".parse()?,
-        false => "/ip4/127.0.0.1/tcp/0".parse()?,
-    };
     let ids: Vec<_> = identities.iter().map(Identity::node_id).collect();
     let faulty = ids.iter().zip(faults).filter(|(_, fault)| fault.is_some());
     let lab = Lab::new(prepared, faulty.map(|(id, _)| *id).collect());
@@ -310,13 +294,7 @@ async fn tasks(
     let mut addresses = Vec::with_capacity(nodes);
     for (index, identity) in identities.iter().enumerate() {
         let fault = faults[index];
-        let allow = topology.neighbors(index).into_iter().map(|at| ids[at]);
-        let allow = allow.filter_map(crate::storage::identity::peer_of).collect();
-        let mut network = NetworkConfig {
-            listen: vec![listen.clone()],
-            allow: Some(allow),
-            ..network_limits(NetworkConfig::loopback())
-        };
+        let mut network = network_limits(network(args, topology, &ids, index)?);
         if sends_too_much(fault) {
             allow_oversized(&mut network);
         }
@@ -372,7 +350,8 @@ async fn tasks(
     let outcomes = run_nodes(daemons, all, (&args.show, page)).await?;
     drop((watcher, ender));
     was_written.try_iter().collect::<Result<()>>()?;
-    Ok(outcomes.iter().enumerate().map(|(index, outcome)| NodeLine::new(index, outcome)).collect())
+    let lines = outcomes.into_iter().map(|outcome| outcome.snapshot.line).enumerate();
+    Ok(lines.map(|(index, line)| NodeLine { index, ..line }).collect())
 }
 
 /// Stops all nodes as soon as the honest ones have certified the same end. A faulty node may never reach it, and the
@@ -407,7 +386,7 @@ async fn watch(handles: Vec<Handle>) {
             bar.set_position(bar.length().unwrap_or(1));
             "judging the model on the held-out rows".into()
         } else {
-            let Some(view) = handles[0].view().await else { return };
+            let Some(Snapshot { view, .. }) = handles[0].snapshot().await else { return };
             bar.set_length(if view.rounds > 0 { view.rounds } else { u64::MAX });
             bar.set_position(view.round);
             let quality = view.quality().map(|quality| quality + ", ").unwrap_or_default();

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use rumormill::fault::Fault;
+use rumormill::id::NodeId;
 use rumormill::protocol::{CatchUp, Config, EdgeRate, GradientClock};
 use rumormill::slope::Gradient;
 use rumormill::time::Time;
@@ -18,7 +19,8 @@ use crate::config::gradient::GradientChoice;
 use crate::config::prepared::{Prepared, cores};
 use crate::config::run_args::RunArgs;
 use crate::console::usage;
-use crate::storage::identity::Identity;
+use crate::net::NetworkConfig;
+use crate::storage::identity::{Identity, peer_of};
 
 /// Maximum number of nodes in one process. With more, a complete graph has more sockets than a process may open.
 pub(crate) const NODES_MAX: usize = 256;
@@ -356,4 +358,24 @@ pub(super) struct VectorArgs {
     /// Write a CSV file during the run: time, events, bytes, training losses and consensus distance
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,
+}
+
+/// The threads in which all nodes of a graph run.
+pub(super) fn runtime(topology: &Topology) -> Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(crate::config::prepared::cores().min(topology.node_count()));
+    builder.enable_all().build().context("cannot start the runtime")
+}
+
+/// The network of a node: it listens on this machine, and accepts only its neighbors.
+pub(super) fn network(
+    args: &LocalArgs,
+    topology: &Topology,
+    ids: &[NodeId],
+    index: usize,
+) -> Result<NetworkConfig> {
+    let listen = if args.quic { "/ip4/127.0.0.1/udp/0/quic-v1" } else { "/ip4/127.0.0.1/tcp/0" };
+    let neighbors = topology.neighbors(index).into_iter();
+    let allow = Some(neighbors.filter_map(|neighbor| peer_of(ids[neighbor])).collect());
+    Ok(NetworkConfig { listen: vec![listen.parse()?], allow, ..NetworkConfig::loopback() })
 }

@@ -28,7 +28,7 @@ use crate::daemon::control;
 use crate::daemon::view::Measure;
 use crate::storage::checkpoint::{self, Checkpoint, CheckpointId, path_in};
 use crate::storage::export;
-use crate::storage::file::{hex, newest};
+use crate::storage::file::newest;
 use crate::storage::identity::{DirectoryLock, Identity};
 use crate::storage::log;
 use crate::storage::resume::{ModelUpdate, begins_at, resume};
@@ -347,7 +347,7 @@ pub(super) fn run_eval(args: &EvalArgs) -> Result<u8> {
         true => {
             let mut object = json!({
                 "data": name, "rows": count, "loss": loss, "accuracy": accuracy,
-                "round": id.round, "state_hash": hex(&state.hash()),
+                "round": id.round, "state_hash": hex::encode(state.hash()),
             });
             if let Some(rmse) = rmse {
                 object["rmse"] = json!(rmse);
@@ -403,8 +403,8 @@ pub(super) fn run_verify(args: &VerifyArgs) -> Result<u8> {
                 bail!(
                     "{}: its state has hash {}, but the replayed one has {}; delete the file",
                     kept.display(),
-                    hex(&kept_state.hash()),
-                    hex(&state.hash())
+                    hex::encode(kept_state.hash()),
+                    hex::encode(state.hash())
                 );
             }
         } else if kept_stand.height >= protocol.deciding().built_on().0 {
@@ -416,8 +416,8 @@ pub(super) fn run_verify(args: &VerifyArgs) -> Result<u8> {
                      model it has {}; delete the file",
                     kept.display(),
                     kept_stand.height,
-                    hex(&from_it.state.hash()),
-                    hex(&state.hash())
+                    hex::encode(from_it.state.hash()),
+                    hex::encode(state.hash())
                 );
             }
         }
@@ -427,7 +427,7 @@ pub(super) fn run_verify(args: &VerifyArgs) -> Result<u8> {
         true => {
             let object = json!({
                 "run": id.run.to_string(), "entries": entries, "certified": id.height,
-                "heights": heights, "chain": id.chain.to_string(), "state_hash": hex(&state.hash()),
+                "heights": heights, "chain": id.chain.to_string(), "state_hash": hex::encode(state.hash()),
                 "from_height": protocol.deciding().built_on().0,
                 "checkpoint_height": checkpoint_height, "unfinished_bytes": unfinished,
                 "members": protocol.state().roster().len(), "seconds": started.elapsed().as_secs_f64(),
@@ -454,7 +454,7 @@ pub(super) fn run_verify(args: &VerifyArgs) -> Result<u8> {
                 id.run,
                 id.height,
                 id.chain,
-                hex(&state.hash()),
+                hex::encode(state.hash()),
                 started.elapsed().as_secs_f64()
             )
         }

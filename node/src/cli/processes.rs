@@ -7,9 +7,9 @@ use anyhow::{Context, Result, bail};
 use rumormill::protocol::{EdgeRate, GradientClock};
 
 use crate::cli::local_args::{Cast, config, shares_of};
-use crate::cli::report::NodeLine;
 use crate::config::prepared::Prepared;
 use crate::config::run_file::RunFile;
+use crate::daemon::line::NodeLine;
 use crate::storage::checkpoint::write_base;
 use crate::storage::identity::Identity;
 

@@ -1,15 +1,16 @@
 //! Results: the table for people and the JSON object for programs.
 
 use rumormill::fault::{Fault, FaultKind};
-use rumormill::slope::Gradient;
-use serde::{Deserialize, Serialize};
+use rumormill_topology::Topology;
+use serde::Serialize;
 
-use crate::daemon::setup::{Ending, Outcome, RunLength};
+use crate::cli::local_args::LocalArgs;
+use crate::daemon::line::{NodeLine, Passes};
+use crate::daemon::setup::RunLength;
 use crate::daemon::view::Measure;
-use crate::storage::file::hex;
 
 /// Smallest, mean and largest of a quantity over the honest nodes.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Spread {
     /// Smallest.
     pub min: f64,
@@ -21,7 +22,7 @@ pub(super) struct Spread {
 
 /// Whether the honest nodes hold the identical model. Every field is `None` for vector algorithms, because these agree
 /// only in the limit.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Agreement {
     /// All digests and state hashes are equal, and the end is certified everywhere.
     pub identical: Option<bool>,
@@ -36,7 +37,7 @@ pub(super) struct Agreement {
 /// For record sets, they are divided by the records that nodes accepted from others for the first time. Abstentions and
 /// duplicates do not count. The fields are `None` if there was no such record. For vector algorithms, they are divided
 /// by the gradients of all nodes, and the payload is `None`.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Wire {
     /// Bytes of the records themselves.
     pub payload_bytes_per_gradient: Option<f64>,
@@ -46,112 +47,8 @@ pub(super) struct Wire {
     pub transport_bytes_per_gradient: Option<f64>,
 }
 
-/// The result of one node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct NodeLine {
-    /// Position in the topology.
-    pub index: usize,
-    /// libp2p name.
-    pub peer_id: String,
-    /// Whether it was told to misbehave.
-    pub faulty: bool,
-    /// The fault.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fault: Option<Fault>,
-    /// Mean weight of every node in the rounds that this one closed, by roster position.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub weights: Vec<f64>,
-    /// Mean trust of every node in the same rounds; empty if the selection rule does not compare members.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub trust: Vec<f64>,
-    /// Roster positions of the excluded nodes, with the first round in which their records did not count.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub excluded: Vec<(usize, u64)>,
-    /// Final audit score of every node.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub audit_scores: Vec<Option<f64>>,
-    /// Share of held-out rows that the model classifies correctly.
-    pub accuracy: f64,
-    /// Mean held-out loss.
-    pub loss: f64,
-    /// Vector algorithms: mean loss over all training rows, with the model's penalty.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub train_loss: Option<f64>,
-    /// Number of measured slopes, or of computed gradients.
-    pub probes: u64,
-    /// Record sets: how the node measured slopes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gradient: Option<Gradient>,
-    /// Record sets: passes through the model, including audits.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub passes: Option<Passes>,
-    /// Record sets: the last step size.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub step: Option<f64>,
-    /// Rounds closed, or units of time.
-    pub round: u64,
-    /// Record sets: how long the run is.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub length: Option<RunLength>,
-    /// Record sets: the digest chain.
-    pub digest: Option<String>,
-    /// Record sets: BLAKE3 hash of the parameters.
-    pub state_hash: Option<String>,
-    /// Bytes of frames received.
-    pub bytes_in: u64,
-    /// Bytes of frames sent.
-    pub bytes_out: u64,
-    /// Whether the end is certified at this node; `None` for vector algorithms.
-    pub certified: Option<bool>,
-    /// Whether the user or `--timeout` stopped it before the end.
-    #[serde(default)]
-    pub stopped: bool,
-    /// Time without anything to measure, as a share of the run.
-    pub idle_fraction: f64,
-    /// Records of others accepted for the first time.
-    pub accepted: u64,
-    /// Bytes of these records.
-    pub accepted_bytes: u64,
-    /// Own records that came too late to be certified. They do not count.
-    #[serde(default)]
-    pub dropped: u64,
-    /// Bytes that the sockets wrote.
-    pub transport_bytes_out: u64,
-    /// What was missing at the end, if anything.
-    pub missing: String,
-    /// Whether a parameter is about to leave its integer range. Then the run has diverged.
-    pub out_of_range: bool,
-    /// How long the run took at this node.
-    pub running_s: f64,
-    /// This node's ends of its edges.
-    pub edges: Vec<EdgeEnd>,
-}
-
-/// Passes of minibatches through the model.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Passes {
-    /// Forward passes.
-    pub forward: u64,
-    /// Backward passes.
-    pub backward: u64,
-    /// How many of both were for audits.
-    #[serde(default)]
-    pub audits: u64,
-}
-
-/// One end of an edge: this node's half of its clock.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct EdgeEnd {
-    /// libp2p name of the neighbor.
-    pub peer_id: String,
-    /// How often the clock fired.
-    pub fired: u64,
-    /// Exchanges completed.
-    pub completed: u64,
-}
-
 /// The planned and the real rate of an edge.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct EdgeLine {
     /// The lower end.
     pub a: usize,
@@ -192,7 +89,7 @@ pub(super) struct FaultyLine {
 }
 
 /// The result of a run, as `local --json` prints it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Summary {
     /// The algorithm.
     pub algorithm: String,
@@ -257,26 +154,20 @@ pub(super) struct Summary {
 
 /// Both ends of each edge together. An end that saw its neighbor leave first is missing.
 fn edge_lines(nodes: &[NodeLine]) -> Vec<EdgeLine> {
-    let mut sums = std::collections::BTreeMap::<(usize, usize), (f64, f64)>::new();
+    let mut edges = std::collections::BTreeMap::new();
     for node in nodes {
         for end in &node.edges {
             let Some(other) = nodes.iter().find(|other| other.peer_id == end.peer_id) else {
                 continue;
             };
-            let key = (node.index.min(other.index), node.index.max(other.index));
-            let (planned, realised) = sums.entry(key).or_default();
+            let (a, b) = (node.index.min(other.index), node.index.max(other.index));
+            let edge = edges.entry((a, b)).or_insert(EdgeLine { a, b, ..EdgeLine::default() });
             let seconds = node.running_s.max(1e-9);
-            *planned += end.fired as f64 / seconds;
-            *realised += end.completed as f64 / seconds;
+            edge.planned_per_s += end.fired as f64 / seconds;
+            edge.realised_per_s += end.completed as f64 / seconds;
         }
     }
-    let line = |((a, b), (planned_per_s, realised_per_s))| EdgeLine {
-        a,
-        b,
-        planned_per_s,
-        realised_per_s,
-    };
-    sums.into_iter().map(line).collect()
+    edges.into_values().collect()
 }
 
 /// How the honest nodes treated the faulty ones. The roster is in the order of the nodes.
@@ -320,7 +211,7 @@ fn excluded_fraction(nodes: &[NodeLine]) -> f64 {
 }
 
 /// Held-out loss.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Loss {
     /// Mean over the honest nodes.
     pub mean: f64,
@@ -329,127 +220,13 @@ pub(super) struct Loss {
     pub before: Option<f64>,
 }
 
-impl NodeLine {
-    /// The result of a node that has ended.
-    pub(super) fn new(index: usize, outcome: &Outcome) -> NodeLine {
-        let stats = &outcome.stats;
-        let running = stats.running.as_secs_f64();
-        let idle = stats.idle.as_secs_f64();
-        NodeLine {
-            index,
-            peer_id: outcome.peer_id.to_string(),
-            faulty: outcome.fault.is_some(),
-            fault: outcome.fault,
-            weights: outcome.weights.clone(),
-            trust: outcome.trust.clone(),
-            excluded: outcome
-                .excluded
-                .iter()
-                .map(|(origin, from)| (origin.index(), *from))
-                .collect(),
-            audit_scores: outcome.audit_scores.clone(),
-            accuracy: outcome.report.test.accuracy,
-            loss: outcome.report.test.loss,
-            train_loss: None,
-            probes: stats.slots,
-            gradient: Some(outcome.gradient),
-            passes: Some(Passes {
-                forward: stats.forward,
-                backward: stats.backward,
-                audits: stats.audit_passes,
-            }),
-            step: Some(outcome.step),
-            round: outcome.round,
-            length: Some(outcome.length),
-            digest: Some(outcome.digest.clone()),
-            state_hash: Some(hex(&outcome.report.state_hash)),
-            bytes_in: stats.bytes_received,
-            bytes_out: stats.bytes_sent,
-            certified: Some(outcome.ending == Ending::Certified),
-            stopped: matches!(outcome.ending, Ending::Stopped | Ending::TimedOut),
-            idle_fraction: if running > 0.0 { (idle / running).min(1.0) } else { 0.0 },
-            accepted: stats.accepted,
-            accepted_bytes: stats.accepted_bytes,
-            dropped: stats.dropped,
-            transport_bytes_out: outcome.counters.transport_bytes_out,
-            missing: outcome.missing.clone(),
-            out_of_range: outcome.report.out_of_range,
-            running_s: running,
-            edges: outcome
-                .edges
-                .iter()
-                .map(|&(peer, fired, completed)| EdgeEnd {
-                    peer_id: peer.to_string(),
-                    fired,
-                    completed,
-                })
-                .collect(),
-        }
-    }
-}
-
 impl Summary {
-    /// Sums up the nodes of a record set's run; at least one is honest.
+    /// Sums up the nodes of a run that took `seconds`; at least one is honest.
     pub(super) fn new(
-        algorithm: &str,
-        rounds: u64,
+        args: &LocalArgs,
+        topology: &Topology,
         seconds: f64,
         per_node: Vec<NodeLine>,
-    ) -> Summary {
-        let honest: Vec<&NodeLine> = per_node.iter().filter(|node| !node.faulty).collect();
-        let first = honest.first().expect("a run has an honest node");
-        let identical = honest.iter().all(|node| {
-            let agrees = node.digest == first.digest && node.state_hash == first.state_hash;
-            node.certified == Some(true) && agrees
-        });
-        let agreement = Agreement {
-            identical: Some(identical),
-            digest: first.digest.clone(),
-            state_hash: first.state_hash.clone(),
-        };
-        let total = |of: fn(&NodeLine) -> u64| per_node.iter().map(of).sum::<u64>();
-        let accepted = total(|node| node.accepted);
-        let each = |bytes: u64| (accepted > 0).then(|| bytes as f64 / accepted as f64);
-        let wire = Wire {
-            payload_bytes_per_gradient: each(total(|node| node.accepted_bytes)),
-            application_bytes_per_gradient: each(total(|node| node.bytes_out)),
-            transport_bytes_per_gradient: each(total(|node| node.transport_bytes_out)),
-        };
-        Summary::with(algorithm, rounds, seconds, per_node, agreement, wire)
-    }
-
-    /// Sums up the nodes of a vector algorithm's run.
-    pub(super) fn of_vectors(
-        algorithm: &str,
-        rounds: u64,
-        seconds: f64,
-        per_node: Vec<NodeLine>,
-        exchanges: u64,
-        consensus_distance: f64,
-    ) -> Summary {
-        let total = |of: fn(&NodeLine) -> u64| per_node.iter().map(of).sum::<u64>();
-        let gradients = total(|node| node.probes);
-        let each = |bytes: u64| (gradients > 0).then(|| bytes as f64 / gradients as f64);
-        let wire = Wire {
-            payload_bytes_per_gradient: None,
-            application_bytes_per_gradient: each(total(|node| node.bytes_out)),
-            transport_bytes_per_gradient: each(total(|node| node.transport_bytes_out)),
-        };
-        let agreement = Agreement { identical: None, digest: None, state_hash: None };
-        Summary {
-            consensus_distance: Some(consensus_distance),
-            exchanges: Some(exchanges),
-            ..Summary::with(algorithm, rounds, seconds, per_node, agreement, wire)
-        }
-    }
-
-    fn with(
-        algorithm: &str,
-        rounds: u64,
-        seconds: f64,
-        per_node: Vec<NodeLine>,
-        agreement: Agreement,
-        wire: Wire,
     ) -> Summary {
         let honest: Vec<&NodeLine> = per_node.iter().filter(|node| !node.faulty).collect();
         let total = |of: fn(&NodeLine) -> u64| per_node.iter().map(of).sum::<u64>();
@@ -457,13 +234,19 @@ impl Summary {
             honest.iter().map(|node| of(node)).sum::<f64>() / honest.len() as f64
         };
         let first = honest.first().expect("a run has an honest node");
-        let RunLength { rounds, stopped_early, best_round } =
-            first.length.unwrap_or(RunLength { rounds, ..RunLength::default() });
+        let RunLength { rounds, stopped_early, best_round } = first.length.unwrap_or_default();
+        let (digest, state_hash) = (first.digest.clone(), first.state_hash.clone());
+        let is_record_set = args.algorithm.is_record_set();
+        let agrees = |node: &&NodeLine| {
+            node.certified == Some(true) && node.digest == digest && node.state_hash == state_hash
+        };
+        let identical = is_record_set.then(|| honest.iter().all(agrees));
+        let gradients =
+            total(if is_record_set { |node| node.accepted } else { |node| node.probes });
+        let each = |bytes| (gradients > 0).then(|| total(bytes) as f64 / gradients as f64);
         let accuracies = || honest.iter().map(|node| node.accuracy);
         Summary {
-            algorithm: algorithm.into(),
-            consensus_distance: None,
-            exchanges: None,
+            algorithm: args.algorithm.name().into(),
             nodes: per_node.len(),
             honest: honest.len(),
             rounds,
@@ -476,7 +259,7 @@ impl Summary {
                 backward: total(|node| node.passes.map_or(0, |of| of.backward)),
                 audits: total(|node| node.passes.map_or(0, |of| of.audits)),
             }),
-            slots_per_round: None,
+
             step: first.step,
             accuracy: Spread {
                 min: accuracies().fold(f64::INFINITY, f64::min),
@@ -484,23 +267,21 @@ impl Summary {
                 max: accuracies().fold(f64::NEG_INFINITY, f64::max),
             },
             loss: Loss { mean: mean(|node| node.loss), before: None },
-            agreement,
-            wire,
+            agreement: Agreement { identical, digest, state_hash },
+            wire: Wire {
+                payload_bytes_per_gradient: each(|node| node.accepted_bytes)
+                    .filter(|_| is_record_set),
+                application_bytes_per_gradient: each(|node| node.bytes_out),
+                transport_bytes_per_gradient: each(|node| node.transport_bytes_out),
+            },
             idle_fraction: mean(|node| node.idle_fraction),
             faulty: faulty_lines(&per_node),
             honest_excluded_fraction: excluded_fraction(&per_node),
-            baseline_accuracy: None,
-            measure: Measure::Accuracy,
-            rmse: None,
-            names: Vec::new(),
+            names: topology.names().into_iter().map(String::from).collect(),
             edges: edge_lines(&per_node),
             per_node,
+            ..Summary::default()
         }
-    }
-
-    /// The same, with the names that the nodes have in their graph.
-    pub(super) fn with_names(self, topology: &rumormill_topology::Topology) -> Summary {
-        Summary { names: topology.names().into_iter().map(String::from).collect(), ..self }
     }
 
     fn name(&self, index: usize) -> String {
@@ -580,11 +361,8 @@ impl Summary {
             "digest"
         );
         for node in &self.per_node {
-            let peer: String = node
-                .peer_id
-                .chars()
-                .skip(node.peer_id.chars().count().saturating_sub(12))
-                .collect();
+            let peer =
+                node.peer_id.get(node.peer_id.len().saturating_sub(12)..).unwrap_or_default();
             text += &format!(
                 "{:>width$}  …{:<13} {:<8} {:>8} {:>8} {:>9} {:>10} {:>10}  {}{}\n",
                 self.name(node.index),

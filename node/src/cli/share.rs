@@ -19,7 +19,7 @@ use crate::config::data_files;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketSecret;
-use crate::daemon::api::{Answer, Handle, Request, Status};
+use crate::daemon::api::{Handle, Status};
 use crate::net::{Reach, reach};
 use crate::storage::run_key;
 
@@ -153,11 +153,8 @@ async fn tell(
                 "It works on this machine only, because this machine has no network.".into(),
         }
     );
-    if let Some(Answer::Status(status)) = handle.ask(Request::Status).await {
-        eprintln!(
-            "{}\n",
-            decides(&status, handle.progress.borrow().gathering.map(|(_, needed)| needed))
-        );
+    if let Some(snapshot) = handle.snapshot().await {
+        eprintln!("{}\n", decides(&snapshot.status, snapshot.gathering.map(|(_, needed)| needed)));
     }
     Ok(())
 }

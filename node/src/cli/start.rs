@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use libp2p::PeerId;
 use rumormill::id::NodeId;
 use rumormill::protocol::Config;
 
@@ -16,7 +15,6 @@ use crate::cli::directory::{
 };
 use crate::cli::keeping::Keeper;
 use crate::cli::options::{Options, neighbors, network_config, protocol_config};
-use crate::cli::report::NodeLine;
 use crate::cli::running::{AbortOnDrop, run_nodes};
 use crate::cli::runtime;
 use crate::cli::watch::watch;
@@ -30,6 +28,7 @@ use crate::console::{Unreachable, usage};
 use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
 use crate::daemon::course::CourseFiles;
+use crate::daemon::line::NodeLine;
 use crate::daemon::setup::{Checkpoints, Ending, Outcome, Setup};
 use crate::daemon::view::Measure;
 use crate::storage::checkpoint;
@@ -303,7 +302,8 @@ fn colluders(args: &Options, identity: &Identity) -> Vec<NodeId> {
 }
 
 fn finish(args: &Options, model: &str, outcome: &Outcome) -> Result<u8> {
-    let line = NodeLine::new(args.index, outcome);
+    let status = &outcome.snapshot.status;
+    let line = NodeLine { index: args.index, ..outcome.snapshot.line.clone() };
     let measure = Measure::of(model);
     if args.json {
         crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;
@@ -311,9 +311,9 @@ fn finish(args: &Options, model: &str, outcome: &Outcome) -> Result<u8> {
         crate::console::print(&format!(
             "certified: {} rounds, {} members, digest {}\nmodel {}, held-out {}, \
              {} slopes measured here\n",
-            outcome.round,
-            outcome.members,
-            outcome.digest,
+            status.round,
+            status.members,
+            line.digest.as_deref().unwrap_or_default(),
             line.state_hash.as_deref().unwrap_or_default(),
             measure.quality(line.accuracy, line.loss),
             line.probes
@@ -322,13 +322,12 @@ fn finish(args: &Options, model: &str, outcome: &Outcome) -> Result<u8> {
             "`rumormill export` writes the model for PyTorch, and `rumormill eval` measures it"
         );
     }
-    if !outcome.differing.is_empty() {
-        let names: Vec<String> = outcome.differing.iter().map(PeerId::to_string).collect();
+    if !status.differing.is_empty() {
         eprintln!(
             "error: {} of this run had another history than this node: {}; more voters were faulty than the run tolerates, \
              or a machine computes wrongly",
-            if names.len() == 1 { "a member" } else { "members" },
-            names.join(", ")
+            if status.differing.len() == 1 { "a member" } else { "members" },
+            status.differing.join(", ")
         );
         return Ok(3);
     }
@@ -337,21 +336,19 @@ fn finish(args: &Options, model: &str, outcome: &Outcome) -> Result<u8> {
         Ending::Stopped => {
             tracing::info!(
                 "stopped after {} certified heights; the same command goes on from there",
-                outcome.certified
+                status.certified
             );
             Ok(0)
         }
         Ending::Followed => Ok(0),
-        Ending::TimedOut if outcome.counters.frames_in == 0 && outcome.members != 1 => {
-            Err(Unreachable(
-                "no peer was reached in time; check that other nodes run with the same run.toml on \
+        Ending::TimedOut if !outcome.has_met_peers && status.members != 1 => Err(Unreachable(
+            "no peer was reached in time; check that other nodes run with the same run.toml on \
                  the same network, name one with --peer ADDRESS, or use `rumormill join`"
-                    .into(),
-            )
-            .into())
-        }
+                .into(),
+        )
+        .into()),
         Ending::TimedOut => {
-            eprintln!("error: time is up; still missing: {}", outcome.missing);
+            eprintln!("error: time is up; still missing: {}", line.missing);
             Ok(3)
         }
     }

@@ -164,8 +164,8 @@ fn make(args: &GenerateArgs) -> Result<u8> {
 fn save(topology: &Topology, path: &Path, format: Option<Format>) -> Result<()> {
     let format = format.or_else(|| Format::from_path_suffix(&path.to_string_lossy()));
     let format = format.with_context(|| {
-        let written = Format::ALL.into_iter().filter(|format| format.is_written());
-        let known: Vec<&str> = written.map(Format::name).collect();
+        let written = Format::ALL.iter().copied().filter(|format| format.is_written());
+        let known: Vec<String> = written.map(|format| format.to_string()).collect();
         format!(
             "the suffix of {} names no format; choose one of {}",
             path.display(),

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::console::span;
 use crate::daemon::api::{Handle, Progress};
+use crate::daemon::snapshot::Snapshot;
 use crate::net::{Reach, reach};
 
 /// Time after which a node without peers explains what to do.
@@ -18,14 +19,20 @@ pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
     let (mut finished, mut told) = (false, None);
     loop {
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let progress = handle.progress.borrow().clone();
-        explained |= progress.peers > 0;
-        let waits = progress.gathering.is_some() || progress.waits_for.is_some();
+        let Some(Snapshot { status, view, gathering, fetching, other_runs, .. }) =
+            handle.snapshot().await
+        else {
+            return;
+        };
+        let fetching = fetching.map(|part| format!("the model of the run is being fetched{part}"));
+        let (peers, waits_for) = (status.peers.len(), fetching.or(view.waits.clone()));
+        explained |= peers > 0;
+        let waits = gathering.is_some() || waits_for.is_some();
         if !explained && waits && started.elapsed() >= NO_PEER_WARNING {
             explained = true;
-            tracing::warn!("{}", no_peer_warning(&progress));
+            tracing::warn!("{}", no_peer_warning(&handle.progress.borrow(), other_runs));
         }
-        if stays && progress.finished.is_some() {
+        if stays && view.is_finished {
             if !std::mem::replace(&mut finished, true) {
                 tracing::info!(
                     "the run is finished; this node stays for late friends, until Ctrl-C"
@@ -33,38 +40,35 @@ pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
             }
             continue;
         }
-        let state = (progress.round, progress.slots, progress.peers, progress.waits_for.is_some());
-        if before.replace((state, progress.gathering)) == Some((state, progress.gathering)) {
+        let state = (status.round, status.probes, peers, waits_for.is_some());
+        if before.replace((state, gathering)) == Some((state, gathering)) {
             continue;
         }
-        let (kind, age) = ((progress.gathering, progress.waits_for.is_some()), started.elapsed());
+        let (kind, age) = ((gathering, waits_for.is_some()), started.elapsed());
         if told.is_some_and(|(was, then): (_, Duration)| {
             was == kind && age < then.mul_f64(PAUSE_GROWTH)
         }) {
             continue;
         }
         told = Some((kind, age));
-        match (progress.gathering, progress.waits_for) {
+        match (gathering, waits_for) {
             (Some((present, needed)), _) if has_run_key => tracing::info!(
                 "the run starts when {needed} nodes are present; now there are {present}"
             ),
             (Some((present, needed)), _) => tracing::info!(
                 "waiting for the node that has run.key to start the run: {present} of {needed} \
-                 founders are present, {} connected",
-                progress.peers
+                 founders are present, {peers} connected",
             ),
             (None, Some(reason)) => {
-                tracing::info!(round = progress.round, peers = progress.peers, "waits: {reason}");
+                tracing::info!(round = status.round, peers, "waits: {reason}");
             }
             (None, None) => {
-                let view = handle.view().await.unwrap_or_default();
                 let quality = view.quality().map(|text| text + ", ").unwrap_or_default();
                 let left = view.seconds_left.map(|left| span(left) + " left, ").unwrap_or_default();
                 tracing::info!(
-                    "{}, {quality}{left}{:.1} MB sent, {} peers",
+                    "{}, {quality}{left}{:.1} MB sent, {peers} peers",
                     view.progress(),
                     view.bytes_sent as f64 / 1e6,
-                    progress.peers
                 );
             }
         }
@@ -72,9 +76,9 @@ pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
 }
 
 /// The warning of a node that has found no peer for a while.
-fn no_peer_warning(progress: &Progress) -> String {
+fn no_peer_warning(progress: &Progress, other_runs: usize) -> String {
     let mut text = String::from("no peer was found yet. ");
-    if progress.other_runs > 0 {
+    if other_runs > 0 {
         text += "There are nodes of other runs here: every machine needs the same run.toml, or `rumormill join`. ";
     }
     match progress.addresses.first() {

@@ -12,7 +12,7 @@ use rumormill::fault::value_attack::Crowds;
 use rumormill::fault::{Fault, FaultKind};
 use rumormill::id::NodeId;
 use rumormill::manifest::Manifest;
-use rumormill::objective::{ModelSpec, Objective, build};
+use rumormill::objective::{ModelSpec, Objective, TableModel};
 use rumormill_topology::Topology;
 
 use crate::config::prepared::Prepared;
@@ -179,7 +179,7 @@ impl Lab {
             return Ok(flipped);
         }
         let dataset = Arc::new(self.dataset.with_flipped_labels());
-        Ok(Arc::from(build(&self.spec, dataset).context("cannot flip the labels")?))
+        Ok(Arc::new(TableModel::new(&self.spec, dataset).context("cannot flip the labels")?))
     }
 }
 

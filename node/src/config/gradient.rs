@@ -84,6 +84,7 @@ mod tests {
     use rumormill::params::TensorSpec;
 
     use super::*;
+    use rumormill::params::{End, State};
 
     #[test]
     fn names_read_back() {
@@ -103,20 +104,23 @@ mod tests {
         fn base(&self, _: u64) -> Vec<f32> {
             vec![0.0]
         }
-        fn loss_pair(&self, plus: &[f32], minus: &[f32], _: &[u32], _: &mut Scratch) -> (f64, f64) {
-            (plus[0].into(), minus[0].into())
+        fn losses(
+            &self,
+            _: &State,
+            ends: &[Option<End<'_>>],
+            _: &[u32],
+            _: &mut Scratch,
+        ) -> Vec<f64> {
+            vec![0.0; ends.len()]
         }
-        fn evaluate(&self, params: &[f32], _: Split, _: &mut Scratch) -> Evaluation {
-            Evaluation { loss: params[0].into(), ..Evaluation::default() }
+        fn quality(&self, _: &State, _: Split, _: &mut Scratch) -> Evaluation {
+            Evaluation::default()
         }
         fn is_differentiable(&self) -> bool {
             false
         }
-        fn gradient(&self, _: &[f64], _: &[u32], _: &mut [f64], _: &mut Scratch) -> f64 {
+        fn slopes(&self, _: &State, _: &[u32], _: &mut [f32], _: &mut Scratch) -> f64 {
             unreachable!("it has none")
-        }
-        fn curvature(&self, _: &[u32], _: &mut Scratch) -> Option<(f64, f64)> {
-            None
         }
     }
 

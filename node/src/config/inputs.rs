@@ -11,6 +11,7 @@ use rumormill::objective::ModelSpec;
 use rumormill::objective::device::Device;
 use rumormill::objective::language::{LanguageSpec, LanguageTask};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smart_default::SmartDefault;
 
 use crate::program::Program;
 
@@ -27,12 +28,13 @@ pub enum Answer {
 rumormill::named!(Answer, "answer");
 
 /// What a node learns from, and how it reads that: flags of all commands that train, and keys of `[node]` in `run.toml`.
-#[derive(Clone, Debug, PartialEq, clap::Args, Serialize, Deserialize)]
+#[derive(Clone, Debug, SmartDefault, PartialEq, clap::Args, Serialize, Deserialize)]
 #[command(next_help_heading = "Data")]
 #[serde(default, deny_unknown_fields)]
 pub struct Inputs {
     /// Data set: `digits` (built in), a folder of MNIST-style idx files, a .csv or a .libsvm file
     #[arg(long, env = "RUMORMILL_DATA")]
+    #[default(DIGITS.into())]
     pub data: String,
     /// File of held-out rows, for .csv and .libsvm (otherwise 20 % of the rows are held out, and at most about 2000 texts)
     #[arg(long, value_name = "FILE")]
@@ -100,28 +102,6 @@ pub struct Inputs {
 
 /// Heading of the flags for pretrained models.
 pub const LANGUAGE: &str = "Pretrained language models";
-
-impl Default for Inputs {
-    fn default() -> Inputs {
-        Inputs {
-            data: DIGITS.into(),
-            test: None,
-            format: None,
-            weights: None,
-            base: None,
-            device: None,
-            reward: None,
-            program: None,
-            program_timeout: None,
-            text_column: None,
-            label_column: None,
-            header: None,
-            missing: None,
-            decimal: None,
-            ignore_columns: Vec::new(),
-        }
-    }
-}
 
 impl Inputs {
     /// Takes the settings that no file holds.

@@ -27,7 +27,6 @@ use crate::config::prepared::{Loaded, Prepared, base_hash, cores, model, round_s
 use crate::config::program;
 use crate::config::run_args::RunArgs;
 use crate::storage::exported::Exported;
-use crate::storage::file::hex;
 use crate::storage::warm;
 
 /// The part of a time limit that the search for a step size may take.
@@ -132,7 +131,7 @@ impl RunArgs {
             base = State::from_base(objective.tensors(), parameters)?;
         }
         let task = task(objective, &dataset, base);
-        let data_hash = hex(&busy("hashing the data", || dataset.hash()));
+        let data_hash = hex::encode(busy("hashing the data", || dataset.hash()));
         Ok(Loaded { dataset, data_hash, spec, task })
     }
 

@@ -8,6 +8,7 @@ use libp2p::Multiaddr;
 use rumormill::protocol::CatchUp;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
+use smart_default::SmartDefault;
 
 use crate::config::address;
 use crate::config::amount::{Bytes, Rate};
@@ -38,13 +39,14 @@ impl NodeSettings {
 /// How a node takes part in a run: flags of `node`, `join` and `share`, and keys of `[node]` in `run.toml`.
 ///
 /// Hidden flags are for keys that only the file usually has. So all help stands here.
-#[derive(Clone, Debug, PartialEq, clap::Args, Serialize, Deserialize)]
+#[derive(Clone, Debug, SmartDefault, PartialEq, clap::Args, Serialize, Deserialize)]
 #[command(next_help_heading = "Node")]
 #[serde(default, deny_unknown_fields)]
 pub struct Participation {
     /// Address to listen on; may be given several times. Port 0: a free one, which is kept in the data directory
     #[arg(long, value_name = "ADDRESS", env = "RUMORMILL_LISTEN", value_delimiter = ',', value_parser = address::parse_listen)]
     #[serde(deserialize_with = "listen")]
+    #[default(ANY.map(|address| address.parse().expect("valid")).into())]
     pub listen: Vec<Multiaddr>,
     /// Addresses of other nodes: HOST:PORT, or /ip4/192.0.2.7/tcp/4001/p2p/12D3…
     #[arg(long, hide = true, value_parser = address::parse)]
@@ -56,19 +58,24 @@ pub struct Participation {
     pub relays: Vec<Multiaddr>,
     /// Find nodes on the local network
     #[arg(long, hide = true, action = ArgAction::Set)]
+    #[default(true)]
     pub mdns: bool,
     /// Find nodes through nodes that are already known
     #[arg(long, hide = true, action = ArgAction::Set)]
+    #[default(true)]
     pub kad: bool,
     /// Reach nodes behind routers, and be reached there: relays, hole punching and UPnP
     #[arg(long, hide = true, action = ArgAction::Set)]
+    #[default(true)]
     pub nat: bool,
     /// Connections that the node opens itself; it accepts more
     #[arg(long, hide = true)]
+    #[default(8)]
     pub neighbors: usize,
     /// How this node measures slopes: backprop, probe (it only runs the model forwards), auto (backprop if the model and the
     /// memory allow it)
     #[arg(long)]
+    #[default(GradientChoice::Auto)]
     pub gradient: GradientChoice,
     /// Exchanges per second on an average edge; 0: adapted to the speed of the measurements
     #[arg(long = "edge-rate", value_name = "RATE")]
@@ -78,16 +85,20 @@ pub struct Participation {
     pub gradient_rate_per_s: f64,
     /// Seconds between two checkpoints, which make a restart short; 0: only at the end
     #[arg(long, hide = true)]
+    #[default(60.0)]
     pub checkpoint_s: f64,
     /// How a node that is far behind catches up: history (it checks and replays everything), checkpoint (it begins with
     /// the model that the voters have signed), auto (the faster way)
     #[arg(long, value_name = "WAY")]
+    #[default(CatchUp::Auto)]
     pub catch_up: CatchUp,
     /// Interval, in certified heights, at which old history is dropped; 0 keeps everything
     #[arg(long, value_name = "HEIGHTS")]
+    #[default(256)]
     pub retain_heights: u64,
     /// What the disk must confirm before the node sends it: always (all that it signs), votes (only its votes)
     #[arg(long)]
+    #[default(Sync::Always)]
     pub sync: Sync,
     /// What this node may send per second, such as 2Mbit/s or 250kB/s
     #[arg(long, value_name = "RATE")]
@@ -104,31 +115,9 @@ pub struct Participation {
     pub writes_per_day: Option<Bytes>,
 }
 
-impl Default for Participation {
-    fn default() -> Participation {
-        let any = ["/ip4/0.0.0.0/tcp/0", "/ip4/0.0.0.0/udp/0/quic-v1"];
-        let any_ipv6 = ["/ip6/::/tcp/0", "/ip6/::/udp/0/quic-v1"];
-        Participation {
-            listen: [any, any_ipv6].concat().iter().map(|of| of.parse().expect("valid")).collect(),
-            peers: Vec::new(),
-            relays: Vec::new(),
-            mdns: true,
-            kad: true,
-            nat: true,
-            neighbors: 8,
-            gradient: GradientChoice::Auto,
-            edge_rate_per_s: 0.0,
-            gradient_rate_per_s: 0.0,
-            checkpoint_s: 60.0,
-            catch_up: CatchUp::Auto,
-            retain_heights: 256,
-            sync: Sync::Always,
-            up_limit: None,
-            traffic_per_month: None,
-            writes_per_day: None,
-        }
-    }
-}
+/// Any port of all interfaces.
+const ANY: [&str; 4] =
+    ["/ip4/0.0.0.0/tcp/0", "/ip4/0.0.0.0/udp/0/quic-v1", "/ip6/::/tcp/0", "/ip6/::/udp/0/quic-v1"];
 
 impl TryFrom<toml::Table> for NodeSettings {
     type Error = toml::de::Error;

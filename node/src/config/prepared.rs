@@ -8,11 +8,10 @@ use rumormill::data::shard::Shards;
 use rumormill::learner::Task;
 use rumormill::manifest::Manifest;
 use rumormill::objective::device::Device;
-use rumormill::objective::{ModelSpec, Objective, build};
+use rumormill::objective::{ModelSpec, Objective, TableModel};
 use rumormill::params::State;
 
 use crate::config::inputs::Inputs;
-use crate::storage::file::hex;
 
 /// A run that is ready to start.
 #[derive(Clone)]
@@ -133,7 +132,7 @@ pub(super) fn model(
         _ if device != Device::Cpu => {
             bail!("--device is {device}, but only language models (--weights) run there")
         }
-        _ => Arc::from(build(spec, Arc::clone(dataset))?),
+        _ => Arc::new(TableModel::new(spec, Arc::clone(dataset))?),
     };
     let base = State::from_base(objective.tensors(), objective.base(seed))
         .context("the base model cannot be represented")?;
@@ -143,10 +142,10 @@ pub(super) fn model(
 /// The hash of the whole base model: the trained state, and the fixed part if there is one.
 pub(crate) fn base_hash(objective: &dyn Objective, base: &State) -> String {
     match objective.fixed_hash() {
-        None => hex(&base.hash()),
+        None => hex::encode(base.hash()),
         Some(fixed) => {
             let both = [base.hash(), fixed].concat();
-            hex(&blake3::derive_key("rumormill v1 base model", &both))
+            hex::encode(blake3::derive_key("rumormill v1 base model", &both))
         }
     }
 }

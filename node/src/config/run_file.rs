@@ -20,7 +20,6 @@ use crate::config::busy::busy;
 use crate::config::language::look;
 use crate::config::node_settings::{self, NodeSettings};
 use crate::config::prepared::{Loaded, Prepared, base_hash, model, task};
-use crate::storage::file::hex;
 
 /// The content of `run.toml`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -217,7 +216,7 @@ impl RunFile {
 
     fn load_files(&self, spec: ModelSpec) -> Result<Loaded> {
         let dataset = Arc::new(busy("reading the data", || self.load())?);
-        let found = hex(&busy("hashing the data", || dataset.hash()));
+        let found = hex::encode(busy("hashing the data", || dataset.hash()));
         if found != self.run.data_hash {
             bail!(
                 "data set {} has hash {found}, the run was made with {} (run.data_hash): use the \

@@ -8,7 +8,6 @@ use rumormill::keys::{Keys, Signature};
 use rumormill::ticket::{self, Guest};
 
 use crate::net::{reach, with_peer};
-use crate::storage::file::hex;
 
 /// What a ticket's text begins with.
 const PREFIX: &str = "rumor";
@@ -85,7 +84,7 @@ impl Ticket {
 
     /// The run, in the short form of its identity.
     pub fn run(&self) -> String {
-        hex(&self.run)
+        hex::encode(self.run)
     }
 
     /// Whether this text looks like a ticket, not like an address.

@@ -6,28 +6,21 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::amount::Bytes;
+use crate::daemon::snapshot::Snapshot;
 use crate::daemon::view::View;
 use crate::net::LinkStatus;
 
-/// A node's progress.
+/// What other tasks wait for. It is cheap, and stays readable while the node ends.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
     /// Rounds closed.
     pub round: u64,
-    /// Heights certified.
-    pub certified: u64,
+
     /// Slopes measured.
     pub slots: u64,
-    /// Neighbors connected.
-    pub peers: usize,
-    /// What the node waits for, if it waits.
-    pub waits_for: Option<String>,
-    /// Before the start: the number of founders that are present, and the number that is needed.
-    pub gathering: Option<(usize, usize)>,
     /// The addresses at which others reach it, the best first.
     pub addresses: Vec<Multiaddr>,
-    /// Nodes of other runs that it has met.
-    pub other_runs: usize,
+
     /// The digest chain, once every round is certified.
     pub finished: Option<String>,
 }
@@ -49,17 +42,16 @@ impl Handle {
     }
 
     /// The run, as the node sees it; `None` if the node has ended.
-    pub async fn view(&self) -> Option<View> {
-        match self.ask(Request::View).await? {
-            Answer::View(view) => Some(*view),
-            _ => None,
-        }
+    pub async fn snapshot(&self) -> Option<Snapshot> {
+        let (reply, snapshot) = oneshot::channel();
+        self.commands.send(Command::Snapshot(reply)).await.ok()?;
+        snapshot.await.ok()
     }
 
     /// Sends a request to the node; `None` if the node has ended.
     pub async fn ask(&self, request: Request) -> Option<Answer> {
         let (reply, answer) = oneshot::channel();
-        self.commands.send(Command { request, reply }).await.ok()?;
+        self.commands.send(Command::Ask(request, reply)).await.ok()?;
         answer.await.ok()
     }
 }
@@ -153,17 +145,11 @@ pub enum Cause {
     Equivocation,
 }
 
-impl std::fmt::Display for Cause {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Cause::Audits => "audits",
-            Cause::Equivocation => "equivocation",
-        })
-    }
-}
+rumormill::named!(Cause, "cause");
 
 /// The status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Status {
     /// The run's identity.
     pub run: String,
@@ -180,37 +166,28 @@ pub struct Status {
     /// Slopes measured here.
     pub probes: u64,
     /// What was counted since the node was started.
-    #[serde(default)]
-    pub counts: Counts,
+    pub counts: rumormill::protocol::Stats,
     /// Members.
     pub members: usize,
     /// Members that decide which records count, by standing.
-    #[serde(default)]
     pub voters: Vec<String>,
     /// Maximum number of these voters that may be faulty.
-    #[serde(default)]
     pub tolerated: usize,
     /// The number of voters that can leave before the run waits for one of them. `None` if it waits already.
-    #[serde(default)]
     pub spare_voters: Option<usize>,
     /// Nodes that have another history of the same run.
-    #[serde(default)]
     pub differing: Vec<String>,
     /// libp2p names of the neighbors.
     pub peers: Vec<String>,
     /// The links to them.
-    #[serde(default)]
     pub neighbors: Vec<LinkStatus>,
     /// Bytes that the node has sent in this calendar month, also before a restart.
-    #[serde(default)]
     pub bytes_sent_this_month: u64,
     /// The day on which the node measures again, if its traffic of this month is used up.
     pub follows_until: Option<String>,
     /// Whether the node rests between two heights, to keep its limits.
-    #[serde(default)]
     pub resting: bool,
     /// The addresses at which others reach this node, the best first.
-    #[serde(default)]
     pub addresses: Vec<String>,
     /// What the node waits for, if it waits.
     pub stalled: Option<String>,
@@ -220,56 +197,10 @@ pub struct Status {
     pub fault: Option<Fault>,
 }
 
-/// What a node counts; see [`rumormill::protocol::Stats`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Counts {
-    /// Records of others accepted for the first time.
-    pub accepted: u64,
-    /// Records received again.
-    pub duplicates: u64,
-    /// Bytes of frames sent.
-    pub bytes_sent: u64,
-    /// Bytes of frames received.
-    pub bytes_received: u64,
-    /// Exchanges begun.
-    pub exchanges: u64,
-    /// Rounds that were closed after a long wait, without enough records.
-    pub impatient: u64,
-    /// Frames and statements of other nodes that broke the protocol.
-    pub offences: u64,
-    /// Votes, skips and finals signed.
-    pub ballots: u64,
-    /// Records that came too late to be certified.
-    pub dropped: u64,
-    /// Walks of other members that were repeated.
-    pub audits: u64,
-}
-
-impl Counts {
-    /// Takes the counts from a protocol's statistics.
-    pub fn new(stats: &rumormill::protocol::Stats) -> Counts {
-        Counts {
-            accepted: stats.accepted,
-            duplicates: stats.duplicates,
-            bytes_sent: stats.bytes_sent,
-            bytes_received: stats.bytes_received,
-            exchanges: stats.exchanges,
-            impatient: stats.impatient,
-            offences: stats.offences,
-            ballots: stats.ballots,
-            dropped: stats.dropped,
-            audits: stats.audits,
-        }
-    }
-}
-
-/// A request on its way to the node's loop.
-pub struct Command {
-    /// The request.
-    pub request: Request,
-    /// Where the answer goes.
-    pub reply: oneshot::Sender<Answer>,
+/// A request on its way to the node's loop, with the place for its answer.
+pub(super) enum Command {
+    Ask(Request, oneshot::Sender<Answer>),
+    Snapshot(oneshot::Sender<Snapshot>),
 }
 
 impl Status {

@@ -9,8 +9,8 @@ use tracing::warn;
 use crate::daemon::Daemon;
 use crate::daemon::address_book::AddressBook;
 use crate::daemon::evaluator::{Keep, Quality, Report};
+use crate::daemon::line::NodeLine;
 use crate::daemon::setup::{DaemonError, Ending, FinalModel, Outcome, RunLength};
-use crate::storage::identity::peer_of;
 
 /// Maximum time for closing the network.
 const CLOSE_WAIT: Duration = Duration::from_secs(3);
@@ -92,43 +92,21 @@ impl Daemon {
             });
         }
         self.draw_course();
-        let (id, step) = (self.protocol.id(), self.protocol.step_size());
-        let peer_id = self.network.local_peer_id();
-        let edges = self.protocol.neighbors().edges();
-        let edges = edges.filter_map(|(node, fired, done)| Some((peer_of(node)?, fired, done)));
-        let edges = edges.collect();
-        let rounds = self.tracker.weighed.max(1) as f64;
-        let mean = |sums: &[f64]| sums.iter().map(|sum| sum / rounds).collect();
-        let (weights, trust) = (mean(&self.tracker.weights), mean(&self.tracker.trust));
-        let excluded = self.excluded_from().into_iter().collect();
-        let audit_scores = self.audit_scores();
-        let (differing, length) = (self.differing(), self.length());
+        let mut snapshot = self.snapshot();
         self.disk.close().await?;
         let (_, counters) = self.network.close(CLOSE_WAIT).await;
-        Ok(Outcome {
-            ending,
-            id,
-            peer_id,
-            origin: self.protocol.state().roster().origin(&id),
-            round: self.protocol.training().round().0,
-            certified: self.protocol.certified(),
-            members: self.protocol.state().roster().members(),
-            digest: self.protocol.digest().to_string(),
-            length,
-            report,
-            stats: self.protocol.stats(),
-            counters,
-            edges,
+        snapshot.line = NodeLine {
+            accuracy: report.test.accuracy,
+            loss: report.test.loss,
+            state_hash: Some(hex::encode(report.state_hash)),
+            out_of_range: report.out_of_range,
+            certified: Some(ending == Ending::Certified),
+            stopped: matches!(ending, Ending::Stopped | Ending::TimedOut),
+            transport_bytes_out: counters.transport_bytes_out,
             missing,
-            weights,
-            trust,
-            excluded,
-            audit_scores,
-            gradient: self.work.gradient,
-            step,
-            fault: self.faults.fault,
-            next: self.models.next,
-            differing,
-        })
+            ..snapshot.line
+        };
+        let has_met_peers = counters.frames_in > 0;
+        Ok(Outcome { ending, snapshot, has_met_peers, next: self.models.next })
     }
 }

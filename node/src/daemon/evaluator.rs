@@ -342,7 +342,7 @@ impl Worker {
 #[cfg(test)]
 mod tests {
     use rumormill::id::{NodeId, Round, Slot};
-    use rumormill::objective::Mlp;
+    use rumormill::objective::TableModel;
     use rumormill::slope::Gradient;
 
     use super::*;
@@ -352,7 +352,7 @@ mod tests {
         let dataset = Arc::new(rumormill::data::digits::dataset(1));
         // The minibatches have rows that do not exist.
         let population = 1000 * dataset.train.rows();
-        let objective: Arc<dyn Objective> = Arc::new(Mlp::new(dataset, &[]));
+        let objective: Arc<dyn Objective> = Arc::new(TableModel::mlp(dataset, &[], 0.0));
         let base = State::from_base(objective.tensors(), objective.base(1)).unwrap();
         let task = Task { objective, rows: None, population, base, threads: 1 };
         let (mut evaluator, mut results) = Evaluator::start(task, &Manifest::template());

@@ -20,7 +20,7 @@ use crate::config::amount::Bytes;
 use crate::config::data_files::DATA_LEN_MAX;
 use crate::net::RequestId;
 use crate::storage::checkpoint;
-use crate::storage::file::{hex, write_atomically};
+use crate::storage::file::write_atomically;
 
 /// Maximum number of bytes of a file in one answer.
 pub const STRETCH: usize = 1 << 20;
@@ -187,8 +187,8 @@ impl Fetch {
         ensure!(
             found == self.model,
             "the voters have signed model {}, but this is {}",
-            hex(&self.model),
-            hex(&found)
+            hex::encode(self.model),
+            hex::encode(found)
         );
         let foundation = Box::new(Foundation::decode(&self.foundation)?);
         let is_same = foundation.certified() == self.certified.0;

@@ -27,12 +27,17 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
-use crate::daemon::api::{Answer, Handle, Request as Question};
+use crate::daemon::api::Handle;
 use crate::daemon::metrics;
+use crate::daemon::snapshot::Snapshot;
 use crate::daemon::view::View;
 
 /// The page.
 const PAGE: &str = include_str!("page.html");
+
+/// The content types of metrics.
+const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Port of the page, if it is free.
 const PORT: u16 = 7118;
@@ -123,17 +128,10 @@ async fn answer(
     let found = match request.uri().path() {
         "/" => Some(("text/html; charset=utf-8", PAGE.to_owned())),
         "/view.json" => view(&handles).await.map(|text| ("application/json", text)),
-        "/metrics" => {
-            let text = numbers(&handles).await;
-            match wants_plain(request.headers().get(ACCEPT)) {
-                true => text.map(|text| {
-                    ("text/plain; version=0.0.4; charset=utf-8", metrics::plain(&text))
-                }),
-                false => text.map(|text| {
-                    ("application/openmetrics-text; version=1.0.0; charset=utf-8", text)
-                }),
-            }
+        "/metrics" if wants_plain(request.headers().get(ACCEPT)) => {
+            numbers(&handles).await.map(|text| (PROMETHEUS, metrics::plain(&text)))
         }
+        "/metrics" => numbers(&handles).await.map(|text| (OPEN_METRICS, text)),
         _ => {
             let text = "there are /, /view.json and /metrics\n";
             return Ok(respond(StatusCode::NOT_FOUND, TEXT, text.into()));
@@ -159,20 +157,15 @@ async fn view(handles: &[Handle]) -> Option<String> {
 pub(crate) async fn view_of_all(handles: &[Handle]) -> Option<View> {
     let mut views = Vec::with_capacity(handles.len());
     for handle in handles {
-        views.extend(handle.view().await);
+        views.extend(handle.snapshot().await.map(|snapshot| snapshot.view));
     }
     View::of_all(views)
 }
 
 /// The metrics of the first node.
 async fn numbers(handles: &[Handle]) -> Option<String> {
-    let handle = handles.first()?;
-    let (status, members) = (handle.ask(Question::Status).await, handle.ask(Question::Peers).await);
-    let (Some(Answer::Status(status)), Some(Answer::Peers { members })) = (status, members) else {
-        return None;
-    };
-    let points = handle.view().await?.points;
-    Some(metrics::text(&status, &members, points.last()))
+    let Snapshot { status, members, view, .. } = handles.first()?.snapshot().await?;
+    Some(metrics::text(&status, &members, view.points.last()))
 }
 
 #[cfg(test)]

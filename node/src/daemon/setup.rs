@@ -5,24 +5,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use libp2p::{Multiaddr, PeerId};
+use libp2p::Multiaddr;
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
-use rumormill::fault::Fault;
-use rumormill::id::{NodeId, Origin};
+use rumormill::id::NodeId;
 use rumormill::learner::Task;
 use rumormill::manifest::{Manifest, ManifestError};
 use rumormill::objective::Evaluation;
 use rumormill::params::State;
-use rumormill::protocol::{Config, Stats};
-use rumormill::slope::Gradient;
+use rumormill::protocol::Config;
 
 use crate::config::cost::Limits;
 use crate::config::fault::Lab;
 use crate::config::prepared::Prepared;
 use crate::daemon::course::CourseFiles;
-use crate::daemon::evaluator::Report;
-use crate::net::{Counters, NetworkConfig, NetworkError};
+use crate::daemon::snapshot::Snapshot;
+use crate::net::{NetworkConfig, NetworkError};
 use crate::storage::checkpoint::CheckpointDelta;
 use crate::storage::identity::Identity;
 use crate::storage::log::{Logged, Store, StoreError};
@@ -244,51 +242,12 @@ pub enum Ending {
 pub struct Outcome {
     /// How it ended.
     pub ending: Ending,
-    /// The node's id.
-    pub id: NodeId,
-    /// Its libp2p name.
-    pub peer_id: PeerId,
-    /// Position in the roster.
-    pub origin: Option<Origin>,
-    /// Rounds closed.
-    pub round: u64,
-    /// Heights certified.
-    pub certified: u64,
-    /// How long the run is.
-    pub length: RunLength,
-    /// Members.
-    pub members: usize,
-    /// Digest chain, hexadecimal.
-    pub digest: String,
-    /// The report on the final model.
-    pub report: Report,
-    /// The protocol's statistics.
-    pub stats: Stats,
-    /// The network's counters.
-    pub counters: Counters,
-    /// For every neighbor: how often this end of the edge fired, and how many exchanges it
-    /// completed.
-    pub edges: Vec<(PeerId, u64, u64)>,
-    /// What was missing, if the end was not certified.
-    pub missing: String,
-    /// Mean weight of every origin in the rounds closed here, by roster position.
-    pub weights: Vec<f64>,
-    /// Mean trust of every origin in these rounds, in [−1, 1]; empty if the selection rule does not compare members.
-    pub trust: Vec<f64>,
-    /// Excluded origins, with the first round in which their records do not count.
-    pub excluded: Vec<(Origin, u64)>,
-    /// Final audit score of every origin, by roster position.
-    pub audit_scores: Vec<Option<f64>>,
-    /// How the node measured slopes.
-    pub gradient: Gradient,
-    /// The last step size.
-    pub step: f64,
-    /// The injected fault, if there is one.
-    pub fault: Option<Fault>,
+    /// The run at the end. Its last line is complete.
+    pub snapshot: Snapshot,
+    /// Whether any frame has come from a peer.
+    pub has_met_peers: bool,
     /// The run in which the node continues, if it follows one.
     pub next: Option<Arc<Next>>,
-    /// Voters that had another history in the end. Empty unless they are more than may be faulty.
-    pub differing: Vec<PeerId>,
 }
 
 /// The run that a node follows.

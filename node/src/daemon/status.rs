@@ -1,18 +1,15 @@
-//! What the node reports about itself: progress, status, and the members' weights.
+//! What the node reports about itself: progress, answers to requests, and the members' weights.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use libp2p::{Multiaddr, PeerId};
-use rumormill::id::{NodeId, Origin, Round};
+use rumormill::id::{NodeId, Round};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
 use crate::daemon::Daemon;
-use crate::daemon::api::{
-    Answer, Cause, Command, Counts, MemberLine, Progress, Request as Question, Status,
-};
+use crate::daemon::api::{Answer, Command, Progress, Request as Question};
 use crate::net::reach;
 use crate::storage::identity::peer_of;
 
@@ -58,18 +55,10 @@ impl Daemon {
         self.tell_addresses();
         let progress = Progress {
             round: self.protocol.training().round().0,
-            certified: self.protocol.certified(),
+
             slots: self.protocol.stats().slots,
-            peers: self.network.peers().len(),
-            waits_for: match &self.models.fetch {
-                Some(fetch) => {
-                    Some(format!("the model of the run is being fetched{}", fetch.progress()))
-                }
-                None => self.waits_long_for(),
-            },
-            gathering: self.protocol.deciding().gathering(self.now()),
             addresses: self.tracker.addresses.clone(),
-            other_runs: self.peers.other_runs.len(),
+
             finished: self.protocol.is_finished().then(|| self.protocol.digest().to_string()),
         };
         self.tracker.progress.send_replace(progress);
@@ -92,10 +81,14 @@ impl Daemon {
     }
 
     pub(super) fn on_command(&mut self, command: Command) {
-        let answer = match command.request {
-            Question::Status => Answer::Status(Box::new(self.status())),
+        let (request, reply) = match command {
+            Command::Ask(request, reply) => (request, reply),
+            // The client may be gone.
+            Command::Snapshot(reply) => return drop(reply.send(self.snapshot())),
+        };
+        let answer = match request {
+            Question::Status => Answer::Status(Box::new(self.snapshot().status)),
             Question::Checkpoint => {
-                let reply = command.reply;
                 return self.checkpoint(|written| {
                     let answer = match written {
                         Ok(id) => Answer::Checkpoint { height: id.height, round: id.round },
@@ -110,8 +103,8 @@ impl Daemon {
                 self.life.stop.close();
                 Answer::Done
             }
-            Question::View => Answer::View(Box::new(self.view())),
-            Question::Peers => Answer::Peers { members: self.member_lines() },
+            Question::View => Answer::View(Box::new(self.snapshot().view)),
+            Question::Peers => Answer::Peers { members: self.snapshot().members },
             Question::FaultSet { fault } => self.set_fault(Some(fault)),
             Question::FaultClear => self.set_fault(None),
             Question::Leave { to } => match self.leave(to.as_deref()) {
@@ -120,93 +113,7 @@ impl Daemon {
             },
         };
         // The client may be gone.
-        let _ = command.reply.send(answer);
-    }
-
-    fn status(&self) -> Status {
-        let roster = self.protocol.state().roster();
-        let excluded = self.protocol.state().excluded();
-        Status {
-            run: self.protocol.rules().id.to_string(),
-            node: name_of(&self.protocol.id()),
-            round: self.protocol.training().round().0,
-            rounds: self.length().rounds,
-            certified: self.protocol.certified(),
-            heights: self.protocol.state().heights(self.protocol.manifest()),
-            probes: self.protocol.stats().slots,
-            counts: Counts::new(&self.protocol.stats()),
-            members: roster.members(),
-            voters: {
-                let voters = self.protocol.state().voters().voting().iter();
-                voters.filter_map(|origin| roster.id(*origin)).map(name_of).collect()
-            },
-            tolerated: self.tolerated(),
-            spare_voters: self.spare_voters(),
-            differing: self.differing().iter().map(PeerId::to_string).collect(),
-            peers: self.peers.links.values().map(PeerId::to_string).collect(),
-            addresses: self.tracker.addresses.iter().map(Multiaddr::to_string).collect(),
-            stalled: self.waits_for(),
-            neighbors: self
-                .peers
-                .links
-                .values()
-                .filter_map(|peer| self.network.link(*peer))
-                .collect(),
-            bytes_sent_this_month: self.allowance.sent(),
-            follows_until: self.allowance.follows_until(),
-            resting: self.protocol.is_resting(),
-            excluded: excluded
-                .keys()
-                .filter_map(|&origin| roster.id(origin))
-                .map(name_of)
-                .collect(),
-            fault: self.faults.fault,
-        }
-    }
-
-    pub(super) fn member_lines(&self) -> Vec<MemberLine> {
-        let roster = self.protocol.state().roster();
-        let failed = self.protocol.state().failed_audits();
-        let excluded = self.excluded_from();
-        let scores = self.audit_scores();
-        let suspected = self.protocol.state().suspected();
-        let usual =
-            self.tracker.weights.iter().sum::<f64>() / self.tracker.weights.len().max(1) as f64;
-        let line = |at: usize| {
-            let origin = Origin(at as u16);
-            let id = roster.id(origin)?;
-            let cause = excluded.get(&origin).map(|_| match failed.contains_key(&origin) {
-                true => Cause::Audits,
-                false => Cause::Equivocation,
-            });
-            Some(MemberLine {
-                node: name_of(id),
-                connected: self.peers.links.contains_key(id),
-                weight: self.tracker.weights.get(at).filter(|_| usual > 0.0).map(|sum| sum / usual),
-                trust: self
-                    .tracker
-                    .trust
-                    .get(at)
-                    .map(|sum| sum / self.tracker.weighed.max(1) as f64),
-                audit_score: scores[at],
-                suspected: suspected.contains(&origin),
-                excluded_from_round: excluded.get(&origin).copied(),
-                cause,
-            })
-        };
-        roster.ids().filter_map(|(origin, _)| line(origin.index())).collect()
-    }
-
-    /// Excluded origins, with the first round in which their records do not count.
-    pub(super) fn excluded_from(&self) -> BTreeMap<Origin, u64> {
-        let per_height = u64::from(self.protocol.manifest().rounds_per_height);
-        let excluded = self.protocol.state().excluded().into_iter();
-        excluded.map(|(origin, height)| (origin, height.saturating_mul(per_height))).collect()
-    }
-
-    pub(super) fn audit_scores(&self) -> Vec<Option<f64>> {
-        let scores = self.protocol.deciding().audit_scores().into_iter();
-        scores.map(|score| Some(score?.correlation)).collect()
+        let _ = reply.send(answer);
     }
 
     /// Founders and invited members that report another history. Faulty ones may lie about it. So the list is empty unless

@@ -7,14 +7,16 @@ use std::time::{Duration, Instant};
 
 use libp2p::{Multiaddr, PeerId};
 use rumormill::id::NodeId;
-use rumormill::objective::{Objective, Scratch};
+use rumormill::objective::Scratch;
+use rumormill::objective::TableModel;
 use rumormill::sample::KeyedRng;
 use rumormill::time::Time;
 use rumormill_rivals::peer::{Event, Input, Output, Peer, Stats};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, error, warn};
 
-use crate::net::{Counters, Network, NetworkConfig, NetworkError, NetworkEvent};
+use crate::daemon::line::NodeLine;
+use crate::net::{Network, NetworkConfig, NetworkError, NetworkEvent};
 use crate::storage::identity::{Identity, node_of, peer_of};
 
 /// Wrong frames that a peer may send before it is banned.
@@ -32,7 +34,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 /// The objective of a node.
 #[derive(Clone)]
 pub(crate) struct Work {
-    pub(crate) objective: Arc<dyn Objective>,
+    pub(crate) objective: Arc<TableModel>,
     /// Rows of the training table. The objective is their mean loss.
     pub(crate) rows: Arc<Vec<u32>>,
     /// Rows drawn per gradient; `None` means all rows.
@@ -102,17 +104,11 @@ pub(crate) struct Progress {
     pub(crate) x: Vec<f64>,
 }
 
-/// The final state of a node.
+/// The final state of a node. Its line lacks the quality of the model.
 pub(crate) struct Outcome {
-    pub(crate) peer_id: PeerId,
     pub(crate) x: Vec<f64>,
-    pub(crate) time: f64,
-    pub(crate) stats: Stats,
-    pub(crate) counters: Counters,
-    pub(crate) edges: Vec<(PeerId, u64, u64)>,
-    pub(crate) diverged: bool,
-    /// Why the node ended too early; empty if it did not.
-    pub(crate) missing: String,
+    pub(crate) exchanges: u64,
+    pub(crate) line: NodeLine,
 }
 
 pub(crate) struct VectorDaemon {
@@ -212,22 +208,24 @@ impl VectorDaemon {
                 _ = self.stop.recv() => break "the rest: it was stopped".into(),
             }
         };
-        let edges = self.peer.edges().into_iter();
-        let edges = edges.filter_map(|(node, fired, done)| Some((peer_of(node)?, fired, done)));
-        let edges = edges.collect();
-        let peer_id = self.network.local_peer_id();
-        let time = self.peer.time();
+        let (stats, peer_id) = (self.peer.stats(), self.network.local_peer_id().to_string());
         let (_, counters) = self.network.close(CLOSE_WAIT).await;
-        Outcome {
+        let running_s = stats.running.as_secs_f64();
+        let line = NodeLine {
             peer_id,
-            x: self.peer.x().to_vec(),
-            time,
-            stats: self.peer.stats(),
-            counters,
-            edges,
-            diverged: self.peer.has_diverged(),
+            probes: stats.gradients,
+            round: self.peer.time().round() as u64,
+            bytes_in: stats.bytes_received,
+            bytes_out: stats.bytes_sent,
+            idle_fraction: (1.0 - stats.busy.as_secs_f64() / running_s.max(1e-9)).max(0.0),
+            transport_bytes_out: counters.transport_bytes_out,
             missing,
-        }
+            out_of_range: self.peer.has_diverged(),
+            running_s,
+            edges: self.peer.edges().into_iter().map(Into::into).collect(),
+            ..NodeLine::default()
+        };
+        Outcome { x: self.peer.x().to_vec(), exchanges: stats.exchanges, line }
     }
 
     fn report_progress(&mut self) {

@@ -7,9 +7,9 @@ use rumormill::pace::Pace;
 use serde::{Deserialize, Serialize};
 
 use crate::daemon::Daemon;
+use crate::daemon::api::{MemberLine, Status};
 use crate::daemon::classes::ClassReport;
 use crate::daemon::course::{Course, Point};
-use crate::daemon::status::name_of;
 
 /// A run, as a node sees it now.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -100,34 +100,30 @@ impl Daemon {
         by_rounds.filter(|_| !ends_by_time).into_iter().chain(by_time).reduce(f64::min)
     }
 
-    pub(super) fn view(&self) -> View {
+    pub(super) fn view(&self, status: &Status, members: &[MemberLine]) -> View {
         let (manifest, roster) = (self.protocol.manifest(), self.protocol.state().roster());
-        let (round, rounds) = (self.protocol.training().round().0, self.length().rounds);
+        let Status { round, rounds, certified, counts, .. } = *status;
         let seconds = self.life.started.elapsed().as_secs_f64();
         let left = self.seconds_left(round, rounds);
         // Before the first height, only the time says how long such a run is.
-        let is_known = manifest.time_limit_ms == 0 || self.protocol.certified() > 0;
+        let is_known = manifest.time_limit_ms == 0 || certified > 0;
         let rounds = if is_known { rounds } else { 0 };
-        let mut here = None;
+        let here = members.iter().position(|line| line.node == status.node);
         let places: Vec<Origin> = roster.ids().map(|(origin, _)| origin).collect();
-        let members = self.member_lines().into_iter().zip(0..);
+
         let active = self.protocol.state().active(self.protocol.manifest());
-        let members = members.map(|(line, at)| {
-            let is_here = line.node == name_of(&self.protocol.id());
-            if is_here {
-                here = Some(at);
-            }
+        let members = members.iter().zip(&places).map(|(line, origin)| {
             let (state, why) = match (line.excluded_from_round, line.cause) {
                 (Some(round), Some(cause)) => {
                     (MemberState::Excluded, Some(format!("from round {round} on, by {cause}")))
                 }
                 _ if line.suspected => (MemberState::Suspected, Some("after audits".into())),
-                _ if !active.contains(&places[at]) => (MemberState::Away, None),
+                _ if !active.contains(origin) => (MemberState::Away, None),
                 _ => (MemberState::Working, None),
             };
-            MemberView { node: line.node, is_here, state, why }
+            MemberView { node: line.node.clone(), is_here: line.node == status.node, state, why }
         });
-        let members: Vec<MemberView> = members.collect();
+
         let neighbors = self.peers.links.keys().filter_map(|node| roster.origin(node));
         let links = neighbors.filter_map(|other| {
             let (here, other) = (here?, places.binary_search(&other).ok()?);
@@ -144,9 +140,9 @@ impl Daemon {
             points: self.course.as_ref().map(|course| course.points.clone()).unwrap_or_default(),
             per_class: self.course.as_ref().and_then(|course| course.classes.clone()),
             rmse: self.course.as_ref().and_then(Course::rmse),
-            bytes_sent: self.protocol.stats().bytes_sent,
+            bytes_sent: counts.bytes_sent,
             links: links.collect(),
-            members,
+            members: members.collect(),
             waits: self.waits_long_for(),
             is_finished: self.protocol.is_finished(),
         }
@@ -184,9 +180,10 @@ impl View {
 }
 
 /// What tells how good a model is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Measure {
     /// The share of rows that are classified correctly.
+    #[default]
     Accuracy,
     /// The coefficient of determination, for models that predict a number.
     Determination,

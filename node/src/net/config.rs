@@ -4,90 +4,79 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use libp2p::{Multiaddr, PeerId};
+use smart_default::SmartDefault;
 
 use super::error::NetworkError;
 use super::exchange::FRAME_LEN_LIMIT;
 
 /// Settings of a [`Network`](super::Network). The defaults are for a node on its own machine;
 /// [`NetworkConfig::loopback`] is for many nodes in one process.
-#[derive(Debug, Clone)]
+#[derive(Debug, SmartDefault, Clone)]
 pub struct NetworkConfig {
     /// Addresses to listen on. Port 0 takes a free port; `Listening` reports the real address.
     pub listen: Vec<Multiaddr>,
     /// Find peers on the local network by multicast. This does not work on loopback interfaces.
+    #[default(true)]
     pub mdns: bool,
     /// Find peers beyond the local network through a distributed hash table, which has the name of the run. It needs
     /// one address to start from.
+    #[default(Some(String::new()))]
     pub kad: Option<String>,
     /// Reach nodes behind routers, and be reached there: relays, hole punching, AutoNAT, UPnP. This costs a few small
     /// messages per peer, and dials use the listening port.
+    #[default(true)]
     pub nat: bool,
     /// Addresses at which others reach this node, if it cannot find them out: a forwarded port, or a cloud's address.
     pub announce: Vec<Multiaddr>,
     /// Relays to connect to at the start. The node has reservations at up to two relays, these or others.
     pub relays: Vec<Multiaddr>,
     /// Resolve `/dns…` addresses. Turning this off saves a resolver per node.
+    #[default(true)]
     pub dns: bool,
     /// The longest frame sent or accepted, in bytes. Longer frames need fewer writes, but hold more memory per
     /// neighbor. The default is a guess.
+    #[default(256 * 1024)]
     pub frame_len_max: usize,
     /// Frames that may wait for one neighbor before `send` refuses more. The default is a guess.
+    #[default(1024)]
     pub queue_len_max: usize,
     /// Bytes that may wait for one neighbor; at least one frame must fit. The default is a guess.
+    #[default(1024 * 1024)]
     pub queue_bytes_max: usize,
     /// The longest request sent or accepted, in bytes.
+    #[default(16 * 1024)]
     pub request_len_max: usize,
     /// The longest response sent or accepted, in bytes. Both ends hold a response in memory as a whole, so longer data
     /// are sent in pieces.
+    #[default(1024 * 1024)]
     pub response_len_max: usize,
     /// Requests of one peer that are answered at the same time, and requests to one peer that may be under way.
+    #[default(8)]
     pub requests_max: usize,
     /// How long a request or its response may make no progress.
+    #[default(Duration::from_secs(45))]
     pub request_timeout: Duration,
     /// Peers connected at the same time. Wanted peers are accepted beyond this limit.
+    #[default(128)]
     pub max_peers: u32,
     /// Connections in their handshake, in each direction. A stranger that connects and sends nothing holds a place for
     /// 10 s.
+    #[default(64)]
     pub max_pending: u32,
     /// A connection closes after this time without an exchange link or any open stream.
+    #[default(Duration::from_secs(30))]
     pub idle_timeout: Duration,
     /// A connection closes if nothing arrives for this time. Both ends ping each other more often, which costs about 100
     /// bytes per ping.
+    #[default(Duration::from_secs(5))]
     pub silence_max: Duration,
     /// The longest pause between two attempts to reach a wanted peer.
+    #[default(Duration::from_secs(30))]
     pub redial_max: Duration,
     /// What all connections may send together.
     pub up_limit_bytes_per_s: Option<f64>,
     /// If set, connections with all other peers are refused.
     pub allow: Option<BTreeSet<PeerId>>,
-}
-
-impl Default for NetworkConfig {
-    fn default() -> Self {
-        Self {
-            listen: Vec::new(),
-            mdns: true,
-            kad: Some(String::new()),
-            nat: true,
-            announce: Vec::new(),
-            relays: Vec::new(),
-            dns: true,
-            frame_len_max: 256 * 1024,
-            queue_len_max: 1024,
-            queue_bytes_max: 1024 * 1024,
-            request_len_max: 16 * 1024,
-            response_len_max: 1024 * 1024,
-            requests_max: 8,
-            request_timeout: Duration::from_secs(45),
-            max_peers: 128,
-            max_pending: 64,
-            idle_timeout: Duration::from_secs(30),
-            silence_max: Duration::from_secs(5),
-            redial_max: Duration::from_secs(30),
-            up_limit_bytes_per_s: None,
-            allow: None,
-        }
-    }
 }
 
 impl NetworkConfig {

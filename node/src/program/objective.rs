@@ -51,18 +51,6 @@ impl ProgramObjective {
             .unwrap_or_default()
     }
 
-    fn loss(&self, parameters: Parameters<'_>, rows: &[u32]) -> f64 {
-        self.ask(Question::Loss { rows, seed: seed(rows) }, parameters, &mut [])
-            .loss
-            .unwrap_or(f64::NAN)
-    }
-
-    fn loss_and_gradient(&self, parameters: Parameters<'_>, rows: &[u32], out: &mut [f32]) -> f64 {
-        self.ask(Question::Gradient { rows, seed: seed(rows) }, parameters, out)
-            .loss
-            .unwrap_or(f64::NAN)
-    }
-
     /// The means over any number of rows.
     fn mean(&self, parameters: Parameters<'_>, rows: &[u32]) -> Answer {
         let mut mean = Answer { loss: Some(0.0), score: Some(0.0) };
@@ -87,7 +75,7 @@ impl ProgramObjective {
         if let Some((_, answer)) = known.iter().find(|(other, _)| *other == key) {
             return *answer;
         }
-        let answer = self.mean(Parameters::State(state, None), rows);
+        let answer = self.mean(Parameters { state, end: None }, rows);
         known.push_front((key, answer));
         known.truncate(KNOWN_MAX);
         answer
@@ -107,12 +95,6 @@ fn seed(rows: &[u32]) -> u32 {
     u32::from_le_bytes(blake3::hash(&bytes).as_bytes().as_chunks().0[0])
 }
 
-/// Without a score, the negative loss stands for it.
-fn evaluation(answer: Answer, count: usize) -> Evaluation {
-    let loss = answer.loss.unwrap_or(f64::NAN);
-    Evaluation { loss, accuracy: answer.score.unwrap_or(-loss), count, ..Evaluation::default() }
-}
-
 impl Objective for ProgramObjective {
     fn tensors(&self) -> Vec<TensorSpec> {
         self.tensors.clone()
@@ -123,10 +105,6 @@ impl Objective for ProgramObjective {
         self.session.as_ref().map(|session| session.first_parameters()).unwrap_or_default()
     }
 
-    fn loss_pair(&self, plus: &[f32], minus: &[f32], batch: &[u32], _: &mut Scratch) -> (f64, f64) {
-        [plus, minus].map(|values| self.loss(Parameters::Values(values), batch)).into()
-    }
-
     fn losses(
         &self,
         state: &State,
@@ -134,29 +112,22 @@ impl Objective for ProgramObjective {
         batch: &[u32],
         _: &mut Scratch,
     ) -> Vec<f64> {
-        ends.iter().map(|end| self.loss(Parameters::State(state, *end), batch)).collect()
+        let question = || Question::Loss { rows: batch, seed: seed(batch) };
+        let loss = |&end| self.ask(question(), Parameters { state, end }, &mut []).loss;
+        ends.iter().map(|end| loss(end).unwrap_or(f64::NAN)).collect()
     }
 
     fn slopes(&self, state: &State, batch: &[u32], out: &mut [f32], _: &mut Scratch) -> f64 {
-        self.loss_and_gradient(Parameters::State(state, None), batch, out)
-    }
-
-    fn gradient(&self, params: &[f64], batch: &[u32], out: &mut [f64], _: &mut Scratch) -> f64 {
-        let values: Vec<f32> = params.iter().map(|value| *value as f32).collect();
-        let mut slopes = vec![0.0; out.len()];
-        let loss = self.loss_and_gradient(Parameters::Values(&values), batch, &mut slopes);
-        out.iter_mut().zip(slopes).for_each(|(out, slope)| *out = slope.into());
-        loss
-    }
-
-    fn evaluate(&self, params: &[f32], split: Split, _: &mut Scratch) -> Evaluation {
-        let rows = self.rows(split);
-        evaluation(self.mean(Parameters::Values(params), &rows), rows.len())
+        let question = Question::Gradient { rows: batch, seed: seed(batch) };
+        self.ask(question, Parameters { state, end: None }, out).loss.unwrap_or(f64::NAN)
     }
 
     fn quality(&self, state: &State, split: Split, _: &mut Scratch) -> Evaluation {
         let rows = self.rows(split);
-        evaluation(self.mean_at(state, &rows), rows.len())
+        let Answer { loss, score } = self.mean_at(state, &rows);
+        let (loss, count) = (loss.unwrap_or(f64::NAN), rows.len());
+        // Without a score, the negative loss stands for it.
+        Evaluation { loss, accuracy: score.unwrap_or(-loss), count, ..Evaluation::default() }
     }
 
     fn validation_loss(&self, state: &State, rows: &[u32], _: usize, _: &mut Scratch) -> f64 {
@@ -176,10 +147,6 @@ impl Objective for ProgramObjective {
         self.session.as_ref().is_some_and(|session| session.description.gradients)
     }
 
-    fn curvature(&self, _: &[u32], _: &mut Scratch) -> Option<(f64, f64)> {
-        None
-    }
-
     fn failure(&self) -> Option<String> {
         const ABSENT: &str = "this run trains the model of a program, which each member starts itself: ask the run's maker for it, \
      read it, and name it with --program 'COMMAND', or use rumormill.join in Python";
@@ -187,6 +154,6 @@ impl Objective for ProgramObjective {
     }
 
     fn finish(&self, state: &State) {
-        self.ask(Question::Finish, Parameters::State(state, None), &mut []);
+        self.ask(Question::Finish, Parameters { state, end: None }, &mut []);
     }
 }

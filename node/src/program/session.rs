@@ -34,9 +34,9 @@ pub struct Session {
 
 /// The parameters of a question.
 #[derive(Clone, Copy)]
-pub(super) enum Parameters<'a> {
-    State(&'a State, Option<End<'a>>),
-    Values(&'a [f32]),
+pub(super) struct Parameters<'a> {
+    pub(super) state: &'a State,
+    pub(super) end: Option<End<'a>>,
 }
 
 impl Session {
@@ -199,10 +199,7 @@ impl Link {
 
     fn write(&mut self, parameters: Parameters<'_>) -> io::Result<()> {
         self.file.rewind()?;
-        let (state, end) = match parameters {
-            Parameters::Values(values) => return self.file.write_all(bytemuck::cast_slice(values)),
-            Parameters::State(state, end) => (state, end),
-        };
+        let Parameters { state, end } = parameters;
         let mut piece = vec![0.0; PIECE];
         for (index, tensor) in state.layout().tensors().iter().enumerate() {
             for first in (0..tensor.len).step_by(PIECE) {

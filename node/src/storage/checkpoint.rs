@@ -17,7 +17,7 @@ use rumormill::manifest::Manifest;
 use rumormill::params::{Layout, State, Tensor};
 use rumormill::tensors::{Announced, Dtype, PIECE_LEN, TensorsError, TensorsFile, header};
 
-use crate::storage::file::{hex, write_atomically_with};
+use crate::storage::file::write_atomically_with;
 
 /// Name of a node's own checkpoint in its data directory.
 pub const CHECKPOINT_NAME: &str = "checkpoint.safetensors";
@@ -83,7 +83,7 @@ pub fn write(path: &Path, id: &CheckpointId, state: &State) -> Result<()> {
         ("round", id.round.to_string()),
         ("chain", id.chain.to_string()),
         ("lsb_log2", units(state.layout())),
-        ("state_hash", hex(&state.hash())),
+        ("state_hash", hex::encode(state.hash())),
     ];
     let metadata = entries.map(|(key, value)| (key.to_owned(), value)).into_iter().collect();
     write_atomically_with(path, |file| {
@@ -165,7 +165,7 @@ pub fn decode(file: impl Read + Seek, run: RunId, layout: &Layout) -> Result<Che
         })?;
     }
     let state = State::from_values(layout.clone(), values)?;
-    let found = hex(&state.hash());
+    let found = hex::encode(state.hash());
     ensure!(
         said == found,
         "it says that its state has hash {said}, but it has {found}: the file is damaged; delete it"

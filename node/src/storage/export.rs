@@ -16,7 +16,7 @@ use rumormill::params::{State, Tensor};
 use rumormill::tensors::{Announced, Dtype, header};
 use serde_json::{Value, json};
 
-use crate::storage::file::{hex, write_atomically, write_atomically_with};
+use crate::storage::file::{write_atomically, write_atomically_with};
 use crate::storage::onnx;
 
 /// Where a model comes from.
@@ -37,7 +37,7 @@ impl Provenance {
             ("model", self.model.clone()),
             ("rumormill_run", self.run.clone()),
             ("rumormill_round", self.round.to_string()),
-            ("rumormill_state_hash", hex(&state.hash())),
+            ("rumormill_state_hash", hex::encode(state.hash())),
         ];
         entries.map(|(key, value)| (key.to_owned(), value)).into()
     }
@@ -153,9 +153,7 @@ fn scaling(dataset: &Dataset) -> (Value, Value) {
 }
 
 fn laid_out(state: &State) -> Result<Vec<(String, ArrayD<f32>)>> {
-    let mut all = vec![0.0; state.layout().dim()];
-    state.write(None, &mut all);
-    as_in_pytorch(state.layout().tensors(), &all)
+    as_in_pytorch(state.layout().tensors(), &state.to_vec())
 }
 
 /// One value per parameter, with PyTorch's names and in its order.
@@ -202,7 +200,7 @@ mod tests {
     use std::sync::Arc;
 
     use rumormill::data::digits;
-    use rumormill::objective::{ModelSpec, build};
+    use rumormill::objective::{ModelSpec, Objective, TableModel};
 
     use super::*;
 
@@ -210,7 +208,8 @@ mod tests {
     fn every_model_has_the_names_and_shapes_of_a_sequential() {
         let dataset = Arc::new(digits::dataset(1));
         let shapes = |model: &str| {
-            let objective = build(&model.parse::<ModelSpec>().unwrap(), dataset.clone()).unwrap();
+            let objective =
+                TableModel::new(&model.parse::<ModelSpec>().unwrap(), dataset.clone()).unwrap();
             let state = State::from_base(objective.tensors(), objective.base(1)).unwrap();
             let tensors = laid_out(&state).unwrap();
             let shape =

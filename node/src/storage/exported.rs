@@ -282,7 +282,7 @@ mod tests {
     use std::sync::Arc;
 
     use rumormill::data::digits;
-    use rumormill::objective::{Evaluation, ModelSpec, Scratch, Split, build};
+    use rumormill::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
     use rumormill::params::State;
 
     use super::*;
@@ -294,7 +294,8 @@ mod tests {
         let dataset = Arc::new(digits::dataset(1));
         for (model, step) in [("softmax", 0.05), ("linear", 0.002), ("mlp:16", 0.05), ("cnn", 0.05)]
         {
-            let objective = build(&model.parse::<ModelSpec>().unwrap(), dataset.clone()).unwrap();
+            let objective =
+                TableModel::new(&model.parse::<ModelSpec>().unwrap(), dataset.clone()).unwrap();
             let mut state = State::from_base(objective.tensors(), objective.base(1)).unwrap();
             let mut slopes = vec![0.0; state.layout().dim()];
             let mut scratch = Scratch::default();

@@ -61,10 +61,8 @@ pub(crate) fn write_atomically_with(
     path: &Path,
     write: impl FnOnce(&mut BufWriter<File>) -> Result<()>,
 ) -> Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let folder = folder.unwrap_or(Path::new("."));
     let name = path.file_name().context("the output has no file name")?.to_string_lossy();
-    let part = folder.join(format!(".{name}.{}.part", std::process::id()));
+    let part = folder_of(path).join(format!(".{name}.{}.part", std::process::id()));
     let written = || -> Result<()> {
         let mut file = BufWriter::new(File::create(&part)?);
         write(&mut file)?;
@@ -79,6 +77,11 @@ pub(crate) fn write_atomically_with(
     })
 }
 
+/// The folder of a file. That of a bare name is the present one.
+pub(crate) fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 /// Subfolder of a data directory, for the run that the node has followed.
 pub(crate) const NEXT: &str = "continued";
 
@@ -90,11 +93,6 @@ pub(crate) fn newest(directory: &Path) -> PathBuf {
         newest.push(NEXT);
     }
     newest
-}
-
-/// Lower-case hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

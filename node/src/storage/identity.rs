@@ -7,14 +7,17 @@
 //! The lock keeps two daemons from using one directory. Otherwise they could sign different things with one key. The
 //! operating system holds the lock, and releases it however the process ends.
 
-use std::fmt::{self, Write as _};
+use std::fmt::{self};
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, Result, anyhow, bail};
 use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey, ed25519};
 use rumormill::id::NodeId;
+
+use super::file::folder_of;
 
 /// The name of the key's file in the data directory.
 pub const FILE_NAME: &str = "identity.key";
@@ -32,49 +35,6 @@ const FILE_LEN_MAX: u64 = 256;
 pub struct Identity {
     seed: [u8; 32],
     keypair: ed25519::Keypair,
-}
-
-/// Why there is no identity. An existing file was not changed.
-#[derive(Debug, thiserror::Error)]
-pub enum IdentityError {
-    /// The file cannot be read.
-    #[error("cannot read the identity {}: {source}", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The file cannot be created.
-    #[error("cannot create the identity {}: {source}", path.display())]
-    Create {
-        /// The file.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The file does not have the format that this program writes.
-    #[error(
-        "the identity {} is damaged: {found}; restore it from a backup, or move it away to start \
-         as a new node", path.display()
-    )]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        found: String,
-    },
-    /// Other users have access to the file.
-    #[error(
-        "the identity {path} is accessible to other users (mode {mode:03o}); if none of them has \
-         read it, run chmod 600 {path}", path = path.display()
-    )]
-    Open {
-        /// The file.
-        path: PathBuf,
-        /// Its permission bits.
-        mode: u32,
-    },
 }
 
 /// Why this process cannot use the data directory.
@@ -110,16 +70,12 @@ impl Identity {
     ///
     /// # Errors
     /// If the file is there and is unreadable, damaged or open to others, or cannot be created.
-    pub fn load_or_create(directory: &Path) -> Result<Self, IdentityError> {
-        let path = directory.join(FILE_NAME);
-        match Self::load(&path) {
-            Err(IdentityError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                Self::generate().save(directory)?;
-                // Another process may have written its file first. Then that file counts.
-                Self::load(&path)
-            }
-            loaded => loaded,
+    pub fn load_or_create(directory: &Path) -> Result<Self> {
+        if !Self::exists(directory) {
+            Self::generate().save(directory)?;
         }
+        // Another process may have written its file first. Then that file counts.
+        Self::load(&directory.join(FILE_NAME))
     }
 
     /// Reads the identity in `directory`. If there is none, returns a new one and does not save it.
@@ -128,13 +84,9 @@ impl Identity {
     ///
     /// # Errors
     /// If the file is there and is unreadable, damaged or open to others.
-    pub fn load_or_any(directory: &Path) -> Result<Self, IdentityError> {
-        match Self::load(&directory.join(FILE_NAME)) {
-            Err(IdentityError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                Ok(Self::generate())
-            }
-            loaded => loaded,
-        }
+    pub fn load_or_any(directory: &Path) -> Result<Self> {
+        let path = directory.join(FILE_NAME);
+        if path.exists() { Self::load(&path) } else { Ok(Self::generate()) }
     }
 
     /// Whether a directory holds an identity, readable or not.
@@ -146,30 +98,27 @@ impl Identity {
     ///
     /// # Errors
     /// If the file cannot be created.
-    pub fn save(&self, directory: &Path) -> Result<(), IdentityError> {
-        let path = directory.join(FILE_NAME);
-        let failed = |source| IdentityError::Create { path: path.clone(), source };
-        fs::create_dir_all(directory).map_err(failed)?;
-        create(directory, &path, self).map_err(failed)
+    pub fn save(&self, directory: &Path) -> Result<()> {
+        fs::create_dir_all(directory)
+            .with_context(|| format!("cannot create the identity in {}", directory.display()))?;
+        self.save_as(&directory.join(FILE_NAME))
     }
 
     /// Writes the identity to a file of any name, readable by its owner only.
     ///
     /// # Errors
     /// If the file cannot be created.
-    pub fn save_as(&self, path: &Path) -> Result<(), IdentityError> {
-        let directory = path.parent().filter(|of| !of.as_os_str().is_empty());
-        let directory = directory.unwrap_or(Path::new("."));
-        create(directory, path, self)
-            .map_err(|source| IdentityError::Create { path: path.into(), source })
+    pub fn save_as(&self, path: &Path) -> Result<()> {
+        create(path, self).with_context(|| format!("cannot create the identity {}", path.display()))
     }
 
     /// Reads an identity from its file.
     ///
     /// # Errors
     /// If the file is missing, unreadable, damaged or open to others.
-    pub fn load(path: &Path) -> Result<Self, IdentityError> {
-        let failed = |source| IdentityError::Read { path: path.into(), source };
+    pub fn load(path: &Path) -> Result<Self> {
+        let shown = path.display();
+        let failed = |source| anyhow!("cannot read the identity {shown}: {source}");
         let file = File::open(path).map_err(failed)?;
         // systemd grants a service its credentials by an access list, which looks like access for a group.
         let is_credential = std::env::var_os("CREDENTIALS_DIRECTORY")
@@ -177,13 +126,17 @@ impl Identity {
         if let Some(mode) =
             open_to_others(&file).map_err(failed)?.filter(|mode| !(is_credential && *mode == 0o440))
         {
-            return Err(IdentityError::Open { path: path.into(), mode });
+            bail!(
+                "the identity {shown} is accessible to other users (mode {mode:03o}); if none of them has read it, \
+                 run chmod 600 {shown}"
+            );
         }
         let mut text = Vec::new();
         file.take(FILE_LEN_MAX).read_to_end(&mut text).map_err(failed)?;
         parse(&text)
             .map(Self::from_seed)
-            .map_err(|found| IdentityError::Damaged { path: path.into(), found })
+            .map_err(|found| anyhow!("the identity {shown} is damaged: {found}; restore it from a backup, or move it away to start \
+                 as a new node"))
     }
 
     /// A new identity from the system's randomness.
@@ -260,27 +213,16 @@ fn parse(text: &[u8]) -> Result<[u8; 32], String> {
     if digits.len() != 64 {
         return Err(format!("{} digits instead of 64", digits.len()));
     }
-    let mut seed = [0; 32];
-    for (byte, pair) in seed.iter_mut().zip(digits.as_bytes().chunks(2)) {
-        let digit = |digit: u8| char::from(digit).to_digit(16).ok_or("not hexadecimal");
-        *byte = (digit(pair[0])? * 16 + digit(pair[1])?) as u8;
-    }
-    Ok(seed)
+    hex::FromHex::from_hex(digits).map_err(|_| "not hexadecimal".into())
 }
 
 /// Writes the file under a temporary name. Then renames it, if the final name is still free.
-fn create(directory: &Path, path: &Path, identity: &Identity) -> io::Result<()> {
-    let mut line = format!("{TAG} ");
-    for byte in identity.seed {
-        write!(line, "{byte:02x}").expect("a string takes every character");
-    }
-    line.push('\n');
+fn create(path: &Path, identity: &Identity) -> io::Result<()> {
+    let directory = folder_of(path);
+    let line = format!("{TAG} {}\n", hex::encode(identity.seed));
     // Every process and thread has its own temporary name, so that none writes into another's file.
-    let unfinished = directory.join(format!(
-        "{FILE_NAME}.{}.{:016x}",
-        std::process::id(),
-        name_suffix(identity)
-    ));
+    let (process, node) = (std::process::id(), identity.node_id());
+    let unfinished = directory.join(format!("{FILE_NAME}.{process}.{node:?}"));
     let written = (|| {
         let mut file = private_file().open(&unfinished)?;
         file.write_all(line.as_bytes())?;
@@ -295,28 +237,16 @@ fn create(directory: &Path, path: &Path, identity: &Identity) -> io::Result<()> 
     // If this fails, an unused file stays behind.
     let _ = fs::remove_file(&unfinished);
     written?;
-    sync_directory(directory)
-}
-
-fn name_suffix(identity: &Identity) -> u64 {
-    let public = identity.node_id().0;
-    u64::from_le_bytes(public[..8].try_into().expect("8 of 32 bytes"))
+    // Other systems do not open directories as files.
+    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
 
 /// Options for a new file that only its owner can read.
-#[cfg(unix)]
-pub(super) fn private_file() -> OpenOptions {
-    use std::os::unix::fs::OpenOptionsExt;
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true).mode(0o600);
-    options
-}
-
-/// Options for a new file.
-#[cfg(not(unix))]
 pub(super) fn private_file() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options
 }
 
@@ -331,17 +261,6 @@ fn open_to_others(file: &File) -> io::Result<Option<u32>> {
 #[cfg(not(unix))]
 fn open_to_others(_: &File) -> io::Result<Option<u32>> {
     Ok(None)
-}
-
-#[cfg(unix)]
-fn sync_directory(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
-}
-
-/// Other systems do not open directories as files.
-#[cfg(not(unix))]
-fn sync_directory(_: &Path) -> io::Result<()> {
-    Ok(())
 }
 
 /// The exclusive right to use a data directory. It ends when this value is dropped.
@@ -430,7 +349,7 @@ mod tests {
         for bytes in damaged {
             fs::write(&path, bytes).unwrap();
             let error = Identity::load_or_create(directory.path()).unwrap_err();
-            assert!(matches!(error, IdentityError::Damaged { .. }), "{error}");
+            assert!(error.to_string().contains("is damaged"), "{error}");
             assert!(error.to_string().contains(FILE_NAME), "{error}");
             assert_eq!(fs::read(&path).unwrap(), bytes);
         }

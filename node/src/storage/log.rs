@@ -30,6 +30,9 @@ pub const LOG_NAME: &str = "ledger.log";
 /// First bytes of the log; the last two are the version of its format.
 const MAGIC: [u8; 16] = *b"rumormill log 04";
 
+/// [`MAGIC`] and the run.
+const HEADER_LEN: usize = MAGIC.len() + 32;
+
 /// The longest entry: a certified height of the largest roster and segments.
 const ENTRY_LEN_MAX: usize = 256 << 20;
 
@@ -52,16 +55,7 @@ pub enum Sync {
     Votes,
 }
 
-impl std::str::FromStr for Sync {
-    type Err = String;
-    fn from_str(name: &str) -> Result<Sync, String> {
-        match name {
-            "always" => Ok(Sync::Always),
-            "votes" => Ok(Sync::Votes),
-            _ => Err(format!("'{name}' is neither always nor votes")),
-        }
-    }
-}
+rumormill::named!(Sync, "kind of sync");
 
 /// An entry of the log, and its place in the file.
 #[derive(Clone, Debug, PartialEq)]
@@ -133,6 +127,8 @@ pub enum StoreError {
 /// The log of a node, on disk or in memory.
 pub struct Store {
     place: Place,
+    /// Empty for a log in memory.
+    path: PathBuf,
     /// Entries that were appended, but not yet handed to the system.
     buffer: Vec<u8>,
     /// Whether the disk must confirm the buffer before the node sends anything.
@@ -153,7 +149,7 @@ pub struct Store {
 
 enum Place {
     Memory(Vec<u8>),
-    Disk { file: File, path: PathBuf },
+    Disk(File),
 }
 
 impl Store {
@@ -161,6 +157,7 @@ impl Store {
     pub fn memory() -> Store {
         Store {
             place: Place::Memory(Vec::new()),
+            path: PathBuf::new(),
             buffer: Vec::new(),
             urgent: false,
             sync: Sync::Votes,
@@ -196,18 +193,8 @@ impl Store {
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes).map_err(|source| io("read", source))?;
         let header = [&MAGIC[..], &run.0].concat();
-        let mut store = Store {
-            place: Place::Disk { file, path: path.clone() },
-            buffer: Vec::new(),
-            urgent: false,
-            sync,
-            first: 0,
-            index: Vec::new(),
-            foundation: None,
-            prelude: header.len() as u64,
-            len: 0,
-            compacted: 0,
-        };
+        let (place, prelude) = (Place::Disk(file), HEADER_LEN as u64);
+        let mut store = Store { place, path, sync, prelude, ..Store::memory() };
         if bytes.len() < header.len() && header.starts_with(&bytes) {
             store.truncate(0)?;
             store.buffer = header;
@@ -215,53 +202,23 @@ impl Store {
             store.flush()?;
             return Ok((store, Vec::new()));
         }
-        if bytes.len() < header.len() || !bytes.starts_with(&MAGIC) {
-            return Err(unknown(path, &bytes));
-        }
-        let found = RunId(bytes[MAGIC.len()..header.len()].try_into().expect("32 bytes"));
-        if found != run {
-            return Err(StoreError::Run { path, found, expected: run });
-        }
-        let entries = store.read_entries(&bytes, header.len())?;
-        Ok((store, entries))
-    }
-
-    fn read_entries(&mut self, bytes: &[u8], start: usize) -> Result<Vec<Logged>, StoreError> {
-        let Parsed { entries, end } =
-            parse(bytes, start).map_err(|(offset, problem)| self.damaged(offset, problem))?;
+        let Parsed { entries, end } = parse(&store.path, &bytes, run)?;
         if end < bytes.len() {
             // A crash cut this entry short. The node has sent nothing that follows from it.
             tracing::warn!(bytes = bytes.len() - end, "dropped an unfinished entry of the log");
-            self.truncate(end as u64)?;
+            store.truncate(end as u64)?;
         }
         for (Logged { offset, entry }, len) in &entries {
-            self.note(entry, offset + ENTRY_HEADER_LEN as u64, *len);
+            store.note(entry, offset + ENTRY_HEADER_LEN as u64, *len);
         }
-        self.len = end as u64;
-        Ok(entries.into_iter().map(|(logged, _)| logged).collect())
-    }
-
-    fn damaged(&self, offset: usize, problem: String) -> StoreError {
-        let path = match &self.place {
-            Place::Disk { path, .. } => path.clone(),
-            Place::Memory(_) => PathBuf::new(),
-        };
-        StoreError::Damaged { path, offset: offset as u64, problem }
+        store.len = end as u64;
+        Ok((store, entries.into_iter().map(|(logged, _)| logged).collect()))
     }
 
     fn truncate(&mut self, len: u64) -> Result<(), StoreError> {
-        if let Place::Disk { file, path } = &mut self.place {
-            let shorten = |file: &mut File| {
-                file.set_len(len)?;
-                file.seek(SeekFrom::Start(len)).map(|_| ())
-            };
-            shorten(file).map_err(|source| StoreError::Io {
-                action: "shorten",
-                path: path.clone(),
-                source,
-            })?;
-        }
-        Ok(())
+        let Place::Disk(file) = &mut self.place else { return Ok(()) };
+        let shortened = file.set_len(len).and_then(|()| file.seek(SeekFrom::Start(len)));
+        shortened.map(drop).map_err(|source| self.io("shorten", source))
     }
 
     fn note(&mut self, entry: &Entry, offset: u64, len: usize) {
@@ -306,24 +263,17 @@ impl Store {
             return Ok(());
         }
         match &mut self.place {
-            Place::Memory(bytes) => bytes.append(&mut self.buffer),
-            Place::Disk { file, path } => {
+            Place::Memory(bytes) => bytes.extend(&self.buffer),
+            Place::Disk(file) => {
                 let written = file
                     .write_all(&self.buffer)
                     .and_then(|()| if self.urgent { file.sync_data() } else { Ok(()) });
-                written.map_err(|source| StoreError::Io {
-                    action: "write to",
-                    path: path.clone(),
-                    source,
-                })?;
+                written.map_err(|source| self.io("write to", source))?;
                 count_written(self.buffer.len() as u64);
-                self.len += self.buffer.len() as u64;
-                self.buffer.clear();
             }
         }
-        if let Place::Memory(bytes) = &self.place {
-            self.len = bytes.len() as u64;
-        }
+        self.len += self.buffer.len() as u64;
+        self.buffer.clear();
         self.urgent = false;
         Ok(())
     }
@@ -438,33 +388,23 @@ impl Store {
 
     /// Reads the entry that begins at byte `at`. Returns it with the length of its payload.
     fn entry_at(&mut self, at: u64) -> Result<(Entry, usize), StoreError> {
-        let read = |store: &mut Store, offset, len| {
-            store.read(offset, len).map_err(|source| store.io("read", source))
-        };
-        let header = read(self, at, ENTRY_HEADER_LEN)?;
+        let header = self.read(at, ENTRY_HEADER_LEN).map_err(|source| self.io("read", source))?;
         let len = word(&header, 0) as usize;
         let whole = ENTRY_HEADER_LEN as u64 + len as u64;
         if word(&header, 0) != !word(&header, 4) || self.len - at < whole {
-            return Err(self.damaged(at as usize, "its length is not plausible".into()));
+            return Err(damaged(&self.path, at, "its length is not plausible".into()));
         }
-        let payload = read(self, at + ENTRY_HEADER_LEN as u64, len)?;
-        let entry = entry_of(&header, &payload);
-        Ok((entry.map_err(|problem| self.damaged(at as usize, problem))?, len))
+        let payload = self.read(at + ENTRY_HEADER_LEN as u64, len);
+        let entry = entry_of(&header, &payload.map_err(|source| self.io("read", source))?);
+        Ok((entry.map_err(|problem| damaged(&self.path, at, problem))?, len))
     }
 
     fn header_len(&self) -> usize {
-        match self.place {
-            Place::Memory(_) => 0,
-            Place::Disk { .. } => MAGIC.len() + 32,
-        }
+        if self.is_in_memory() { 0 } else { HEADER_LEN }
     }
 
     fn io(&self, action: &'static str, source: io::Error) -> StoreError {
-        let path = match &self.place {
-            Place::Disk { path, .. } => path.clone(),
-            Place::Memory(_) => PathBuf::new(),
-        };
-        StoreError::Io { action, path, source }
+        StoreError::Io { action, path: self.path.clone(), source }
     }
 
     /// Replaces the log by `head` and the entries of these payloads, as a whole or not at all.
@@ -473,18 +413,16 @@ impl Store {
             store.read(offset - ENTRY_HEADER_LEN as u64, ENTRY_HEADER_LEN + len)
         };
         let len = kept.iter().map(|&(_, len)| (ENTRY_HEADER_LEN + len) as u64).sum::<u64>();
-        let path = match &self.place {
-            Place::Memory(_) => {
-                let mut bytes = head.to_vec();
-                for place in kept {
-                    bytes.extend(entry(self, place).map_err(|source| self.io("read", source))?);
-                }
-                self.place = Place::Memory(bytes);
-                self.len = head.len() as u64 + len;
-                return Ok(());
+        if self.is_in_memory() {
+            let mut bytes = head.to_vec();
+            for place in kept {
+                bytes.extend(entry(self, place).map_err(|source| self.io("read", source))?);
             }
-            Place::Disk { path, .. } => path.clone(),
-        };
+            self.place = Place::Memory(bytes);
+            self.len = head.len() as u64 + len;
+            return Ok(());
+        }
+        let path = self.path.clone();
         let next = path.with_extension(NEXT);
         let mut written = || {
             let mut options = OpenOptions::new();
@@ -508,7 +446,7 @@ impl Store {
         if let Some(folder) = path.parent().and_then(|folder| File::open(folder).ok()) {
             let _ = folder.sync_all();
         }
-        self.place = Place::Disk { file, path };
+        self.place = Place::Disk(file);
         self.len = head.len() as u64 + len;
         count_written(self.len);
         Ok(())
@@ -562,7 +500,7 @@ impl Store {
         }
         match &mut self.place {
             Place::Memory(bytes) => Ok(bytes[start..start + len].to_vec()),
-            Place::Disk { file, .. } => {
+            Place::Disk(file) => {
                 let mut bytes = vec![0; len];
                 file.seek(SeekFrom::Start(offset))?;
                 file.read_exact(&mut bytes)?;
@@ -590,10 +528,18 @@ struct Parsed {
     end: usize,
 }
 
-/// Reads the entries after the header. An error says where something is wrong, and what.
-fn parse(bytes: &[u8], start: usize) -> Result<Parsed, (usize, String)> {
-    let mut entries = Vec::new();
-    let mut at = start;
+fn damaged(path: &Path, offset: u64, problem: String) -> StoreError {
+    StoreError::Damaged { path: path.into(), offset, problem }
+}
+
+/// Reads the bytes of a run's log.
+fn parse(path: &Path, bytes: &[u8], run: RunId) -> Result<Parsed, StoreError> {
+    let found = bytes.strip_prefix(&MAGIC).and_then(|rest| rest.first_chunk());
+    let found = RunId(*found.ok_or_else(|| unknown(path.into(), bytes))?);
+    if found != run {
+        return Err(StoreError::Run { path: path.into(), found, expected: run });
+    }
+    let (mut entries, mut at) = (Vec::new(), HEADER_LEN);
     while at < bytes.len() {
         let rest = &bytes[at..];
         // After a power failure, some file systems leave zeros instead of the last data.
@@ -601,11 +547,11 @@ fn parse(bytes: &[u8], start: usize) -> Result<Parsed, (usize, String)> {
             break;
         }
         if rest.len() >= 8 && word(rest, 0) != !word(rest, 4) {
-            return Err((at, "its length is not plausible".into()));
+            return Err(damaged(path, at as u64, "its length is not plausible".into()));
         }
         let Some(payload) = frame(rest) else { break };
-        let entry =
-            entry_of(&rest[..ENTRY_HEADER_LEN], payload).map_err(|problem| (at, problem))?;
+        let entry = entry_of(&rest[..ENTRY_HEADER_LEN], payload)
+            .map_err(|problem| damaged(path, at as u64, problem))?;
         entries.push((Logged { offset: at as u64, entry }, payload.len()));
         at += ENTRY_HEADER_LEN + payload.len();
     }
@@ -622,20 +568,7 @@ pub fn read(directory: &Path, run: RunId) -> Result<(Vec<Logged>, u64), StoreErr
     let path = directory.join(LOG_NAME);
     let io = |source| StoreError::Io { action: "read", path: path.clone(), source };
     let bytes = std::fs::read(&path).map_err(io)?;
-    let header_len = MAGIC.len() + run.0.len();
-    if bytes.get(..MAGIC.len()) != Some(&MAGIC[..]) || bytes.len() < header_len {
-        return Err(unknown(path, &bytes));
-    }
-    let found = RunId(bytes[MAGIC.len()..header_len].try_into().expect("32 bytes"));
-    if found != run {
-        return Err(StoreError::Run { path, found, expected: run });
-    }
-    let damaged = |(offset, problem)| StoreError::Damaged {
-        path: path.clone(),
-        offset: offset as u64,
-        problem,
-    };
-    let Parsed { entries, end } = parse(&bytes, header_len).map_err(damaged)?;
+    let Parsed { entries, end } = parse(&path, &bytes, run)?;
     let entries = entries.into_iter().map(|(logged, _)| logged).collect();
     Ok((entries, (bytes.len() - end) as u64))
 }

@@ -63,17 +63,15 @@ pub fn find(run: &Path, manifest: &Manifest) -> Result<Option<Keys>> {
 /// Returns `None` if there is no key, if it belongs to another run, or if another node of this machine holds it.
 pub fn take(run: &Path, manifest: &Manifest) -> Result<Option<RunKey>> {
     let path = path_of(run);
-    if manifest.key.is_none() || !path.exists() {
+    let Some(keys) = find(run, manifest)? else {
+        if manifest.key.is_some() && path.exists() {
+            tracing::warn!("{} is the key of another run", path.display());
+        }
         return Ok(None);
-    }
-    let identity = Identity::load(&path)?;
-    if manifest.key != Some(identity.node_id()) {
-        tracing::warn!("{} is the key of another run", path.display());
-        return Ok(None);
-    }
+    };
     let file = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
     match file.try_lock() {
-        Ok(()) => Ok(Some(RunKey { keys: Keys::from_seed(identity.seed()), _file: file })),
+        Ok(()) => Ok(Some(RunKey { keys, _file: file })),
         Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(error)) => {
             Err(error).with_context(|| format!("cannot lock {}", path.display()))

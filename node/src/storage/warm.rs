@@ -199,7 +199,7 @@ mod tests {
 
     use rumormill::data::cells::Columns;
     use rumormill::data::source::{Content, DataSource, Found};
-    use rumormill::objective::{Scratch, Split, build};
+    use rumormill::objective::{Objective, Scratch, Split, TableModel};
     use rumormill::params::State;
 
     use super::*;
@@ -218,7 +218,7 @@ mod tests {
     }
 
     fn base_model(model: &str, dataset: &Arc<Dataset>) -> State {
-        let objective = build(&model.parse().unwrap(), Arc::clone(dataset)).unwrap();
+        let objective = TableModel::new(&model.parse().unwrap(), Arc::clone(dataset)).unwrap();
         State::from_base(objective.tensors(), objective.base(3)).unwrap()
     }
 
@@ -238,11 +238,11 @@ mod tests {
         for (model, content) in [("mlp:5", Content::Classes), ("regression:4", Content::Targets)] {
             let (first, second) = (dataset(0..60, content), dataset(20..90, content));
             let spec = model.parse().unwrap();
-            let objective = build(&spec, Arc::clone(&first)).unwrap();
+            let objective = TableModel::new(&spec, Arc::clone(&first)).unwrap();
             let state = State::from_base(objective.tensors(), objective.base(3)).unwrap();
             let origin = Provenance { run: String::new(), round: 0, model: model.into() };
             let earlier = Exported::raw(&origin, &first, &state).unwrap();
-            let objective = build(&spec, Arc::clone(&second)).unwrap();
+            let objective = TableModel::new(&spec, Arc::clone(&second)).unwrap();
             let base = parameters(&earlier, &second, state.layout()).unwrap();
             let again = State::from_base(objective.tensors(), base).unwrap();
             let again = Exported::raw(&origin, &second, &again).unwrap();
@@ -271,7 +271,8 @@ mod tests {
         let origin = Provenance { run: String::new(), round: 0, model: "mlp:5".into() };
         let earlier = Exported::raw(&origin, &first, &base_model("mlp:5", &first)).unwrap();
         let base = parameters(&earlier, &second, base_model("mlp:5", &second).layout()).unwrap();
-        let tensors = build(&"mlp:5".parse().unwrap(), Arc::clone(&second)).unwrap().tensors();
+        let tensors =
+            TableModel::new(&"mlp:5".parse().unwrap(), Arc::clone(&second)).unwrap().tensors();
         let again =
             Exported::raw(&origin, &second, &State::from_base(tensors, base).unwrap()).unwrap();
         let said =

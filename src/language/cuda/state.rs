@@ -253,7 +253,7 @@ mod tests {
         let device = Device::Cuda(copy.device.clone());
         let view = Tensor::zeros(copy.view_len, DType::F32, &device).unwrap();
         let ends = [end];
-        let source = Source::Ends(state, &ends);
+        let source = Source { state, ends: &ends };
         let places = places_of(state);
         let write = WriteAll { source: &source, places: &places, copy: Some(copy) };
         view.inplace_op1(&write).unwrap();

@@ -4,8 +4,12 @@
 //! Every value of a product is the same sum in the same order, whatever other rows the product has. So the tokens of a
 //! text do not depend on the other texts of its batch.
 
+use candle_core::{Result, Tensor};
 use pulp::{Arch, Simd, WithSimd};
 use rayon::prelude::*;
+
+use crate::op;
+use crate::weights::Multiply;
 
 /// A weight matrix: outputs × inputs.
 ///
@@ -34,6 +38,27 @@ const WORDS: usize = 1 << 15;
 
 /// The bits of a word that hold a `bf16` number at its place in an `f32`.
 const HIGH: u32 = 0xffff_0000;
+
+impl Multiply for &Matrix {
+    fn multiply(&self, x: &Tensor) -> Result<Tensor> {
+        let rows = x.dim(0)?;
+        let products = turned(op::with(x, |x| self.times(x))?, rows);
+        Tensor::from_vec(products, (rows, self.outputs), x.device())
+    }
+}
+
+/// Turns the columns of a matrix into rows.
+fn turned(values: Vec<f32>, columns: usize) -> Vec<f32> {
+    if columns == 1 {
+        return values;
+    }
+    let height = values.len() / columns;
+    let mut out = vec![0.0; values.len()];
+    for (at, row) in values.chunks_exact(columns).enumerate() {
+        row.iter().enumerate().for_each(|(column, value)| out[column * height + at] = *value);
+    }
+    out
+}
 
 impl Matrix {
     /// Packs a matrix whose rows have this length.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use candle_core::{Result, Tensor};
 
 use super::heads::backward::LOGITS_MAX;
-use super::{LanguageModel, PASS_TOKENS, Pass, Rows};
+use super::{LanguageModel, PASS_TOKENS, Pass, Passes, Rows};
 use crate::block::Trace;
 use crate::config::Config;
 use crate::gradient::Gradient;
@@ -19,9 +19,9 @@ use crate::load::Core;
 use crate::model::{self, Batch, Half};
 use crate::op;
 use crate::spec::LanguageTask;
-use crate::view::{Source, View, frozen};
+use crate::view::frozen;
 use crate::weights::backward::Parts;
-use rumormill::objective::{Scratch, Split};
+use rumormill::objective::Split;
 use rumormill::params::TensorSpec;
 
 /// Maximum number of trace values that are kept for the backward pass: 512 MB.
@@ -67,24 +67,7 @@ struct Kept {
 }
 
 impl LanguageModel {
-    /// Writes the gradient of the mean loss over some training rows to `out`, and returns the loss. The source has one
-    /// end.
-    ///
-    /// # Panics
-    /// On a card.
-    pub(super) fn slopes_at(
-        &self,
-        source: &Source<'_>,
-        batch: &[u32],
-        out: &mut [f32],
-        scratch: &mut Scratch,
-    ) -> f64 {
-        assert!(self.core.device.is_cpu(), "gradients are computed on the processor");
-        let batch = self.within_budget(batch);
-        self.with_view(scratch, |view| self.differentiate(view, source, batch, out))
-    }
-
-    /// An upper estimate of the memory that [`LanguageModel::slopes_at`] needs for rows of these lengths, in bytes.
+    /// An upper estimate of the memory that a backward pass needs for rows of these lengths, in bytes.
     pub(crate) fn bytes_to_differentiate(&self, lengths: Vec<usize>) -> usize {
         let Core { config, spec, prototypes, tensors, trained, .. } = &*self.core;
         let &Config { layers, hidden, inner, heads, head, vocabulary, .. } = config;
@@ -95,7 +78,7 @@ impl LanguageModel {
         }
         tokens += prototypes.iter().map(|sequence| sequence.len()).sum::<usize>();
         // The inputs of the halves with their traces, and the slopes on their way down.
-        let lowest = match self.lowest() {
+        let lowest = match lowest(&self.core) {
             Lowest::Embedding => 0,
             Lowest::Half(place) => place,
             Lowest::Head => 2 * layers,
@@ -123,73 +106,48 @@ impl LanguageModel {
         let gradient: usize = tensors.iter().map(TensorSpec::len).sum();
         size_of::<f32>() * (gradient + weights + kept + half + logits)
     }
+}
 
-    fn differentiate(
-        &self,
-        view: &mut View,
-        source: &Source<'_>,
-        batch: &[u32],
-        out: &mut [f32],
-    ) -> Result<f64> {
-        view.begin(source)?;
+impl Passes<'_> {
+    /// Writes the gradient of the mean loss over some training rows to `out`, and returns the loss. The source has one end.
+    pub(super) fn differentiate(&self, batch: &[u32], out: &mut [f32]) -> Result<f64> {
         let mut gradient = Gradient::new(&self.core.tensors, out);
         let labels = batch.iter().map(|row| self.texts.train.labels[*row as usize].into());
         let labels: Vec<usize> = labels.collect();
         let rows = self.rows(Split::Train, batch);
-        let loss = match (self.core.spec.task, self.core.config.is_decoder()) {
-            (LanguageTask::Classify, false) => {
-                self.classify_back(view, source, rows, &labels, &mut gradient)
+        let loss = match self.core.spec.task.predicts() {
+            true => self.predict_back(&rows, &mut gradient),
+            false if self.core.config.is_decoder() => {
+                self.answer_back(&rows, &labels, &mut gradient)
             }
-            (LanguageTask::Classify, true) => {
-                self.answer_back(view, source, &rows, &labels, &mut gradient)
-            }
-            (LanguageTask::Causal | LanguageTask::Chat, true) => {
-                self.predict_back(view, source, &rows, &mut gradient)
-            }
-            (LanguageTask::Causal | LanguageTask::Chat, false) => {
-                unreachable!("an encoder does not predict")
-            }
+            false => self.classify_back(rows, &labels, &mut gradient),
         }?;
         gradient.finish();
         Ok(loss)
     }
 
-    /// The lowest part that the backward pass must reach.
-    fn lowest(&self) -> Lowest {
-        let config = &self.core.config;
-        let place = |name: &String| match model::half_of(config, name) {
-            Some(half) => Lowest::Half(half.place()),
-            None if model::layer_of(config, name) == 0 => Lowest::Embedding,
-            None => Lowest::Head,
-        };
-        self.core.trained.iter().map(place).min().expect("something is trained")
-    }
-
     /// A forward pass through all layers.
-    pub(super) fn run(&self, view: &View, source: &Source<'_>, rows: &Rows<'_>) -> Result<Run> {
+    pub(super) fn run(&self, rows: &Rows<'_>) -> Result<Run> {
         let config = &self.core.config;
-        let mut passes = self.enter(view, source, 1, rows)?;
+        let mut passes = self.enter(rows)?;
         let first = if rows.are_kept() { self.core.depth } else { 0 };
-        let (lowest, tokens) = (self.lowest(), rows.tokens());
+        let (lowest, tokens) = (lowest(self.core), rows.tokens());
         let mut halves = Vec::new();
         for half in model::halves(first..config.layers) {
-            view.write_half(source, half)?;
+            self.view.write_half(&self.source, half)?;
             if Lowest::Half(half.place()) < lowest {
-                passes = self.spread(passes, |Pass { end, batch, x }| {
-                    let x = view.ends[end].model.block(half).forward(&x, &batch)?;
-                    Ok(Pass { end, batch, x })
-                })?;
+                passes = self.through(half, passes)?;
                 continue;
             }
             let is_traced = tokens * traces_from(config, half.place()) <= traces_max();
             let given = self.spread(passes, |Pass { end, batch, x }| {
-                let model = &view.ends[end].model;
+                let model = &self.view.ends[end].model;
                 let (y, trace) = match is_traced {
                     true => {
                         let trace = model.block(half).trace(&x, &batch)?;
                         (model.block(half).end(&x, &trace)?, Some(trace))
                     }
-                    false => (model.block(half).forward(&x, &batch)?, None),
+                    false => (model.block(half).forward(&x, &batch, None)?, None),
                 };
                 Ok((Pass { end, batch, x: y }, Kept { x, trace }))
             })?;
@@ -204,18 +162,16 @@ impl LanguageModel {
     /// per pass.
     pub(super) fn back(
         &self,
-        view: &View,
-        source: &Source<'_>,
         rows: &Rows<'_>,
         run: Run,
         mut slopes: Vec<Tensor>,
         gradient: &mut Gradient<'_>,
     ) -> Result<()> {
         let batches: Vec<_> = run.passes.into_iter().map(|pass| pass.batch).collect();
-        let lowest = self.lowest();
-        let model = &view.ends[0].model;
+        let lowest = lowest(self.core);
+        let model = &self.view.ends[0].model;
         for (half, kept) in run.halves.into_iter().rev() {
-            view.write_half(source, half)?;
+            self.view.write_half(&self.source, half)?;
             let deeper = Lowest::Half(half.place()) > lowest;
             let mut below = Vec::with_capacity(slopes.len());
             let mut waiting: Vec<_> = kept.into_iter().zip(slopes).zip(&batches).collect();
@@ -236,9 +192,7 @@ impl LanguageModel {
             slopes = below;
         }
         match lowest {
-            Lowest::Embedding => {
-                self.embed_back(view, source, rows, batches.iter().zip(slopes), gradient)
-            }
+            Lowest::Embedding => self.embed_back(rows, batches.iter().zip(slopes), gradient),
             _ => Ok(()),
         }
     }
@@ -246,15 +200,13 @@ impl LanguageModel {
     /// The backward pass of the embedding. Each pass comes with the slopes of the first layer's inputs.
     fn embed_back<'b>(
         &self,
-        view: &View,
-        source: &Source<'_>,
         rows: &Rows<'_>,
         passes: impl Iterator<Item = (&'b Arc<Batch>, Tensor)>,
         gradient: &mut Gradient<'_>,
     ) -> Result<()> {
-        let model = &view.ends[0].model;
+        let model = &self.view.ends[0].model;
         let tables = match self.core.config.is_decoder() {
-            false => self.write_rows(view, source, 1, rows)?.swap_remove(0),
+            false => self.write_rows(rows)?.swap_remove(0),
             true => Vec::new(),
         };
         let given = self.spread(passes.collect(), |(batch, dy)| {
@@ -279,4 +231,15 @@ impl LanguageModel {
 fn traces_from(config: &Config, place: usize) -> usize {
     let above = model::halves(0..config.layers).skip(place);
     above.map(|half| Trace::width(config, half)).sum()
+}
+
+/// The lowest part that the backward pass must reach.
+fn lowest(core: &Core) -> Lowest {
+    let config = &core.config;
+    let place = |name: &String| match model::half_of(config, name) {
+        Some(half) => Lowest::Half(half.place()),
+        None if model::layer_of(config, name) == 0 => Lowest::Embedding,
+        None => Lowest::Head,
+    };
+    core.trained.iter().map(place).min().expect("something is trained")
 }

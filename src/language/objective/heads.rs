@@ -2,15 +2,15 @@
 
 use candle_core::{Result, Tensor};
 
-use super::{LanguageModel, Pass, Rows, Sum};
+use super::{LanguageModel, Pass, Passes, Rows, Sum};
 use crate::export::Classifier;
-use crate::kernel::dot;
+use crate::kernel::{self, dot};
 use crate::load::Core;
 use crate::model::Batch;
 use crate::op;
 use crate::spec::Head;
-use crate::view::{self, Source, View};
-use rumormill::objective::Scratch;
+use crate::view::{self, Source};
+use rumormill::objective::{Confusion, Scratch, Split};
 use rumormill::params::State;
 
 pub(super) mod backward;
@@ -24,8 +24,63 @@ const LOGITS_MAX: [usize; 2] = [1 << 22, 1 << 26];
 const PROTOTYPE_SCALE: f32 = 20.0;
 
 impl LanguageModel {
+    /// An encoder's head at a state. `None` for a decoder.
+    pub fn classifier_at(&self, state: &State) -> Option<Classifier> {
+        let Core { config, classes, labels, .. } = &*self.core;
+        if config.is_decoder() {
+            return None;
+        }
+
+        let [weight, bias] =
+            self.with_passes(Source::new(state), &mut Scratch::default(), |passes| {
+                let none = || [vec![0.0; classes * config.hidden], vec![0.0; *classes]];
+                let [mut weight, bias] = passes.classifier(0)?.unwrap_or_else(none);
+                let words = passes.with_prototypes(Rows::default());
+                if !words.sequences.is_empty() {
+                    let prototypes = passes.sentences(&words)?.swap_remove(0);
+                    let scale = PROTOTYPE_SCALE / config.hidden as f32;
+                    let values = prototypes.iter().flatten();
+                    weight.iter_mut().zip(values).for_each(|(sum, value)| *sum += scale * value);
+                }
+                Ok([weight, bias])
+            });
+        Some(Classifier { weight, bias, labels: labels.clone() })
+    }
+}
+
+impl<'a> Passes<'a> {
+    /// Sums at each end of the source. A classifier's rows are added to `confusion`.
+    pub(super) fn measure(
+        &self,
+        split: Split,
+        rows: &[u32],
+        confusion: &mut Confusion,
+    ) -> Result<Vec<Sum>> {
+        if self.core.spec.task.predicts() {
+            return self.predict(&self.rows(split, rows));
+        }
+        let labels = &self.texts.split(split).labels;
+        let sum = |mut logits: Vec<f32>| {
+            let mut sum = Sum::default();
+            for (logits, &row) in logits.chunks_exact_mut(self.core.classes).zip(rows) {
+                confusion.add_outputs(labels[row as usize].into(), logits);
+                sum.add(kernel::cross_entropy(logits, labels[row as usize].into()), 1.0);
+            }
+            sum
+        };
+        Ok(self.logits(self.rows(split, rows))?.into_iter().map(sum).collect())
+    }
+
+    /// The logits of all classes at each end, text by text. The model must be a classifier.
+    pub(super) fn logits(&self, rows: Rows<'a>) -> Result<Vec<Vec<f32>>> {
+        match self.core.config.is_decoder() {
+            true => self.answer(&rows),
+            false => self.classify(rows),
+        }
+    }
+
     /// Appends the labels' words to the rows.
-    pub(super) fn with_prototypes<'a>(&'a self, mut rows: Rows<'a>) -> Rows<'a> {
+    pub(super) fn with_prototypes(&self, mut rows: Rows<'a>) -> Rows<'a> {
         let core = &self.core;
         let first = self.texts.train.sequences.len() + self.texts.test.sequences.len();
         rows.sequences.extend(core.prototypes.iter().map(|sequence| &**sequence));
@@ -35,8 +90,8 @@ impl LanguageModel {
     }
 
     /// Weight matrix and bias of the head at one end, if the head has them.
-    pub(super) fn classifier(&self, view: &View, end: usize) -> Result<Option<[Vec<f32>; 2]>> {
-        match &view.ends[end].classifier {
+    pub(super) fn classifier(&self, end: usize) -> Result<Option<[Vec<f32>; 2]>> {
+        match &self.view.ends[end].classifier {
             Some((weight, bias)) if self.core.spec.head != Head::Prototype => {
                 Ok(Some([op::with(weight, <[f32]>::to_vec)?, op::with(bias, <[f32]>::to_vec)?]))
             }
@@ -45,115 +100,67 @@ impl LanguageModel {
     }
 
     /// Sentence vectors, by end. If only the head is trained, there is one list for all ends.
-    fn sentences(
-        &self,
-        view: &View,
-        source: &Source<'_>,
-        rows: &Rows<'_>,
-    ) -> Result<Vec<Vec<Box<[f32]>>>> {
+    fn sentences(&self, rows: &Rows<'_>) -> Result<Vec<Vec<Box<[f32]>>>> {
         match self.core.keeps_vectors() {
-            true => Ok(vec![self.remembered(rows, |rows| {
-                Ok(self.vectors(view, source, 1, rows)?.swap_remove(0))
-            })?]),
-            false => self.vectors(view, source, source.ends(), rows),
+            true => Ok(vec![
+                self.remembered(rows, |rows| Ok(self.first_end().vectors(rows)?.swap_remove(0)))?,
+            ]),
+            false => self.vectors(rows),
         }
-    }
-
-    /// An encoder's head at a state. `None` for a decoder.
-    pub fn classifier_at(&self, state: &State) -> Option<Classifier> {
-        let Core { config, classes, labels, .. } = &*self.core;
-        if config.is_decoder() {
-            return None;
-        }
-        let source = Source::Ends(state, &[None]);
-        let [weight, bias] = self.with_view(&mut Scratch::default(), |view| {
-            view.begin(&source)?;
-            let none = || [vec![0.0; classes * config.hidden], vec![0.0; *classes]];
-            let [mut weight, bias] = self.classifier(view, 0)?.unwrap_or_else(none);
-            let words = self.with_prototypes(Rows::default());
-            if !words.sequences.is_empty() {
-                let prototypes = self.sentences(view, &source, &words)?.swap_remove(0);
-                let scale = PROTOTYPE_SCALE / config.hidden as f32;
-                let values = prototypes.iter().flatten();
-                weight.iter_mut().zip(values).for_each(|(sum, value)| *sum += scale * value);
-            }
-            Ok([weight, bias])
-        });
-        Some(Classifier { weight, bias, labels: labels.clone() })
     }
 
     /// An encoder's logits, by end: one for each class, text by text.
-    pub(super) fn classify<'a>(
-        &'a self,
-        view: &View,
-        source: &Source<'_>,
-        rows: Rows<'a>,
-    ) -> Result<Vec<Vec<f32>>> {
+    pub(super) fn classify(&self, rows: Rows<'a>) -> Result<Vec<Vec<f32>>> {
         let (core, count) = (&self.core, rows.sequences.len());
-        let vectors = self.sentences(view, source, &self.with_prototypes(rows))?;
+        let vectors = self.sentences(&self.with_prototypes(rows))?;
         let logits = |end: usize| {
             let vectors = vectors.get(end).unwrap_or(&vectors[0]);
             let (texts, prototypes) = vectors.split_at(count);
-            let classifier = self.classifier(view, end)?;
+            let classifier = self.classifier(end)?;
             let mut logits = vec![0.0; count * core.classes];
             for (vector, logits) in texts.iter().zip(logits.chunks_exact_mut(core.classes)) {
                 write_logits(vector, classifier.as_ref(), prototypes, logits);
             }
             Ok(logits)
         };
-        (0..source.ends()).map(logits).collect()
+        (0..self.source.ends.len()).map(logits).collect()
     }
 
     /// A decoder's logits in the same form: those of the labels' first tokens after the text.
-    pub(super) fn answer(
-        &self,
-        view: &View,
-        source: &Source<'_>,
-        rows: &Rows<'_>,
-    ) -> Result<Vec<Vec<f32>>> {
-        let Core { answers, device, .. } = &*self.core;
-        let ends = source.ends();
-        let mut numbers = answers.clone();
-        numbers.sort_unstable();
-        numbers.dedup();
-        let rows_of_answers = view.rows(source, ends, |model| model.output(), numbers)?;
-        let words: Vec<Tensor> =
-            rows_of_answers.iter().map(|rows| rows.read(answers)?.t()).collect::<Result<_>>()?;
-        let passes = self.states(view, source, ends, rows)?;
-        self.gather(ends, passes, |Pass { end, batch, x }| {
-            let last: Vec<u32> = batch.offsets[1..].iter().map(|end| *end as u32 - 1).collect();
-            let last = Tensor::from_slice(&last, last.len(), device)?;
-            let x = view.ends[*end].model.finish(&x.index_select(&last, 0)?)?;
-            op::with(&x.matmul(&words[*end])?, <[f32]>::to_vec)
+    pub(super) fn answer(&self, rows: &Rows<'_>) -> Result<Vec<Vec<f32>>> {
+        let words = self.answer_words()?;
+        self.gather(self.states(rows)?, |pass| {
+            let x = self.view.ends[pass.end].model.finish(&pass.select(&pass.last_places())?)?;
+            op::with(&x.matmul(&words[pass.end].t()?)?, <[f32]>::to_vec)
         })
     }
 
+    /// The rows of the output matrix for the labels' first tokens, by end.
+    fn answer_words(&self) -> Result<Vec<Tensor>> {
+        let numbers = std::collections::BTreeSet::from_iter(self.core.answers.iter().copied());
+        let rows = self.view.rows(&self.source, |model| model.output(), Vec::from_iter(numbers))?;
+        rows.iter().map(|rows| rows.read(&self.core.answers)).collect()
+    }
+
     /// Sums for a decoder's next tokens.
-    pub(super) fn predict(
-        &self,
-        view: &View,
-        source: &Source<'_>,
-        rows: &Rows<'_>,
-    ) -> Result<Vec<Sum>> {
-        let ends = source.ends();
+    pub(super) fn predict(&self, rows: &Rows<'_>) -> Result<Vec<Sum>> {
         let vocabulary = self.core.config.vocabulary;
-        if view.ends[0].model.output().whole().is_none() {
-            return self.predict_packed(view, source, rows);
+        if self.view.ends[0].model.output().whole().is_none() {
+            return self.predict_packed(rows);
         }
         let logits = match view::by_half(&self.core.device) {
             true => LOGITS_MAX[0] / rayon::current_num_threads(),
             false => LOGITS_MAX[1],
         };
         let chunk = (logits / vocabulary).max(1);
-        let passes = self.states(view, source, ends, rows)?;
-        let losses = self.gather(ends, passes, |Pass { end, batch, x }| {
-            let model = &view.ends[*end].model;
+        let passes = self.states(rows)?;
+        let losses = self.gather(passes, |pass @ Pass { end, batch, .. }| {
+            let model = &self.view.ends[*end].model;
             let output = model.output().part(0..vocabulary)?.t()?;
             let targets = Targets::of(batch);
             let mut losses = Vec::with_capacity(targets.tokens.len());
             for (places, tokens) in targets.places.chunks(chunk).zip(targets.tokens.chunks(chunk)) {
-                let places = Tensor::from_slice(places, places.len(), x.device())?;
-                let logits = model.finish(&x.index_select(&places, 0)?)?.matmul(&output)?;
+                let logits = model.finish(&pass.select(places)?)?.matmul(&output)?;
                 losses.extend(op::losses(&logits, tokens)?);
             }
             Ok(losses.into_iter().zip(targets.weights).collect())
@@ -166,24 +173,18 @@ impl LanguageModel {
         Ok(losses.into_iter().map(sum).collect())
     }
 
-    /// Like [`LanguageModel::predict`], for a packed output matrix. It is widened for a block of words at a time. The
+    /// Like [`Passes::predict`], for a packed output matrix. It is widened for a block of words at a time. The
     /// threads share the words, not the texts.
-    fn predict_packed(
-        &self,
-        view: &View,
-        source: &Source<'_>,
-        rows: &Rows<'_>,
-    ) -> Result<Vec<Sum>> {
+    fn predict_packed(&self, rows: &Rows<'_>) -> Result<Vec<Sum>> {
         let vocabulary = self.core.config.vocabulary;
         let chunk = (backward::LOGITS_MAX / vocabulary).max(1);
-        let mut sums = vec![Sum::default(); source.ends()];
-        for Pass { end, batch, x } in self.states(view, source, source.ends(), rows)? {
-            let model = &view.ends[end].model;
-            let Targets { places, tokens, weights } = Targets::of(&batch);
+        let mut sums = vec![Sum::default(); self.source.ends.len()];
+        for ref pass @ Pass { end, ref batch, .. } in self.states(rows)? {
+            let model = &self.view.ends[end].model;
+            let Targets { places, tokens, weights } = Targets::of(batch);
             let pieces = places.chunks(chunk).zip(tokens.chunks(chunk)).zip(weights.chunks(chunk));
             for ((places, tokens), weights) in pieces {
-                let places = Tensor::from_slice(places, places.len(), x.device())?;
-                let x = model.finish(&x.index_select(&places, 0)?)?;
+                let x = model.finish(&pass.select(places)?)?;
                 let logits = Logits::new(model.output(), vocabulary, &x, tokens)?;
                 for (token, loss) in logits.losses() {
                     sums[end].add(loss, weights[token].into());

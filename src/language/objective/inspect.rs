@@ -10,18 +10,17 @@ use crate::view::Source;
 /// The transformer's output for a held-out text: an encoder's last hidden states, or a decoder's logits after the last
 /// token.
 pub(crate) fn outputs_of(model: &LanguageModel, state: &State, row: u32) -> Vec<f32> {
-    let source = Source::Ends(state, &[None]);
-    model.with_view(&mut Scratch::default(), |view| {
-        view.begin(&source)?;
+    model.with_passes(Source::new(state), &mut Scratch::default(), |passes| {
+        let view = passes.view;
         let mut values = Vec::new();
-        for pass in model.states(view, &source, 1, &model.rows(Split::Test, &[row]))? {
+        for pass in passes.states(&passes.rows(Split::Test, &[row]))? {
             let transformer = &view.ends[pass.end].model;
             values.extend(match model.core.config.is_decoder() {
                 false => op::with(&transformer.finish(&pass.x)?, <[f32]>::to_vec)?,
                 true => {
                     let last = pass.x.narrow(0, pass.batch.ids.len() - 1, 1)?;
                     let words: Vec<u32> = (0..model.core.config.vocabulary as u32).collect();
-                    let rows = view.rows(&source, 1, |model| model.output(), words.clone())?;
+                    let rows = view.rows(&passes.source, |model| model.output(), words.clone())?;
                     let output = rows[0].read(&words)?;
                     op::with(&transformer.finish(&last)?.matmul(&output.t()?)?, <[f32]>::to_vec)?
                 }
@@ -37,13 +36,9 @@ pub(crate) fn words_of(
     source: &Source<'_>,
     numbers: &[u32],
 ) -> Vec<Vec<f32>> {
-    model.with_view(&mut Scratch::default(), |view| {
-        let rows = view.rows(
-            source,
-            source.ends(),
-            |model| model.embedding().tables()[0],
-            numbers.to_vec(),
-        )?;
+    model.with_passes(*source, &mut Scratch::default(), |passes| {
+        let rows =
+            passes.view.rows(source, |model| model.embedding().tables()[0], numbers.to_vec())?;
         rows.iter().map(|rows| op::with(&rows.read(numbers)?, <[f32]>::to_vec)).collect()
     })
 }

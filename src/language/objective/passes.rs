@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use candle_core::{Result, Tensor};
 
-use super::LanguageModel;
+use crate::data::Texts;
 use crate::load::Core;
 use crate::model::{self, Batch, Model};
 use crate::op;
 use crate::view::{self, Source, View};
+use rumormill::objective::Split;
 
 /// Approximate number of tokens in a pass. A pass needs several times the memory of its hidden states, and one pass
 /// runs per thread. But each pass packs the weights for its products again. With half as many tokens, a step of 64
@@ -76,7 +77,54 @@ pub(super) struct Pass {
     pub(super) x: Tensor,
 }
 
-impl LanguageModel {
+impl Pass {
+    /// The place of each text's last token.
+    pub(super) fn last_places(&self) -> Vec<u32> {
+        self.batch.offsets[1..].iter().map(|end| *end as u32 - 1).collect()
+    }
+
+    /// The hidden states of the tokens at these places.
+    pub(super) fn select(&self, places: &[u32]) -> Result<Tensor> {
+        self.x.index_select(&Tensor::from_slice(places, places.len(), self.x.device())?, 0)
+    }
+}
+
+/// What all passes of one measurement share.
+#[derive(Clone, Copy)]
+pub(super) struct Passes<'a> {
+    pub(super) core: &'a Core,
+    pub(super) texts: &'a Texts,
+    /// It has begun with the source.
+    pub(super) view: &'a View,
+    pub(super) source: Source<'a>,
+}
+
+impl<'a> Passes<'a> {
+    /// The same at the first end only, for values that are equal at all ends.
+    pub(super) fn first_end(&self) -> Passes<'a> {
+        Passes { source: Source { ends: &self.source.ends[..1], ..self.source }, ..*self }
+    }
+
+    /// Some texts of a table.
+    pub(super) fn rows(&self, split: Split, rows: &[u32]) -> Rows<'a> {
+        let tokens = self.texts.split(split);
+        let first = match split {
+            Split::Train => 0,
+            Split::Test | Split::Glance => self.texts.train.sequences.len(),
+        };
+        let entry = |row: &u32| (self.core.depth > 0).then_some(first + *row as usize);
+        Rows {
+            sequences: rows.iter().map(|row| &*tokens.sequences[*row as usize]).collect(),
+            entries: rows.iter().map(entry).collect(),
+            weights: rows
+                .iter()
+                .filter_map(|row| tokens.weights.get(*row as usize))
+                .map(|of| &**of)
+                .collect(),
+            divisor: tokens.divisor,
+        }
+    }
+
     /// Applies `work` to all items, in the threads of the caller's pool. On a device, the items run one after the
     /// other, because the device has its own threads.
     pub(super) fn spread<T: Send, U: Send>(
@@ -91,17 +139,13 @@ impl LanguageModel {
     }
 
     /// Writes the rows of the embeddings that these texts read. The result is indexed by end, then by table.
-    pub(super) fn write_rows(
-        &self,
-        view: &View,
-        source: &Source<'_>,
-        ends: usize,
-        rows: &Rows<'_>,
-    ) -> Result<Vec<Vec<model::TableRows>>> {
-        let mut tables: Vec<Vec<model::TableRows>> = (0..ends).map(|_| Vec::new()).collect();
-        let numbers = view.ends[0].model.embedding().rows_of(&rows.sequences);
+    pub(super) fn write_rows(&self, rows: &Rows<'_>) -> Result<Vec<Vec<model::TableRows>>> {
+        let mut tables: Vec<Vec<model::TableRows>> =
+            self.source.ends.iter().map(|_| Vec::new()).collect();
+        let numbers = self.view.ends[0].model.embedding().rows_of(&rows.sequences);
         for (at, numbers) in numbers.into_iter().enumerate() {
-            let rows = view.rows(source, ends, |model| model.embedding().tables()[at], numbers)?;
+            let rows =
+                self.view.rows(&self.source, |model| model.embedding().tables()[at], numbers)?;
             tables.iter_mut().zip(rows).for_each(|(tables, rows)| tables.push(rows));
         }
         Ok(tables)
@@ -110,25 +154,15 @@ impl LanguageModel {
     /// Passes at the input of the first layer, or of the first trained layer if the lower ones are in the cache. They
     /// are ordered by end, then by text. The texts are split so that every thread has a pass and never waits for
     /// another thread.
-    pub(super) fn enter(
-        &self,
-        view: &View,
-        source: &Source<'_>,
-        ends: usize,
-        rows: &Rows<'_>,
-    ) -> Result<Vec<Pass>> {
-        let core = &self.core;
+    pub(super) fn enter(&self, rows: &Rows<'_>) -> Result<Vec<Pass>> {
+        let (core, ends) = (self.core, self.source.ends.len());
         let parts = match view::by_half(&core.device) {
             true => parts(rows.tokens(), rayon::current_num_threads(), ends),
             false => 1,
         };
-        let tables = match rows.are_kept() {
-            true => Vec::new(),
-            false => self.write_rows(view, source, ends, rows)?,
-        };
-        let kept = match rows.are_kept() {
-            true => Some(self.kept(view, source, rows)?),
-            false => None,
+        let (tables, kept) = match rows.are_kept() {
+            true => (Vec::new(), Some(self.kept(rows)?)),
+            false => (self.write_rows(rows)?, None),
         };
         let mut first = 0;
         let pieces = rows.split(parts).into_iter().map(|piece| {
@@ -146,52 +180,43 @@ impl LanguageModel {
         self.spread(pieces.collect(), |(end, (batch, kept))| {
             let x = match kept {
                 Some(x) => x.clone(),
-                None => view.ends[end].model.embed(batch, &tables[end])?,
+                None => self.view.ends[end].model.embed(batch, &tables[end])?,
             };
             Ok(Pass { end, batch: Arc::clone(batch), x })
         })
     }
 
     /// Passes after the last layer.
-    pub(super) fn states(
-        &self,
-        view: &View,
-        source: &Source<'_>,
-        ends: usize,
-        rows: &Rows<'_>,
-    ) -> Result<Vec<Pass>> {
-        self.states_before(self.core.config.layers, view, source, ends, rows)
+    pub(super) fn states(&self, rows: &Rows<'_>) -> Result<Vec<Pass>> {
+        self.states_before(self.core.config.layers, rows)
     }
 
     /// Passes at the input of a layer.
-    fn states_before(
-        &self,
-        layer: usize,
-        view: &View,
-        source: &Source<'_>,
-        ends: usize,
-        rows: &Rows<'_>,
-    ) -> Result<Vec<Pass>> {
-        let mut passes = self.enter(view, source, ends, rows)?;
+    fn states_before(&self, layer: usize, rows: &Rows<'_>) -> Result<Vec<Pass>> {
+        let mut passes = self.enter(rows)?;
         let first = if rows.are_kept() { self.core.depth } else { 0 };
         for half in model::halves(first..layer) {
-            view.write_half(source, half)?;
-            passes = self.spread(passes, |Pass { end, batch, x }| {
-                let x = view.ends[end].model.block(half).forward(&x, &batch)?;
-                Ok(Pass { end, batch, x })
-            })?;
+            self.view.write_half(&self.source, half)?;
+            passes = self.through(half, passes)?;
         }
         Ok(passes)
+    }
+
+    /// Takes passes through half a layer, whose weights have been written.
+    pub(super) fn through(&self, half: model::Half, passes: Vec<Pass>) -> Result<Vec<Pass>> {
+        self.spread(passes, |Pass { end, batch, x }| {
+            let x = self.view.ends[end].model.block(half).forward(&x, &batch, None)?;
+            Ok(Pass { end, batch, x })
+        })
     }
 
     /// The results of all passes, by end.
     pub(super) fn gather<T: Send + Clone>(
         &self,
-        ends: usize,
         passes: Vec<Pass>,
         give: impl Fn(&Pass) -> Result<Vec<T>> + Sync + Send,
     ) -> Result<Vec<Vec<T>>> {
-        let mut gathered = vec![Vec::new(); ends];
+        let mut gathered = vec![Vec::new(); self.source.ends.len()];
         for (end, given) in self.spread(passes, |pass| Ok((pass.end, give(&pass)?)))? {
             gathered[end].extend(given);
         }
@@ -199,11 +224,11 @@ impl LanguageModel {
     }
 
     /// The hidden states of texts before the first trained layer. They are the same at all ends.
-    fn kept(&self, view: &View, source: &Source<'_>, rows: &Rows<'_>) -> Result<Tensor> {
-        let Core { config, depth, device, .. } = &*self.core;
+    fn kept(&self, rows: &Rows<'_>) -> Result<Tensor> {
+        let Core { config, depth, device, .. } = self.core;
         let width = config.hidden;
         let pieces = self.remembered(rows, |rows| {
-            let passes = self.states_before(*depth, view, source, 1, rows)?;
+            let passes = self.first_end().states_before(*depth, rows)?;
             let pieces = passes.iter().map(|Pass { batch, x, .. }| {
                 op::with(x, |values| {
                     let piece = |pair: &[usize]| values[pair[0] * width..pair[1] * width].into();
@@ -251,15 +276,9 @@ impl LanguageModel {
     }
 
     /// Sentence vectors, by end: the mean over the tokens, scaled to length √hidden.
-    pub(super) fn vectors(
-        &self,
-        view: &View,
-        source: &Source<'_>,
-        ends: usize,
-        rows: &Rows<'_>,
-    ) -> Result<Vec<Vec<Box<[f32]>>>> {
-        let passes = self.states(view, source, ends, rows)?;
-        self.gather(ends, passes, |pass| self.vectors_of(&view.ends[pass.end].model, pass))
+    pub(super) fn vectors(&self, rows: &Rows<'_>) -> Result<Vec<Vec<Box<[f32]>>>> {
+        let passes = self.states(rows)?;
+        self.gather(passes, |pass| self.vectors_of(&self.view.ends[pass.end].model, pass))
     }
 
     /// Sentence vectors of the texts in a pass.

@@ -249,9 +249,10 @@ fn gradients_are_those_of_pytorch() {
         let tensors = model.tensors();
         // The classifier is in no file.
         let params = tensors.iter().flat_map(|tensor| values(&tensor.name, tensor.len()));
-        let params: Vec<f64> = params.map(f64::from).collect();
-        let mut gradient = vec![0.0; params.len()];
-        let loss = model.gradient(&params, &[0, 1, 2, 3], &mut gradient, &mut Scratch::default());
+        let state = State::from_base(tensors.clone(), params.collect()).unwrap();
+        let mut gradient = vec![0.0; state.layout().dim()];
+        let loss = model.slopes(&state, &[0, 1, 2, 3], &mut gradient, &mut Scratch::default());
+        let gradient: Vec<f64> = gradient.into_iter().map(f64::from).collect();
         let expected = golden["loss"].as_f64().unwrap();
         assert!((loss - expected).abs() < 1e-5, "{model_type}: {loss}, not {expected}");
         assert_eq!(tensors.len(), golden["tensors"].as_object().unwrap().len());

@@ -43,6 +43,23 @@ fn completions_are_those_of_transformers() {
     }
 }
 
+/// OPT has learned positions, and other parts in its block than Llama.
+#[test]
+fn opt_writes_the_token_that_a_training_pass_finds_most_likely() {
+    let files = folder_files("opt", "model.");
+    let (model, state) = joined(&files, &format!("classify;{WORDS}"), &dataset(ROWS)).unwrap();
+    for row in 0..4 {
+        let logits = outputs_of(&model, &state, row);
+        let best = (0..logits.len()).max_by(|a, b| logits[*a].total_cmp(&logits[*b])).unwrap();
+        let prompt = [tokens_of(&model, row as usize)];
+        let completion = generator(&files)
+            .generate(&prompt, &at_most(1), |_| ControlFlow::Continue(()))
+            .unwrap()
+            .remove(0);
+        assert_eq!(completion.end.unwrap_or_else(|| completion.tokens[0]), best as u32);
+    }
+}
+
 #[test]
 fn a_text_has_the_same_tokens_alone_and_in_a_batch() {
     let generator = generator(&folder_files("qwen3", "model."));
@@ -64,12 +81,14 @@ fn a_text_has_the_same_tokens_alone_and_in_a_batch() {
 /// The next token of a whole text equals the one that follows from kept keys and values.
 #[test]
 fn kept_keys_change_nothing() {
-    let generator = generator(&folder_files("mistral", "model."));
-    let mut text = prompts()[..1].to_vec();
-    let all = tokens_after(&generator, &text, &at_most(12)).remove(0);
-    for token in all {
-        assert_eq!(tokens_after(&generator, &text, &at_most(1)), [[token]]);
-        text[0].push(token);
+    for model_type in ["mistral", "opt"] {
+        let generator = generator(&folder_files(model_type, "model."));
+        let mut text = prompts()[..1].to_vec();
+        let all = tokens_after(&generator, &text, &at_most(12)).remove(0);
+        for token in all {
+            assert_eq!(tokens_after(&generator, &text, &at_most(1)), [[token]]);
+            text[0].push(token);
+        }
     }
 }
 

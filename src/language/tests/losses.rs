@@ -86,11 +86,11 @@ fn both_ends_of_a_large_tensor_are_written_in_chunks_as_in_one() {
             [&room[1_064..70_064], &room[10..1_010]].concat()
         })
     };
-    assert_eq!(write(Source::Ends(&state, &ends_of(&direction))), ends);
+    assert_eq!(write(Source { state: &state, ends: &ends_of(&direction) }), ends);
     let mut view = vec![0.0; 70_000];
     state.write(None, &mut view);
     let [_, minus] = ends;
-    assert_eq!(write(Source::Ends(&state, &[None])), [view, minus]);
+    assert_eq!(write(Source::new(&state)), [view, minus]);
 }
 
 /// There are more rows than one thread writes at a time, and some of them are neighbors.
@@ -117,9 +117,9 @@ fn rows_of_a_table_are_those_of_the_whole() {
             let row = |row: &u32| &all[words.offset + *row as usize * width..][..width];
             numbers.iter().flat_map(row).copied().collect()
         };
-        let both = Source::Ends(&state, &ends_of(&direction));
+        let both = Source { state: &state, ends: &ends_of(&direction) };
         assert_eq!(words_of(&model, &both, &numbers), [expected(&plus), expected(&minus)]);
-        assert_eq!(words_of(&model, &Source::Ends(&state, &[None]), &numbers), [expected(&view)]);
+        assert_eq!(words_of(&model, &Source::new(&state), &numbers), [expected(&view)]);
     }
 }
 

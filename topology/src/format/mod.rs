@@ -48,13 +48,19 @@ use thiserror::Error;
 use crate::graph::{Attributes, Topology, TopologyBuilder, TopologyError, Warning};
 
 /// A file format. The name in parentheses is its text form.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::VariantArray,
+)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Format {
     /// Serde JSON of a petgraph graph, the crate's main format (`petgraph`).
+    #[strum(serialize = "petgraph")]
     PetgraphJson,
     /// networkx node-link data, with `edges` or `links` (`node-link`).
+    #[strum(serialize = "node-link")]
     NodeLinkJson,
     /// GraphML as networkx, igraph and Gephi write it (`graphml`).
+    #[strum(serialize = "graphml")]
     GraphMl,
     /// A subset of Graphviz DOT (`dot`).
     Dot,
@@ -65,6 +71,7 @@ pub enum Format {
     /// A node and its neighbors per line, as networkx writes it (`adjacency-list`). It can be read but not written.
     AdjacencyList,
     /// A symmetric matrix (`adjacency`).
+    #[strum(serialize = "adjacency")]
     AdjacencyCsv,
     /// One line of printable characters (`graph6`). It can be read but not written.
     Graph6,
@@ -209,36 +216,6 @@ pub fn detect(content: &str) -> Option<Format> {
 }
 
 impl Format {
-    /// All formats, in the order of their declaration.
-    pub const ALL: [Self; 10] = [
-        Self::PetgraphJson,
-        Self::NodeLinkJson,
-        Self::GraphMl,
-        Self::Dot,
-        Self::Gml,
-        Self::EdgeList,
-        Self::AdjacencyList,
-        Self::AdjacencyCsv,
-        Self::Graph6,
-        Self::Sparse6,
-    ];
-
-    /// The name by which users choose the format.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::PetgraphJson => "petgraph",
-            Self::NodeLinkJson => "node-link",
-            Self::GraphMl => "graphml",
-            Self::Dot => "dot",
-            Self::Gml => "gml",
-            Self::EdgeList => "edge-list",
-            Self::AdjacencyList => "adjacency-list",
-            Self::AdjacencyCsv => "adjacency",
-            Self::Graph6 => "graph6",
-            Self::Sparse6 => "sparse6",
-        }
-    }
-
     /// The format for a path's suffix, in upper or lower case:
     ///
     /// - petgraph: `.json`
@@ -289,33 +266,7 @@ impl Format {
     }
 }
 
-impl fmt::Display for Format {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
-    }
-}
-
-impl FromStr for Format {
-    type Err = UnknownFormat;
-
-    fn from_str(name: &str) -> Result<Self, UnknownFormat> {
-        Self::ALL
-            .into_iter()
-            .find(|format| format.name() == name)
-            .ok_or_else(|| UnknownFormat { name: name.to_owned() })
-    }
-}
-
-/// The error for a name that is no format.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error(
-    "no format is called {name:?}; expected petgraph, node-link, graphml, dot, gml, edge-list, \
-     adjacency-list, adjacency, graph6 or sparse6"
-)]
-pub struct UnknownFormat {
-    /// The name that was given.
-    pub name: String,
-}
+crate::name::named!(Format, "format");
 
 /// The format cannot be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -362,8 +313,6 @@ pub enum ParseError {
     /// The text does not follow the format.
     #[error("{at}: expected {expected}, found {found}")]
     Syntax {
-        /// The format as which the text was read.
-        format: Format,
         /// The position of the error.
         at: Position,
         /// What was expected there.
@@ -374,8 +323,6 @@ pub enum ParseError {
     /// The text follows the format, but its graph breaks a rule for topologies.
     #[error("{at}: {source}")]
     Graph {
-        /// The format as which the text was read.
-        format: Format,
         /// The position of the error.
         at: Position,
         /// The broken rule.
@@ -386,8 +333,6 @@ pub enum ParseError {
         "{at}: the graph is directed, but exchanges go both ways; save it as an undirected graph"
     )]
     Directed {
-        /// The format as which the text was read.
-        format: Format,
         /// The position that shows the direction.
         at: Position,
     },
@@ -457,20 +402,16 @@ impl Source<'_> {
         expected: impl Into<String>,
         found: impl Into<String>,
     ) -> ParseError {
-        ParseError::Syntax {
-            format: self.format,
-            at: Position::at(self.content, offset),
-            expected: expected.into(),
-            found: found.into(),
-        }
+        let at = Position::at(self.content, offset);
+        ParseError::Syntax { at, expected: expected.into(), found: found.into() }
     }
 
     fn refuse(&self, offset: usize, source: TopologyError) -> ParseError {
-        ParseError::Graph { format: self.format, at: Position::at(self.content, offset), source }
+        ParseError::Graph { at: Position::at(self.content, offset), source }
     }
 
     fn directed(&self, offset: usize) -> ParseError {
-        ParseError::Directed { format: self.format, at: Position::at(self.content, offset) }
+        ParseError::Directed { at: Position::at(self.content, offset) }
     }
 
     fn finish(

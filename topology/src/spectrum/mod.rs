@@ -102,7 +102,7 @@ fn check(topology: &Topology, weights: &[f64]) -> Result<(), SpectrumError> {
 }
 
 /// The constants of A2CiD2.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
 pub struct Acid {
     /// χ₁ of the Laplacian that is described at [`acid`].
     pub chi_1: f64,

@@ -177,7 +177,7 @@ fn a_file_of_another_format_than_declared_is_refused_naming_both() {
     ));
     texts.push((Format::AdjacencyList, "# x\n# GMT now\n#\na b c\nb c\nc\n".to_owned()));
     for (shown, text) in &texts {
-        for declared in Format::ALL {
+        for &declared in Format::ALL {
             let result = parse(text, Some(declared));
             // An edge list without attributes is also an adjacency list of the same graph. It may be in a .csv file.
             let is_both = *shown == Format::EdgeList

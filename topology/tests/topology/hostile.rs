@@ -14,7 +14,7 @@ fn samples() -> Vec<(Format, String)> {
         builder.add_edge(nodes[a], nodes[b], rated).unwrap();
     }
     let topology = builder.finish().unwrap().0;
-    let written = Format::ALL.into_iter();
+    let written = Format::ALL.iter().copied();
     let mut samples: Vec<_> = written
         .filter_map(|format| write(&topology, format).ok().map(|text| (format, text)))
         .collect();
@@ -37,7 +37,7 @@ fn samples() -> Vec<(Format, String)> {
 
 /// Reads the text in every way. A reader may return anything but must not panic.
 fn read_every_way(text: &str) {
-    for format in Format::ALL.into_iter().map(Some).chain([None]) {
+    for format in Format::ALL.iter().copied().map(Some).chain([None]) {
         match parse(text, format) {
             Ok(parsed) => assert_valid(&parsed.topology),
             Err(error) => {

@@ -12,13 +12,17 @@
 mod frame;
 mod pairwise;
 mod rounds;
+mod session;
 
 use std::collections::BTreeMap;
 
 pub use frame::{FRAME_LEN_MAX, Precision, frame_len};
 
+use self::frame::Frame;
+use self::session::{Handled, Method, Session};
 use super::{acid, dadao, monna};
-use rumormill::id::{NodeId, RunId};
+use rumormill::id::{NodeId, Origin, RunId};
+use rumormill::manifest::PROTOCOL_VERSION;
 use rumormill::time::Time;
 
 /// How the step size changes over a run.
@@ -102,6 +106,13 @@ pub struct Settings {
     pub start: Vec<f64>,
 }
 
+impl Settings {
+    fn origin(&self, node: NodeId) -> Origin {
+        let index = self.members.iter().position(|member| *member == node);
+        Origin(index.expect("neighbors are members") as u16)
+    }
+}
+
 /// An input of a node.
 #[derive(Clone, Debug)]
 pub enum Input {
@@ -183,8 +194,7 @@ pub struct Stats {
     pub bytes_sent: u64,
     /// Bytes of all frames received.
     pub bytes_received: u64,
-    /// Number of frames that the algorithm does not allow.
-    pub offences: u64,
+
     /// Time during which a gradient was being computed.
     pub busy: Time,
     /// Time from the start to the end at this node.
@@ -196,11 +206,10 @@ pub struct Stats {
 pub const PATIENCE: Time = Time::from_millis(15_000);
 
 /// A node of a vector algorithm.
-pub enum Peer {
-    /// An algorithm with edge clocks.
-    Pairwise(Box<pairwise::Pairwise>),
-    /// An algorithm with rounds.
-    Rounds(Box<rounds::Rounds>),
+pub struct Peer {
+    settings: Settings,
+    session: Session,
+    method: Box<dyn Method>,
 }
 
 /// Why a node cannot be made of these settings.
@@ -238,7 +247,7 @@ impl Peer {
     ///
     /// # Errors
     /// If the settings do not fit together.
-    pub fn new(settings: Settings) -> Result<Peer, SettingsError> {
+    pub fn new(mut settings: Settings) -> Result<Peer, SettingsError> {
         let Settings { edges, members, unit, duration, .. } = &settings;
         let known = |node: &NodeId| members.contains(node);
         if !known(&settings.me) || !edges.keys().all(known) || members.len() > usize::from(u16::MAX)
@@ -253,78 +262,114 @@ impl Peer {
         if bytes > FRAME_LEN_MAX {
             return Err(SettingsError::Frame { dim, bytes });
         }
-        Ok(match settings.algorithm {
+        let x = std::mem::take(&mut settings.start);
+        let method: Box<dyn Method> = match settings.algorithm {
             Algorithm::Monna { config, schedule } => {
-                let rounds = rounds::Rounds::new(settings, config, schedule)?;
-                Peer::Rounds(Box::new(rounds))
+                Box::new(rounds::Rounds::new(settings.clone(), x, config, schedule)?)
             }
-            _ => Peer::Pairwise(Box::new(pairwise::Pairwise::new(settings))),
-        })
+            _ => Box::new(pairwise::Pairwise::new(settings.clone(), x)),
+        };
+        Ok(Peer { settings, session: Session::default(), method })
     }
 
     /// Takes an input and appends the outputs to `out`, in order.
     pub fn handle(&mut self, input: Input, now: Time, out: &mut Vec<Output>) {
-        match self {
-            Peer::Pairwise(peer) => peer.handle(input, now, out),
-            Peer::Rounds(peer) => peer.handle(input, now, out),
+        let Peer { settings, session, method } = self;
+        session.now = now;
+        match input {
+            Input::Connected(peer) if settings.edges.contains_key(&peer) => {
+                session.connected.insert(peer);
+                let hello = Frame::Hello { version: PROTOCOL_VERSION, run: settings.run.0 };
+                session.send(peer, hello.encode());
+                method.on_connected(peer, session);
+            }
+            Input::Wake | Input::Connected(_) => {}
+            Input::Disconnected(peer) => {
+                session.connected.remove(&peer);
+                session.greeted.remove(&peer);
+            }
+            Input::NotSent(peer) => method.on_not_sent(peer, now),
+            Input::Frame { from, bytes } => {
+                if let Err(offence) = self.on_frame(from, &bytes) {
+                    self.session.out.push(Output::Misbehaved { peer: from, offence });
+                }
+            }
+            Input::Gradient(gradient) => {
+                if let Some(asked) = session.asked.take() {
+                    session.stats.gradients += 1;
+                    session.stats.busy = session.stats.busy + now.since(asked);
+                    method.on_gradient(gradient, session);
+                }
+            }
+        }
+        if self.session.starts(self.settings.edges.len()) {
+            self.method.start(now);
+        }
+        self.method.advance(&mut self.session);
+        out.append(&mut self.session.out);
+    }
+
+    fn on_frame(&mut self, from: NodeId, bytes: &[u8]) -> Handled {
+        let Peer { settings, session, method } = self;
+        session.stats.bytes_received += bytes.len() as u64;
+        match Frame::decode(bytes).map_err(|error| error.to_string())? {
+            _ if !settings.edges.contains_key(&from) => Err("no neighbor in the graph".into()),
+            Frame::Hello { version: PROTOCOL_VERSION, run } if run == settings.run.0 => {
+                session.greeted.insert(from);
+                Ok(())
+            }
+            Frame::Hello { version, run } => {
+                Err(format!("takes part in run {:?}, version {version}", RunId(run)))
+            }
+            _ if !session.greeted.contains(&from) => Err("speaks before its hello".into()),
+            frame => method.on_frame(from, frame, session),
         }
     }
 
     /// The latest time at which [`Input::Wake`] is due.
     pub fn deadline(&self) -> Option<Time> {
-        match self {
-            Peer::Pairwise(peer) => peer.deadline(),
-            Peer::Rounds(peer) => peer.deadline(),
-        }
+        let Session { began, started, stopped, .. } = self.session;
+        let waits_since = if started.is_some() { stopped } else { began };
+        let due = started.and_then(|_| self.method.deadline(&self.session));
+        due.into_iter().chain(waits_since.map(|since| since + PATIENCE)).min()
     }
 
     /// The parameters as of the last event.
     pub fn x(&self) -> &[f64] {
-        match self {
-            Peer::Pairwise(peer) => peer.x(),
-            Peer::Rounds(peer) => peer.x(),
-        }
+        self.method.x()
     }
 
     /// The time since the start, in units or rounds; at most the duration.
     pub fn time(&self) -> f64 {
-        match self {
-            Peer::Pairwise(peer) => peer.time(),
-            Peer::Rounds(peer) => peer.round() as f64,
-        }
+        self.method.time()
+    }
+
+    /// Number of closed rounds, if the algorithm has rounds.
+    pub fn round(&self) -> Option<u64> {
+        matches!(self.settings.algorithm, Algorithm::Monna { .. }).then(|| self.time() as u64)
     }
 
     /// The statistics so far.
     pub fn stats(&self) -> Stats {
-        match self {
-            Peer::Pairwise(peer) => peer.stats(),
-            Peer::Rounds(peer) => peer.stats(),
-        }
+        let Session { now, started, stopped, stats, .. } = self.session;
+        Stats { running: stopped.unwrap_or(now).since(started.unwrap_or(now)), ..stats }
     }
 
     /// For every neighbor: how often this end's clock fired, and how many exchanges that this node began were
-    /// completed.
+    /// completed. Both are zero if the other end runs the clock.
     pub fn edges(&self) -> Vec<(NodeId, u64, u64)> {
-        match self {
-            Peer::Pairwise(peer) => peer.edges(),
-            Peer::Rounds(_) => Vec::new(),
-        }
+        self.method.edges()
     }
 
     /// Whether this node and its neighbors have finished, or this node has waited long enough for them.
     pub fn is_done(&self, now: Time) -> bool {
-        match self {
-            Peer::Pairwise(peer) => peer.is_done(now),
-            Peer::Rounds(peer) => peer.is_done(now),
-        }
+        let have_left = self.session.left.len() == self.settings.edges.len();
+        self.session.stopped.is_some_and(|stopped| have_left || now.since(stopped) >= PATIENCE)
     }
 
     /// Whether a number is no longer finite.
     pub fn has_diverged(&self) -> bool {
-        match self {
-            Peer::Pairwise(peer) => peer.has_diverged(),
-            Peer::Rounds(peer) => peer.has_diverged(),
-        }
+        self.session.diverged
     }
 }
 

@@ -11,18 +11,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use indicatif::{ProgressBar, ProgressStyle};
-use libp2p::Multiaddr;
 use plan::Plan;
+use rumormill::objective::TableModel;
 use rumormill::objective::{Objective, Scratch, Split};
 use rumormill::params::State;
+use rumormill_rivals::model::narrow;
 use rumormill_rivals::peer::{FRAME_LEN_MAX, Peer};
 use rumormill_topology::Topology;
 use tokio::sync::watch;
 
-use crate::cli::local_args::{LocalArgs, identity};
-use crate::cli::report::{EdgeEnd, NodeLine, Summary};
+use crate::cli::local_args::{LocalArgs, identity, network, runtime};
+use crate::cli::report::Summary;
 use crate::cli::running::{AbortOnDrop, run_together};
 use crate::config::prepared::cores;
+use crate::daemon::line::NodeLine;
 use crate::daemon::vector::{Outcome, Progress, VectorDaemon, Work};
 use crate::net::NetworkConfig;
 use crate::storage::export;
@@ -40,19 +42,27 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
     let plan = Plan::new(args, topology, &identities, cores)?;
     plan.announce(topology);
     let started = Instant::now();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(cores.min(topology.node_count()))
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
+    let runtime = runtime(topology)?;
     let (outcomes, trace) = runtime.block_on(tasks(args, topology, identities, &plan))?;
     let seconds = started.elapsed().as_secs_f64();
-    let summary = summarize(args, &plan, &outcomes, seconds).with_names(topology);
+    let x: Vec<&[f64]> = outcomes.iter().map(|outcome| &outcome.x[..]).collect();
+    let losses = train_losses(&plan.objective, &plan.all_rows(), &x);
+    let line = |index: usize| {
+        let test = plan.objective.evaluate(&narrow(x[index]), Split::Test, &mut Scratch::default());
+        let (accuracy, loss, train_loss) = (test.accuracy, test.loss, Some(losses[index]));
+        NodeLine { index, accuracy, loss, train_loss, ..outcomes[index].line.clone() }
+    };
+    let summary = Summary {
+        rounds: plan.duration as u64,
+        exchanges: Some(outcomes.iter().map(|outcome| outcome.exchanges).sum()),
+        consensus_distance: Some(consensus_distance(&x)),
+        ..Summary::new(args, topology, seconds, (0..x.len()).map(line).collect())
+    };
     let text = if args.json { serde_json::to_string(&summary)? + "\n" } else { summary.to_text() };
     crate::console::print(&text)?;
     summary.warnings(true).iter().for_each(|warning| eprintln!("warning: {warning}"));
     if let (Some(folder), Some(first)) = (&args.export, outcomes.first()) {
-        let params = first.x.iter().map(|&value| value as f32).collect();
+        let params = narrow(&first.x);
         let state = State::from_base(plan.objective.tensors(), params)
             .context("the model cannot be represented")?;
         let model = args.run.spec()?.to_string();
@@ -68,7 +78,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
     if let (Some(path), Some(trace)) = (&args.vector.trace, &trace) {
         write_atomically(path, trace)?;
     }
-    let failed = outcomes.iter().any(|outcome| outcome.diverged || !outcome.missing.is_empty());
+    let failed = summary.per_node.iter().any(|line| line.out_of_range || !line.missing.is_empty());
     Ok(u8::from(failed))
 }
 
@@ -79,23 +89,16 @@ async fn tasks(
     identities: Vec<Identity>,
     plan: &Plan,
 ) -> Result<(Vec<Outcome>, Option<String>)> {
-    let listen: Multiaddr = match args.quic {
-        true => "/ip4/127.0.0.1/udp/0/quic-v1".parse()?,
-        false => "/ip4/127.0.0.1/tcp/0".parse()?,
-    };
     let ids: Vec<_> = identities.iter().map(Identity::node_id).collect();
     let timeout = Duration::from_secs_f64(args.timeout_s(args.run.seconds.unwrap_or(0.0)));
     let traced = args.vector.trace.is_some();
     let (mut daemons, mut stops, mut progress) = (Vec::new(), Vec::new(), Vec::new());
     let mut addresses = Vec::new();
     for (index, identity) in identities.iter().enumerate() {
-        let allow = topology.neighbors(index).into_iter().map(|at| ids[at]);
         let network = NetworkConfig {
-            listen: vec![listen.clone()],
-            allow: Some(allow.filter_map(crate::storage::identity::peer_of).collect()),
             frame_len_max: FRAME_LEN_MAX,
             queue_bytes_max: 4 * FRAME_LEN_MAX,
-            ..NetworkConfig::loopback()
+            ..network(args, topology, &ids, index)?
         };
         let peer = Peer::new(plan.settings(topology, &ids, index))?;
         let (mut daemon, stop, watcher) =
@@ -167,7 +170,7 @@ async fn watch_progress(nodes: Vec<watch::Receiver<Progress>>, duration: f64) {
 /// distance.
 async fn trace(
     mut nodes: Vec<watch::Receiver<Progress>>,
-    objective: Arc<dyn Objective>,
+    objective: Arc<TableModel>,
     rows: Vec<u32>,
     duration: f64,
 ) -> String {
@@ -189,7 +192,7 @@ async fn trace(
         let (objective, rows) = (Arc::clone(&objective), rows.clone());
         let measured = tokio::task::spawn_blocking(move || {
             let x: Vec<&[f64]> = all.iter().map(|node| &node.x[..]).collect();
-            let losses = train_losses(&*objective, &rows, &x);
+            let losses = train_losses(&objective, &rows, &x);
             (losses, consensus_distance(&x))
         });
         let Ok((losses, distance)) = measured.await else { break };
@@ -207,7 +210,7 @@ async fn trace(
 }
 
 /// The mean loss over all training rows for each vector of parameters, including the model's penalty.
-fn train_losses(objective: &dyn Objective, rows: &[u32], x: &[&[f64]]) -> Vec<f64> {
+fn train_losses(objective: &TableModel, rows: &[u32], x: &[&[f64]]) -> Vec<f64> {
     let mut scratch = Scratch::default();
     let mut unused = vec![0.0; x[0].len()];
     x.iter().map(|x| objective.gradient(x, rows, &mut unused, &mut scratch)).collect()
@@ -218,70 +221,4 @@ fn consensus_distance(x: &[&[f64]]) -> f64 {
     let mut mean = vec![0.0; x[0].len()];
     rumormill_rivals::monna::average(x.iter().copied(), &mut mean);
     x.iter().map(|x| rumormill_rivals::monna::distance(x, &mean)).fold(0.0, f64::max)
-}
-
-fn summarize(args: &LocalArgs, plan: &Plan, outcomes: &[Outcome], seconds: f64) -> Summary {
-    let x: Vec<&[f64]> = outcomes.iter().map(|outcome| &outcome.x[..]).collect();
-    let losses = train_losses(&*plan.objective, &plan.all_rows(), &x);
-    let mut scratch = Scratch::default();
-    let lines = outcomes.iter().zip(losses).enumerate().map(|(index, (outcome, train_loss))| {
-        let view: Vec<f32> = outcome.x.iter().map(|&value| value as f32).collect();
-        let test = plan.objective.evaluate(&view, Split::Test, &mut scratch);
-        let stats = &outcome.stats;
-        let running_s = stats.running.as_secs_f64();
-        let busy = if running_s > 0.0 { stats.busy.as_secs_f64() / running_s } else { 0.0 };
-        NodeLine {
-            index,
-            peer_id: outcome.peer_id.to_string(),
-            faulty: false,
-            fault: None,
-            weights: Vec::new(),
-            trust: Vec::new(),
-            excluded: Vec::new(),
-            audit_scores: Vec::new(),
-            accuracy: test.accuracy,
-            loss: test.loss,
-            train_loss: Some(train_loss),
-            probes: stats.gradients,
-            gradient: None,
-            passes: None,
-            step: None,
-            round: outcome.time.round() as u64,
-            length: None,
-            digest: None,
-            state_hash: None,
-            bytes_in: stats.bytes_received,
-            bytes_out: stats.bytes_sent,
-            certified: None,
-            stopped: false,
-            idle_fraction: (1.0 - busy).clamp(0.0, 1.0),
-            accepted: 0,
-            dropped: 0,
-            accepted_bytes: 0,
-            transport_bytes_out: outcome.counters.transport_bytes_out,
-            missing: outcome.missing.clone(),
-            out_of_range: outcome.diverged,
-            running_s,
-            edges: outcome
-                .edges
-                .iter()
-                .map(|&(peer, fired, completed)| EdgeEnd {
-                    peer_id: peer.to_string(),
-                    fired,
-                    completed,
-                })
-                .collect(),
-        }
-    });
-    let lines = lines.collect();
-    let exchanges = outcomes.iter().map(|outcome| outcome.stats.exchanges).sum();
-    let name = args.algorithm.name();
-    Summary::of_vectors(
-        name,
-        plan.duration as u64,
-        seconds,
-        lines,
-        exchanges,
-        consensus_distance(&x),
-    )
 }

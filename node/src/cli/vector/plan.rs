@@ -7,9 +7,10 @@ use anyhow::{Context, Result, bail};
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
 use rumormill::id::{NodeId, RunId};
-use rumormill::objective::{Objective, Scratch, build};
+use rumormill::objective::{Objective, Scratch, TableModel};
 use rumormill::sample::KeyedRng;
 use rumormill::time::Time;
+use rumormill_rivals::model::VectorModel;
 use rumormill_rivals::peer::{Algorithm, Precision, Schedule, Settings};
 use rumormill_rivals::{acid, dadao, monna};
 use rumormill_topology::rate::{RateScheme, probabilities};
@@ -46,7 +47,7 @@ const STEP: f64 = 0.05;
 
 /// A run that is ready to start.
 pub(super) struct Plan {
-    pub(super) objective: Arc<dyn Objective>,
+    pub(super) objective: Arc<TableModel>,
     pub(super) dataset: Arc<Dataset>,
     pub(super) duration: f64,
     algorithm: Algorithm,
@@ -73,8 +74,7 @@ impl Plan {
     ) -> Result<Plan> {
         check(args, topology)?;
         let dataset = Arc::new(args.run.load()?);
-        let objective: Arc<dyn Objective> =
-            Arc::from(build(&args.run.spec()?, Arc::clone(&dataset))?);
+        let objective = Arc::new(TableModel::new(&args.run.spec()?, Arc::clone(&dataset))?);
         let start: Vec<f64> =
             objective.base(args.run.seed).iter().map(|&value| f64::from(value)).collect();
         let mut notes = Vec::new();
@@ -100,9 +100,9 @@ impl Plan {
             .map(Arc::new)
             .collect();
         let batch = (!full).then_some(args.run.batch.unwrap_or(BATCH) as usize);
-        let curvature = curvature(&*objective, &shards);
+        let curvature = VectorModel::new(&*objective).curvature(&shards);
         let (algorithm, rates, penalty) =
-            algorithm(args, topology, &*objective, &shards, &start, curvature, &mut notes)?;
+            algorithm(args, topology, &objective, &shards, &start, curvature, &mut notes)?;
         let mut plan = Plan {
             objective,
             dataset,
@@ -296,25 +296,10 @@ fn check(args: &LocalArgs, topology: &Topology) -> Result<()> {
     Ok(())
 }
 
-/// The lowest strong convexity and the highest smoothness of any node; `None` if the model is not convex.
-fn curvature(objective: &dyn Objective, shards: &[Arc<Vec<u32>>]) -> Option<(f64, f64)> {
-    let mut scratch = Scratch::default();
-    // Nodes with the same rows have the same objective.
-    let distinct = match shards {
-        [first, rest @ ..] if rest.iter().all(|rows| rows == first) => &shards[..1],
-        all => all,
-    };
-    let each = distinct.iter().map(|rows| objective.curvature(rows, &mut scratch));
-    each.reduce(|a, b| {
-        let ((mu_a, l_a), (mu_b, l_b)) = (a?, b?);
-        Some((mu_a.min(mu_b), l_a.max(l_b)))
-    })?
-}
-
 fn algorithm(
     args: &LocalArgs,
     topology: &Topology,
-    objective: &dyn Objective,
+    objective: &TableModel,
     shards: &[Arc<Vec<u32>>],
     start: &[f64],
     curvature: Option<(f64, f64)>,
@@ -423,7 +408,7 @@ fn gossip_rates(args: &LocalArgs, topology: &Topology) -> Result<Vec<f64>> {
 ///
 /// It finds the largest curvature at the start, by power iteration on differences of gradients. The result is
 /// multiplied by four, because the curvature grows while a network learns.
-fn estimated_smoothness(objective: &dyn Objective, rows: &[u32], start: &[f64]) -> f64 {
+fn estimated_smoothness(objective: &TableModel, rows: &[u32], start: &[f64]) -> f64 {
     let rows = &rows[..rows.len().min(1024)];
     let mut rng = KeyedRng::from_seed("rumormill v1 smoothness", 1, 0);
     let mut direction: Vec<f64> = start.iter().map(|_| f64::from(rng.symmetric(1.0))).collect();

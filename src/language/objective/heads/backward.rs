@@ -4,12 +4,11 @@ use std::ops::Range;
 
 use candle_core::{Result, Tensor};
 
-use super::{LanguageModel, PROTOTYPE_SCALE, Rows, Targets, write_logits};
+use super::{PROTOTYPE_SCALE, Passes, Rows, Targets, write_logits};
 use crate::gradient::Gradient;
 use crate::kernel;
 use crate::model::Table;
 use crate::op::{self, backward::change};
-use crate::view::{Source, View};
 use crate::weights::backward::Parts;
 
 /// Maximum number of logits that a backward pass holds: 128 MB.
@@ -18,30 +17,26 @@ pub(in super::super) const LOGITS_MAX: usize = 1 << 25;
 /// Number of rows of a decoder's output matrix whose logits one thread computes at a time.
 const WORDS: usize = 2048;
 
-impl LanguageModel {
+impl<'a> Passes<'a> {
     /// The mean loss of an encoder's classes. Also computes its gradient.
-    pub(in super::super) fn classify_back<'a>(
-        &'a self,
-        view: &View,
-        source: &Source<'_>,
+    pub(in super::super) fn classify_back(
+        &self,
         rows: Rows<'a>,
         labels: &[usize],
         gradient: &mut Gradient<'_>,
     ) -> Result<f64> {
         let rows = self.with_prototypes(rows);
         if self.core.keeps_vectors() {
-            let vectors = self.remembered(&rows, |rows| {
-                Ok(self.vectors(view, source, 1, rows)?.swap_remove(0))
-            })?;
-            return Ok(self.head_back(view, &vectors, labels, gradient)?.0);
+            let vectors = self.sentences(&rows)?.swap_remove(0);
+            return Ok(self.head_back(&vectors, labels, gradient)?.0);
         }
         let width = self.core.config.hidden;
-        let run = self.run(view, source, &rows)?;
-        let model = &view.ends[0].model;
+        let run = self.run(&rows)?;
+        let model = &self.view.ends[0].model;
         let vectors =
             self.spread(run.passes.iter().collect(), |pass| self.vectors_of(model, pass))?;
         let vectors: Vec<Box<[f32]>> = vectors.into_iter().flat_map(|all: Vec<_>| all).collect();
-        let (loss, by_vector) = self.head_back(view, &vectors, labels, gradient)?;
+        let (loss, by_vector) = self.head_back(&vectors, labels, gradient)?;
         let mut rest = &by_vector[..];
         let passes = run.passes.iter().map(|pass| {
             let (own, after) = rest.split_at((pass.batch.offsets.len() - 1) * width);
@@ -63,7 +58,7 @@ impl LanguageModel {
         })?;
         let (slopes, parts): (Vec<_>, Vec<_>) = given.into_iter().unzip();
         gradient.add(&parts)?;
-        self.back(view, source, &rows, run, slopes, gradient)?;
+        self.back(&rows, run, slopes, gradient)?;
         Ok(loss)
     }
 
@@ -74,7 +69,6 @@ impl LanguageModel {
     /// Then `dW = Σ g vᵀ`, `db = Σ g`, `dv = Wᵀ g + s Σ g p`, `dp = s Σ g v`.
     fn head_back(
         &self,
-        view: &View,
         vectors: &[Box<[f32]>],
         labels: &[usize],
         gradient: &mut Gradient<'_>,
@@ -82,7 +76,7 @@ impl LanguageModel {
         let (width, classes) = (self.core.config.hidden, self.core.classes);
         let scale = PROTOTYPE_SCALE / width as f32;
         let share = 1.0 / labels.len() as f32;
-        let classifier = self.classifier(view, 0)?;
+        let classifier = self.classifier(0)?;
         let (texts, prototypes) = vectors.split_at(labels.len());
         let mut by_vector = vec![0.0; vectors.len() * width];
         let (by_text, by_prototype) = by_vector.split_at_mut(texts.len() * width);
@@ -122,19 +116,14 @@ impl LanguageModel {
     /// The mean loss of a decoder's answers. Also computes its gradient.
     pub(in super::super) fn answer_back(
         &self,
-        view: &View,
-        source: &Source<'_>,
         rows: &Rows<'_>,
         labels: &[usize],
         gradient: &mut Gradient<'_>,
     ) -> Result<f64> {
         let answers = &self.core.answers;
-        let mut numbers = answers.clone();
-        numbers.sort_unstable();
-        let words = view.rows(source, 1, |model| model.output(), numbers)?;
-        let words = words[0].read(answers)?;
-        let run = self.run(view, source, rows)?;
-        let model = &view.ends[0].model;
+        let words = self.answer_words()?.swap_remove(0);
+        let run = self.run(rows)?;
+        let model = &self.view.ends[0].model;
         let share = 1.0 / labels.len() as f32;
         let mut rest = labels;
         let passes = run.passes.iter().map(|pass| {
@@ -143,10 +132,8 @@ impl LanguageModel {
             (pass, own)
         });
         let given = self.spread(passes.collect(), |(pass, labels)| {
-            let last: Vec<u32> =
-                pass.batch.offsets[1..].iter().map(|end| *end as u32 - 1).collect();
-            let places = Tensor::from_slice(&last, last.len(), pass.x.device())?;
-            let x = pass.x.index_select(&places, 0)?;
+            let last = pass.last_places();
+            let x = pass.select(&last)?;
             let normal = model.finish(&x)?;
             let logits = normal.matmul(&words.t()?)?;
             let mut loss = 0.0;
@@ -170,20 +157,18 @@ impl LanguageModel {
             }
         }
         gradient.add(&parts)?;
-        self.back(view, source, rows, run, slopes, gradient)?;
+        self.back(rows, run, slopes, gradient)?;
         Ok(loss / labels.len() as f64)
     }
 
     /// The mean loss of a decoder's next tokens. Also computes its gradient.
     pub(in super::super) fn predict_back(
         &self,
-        view: &View,
-        source: &Source<'_>,
         rows: &Rows<'_>,
         gradient: &mut Gradient<'_>,
     ) -> Result<f64> {
-        let run = self.run(view, source, rows)?;
-        let model = &view.ends[0].model;
+        let run = self.run(rows)?;
+        let model = &self.view.ends[0].model;
         let chunk = (LOGITS_MAX / self.core.config.vocabulary).max(1);
         let targets: Vec<Targets> =
             run.passes.iter().map(|pass| Targets::of(&pass.batch)).collect();
@@ -195,8 +180,7 @@ impl LanguageModel {
                 slopes.push(pass.x.zeros_like()?);
                 continue;
             }
-            let numbers = Tensor::from_slice(&places, places.len(), pass.x.device())?;
-            let x = pass.x.index_select(&numbers, 0)?;
+            let x = pass.select(&places)?;
             let normal = model.finish(&x)?;
             let shares: Vec<f32> =
                 weights.iter().map(|of| (f64::from(*of) / divisor) as f32).collect();
@@ -214,7 +198,7 @@ impl LanguageModel {
             slopes.push(spread_out(&by_x, &places, &pass.x)?);
             gradient.add(&[parts])?;
         }
-        self.back(view, source, rows, run, slopes, gradient)?;
+        self.back(rows, run, slopes, gradient)?;
         Ok(loss)
     }
 }

@@ -1,4 +1,4 @@
-//! The small convolutional network that MoNNA is measured on (Farhadkhani et al., ICML 2023).
+//! The convolutions of `cnn`, the small network that MoNNA is measured on (Farhadkhani et al., ICML 2023).
 //!
 //! ```text
 //! conv 20@5×5 – pool 2 – ReLU – conv 50@5×5 – pool 2 – ReLU – fc 500 – ReLU – fc classes
@@ -13,45 +13,33 @@
 //! because the patches of one image fit a cache. The weights of the last two layers do not fit it, so these layers take
 //! blocks of rows.
 //!
-//! The model supports only square images whose sides the two pools can halve without a remainder. All is computed in
-//! `f32`. Rows are added up in blocks of 64, and these blocks in `f64`.
+//! The model supports only square images whose sides the two pools can halve without a remainder.
 
-use std::sync::Arc;
-
-use super::goal::{Goal, Score};
 use super::layer::{self, Layer};
-use super::{Evaluation, Objective, Scratch, Split, TensorSpec};
-use crate::data::{Dataset, Table};
-use crate::sample::KeyedRng;
+use crate::params::TensorSpec;
 
-/// Rows that pass through the last two layers together.
-const BLOCK_ROWS: usize = 64;
-
-/// The convolutional network on a data set of square images.
+/// Both convolutions.
 #[derive(Clone, Debug)]
-pub struct Cnn {
-    dataset: Arc<Dataset>,
-    convolutions: [Convolution; 2],
-    hidden: Layer,
-    last: Layer,
-}
+pub(super) struct Convolutions([Convolution; 2]);
 
 /// The sizes of the network: those of the published one, or smaller ones in tests.
 #[derive(Clone, Copy, Debug)]
-struct Sizes {
+pub(super) struct NetworkSizes {
     channels: [usize; 2],
     kernel: usize,
-    hidden: usize,
+    pub(super) hidden: usize,
 }
 
-const PUBLISHED: Sizes = Sizes { channels: [20, 50], kernel: 5, hidden: 500 };
+pub(super) const PUBLISHED: NetworkSizes =
+    NetworkSizes { channels: [20, 50], kernel: 5, hidden: 500 };
 
 /// What a gradient needs from the forward pass, and buffers for one image.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Buffers {
-    images: Vec<f32>,
-    /// The rectified maxima behind each convolution, for a block of rows.
-    pooled: [Vec<f32>; 2],
+pub(super) struct Images {
+    /// The inputs, for a block of rows.
+    pub(super) pixels: Vec<f32>,
+    /// The rectified maxima behind the first convolution.
+    pooled: Vec<f32>,
     /// Which of its four outputs each maximum is.
     winners: [Vec<u8>; 2],
     /// The slopes by the first convolution's maxima, of one image.
@@ -63,225 +51,87 @@ pub(super) struct Buffers {
     outputs: Vec<f32>,
 }
 
-impl Cnn {
-    /// The published network, or `None` if the features are not square images with a suitable side.
-    pub fn new(dataset: Arc<Dataset>) -> Option<Cnn> {
-        Cnn::with_sizes(dataset, PUBLISHED)
-    }
-
-    fn with_sizes(dataset: Arc<Dataset>, sizes: Sizes) -> Option<Cnn> {
-        let Sizes { channels, kernel, hidden } = sizes;
-        let side = dataset.features.isqrt();
-        if side * side != dataset.features {
-            return None;
-        }
+impl Convolutions {
+    /// `None` if the features are not square images with a suitable side.
+    pub(super) fn new(features: usize, sizes: NetworkSizes) -> Option<Convolutions> {
+        let NetworkSizes { channels, kernel, .. } = sizes;
+        let side = Some(features.isqrt()).filter(|side| side * side == features)?;
         let first = Convolution::new(side, 1, kernel, channels[0], 0)?;
         let end = first.filters.end();
         let second = Convolution::new(first.pooled_side, channels[0], kernel, channels[1], end)?;
-        let offset = second.filters.end();
-        let hidden = Layer { inputs: second.pooled_len(), outputs: hidden, offset };
-        let classes = dataset.classes;
-        let last = Layer { inputs: hidden.outputs, outputs: classes, offset: hidden.end() };
-        Some(Cnn { dataset, convolutions: [first, second], hidden, last })
+        Some(Convolutions([first, second]))
     }
 
-    fn layers(&self) -> [Layer; 4] {
-        let [first, second] = &self.convolutions;
-        [first.filters, second.filters, self.hidden, self.last]
+    /// Where their parameters end in the flat vector.
+    pub(super) fn end(&self) -> usize {
+        self.0[1].filters.end()
     }
 
-    /// Writes the logits of rows to `scratch.hidden[1]`, and the intermediate results to `scratch`.
-    fn forward(&self, params: &[f32], table: &Table, rows: &[u32], scratch: &mut Scratch) {
-        assert_eq!(params.len(), self.last.end(), "the parameters of all tensors together");
-        let Scratch { hidden, images: buffers, .. } = scratch;
-        let Buffers { images, pooled, winners, patches, outputs, .. } = buffers;
-        images.resize(rows.len() * self.dataset.features, 0.0);
-        for ((pooled, winners), convolution) in
-            pooled.iter_mut().zip(&mut *winners).zip(&self.convolutions)
-        {
-            pooled.resize(rows.len() * convolution.pooled_len(), 0.0);
+    /// Number of values that an image becomes.
+    pub(super) fn outputs(&self) -> usize {
+        self.0[1].pooled_len()
+    }
+
+    pub(super) fn filters(&self) -> [&Layer; 2] {
+        self.0.each_ref().map(|convolution| &convolution.filters)
+    }
+
+    pub(super) fn tensors(&self) -> impl Iterator<Item = TensorSpec> {
+        self.0.iter().enumerate().flat_map(
+            |(index, &Convolution { filters, channels, kernel, .. })| {
+                layer::tensors(
+                    &format!("conv{index}."),
+                    &[kernel, kernel, channels, filters.outputs],
+                )
+            },
+        )
+    }
+
+    /// Writes the rectified outputs of `count` images.
+    pub(super) fn forward(
+        &self,
+        params: &[f32],
+        count: usize,
+        images: &mut Images,
+        out: &mut Vec<f32>,
+    ) {
+        let Images { pixels, pooled, winners, patches, outputs, .. } = images;
+        let mut inputs = &*pixels;
+        for ((convolution, pooled), winners) in self.0.iter().zip([pooled, out]).zip(winners) {
+            pooled.resize(count * convolution.pooled_len(), 0.0);
             winners.resize(pooled.len(), 0);
+            for index in 0..count {
+                let image = &inputs[convolution.input_range(index)];
+                let range = convolution.pooled_range(index);
+                let (pooled, winners) = (&mut pooled[range.clone()], &mut winners[range]);
+                convolution.forward(params, image, patches, outputs, pooled, winners);
+            }
+            inputs = pooled;
         }
-        let [first, second] = &self.convolutions;
-        let [pooled, pooled_last] = pooled;
-        let [winners, winners_last] = winners;
-        for (index, &row) in rows.iter().enumerate() {
-            let image = &mut images[first.input_range(index)];
-            table.features.write_row(row as usize, image);
-            let range = first.pooled_range(index);
-            let (pooled, winners) = (&mut pooled[range.clone()], &mut winners[range]);
-            first.forward(params, image, patches, outputs, pooled, winners);
-            let range = second.pooled_range(index);
-            let (pooled_last, winners_last) =
-                (&mut pooled_last[range.clone()], &mut winners_last[range]);
-            second.forward(params, pooled, patches, outputs, pooled_last, winners_last);
-        }
-        hidden.resize(hidden.len().max(2), Vec::new());
-        let (before, after) = hidden.split_at_mut(1);
-        self.hidden.forward(params, pooled_last, &mut before[0], rows.len());
-        layer::rectify(&mut before[0]);
-        self.last.forward(params, &before[0], &mut after[0], rows.len());
     }
 
-    /// Adds the slopes of the losses to `scratch.slopes`, for the rows of the last forward pass. The slopes by their
-    /// logits are in `scratch.deltas[0]`.
-    fn backward(&self, params: &[f32], count: usize, scratch: &mut Scratch) {
-        let Scratch { hidden, deltas: [deltas, deltas_before], slopes, images: buffers, .. } =
-            scratch;
-        let Buffers { images, pooled, winners, .. } = buffers;
-        let [pooled, pooled_last] = pooled;
-        let [winners, winners_last] = winners;
-
-        add_layer_slopes(&self.last, &hidden[0], deltas, slopes, count);
-        self.last.backward(params, deltas, deltas_before, count);
-        layer::rectify_slopes(deltas_before, &hidden[0]);
-        std::mem::swap(deltas, deltas_before);
-        add_layer_slopes(&self.hidden, pooled_last, deltas, slopes, count);
-        self.hidden.backward(params, deltas, deltas_before, count);
-        layer::rectify_slopes(deltas_before, pooled_last);
-
-        let [first, second] = &self.convolutions;
-        let Buffers { patches, patch_deltas, outputs, pooled_deltas, .. } = buffers;
-        for index in 0..count {
-            let range = second.pooled_range(index);
-            second.spread(&deltas_before[range.clone()], &winners_last[range], outputs);
-            let (range, inputs) = (first.pooled_range(index), second.input_range(index));
-            let pooled = &pooled[inputs];
-            second.copy_patches(pooled, patches);
-            add_layer_slopes(&second.filters, patches, outputs, slopes, second.positions());
+    /// Adds the slopes by the filters, given those by the outputs of the last forward pass.
+    pub(super) fn backward(
+        &self,
+        params: &[f32],
+        deltas: &[f32],
+        images: &mut Images,
+        slopes: &mut [f32],
+    ) {
+        let Images { pixels, pooled, winners, patches, patch_deltas, outputs, pooled_deltas } =
+            images;
+        let [first, second] = &self.0;
+        for (index, deltas) in deltas.chunks_exact(self.outputs()).enumerate() {
+            second.spread(deltas, &winners[1][second.pooled_range(index)], outputs);
+            let pooled = &pooled[second.input_range(index)];
+            second.add_slopes(pooled, patches, outputs, slopes);
             second.filters.backward(params, outputs, patch_deltas, second.positions());
             second.add_patches(patch_deltas, pooled_deltas);
             layer::rectify_slopes(pooled_deltas, pooled);
-            first.spread(pooled_deltas, &winners[range], outputs);
-            first.copy_patches(&images[first.input_range(index)], patches);
-            add_layer_slopes(&first.filters, patches, outputs, slopes, first.positions());
+            first.spread(pooled_deltas, &winners[0][first.pooled_range(index)], outputs);
+            first.add_slopes(&pixels[first.input_range(index)], patches, outputs, slopes);
         }
     }
-
-    fn mean_loss(&self, params: &[f32], batch: &[u32], scratch: &mut Scratch) -> f64 {
-        let table = &self.dataset.train;
-        let mut sum = 0.0;
-        for rows in batch.chunks(BLOCK_ROWS) {
-            self.forward(params, table, rows, scratch);
-            let logits = scratch.hidden[1].chunks_exact(self.dataset.classes);
-            for (logits, &row) in logits.zip(rows) {
-                sum += f64::from(Goal::of(table, row as usize).loss(logits));
-            }
-        }
-        sum / batch.len() as f64
-    }
-}
-
-impl Objective for Cnn {
-    fn tensors(&self) -> Vec<TensorSpec> {
-        let [first, second] = &self.convolutions;
-        let filters = |c: &Convolution| vec![c.kernel, c.kernel, c.channels, c.filters.outputs];
-        let weights = |layer: &Layer| vec![layer.inputs, layer.outputs];
-        let shapes = [filters(first), filters(second), weights(&self.hidden), weights(&self.last)];
-        let names = ["conv0", "conv1", "layer0", "layer1"];
-        let tensors = names.iter().zip(shapes).flat_map(|(name, shape)| {
-            let outputs = shape[shape.len() - 1];
-            [
-                TensorSpec::new(format!("{name}.weight"), &shape),
-                TensorSpec::new(format!("{name}.bias"), &[outputs]),
-            ]
-        });
-        tensors.collect()
-    }
-
-    /// Weights are uniform within `±1/sqrt(inputs)`, where the inputs of a convolution are those of a patch. Biases are
-    /// zero.
-    ///
-    /// He's limits, which perceptrons use, are too wide here, because the maximum of four values is larger than the
-    /// values. On the built-in digits, the loss would start at 6.8 instead of ln 10.
-    fn base(&self, seed: u64) -> Vec<f32> {
-        let mut params = Vec::with_capacity(self.last.end());
-        for (index, layer) in self.layers().iter().enumerate() {
-            let limit = (1.0 / layer.inputs as f64).sqrt() as f32;
-            let mut rng = KeyedRng::from_seed("rumormill v1 base", seed, index as u64);
-            params.extend((0..layer.inputs * layer.outputs).map(|_| rng.symmetric(limit)));
-            params.extend(std::iter::repeat_n(0.0, layer.outputs));
-        }
-        params
-    }
-
-    fn loss_pair(
-        &self,
-        plus: &[f32],
-        minus: &[f32],
-        batch: &[u32],
-        scratch: &mut Scratch,
-    ) -> (f64, f64) {
-        assert!(!batch.is_empty(), "a mean needs rows");
-        (self.mean_loss(plus, batch, scratch), self.mean_loss(minus, batch, scratch))
-    }
-
-    fn evaluate(&self, params: &[f32], split: Split, scratch: &mut Scratch) -> Evaluation {
-        let table = split.table(&self.dataset);
-        let (mut score, count) = (Score::default(), table.rows());
-        let mut rows = [0; BLOCK_ROWS];
-        for start in (0..count).step_by(BLOCK_ROWS) {
-            let rows = &mut rows[..BLOCK_ROWS.min(count - start)];
-            rows.iter_mut().zip(start as u32..).for_each(|(row, number)| *row = number);
-            self.forward(params, table, rows, scratch);
-            let logits = scratch.hidden[1].chunks_exact(self.dataset.classes);
-            logits.zip(start..).for_each(|(logits, row)| score.add(Goal::of(table, row), logits));
-        }
-        score.finish(table)
-    }
-
-    fn gradient(
-        &self,
-        params: &[f64],
-        batch: &[u32],
-        out: &mut [f64],
-        scratch: &mut Scratch,
-    ) -> f64 {
-        assert!(!batch.is_empty(), "a mean needs rows");
-        assert_eq!(out.len(), params.len(), "a slope per parameter");
-        let table = &self.dataset.train;
-        // Taken out of the scratch, because the rest of it is written to.
-        let mut narrow = std::mem::take(&mut scratch.params);
-        narrow.clear();
-        narrow.extend(params.iter().map(|&param| param as f32));
-        out.fill(0.0);
-        let (mut loss, count) = (0.0, batch.len() as f64);
-        for rows in batch.chunks(BLOCK_ROWS) {
-            self.forward(&narrow, table, rows, scratch);
-            scratch.deltas[0].clone_from(&scratch.hidden[1]);
-            let deltas = scratch.deltas[0].chunks_exact_mut(self.dataset.classes);
-            for (deltas, &row) in deltas.zip(rows) {
-                let goal = Goal::of(table, row as usize);
-                loss += f64::from(goal.loss(deltas));
-                goal.slopes(deltas);
-            }
-            scratch.slopes.clear();
-            scratch.slopes.resize(narrow.len(), 0.0);
-            self.backward(&narrow, rows.len(), scratch);
-            let slopes = out.iter_mut().zip(&scratch.slopes);
-            slopes.for_each(|(out, &slope)| *out += 1.0 / count * f64::from(slope));
-        }
-        scratch.params = narrow;
-        loss / count
-    }
-
-    /// `None`: the loss is not convex.
-    fn curvature(&self, _rows: &[u32], _scratch: &mut Scratch) -> Option<(f64, f64)> {
-        None
-    }
-}
-
-fn add_layer_slopes(
-    layer: &Layer,
-    inputs: &[f32],
-    deltas: &[f32],
-    slopes: &mut [f32],
-    rows: usize,
-) {
-    let slopes = &mut slopes[layer.offset..layer.end()];
-    let (weights, bias) = slopes.split_at_mut(layer.inputs * layer.outputs);
-    layer.add_weight_slopes(inputs, deltas, weights, rows);
-    layer.add_bias_slopes(deltas, bias);
 }
 
 /// A valid convolution of a square image, the maxima of 2×2 of its outputs, and a rectifier.
@@ -377,6 +227,15 @@ impl Convolution {
         }
     }
 
+    /// Adds the slopes by the filters, given an image and the slopes by its outputs.
+    fn add_slopes(&self, image: &[f32], patches: &mut Vec<f32>, deltas: &[f32], out: &mut [f32]) {
+        self.copy_patches(image, patches);
+        let layer = &self.filters;
+        let (weights, bias) = out[layer.offset..].split_at_mut(layer.inputs * layer.outputs);
+        layer.add_weight_slopes(patches, deltas, weights, self.positions());
+        layer.add_bias_slopes(deltas, bias);
+    }
+
     /// Where each of the four outputs of a maximum begins.
     fn corners(&self, place: usize) -> [usize; 4] {
         let (y, x) = (place / self.pooled_side, place % self.pooled_side);
@@ -418,10 +277,11 @@ impl Convolution {
 
 #[cfg(test)]
 mod tests {
+    use super::super::*;
     use super::*;
     use crate::data::{Features, digits};
 
-    const TINY: Sizes = Sizes { channels: [3, 5], kernel: 3, hidden: 8 };
+    const TINY: NetworkSizes = NetworkSizes { channels: [3, 5], kernel: 3, hidden: 8 };
 
     /// Four noisy images of 10×10 and three classes.
     fn noise(bytes: bool) -> Arc<Dataset> {
@@ -488,19 +348,19 @@ mod tests {
         (0..layer.outputs).map(output).collect()
     }
 
-    fn slow_loss(cnn: &Cnn, params: &[f64], batch: &[u32]) -> f64 {
+    fn slow_loss(cnn: &TableModel, params: &[f64], batch: &[u32]) -> f64 {
         let table = &cnn.dataset.train;
         let mut sum = 0.0;
         for &row in batch {
             let mut image = vec![0.0; cnn.dataset.features];
             table.features.write_row(row as usize, &mut image);
             let mut values: Vec<f64> = image.into_iter().map(f64::from).collect();
-            for convolution in &cnn.convolutions {
+            for convolution in &cnn.convolutions.as_ref().unwrap().0 {
                 values = slow_convolution(convolution, params, &values);
             }
-            values = slow_layer(&cnn.hidden, params, &values);
+            values = slow_layer(&cnn.layers[0], params, &values);
             values.iter_mut().for_each(|h| *h = h.max(0.0));
-            values = slow_layer(&cnn.last, params, &values);
+            values = slow_layer(&cnn.layers[1], params, &values);
             let exponentials: f64 = values.iter().map(|logit| logit.exp()).sum();
             sum += exponentials.ln() - values[usize::from(table.labels[row as usize])];
         }
@@ -511,9 +371,9 @@ mod tests {
     fn mnist_takes_the_published_number_of_parameters() {
         let mut dataset = Dataset::clone(&noise(true));
         (dataset.features, dataset.classes) = (784, 10);
-        let cnn = Cnn::new(Arc::new(dataset)).unwrap();
+        let cnn = TableModel::new(&ModelSpec::Cnn, Arc::new(dataset)).unwrap();
         let dim: usize = cnn.tensors().iter().map(TensorSpec::len).sum();
-        assert_eq!((dim, cnn.base(0).len(), cnn.hidden.inputs), (431_080, 431_080, 800));
+        assert_eq!((dim, cnn.base(0).len(), cnn.layers[0].inputs), (431_080, 431_080, 800));
     }
 
     #[test]
@@ -521,7 +381,7 @@ mod tests {
         let fits = |features: usize| {
             let mut dataset = Dataset::clone(&noise(true));
             dataset.features = features;
-            Cnn::new(Arc::new(dataset)).is_some()
+            TableModel::new(&ModelSpec::Cnn, Arc::new(dataset)).is_ok()
         };
         let sides: Vec<usize> = (0..=32).filter(|side| fits(side * side)).collect();
         assert_eq!(sides, [16, 20, 24, 28, 32]);
@@ -531,7 +391,7 @@ mod tests {
     #[test]
     fn gradient_is_the_slope_of_the_loss() {
         for bytes in [true, false] {
-            let cnn = Cnn::with_sizes(noise(bytes), TINY).unwrap();
+            let cnn = TableModel::convolutional(noise(bytes), TINY).unwrap();
             let mut scratch = Scratch::default();
             let mut rng = KeyedRng::from_seed("rumormill v1 test", 8, 0);
             let params: Vec<f32> = cnn.base(5).iter().map(|v| v + rng.symmetric(0.1)).collect();
@@ -566,7 +426,7 @@ mod tests {
 
     #[test]
     fn losses_that_are_not_finite_flow_through() {
-        let cnn = Cnn::with_sizes(noise(true), TINY).unwrap();
+        let cnn = TableModel::convolutional(noise(true), TINY).unwrap();
         let mut scratch = Scratch::default();
         let good = cnn.base(0);
         for value in [f32::NAN, f32::INFINITY] {
@@ -578,7 +438,7 @@ mod tests {
 
     #[test]
     fn a_few_steps_lower_the_loss_of_the_built_in_task() {
-        let cnn = Cnn::new(some_digits()).unwrap();
+        let cnn = TableModel::new(&ModelSpec::Cnn, some_digits()).unwrap();
         let mut scratch = Scratch::default();
         let mut params: Vec<f64> = cnn.base(1).into_iter().map(f64::from).collect();
         let mut slopes = vec![0.0; params.len()];

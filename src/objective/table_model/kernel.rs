@@ -11,7 +11,7 @@ use crate::data::{Features, slice};
 
 /// The non-zero inputs of a layer: positions and values.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sparse {
+pub struct Sparse {
     // Both as long as the widest row so far; only the first `len` entries count.
     positions: Vec<u32>,
     values: Vec<f32>,
@@ -20,7 +20,7 @@ pub(super) struct Sparse {
 
 impl Sparse {
     /// Takes the non-zero features of a row, without the features' common offset.
-    pub(super) fn take_row(&mut self, features: &Features, row: usize) {
+    pub fn take_row(&mut self, features: &Features, row: usize) {
         self.reserve(features.columns());
         match features {
             Features::U8 { values, scale, .. } => self.take_bytes(slice(values.row(row)), *scale),
@@ -36,10 +36,10 @@ impl Sparse {
     }
 
     /// The positions and values taken.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (usize, f32)> + '_ {
+    pub fn entries(&self) -> impl Iterator<Item = (usize, f64)> + '_ {
         let values = &self.values[..self.len];
         let positions = self.positions[..self.len].iter().map(|&position| position as usize);
-        positions.zip(values.iter().copied())
+        positions.zip(values.iter().map(|&value| value.into()))
     }
 
     fn take_bytes(&mut self, bytes: &[u8], scale: f32) {
@@ -82,94 +82,48 @@ impl Sparse {
     }
 }
 
-/// Adds to `outputs` the inputs' rows of `weights`, which has one row of outputs per input.
+/// Adds to `outputs` the inputs' rows of `weights`, which has one row of outputs per input. Both are given for `N` ends.
 #[multiversion(targets("x86_64+avx2+bmi2", "aarch64+neon"))]
-pub(super) fn add_rows(inputs: &Sparse, weights: &[f32], outputs: &mut [f32]) {
-    let width = outputs.len();
-    let mut from = 0;
-    while from < width {
-        match width - from {
-            32.. => from += add_columns::<32>(inputs, weights, width, from, outputs),
-            16.. => from += add_columns::<16>(inputs, weights, width, from, outputs),
-            8.. => from += add_columns::<8>(inputs, weights, width, from, outputs),
-            4.. => from += add_columns::<4>(inputs, weights, width, from, outputs),
-            2.. => from += add_columns::<2>(inputs, weights, width, from, outputs),
-            _ => from += add_columns::<1>(inputs, weights, width, from, outputs),
-        }
-    }
-}
-
-/// [`add_rows`] with the same inputs for two sets of weights.
-#[multiversion(targets("x86_64+avx2+bmi2", "aarch64+neon"))]
-pub(super) fn add_rows_pair(
+pub(super) fn add_rows<const N: usize>(
     inputs: &Sparse,
-    weights: [&[f32]; 2],
-    outputs: &mut [f32],
-    outputs_minus: &mut [f32],
+    weights: [&[f32]; N],
+    outputs: &mut [&mut [f32]; N],
 ) {
-    let width = outputs.len();
-    let mut outputs = [outputs, outputs_minus];
+    let width = outputs[0].len();
     let mut from = 0;
     while from < width {
         match width - from {
-            32.. => from += add_columns_pair::<32>(inputs, weights, width, from, &mut outputs),
-            16.. => from += add_columns_pair::<16>(inputs, weights, width, from, &mut outputs),
-            8.. => from += add_columns_pair::<8>(inputs, weights, width, from, &mut outputs),
-            4.. => from += add_columns_pair::<4>(inputs, weights, width, from, &mut outputs),
-            2.. => from += add_columns_pair::<2>(inputs, weights, width, from, &mut outputs),
-            _ => from += add_columns_pair::<1>(inputs, weights, width, from, &mut outputs),
+            32.. => from += add_columns::<32, N>(inputs, weights, from, outputs),
+            16.. => from += add_columns::<16, N>(inputs, weights, from, outputs),
+            8.. => from += add_columns::<8, N>(inputs, weights, from, outputs),
+            4.. => from += add_columns::<4, N>(inputs, weights, from, outputs),
+            2.. => from += add_columns::<2, N>(inputs, weights, from, outputs),
+            _ => from += add_columns::<1, N>(inputs, weights, from, outputs),
         }
     }
 }
 
 #[inline(always)]
-fn add_columns<const C: usize>(
+fn add_columns<const C: usize, const N: usize>(
     inputs: &Sparse,
-    weights: &[f32],
-    width: usize,
+    weights: [&[f32]; N],
     from: usize,
-    outputs: &mut [f32],
+    outputs: &mut [&mut [f32]; N],
 ) -> usize {
-    let outputs: &mut [f32; C] = outputs[from..].first_chunk_mut().expect("C columns are left");
-    let mut sums = *outputs;
+    let width = outputs[0].len();
+    let mut sums = [[0.0; C]; N];
+    (0..N).for_each(|end| sums[end].copy_from_slice(&outputs[end][from..][..C]));
     let entries = inputs.positions[..inputs.len].iter().zip(&inputs.values[..inputs.len]);
     for (&position, &value) in entries {
         let start = position as usize * width + from;
-        let row: &[f32; C] = weights[start..].first_chunk().expect("C columns are left");
-        for (sum, weight) in sums.iter_mut().zip(row) {
-            *sum += value * weight;
+        for end in 0..N {
+            let row: &[f32; C] = weights[end][start..].first_chunk().expect("C columns are left");
+            for (sum, weight) in sums[end].iter_mut().zip(row) {
+                *sum += value * weight;
+            }
         }
     }
-    *outputs = sums;
-    C
-}
-
-#[inline(always)]
-fn add_columns_pair<const C: usize>(
-    inputs: &Sparse,
-    [plus, minus]: [&[f32]; 2],
-    width: usize,
-    from: usize,
-    [outputs_plus, outputs_minus]: &mut [&mut [f32]; 2],
-) -> usize {
-    let outputs_plus: &mut [f32; C] =
-        outputs_plus[from..].first_chunk_mut().expect("C columns are left");
-    let outputs_minus: &mut [f32; C] =
-        outputs_minus[from..].first_chunk_mut().expect("C columns are left");
-    let (mut sums_plus, mut sums_minus) = (*outputs_plus, *outputs_minus);
-    let entries = inputs.positions[..inputs.len].iter().zip(&inputs.values[..inputs.len]);
-    for (&position, &value) in entries {
-        let start = position as usize * width + from;
-        let row_plus: &[f32; C] = plus[start..].first_chunk().expect("C columns are left");
-        let row_minus: &[f32; C] = minus[start..].first_chunk().expect("C columns are left");
-        for (sum, weight) in sums_plus.iter_mut().zip(row_plus) {
-            *sum += value * weight;
-        }
-        for (sum, weight) in sums_minus.iter_mut().zip(row_minus) {
-            *sum += value * weight;
-        }
-    }
-    (*outputs_plus, *outputs_minus) = (sums_plus, sums_minus);
+    (0..N).for_each(|end| outputs[end][from..][..C].copy_from_slice(&sums[end]));
     C
 }
 

@@ -9,6 +9,8 @@
 use ndarray::linalg::general_mat_mul;
 use ndarray::{ArrayView2, ArrayViewMut2};
 
+use crate::params::TensorSpec;
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Layer {
     pub(super) inputs: usize,
@@ -28,12 +30,13 @@ impl Layer {
         self.offset + self.len()
     }
 
-    pub(super) fn weights<'a>(&self, params: &'a [f32]) -> &'a [f32] {
+    pub(super) fn weights<'a, T>(&self, params: &'a [T]) -> &'a [T] {
         &params[self.offset..self.offset + self.inputs * self.outputs]
     }
 
+    /// The biases. The parameters of `logistic:L2:no-bias` end before its only one, which is zero then.
     pub(super) fn bias<'a>(&self, params: &'a [f32]) -> &'a [f32] {
-        &params[self.offset + self.inputs * self.outputs..self.end()]
+        params.get(self.offset + self.inputs * self.outputs..self.end()).unwrap_or(&[0.0])
     }
 
     /// Writes the outputs of `rows` rows of inputs.
@@ -81,6 +84,22 @@ impl Layer {
         let mut out = matrix_mut(rows, self.inputs, out);
         general_mat_mul(1.0, &deltas, &weights.t(), 0.0, &mut out);
     }
+}
+
+/// Layers between values of these widths. Their parameters follow each other from `offset` on.
+pub(super) fn stack(mut offset: usize, widths: &[usize]) -> Vec<Layer> {
+    let layer = |widths: &[usize]| {
+        let layer = Layer { inputs: widths[0], outputs: widths[1], offset };
+        offset = layer.end();
+        layer
+    };
+    widths.windows(2).map(layer).collect()
+}
+
+/// The tensors of a layer whose weights have this shape.
+pub(super) fn tensors(prefix: &str, shape: &[usize]) -> [TensorSpec; 2] {
+    [("weight", shape), ("bias", &shape[shape.len() - 1..])]
+        .map(|(name, shape)| TensorSpec::new(format!("{prefix}{name}"), shape))
 }
 
 fn matrix(rows: usize, columns: usize, values: &[f32]) -> ArrayView2<'_, f32> {

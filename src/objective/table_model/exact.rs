@@ -1,0 +1,63 @@
+//! The gradients of `linear` and `logistic`. They are computed in `f64`, so that an optimum can be approached to the last digits.
+
+use super::goal::Goal;
+use super::{Sparse, TableModel};
+
+impl TableModel {
+    /// Adds the gradient to the zeros in `out`, and returns the loss.
+    pub(super) fn exact_gradient(
+        &self,
+        params: &[f64],
+        batch: &[u32],
+        out: &mut [f64],
+        inputs: &mut Sparse,
+    ) -> f64 {
+        let (table, width) = (&self.dataset.train, self.last().outputs);
+        let offset = f64::from(table.features.offset());
+        let weights = self.last().weights(params);
+        let mut base = params[weights.len()..].to_vec();
+        base.resize(width, 0.0);
+        // Avoids `0 · ∞`, as the kernel does. Without an offset, a diverging weight counts only where it is used.
+        if offset != 0.0 {
+            weights.chunks_exact(width).for_each(|row| add_scaled(&mut base, offset, row));
+        }
+        let (mut loss, mut deltas, mut by_bias) = (0.0, base.clone(), vec![0.0; width]);
+        for &row in batch {
+            inputs.take_row(&table.features, row as usize);
+            if let Goal::Sign(class) = self.goal(table, row) {
+                let products = inputs.entries().map(|(column, x)| x * weights[column]);
+                let sign = if class == 1 { 1.0 } else { -1.0 };
+                let margin = sign * (base[0] + products.sum::<f64>());
+                let tail = (-margin.abs()).exp();
+                loss += (-margin).max(0.0) + tail.ln_1p();
+                // −y / (1 + exp(margin)), without overflow.
+                let delta = -sign * if margin >= 0.0 { tail } else { 1.0 } / (1.0 + tail);
+                inputs.entries().for_each(|(column, x)| out[column] += x * delta);
+                by_bias[0] += delta;
+            } else {
+                let entries = || inputs.entries().map(|(column, x)| (column * width, x));
+                deltas.copy_from_slice(&base);
+                entries()
+                    .for_each(|(first, x)| add_scaled(&mut deltas, x, &weights[first..][..width]));
+                deltas[usize::from(table.labels[row as usize])] -= 1.0;
+                loss += deltas.iter().map(|delta| delta * delta).sum::<f64>() / 2.0;
+                entries().for_each(|(first, x)| add_scaled(&mut out[first..][..width], x, &deltas));
+                add_scaled(&mut by_bias, 1.0, &deltas);
+            }
+        }
+        let count = batch.len() as f64;
+        by_bias.iter_mut().for_each(|slope| *slope /= count);
+        let (by_weights, rest) = out.split_at_mut(weights.len());
+        by_weights.iter_mut().for_each(|slope| *slope /= count);
+        if offset != 0.0 {
+            by_weights.chunks_exact_mut(width).for_each(|row| add_scaled(row, offset, &by_bias));
+        }
+        add_scaled(by_weights, self.l2, weights);
+        add_scaled(rest, 1.0, &by_bias);
+        loss / count + self.penalty(params)
+    }
+}
+
+fn add_scaled(sums: &mut [f64], factor: f64, values: &[f64]) {
+    sums.iter_mut().zip(values).for_each(|(sum, value)| *sum += factor * value);
+}

@@ -1,0 +1,219 @@
+use super::*;
+use crate::data::digits;
+
+fn some_digits() -> Arc<Dataset> {
+    let (train, test) = (digits::table(1, 0, 600), digits::table(1, 1, 300));
+    Arc::new(Dataset::assemble("some digits", train, Some(test)).unwrap())
+}
+
+/// The same rows with features stored as floats.
+fn as_floats(dataset: &Dataset) -> Arc<Dataset> {
+    let mut dataset = dataset.clone();
+    for table in [&mut dataset.train, &mut dataset.test] {
+        let mut rows = ndarray::Array2::zeros((table.rows(), table.features.columns()));
+        for (index, mut row) in rows.rows_mut().into_iter().enumerate() {
+            table.features.write_row(index, row.as_slice_mut().unwrap());
+        }
+        table.features = Features::F32(rows);
+    }
+    Arc::new(dataset)
+}
+
+#[test]
+fn untrained_softmax_knows_nothing() {
+    let network = TableModel::mlp(some_digits(), &[], 0.0);
+    let base = network.base(0);
+    let mut scratch = Scratch::default();
+    let (plus, minus) = network.loss_pair(&base, &base, &[3, 5], &mut scratch);
+    assert!((plus - 10f64.ln()).abs() < 1e-6 && plus == minus, "{plus} {minus}");
+    let evaluation = network.evaluate(&base, Split::Test, &mut scratch);
+    assert!((evaluation.loss - 10f64.ln()).abs() < 1e-6);
+    // Equal logits go to the first class, and every tenth row is a zero.
+    assert_eq!((evaluation.accuracy, evaluation.count), (0.1, 300));
+}
+
+#[test]
+fn probe_and_evaluation_agree() {
+    let dataset = some_digits();
+    for dataset in [as_floats(&dataset), dataset] {
+        for hidden in [&[][..], &[32], &[7, 45, 3]] {
+            let network = TableModel::mlp(dataset.clone(), hidden, 0.0);
+            let mut scratch = Scratch::default();
+            let mut rng = KeyedRng::from_seed("rumormill v1 test", 3, 0);
+            let shaken = |rng: &mut KeyedRng| -> Vec<f32> {
+                network.base(5).iter().map(|v| v + rng.symmetric(0.05)).collect()
+            };
+            let (plus, minus) = (shaken(&mut rng), shaken(&mut rng));
+            let batch: Vec<u32> = (0..600).collect();
+            let losses = network.loss_pair(&plus, &minus, &batch, &mut scratch);
+            for (params, loss) in [(&plus, losses.0), (&minus, losses.1)] {
+                let whole = network.evaluate(params, Split::Train, &mut scratch).loss;
+                assert!((whole - loss).abs() < 1e-5, "{hidden:?} {whole} {loss}");
+            }
+        }
+    }
+}
+
+/// The mean loss straight from the formula, in `f64`.
+fn slow_loss(network: &TableModel, params: &[f64], batch: &[u32]) -> f64 {
+    let table = &network.dataset.train;
+    let mut sum = 0.0;
+    for &row in batch {
+        let mut features = vec![0.0; network.dataset.features];
+        table.features.write_row(row as usize, &mut features);
+        let mut inputs: Vec<f64> = features.iter().map(|&x| f64::from(x)).collect();
+        for (index, layer) in network.layers.iter().enumerate() {
+            if index > 0 {
+                inputs.iter_mut().for_each(|h| *h = h.max(0.0));
+            }
+            let (weights, bias) =
+                params[layer.offset..][..layer.len()].split_at(layer.inputs * layer.outputs);
+            let output = |to: usize| {
+                let products = inputs.iter().zip(weights[to..].iter().step_by(layer.outputs));
+                bias[to] + products.map(|(input, weight)| input * weight).sum::<f64>()
+            };
+            inputs = (0..layer.outputs).map(output).collect();
+        }
+        let exponentials: f64 = inputs.iter().map(|logit| logit.exp()).sum();
+        sum += exponentials.ln() - inputs[usize::from(table.labels[row as usize])];
+    }
+    sum / batch.len() as f64
+}
+
+#[test]
+fn gradient_is_the_slope_of_the_loss() {
+    let dataset = some_digits();
+    for dataset in [as_floats(&dataset), dataset] {
+        for hidden in [&[][..], &[12], &[7, 45, 3]] {
+            let network = TableModel::mlp(dataset.clone(), hidden, 0.0);
+            let mut scratch = Scratch::default();
+            let mut rng = KeyedRng::from_seed("rumormill v1 test", 6, 0);
+            // Values that `f32` can hold, so that both losses have the same parameters.
+            let params: Vec<f64> = network
+                .base(5)
+                .iter()
+                .map(|value| f64::from(value + rng.symmetric(0.05)))
+                .collect();
+            // More than a block of rows, and after it a few in the same scratch.
+            for batch in [(0..300).collect(), vec![7, 30, 7]] {
+                let mut gradient = vec![f64::NAN; params.len()];
+                let loss = network.gradient(&params, &batch, &mut gradient, &mut scratch);
+                assert!((loss - slow_loss(&network, &params, &batch)).abs() < 1e-6);
+                let places = (0..params.len()).step_by(151).chain([params.len() - 1]);
+                for place in places {
+                    let at = |by: f64| {
+                        let mut params = params.clone();
+                        params[place] += by;
+                        slow_loss(&network, &params, &batch)
+                    };
+                    let difference = (at(1e-6) - at(-1e-6)) / 2e-6;
+                    let slope = gradient[place];
+                    assert!(
+                        (slope - difference).abs() < 2e-6 * (1.0 + difference.abs()),
+                        "{hidden:?} {place}: {slope} {difference}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn losses_that_are_not_finite_flow_through() {
+    for hidden in [&[][..], &[8]] {
+        let network = TableModel::mlp(some_digits(), hidden, 0.0);
+        let mut scratch = Scratch::default();
+        for value in [f32::NAN, f32::INFINITY, 1e38] {
+            let mut plus = network.base(0);
+            plus.fill(value);
+            let minus = network.base(0);
+            let (bad, good) = network.loss_pair(&plus, &minus, &[0, 1], &mut scratch);
+            assert!(!bad.is_finite() && good.is_finite(), "{value}: {bad} {good}");
+            assert!(!network.evaluate(&plus, Split::Test, &mut scratch).loss.is_finite());
+        }
+    }
+}
+
+#[test]
+fn base_depends_on_the_seed_alone() {
+    let network = TableModel::mlp(some_digits(), &[32], 0.0);
+    assert_eq!(network.base(1), network.base(1));
+    assert_ne!(network.base(1), network.base(2));
+    let dim: usize = network.tensors().iter().map(TensorSpec::len).sum();
+    assert_eq!((network.base(1).len(), dim), (8554, 8554));
+}
+
+/// First-order SGD with momentum and a rate that falls linearly to zero. Minibatches have 32 rows, and each row's
+/// gradient comes straight from the chain rule.
+fn train_first_order(network: &TableModel, epochs: usize, rate: f32) -> Vec<f32> {
+    let mut params = network.base(1);
+    let mut velocity = vec![0.0; params.len()];
+    let table = &network.dataset.train;
+    let steps = epochs * table.rows() / 32;
+    let mut rng = KeyedRng::from_seed("rumormill v1 test", 4, 0);
+    let mut rows: Vec<u32> = Vec::new();
+    for step in 0..steps {
+        if rows.len() < 32 {
+            rows = rng.permutation(table.rows() as u32);
+        }
+        let mut gradient = vec![0.0; params.len()];
+        for row in rows.split_off(rows.len() - 32) {
+            add_gradient(network, &params, row as usize, &mut gradient);
+        }
+        let rate = rate * (1.0 - step as f32 / steps as f32) / 32.0;
+        for ((param, velocity), gradient) in params.iter_mut().zip(&mut velocity).zip(gradient) {
+            *velocity = 0.9 * *velocity - rate * gradient;
+            *param += *velocity;
+        }
+    }
+    params
+}
+
+fn add_gradient(network: &TableModel, params: &[f32], row: usize, gradient: &mut [f32]) {
+    let table = &network.dataset.train;
+    let mut activations = vec![vec![0.0; network.dataset.features]];
+    table.features.write_row(row, &mut activations[0]);
+    for (index, layer) in network.layers.iter().enumerate() {
+        let mut outputs = layer.bias(params).to_vec();
+        let inputs = &activations[index];
+        for (input, weights) in inputs.iter().zip(layer.weights(params).chunks(layer.outputs)) {
+            outputs.iter_mut().zip(weights).for_each(|(sum, weight)| *sum += input * weight);
+        }
+        if index + 1 < network.layers.len() {
+            outputs.iter_mut().for_each(|h| *h = h.max(0.0));
+        }
+        activations.push(outputs);
+    }
+    let mut delta = activations.pop().unwrap();
+    let largest = delta.iter().copied().fold(f32::MIN, f32::max);
+    let sum: f32 = delta.iter().map(|logit| (logit - largest).exp()).sum();
+    delta.iter_mut().for_each(|logit| *logit = (*logit - largest).exp() / sum);
+    delta[usize::from(table.labels[row])] -= 1.0;
+    for (layer, inputs) in network.layers.iter().zip(&activations).rev() {
+        let slopes = &mut gradient[layer.offset..];
+        for (input, slopes) in inputs.iter().chain([&1.0]).zip(slopes.chunks_mut(layer.outputs)) {
+            slopes.iter_mut().zip(&delta).for_each(|(slope, delta)| *slope += input * delta);
+        }
+        let weights = layer.weights(params).chunks(layer.outputs);
+        let back = inputs.iter().zip(weights).map(|(&input, weights)| {
+            let sum: f32 = weights.iter().zip(&delta).map(|(w, d)| w * d).sum();
+            if input > 0.0 { sum } else { 0.0 }
+        });
+        delta = back.collect();
+    }
+}
+
+#[test]
+fn built_in_task_needs_more_than_a_linear_model() {
+    let dataset = Arc::new(digits::dataset(1));
+    let mut scratch = Scratch::default();
+    let mut accuracy = |hidden: &[usize], epochs, rate| {
+        let network = TableModel::mlp(dataset.clone(), hidden, 0.0);
+        let params = train_first_order(&network, epochs, rate);
+        network.evaluate(&params, Split::Test, &mut scratch).accuracy
+    };
+    let (linear, perceptron) = (accuracy(&[], 4, 0.01), accuracy(&[32], 6, 0.02));
+    println!("first-order SGD: softmax {linear}, mlp:32 {perceptron}");
+    assert!((0.82..0.91).contains(&linear), "{linear}");
+    assert!(perceptron > linear + 0.05, "{perceptron} against {linear}");
+}
