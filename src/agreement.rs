@@ -157,7 +157,7 @@ struct Count {
 
 /// What this node has said in a view, before or after a restart.
 #[derive(Clone, Copy, Debug, Default)]
-struct Own {
+struct OwnWords {
     voted: bool,
     skipped: bool,
     finished: bool,
@@ -171,7 +171,7 @@ pub struct Decision<V> {
     quorum: usize,
     view: View,
     views: BTreeMap<View, Count>,
-    own: BTreeMap<View, Own>,
+    own: BTreeMap<View, OwnWords>,
     values: BTreeMap<SetDigest, V>,
     decided: Option<(View, SetDigest)>,
     said: Vec<Said>,
@@ -248,7 +248,9 @@ impl<V> Decision<V> {
     }
 
     fn is_deciding(&self, ballot: &Ballot) -> bool {
-        self.decided.is_some_and(|(view, of)| ballot.view == view && ballot.word == Word::Final(of))
+        self.decided.is_some_and(|(view, decided)| {
+            ballot.view == view && ballot.word == Word::Final(decided)
+        })
     }
 
     /// Whether a node that lacks the decision still needs something that was said.
@@ -256,7 +258,7 @@ impl<V> Decision<V> {
         match (said, self.decided) {
             (_, None) => true,
             (Said::Ballot(_, ballot), Some(_)) => self.is_deciding(ballot),
-            (Said::Value(digest), Some((_, of))) => *digest == of,
+            (Said::Value(digest), Some((_, decided))) => *digest == decided,
         }
     }
 
@@ -277,7 +279,7 @@ impl<V> Decision<V> {
             self.vote_of(count, self.leader(view)).contains(&Some(*digest))
                 || self.notarized(view) == Some(*digest)
         };
-        self.decided.is_some_and(|(_, of)| of == *digest) || self.views.iter().any(led)
+        self.decided.is_some_and(|(_, decided)| decided == *digest) || self.views.iter().any(led)
     }
 
     /// The value that the leader of the first view proposed, as far as it is known.
@@ -297,12 +299,12 @@ impl<V> Decision<V> {
         if self.values.insert(digest, value).is_none() {
             self.said.push(Said::Value(digest));
         }
-        let at = self.said.iter().rposition(|said| *said == Said::Value(digest));
-        at.expect("it was told when it was learned")
+        let index = self.said.iter().rposition(|said| *said == Said::Value(digest));
+        index.expect("it was told when it was learned")
     }
 
     fn vote_of(&self, count: &Count, voter: Origin) -> [Option<SetDigest>; 2] {
-        let voter = self.position(voter).and_then(|at| count.voters.get(at));
+        let voter = self.position(voter).and_then(|index| count.voters.get(index));
         voter.copied().unwrap_or_default().votes.map(|place| {
             match self.said.get((place as usize).checked_sub(1)?) {
                 Some(Said::Ballot(_, Ballot { word: Word::Vote(digest), .. })) => Some(*digest),
@@ -318,8 +320,8 @@ impl<V> Decision<V> {
 
     /// The place of a voter's word in [`Decision::said`], if it is there.
     pub fn find(&self, voter: Origin, ballot: &Ballot) -> Option<usize> {
-        let at = self.position(voter)?;
-        let known = self.views.get(&ballot.view)?.voters.get(at)?;
+        let position = self.position(voter)?;
+        let known = self.views.get(&ballot.view)?.voters.get(position)?;
         let places = [known.votes[0], known.votes[1], known.skip, known.last];
         let places = places.into_iter().filter_map(|place| (place as usize).checked_sub(1));
         let is_it = |place: &usize| match &self.said[*place] {
@@ -345,7 +347,7 @@ impl<V> Decision<V> {
 
     /// Counts a ballot. The caller has checked its signature.
     pub fn hear(&mut self, voter: Origin, ballot: Ballot) -> Heard {
-        let Some(at) = self.position(voter) else { return Heard::Stranger };
+        let Some(position) = self.position(voter) else { return Heard::Stranger };
         if ballot.view == 0 || ballot.view > self.view.saturating_add(AHEAD_MAX) {
             return Heard::Early;
         }
@@ -353,11 +355,11 @@ impl<V> Decision<V> {
         let (quorum, place) = (self.quorum, self.said.len() as u32 + 1);
         let count = self.views.entry(ballot.view).or_default();
         count.voters.resize(self.voters.len(), Voter::default());
-        let known = &mut count.voters[at];
+        let known = &mut count.voters[position];
         let slot = match ballot.word {
             Word::Vote(digest) => {
                 let said = |place: u32| match self.said.get((place as usize).wrapping_sub(1)) {
-                    Some(Said::Ballot(_, Ballot { word: Word::Vote(of), .. })) => Some(*of),
+                    Some(Said::Ballot(_, Ballot { word: Word::Vote(digest), .. })) => Some(*digest),
                     _ => None,
                 };
                 match known.votes.map(said) {

@@ -138,8 +138,8 @@ fn statement(run: &RunId, height: Height, digest: &SetDigest) -> [u8; 32] {
     *hasher.finalize().as_bytes()
 }
 
-/// The seed of a member's audits of a certified height. Ed25519 signatures are deterministic, so an
-/// auditor cannot choose among seeds.
+/// The seed of a member's audits of a certified height. No other member can foresee it. A faulty auditor could try
+/// several signatures, but it could as well lie about its results.
 pub fn seed(run: &RunId, height: Height, digest: &SetDigest, keys: &Keys) -> Signature {
     keys.sign(&statement(run, height, digest))
 }
@@ -190,21 +190,22 @@ pub fn targets<'a>(
         let mut order = KeyedRng::new("rumormill v2 audit turns", run, &[&cycle])
             .permutation(roster_len as u32)
             .into_iter()
-            .map(|at| Origin(at as u16))
+            .map(|index| Origin(index as u16))
             .collect::<Vec<Origin>>();
         // All members go round one circle, each from its own place, so all origins have the same number of auditors.
-        let place = order.iter().position(|of| *of == auditor).unwrap_or(0);
+        let place = order.iter().position(|member| *member == auditor).unwrap_or(0);
         order.rotate_left((place + 1 + (turn % others) as usize) % roster_len.max(1));
         let measured = |origin: &Origin| counts(*origin).iter().any(|&count| count > 0);
-        let Some(origin) = order.into_iter().find(|of| *of != auditor && measured(of)) else {
+        let Some(origin) = order.into_iter().find(|member| *member != auditor && measured(member))
+        else {
             continue;
         };
         let rounds = counts(origin).iter().enumerate().filter(|(_, count)| **count > 0);
-        let rounds: Vec<(usize, u16)> = rounds.map(|(at, &count)| (at, count)).collect();
+        let rounds: Vec<(usize, u16)> = rounds.map(|(round, &count)| (round, count)).collect();
         let (within, count) = rounds[rng.index(rounds.len() as u32) as usize];
         let mut positions = rng.permutation(count.into());
         positions.truncate(REPEATED);
-        let positions = positions.into_iter().map(|at| at as usize).collect();
+        let positions = positions.into_iter().map(|position| position as usize).collect();
         targets.push(Target { origin, within, positions });
     }
     targets
@@ -403,18 +404,19 @@ impl<'a> AuditScores<'a> {
         let found: Vec<Option<Pooled>> =
             (0..roster_len as u16).map(|origin| self.middle_of(Origin(origin))).collect();
         let scored = (0..).map(Origin).zip(&found);
-        let usual = self.usual(scored.filter_map(|(of, found)| Some((of, found.as_ref()?))));
+        let usual =
+            self.usual(scored.filter_map(|(origin, found)| Some((origin, found.as_ref()?))));
         let allowed = deviations(VERDICT_DEVIATIONS, self.height);
-        let score = |of: Pooled| {
-            let low = (LOW * usual).min(unusual(usual, of.worth, allowed));
-            let Pooled { correlation, auditors, samples, .. } = of;
+        let score = |pooled: Pooled| {
+            let low = (LOW * usual).min(unusual(usual, pooled.worth, allowed));
+            let Pooled { correlation, auditors, samples, .. } = pooled;
             // The middle may be a single auditor's two probes. So all auditors together must doubt, too.
-            let doubted = auditors >= DOUBTERS_MIN && of.overall < DOUBTFUL;
+            let doubted = auditors >= DOUBTERS_MIN && pooled.overall < DOUBTFUL;
             let fails = doubted && correlation < low;
             Score { correlation, auditors, samples, fails }
         };
-        let enough = |of: &Pooled| of.worth >= WORTH_MIN && of.kept >= KEPT_MIN;
-        found.into_iter().map(|of| of.filter(enough).map(score)).collect()
+        let enough = |pooled: &Pooled| pooled.worth >= WORTH_MIN && pooled.kept >= KEPT_MIN;
+        found.into_iter().map(|pooled| pooled.filter(enough).map(score)).collect()
     }
 
     /// The suspected origins below `roster_len`, sorted: their records do not fit the newest repetitions. A suspicion is less
@@ -434,12 +436,16 @@ impl<'a> AuditScores<'a> {
         let found: Vec<(Origin, Pooled)> = (0..roster_len as u16)
             .filter_map(|origin| Some((Origin(origin), lowest(Origin(origin))?)))
             .collect();
-        let usual = self.usual(found.iter().map(|(origin, of)| (*origin, of)));
-        let is_suspected = |of: &Pooled| {
-            let low = DOUBTFUL.min(unusual(usual, of.worth, DOUBT_DEVIATIONS));
-            of.most_find_lies && of.correlation < low
+        let usual = self.usual(found.iter().map(|(origin, pooled)| (*origin, pooled)));
+        let is_suspected = |pooled: &Pooled| {
+            let low = DOUBTFUL.min(unusual(usual, pooled.worth, DOUBT_DEVIATIONS));
+            pooled.most_find_lies && pooled.correlation < low
         };
-        found.into_iter().filter(|(_, of)| is_suspected(of)).map(|(origin, _)| origin).collect()
+        found
+            .into_iter()
+            .filter(|(_, pooled)| is_suspected(pooled))
+            .map(|(origin, _)| origin)
+            .collect()
     }
 
     /// What the heard auditors found about an origin in all heights; `None` where it is too little for a suspicion.
@@ -450,7 +456,8 @@ impl<'a> AuditScores<'a> {
     /// The same for the newest `heights` heights.
     fn newest_of(&self, origin: Origin, heights: usize) -> Option<Pooled> {
         let found = self.heights[..heights].iter().flat_map(|height| self.heard(height, origin));
-        pooled(origin, found, 0).filter(|of| of.samples >= DOUBT_MIN && of.auditors >= DOUBTERS_MIN)
+        pooled(origin, found, 0)
+            .filter(|pooled| pooled.samples >= DOUBT_MIN && pooled.auditors >= DOUBTERS_MIN)
     }
 
     /// The usual score of honest origins: the highest one after as many as `third` are left out. Only origins that
@@ -459,10 +466,11 @@ impl<'a> AuditScores<'a> {
     /// The median would not do: nearly half of the origins may be liars, and then it is the worst honest score. The
     /// highest scores are left out, because liars might fit better than honest members on purpose.
     fn usual<'b>(&self, found: impl Iterator<Item = (Origin, &'b Pooled)>) -> f64 {
-        let counts = |(origin, of): &(Origin, &Pooled)| {
-            self.out.binary_search(origin).is_err() && of.worth >= WORTH_MIN / 2
+        let counts = |(origin, pooled): &(Origin, &Pooled)| {
+            self.out.binary_search(origin).is_err() && pooled.worth >= WORTH_MIN / 2
         };
-        let mut found: Vec<f64> = found.filter(counts).map(|(_, of)| of.correlation).collect();
+        let mut found: Vec<f64> =
+            found.filter(counts).map(|(_, pooled)| pooled.correlation).collect();
         found.sort_by(|a, b| b.total_cmp(a));
         found.get(self.third).copied().unwrap_or(-1.0)
     }
@@ -525,20 +533,20 @@ fn not_believed<'a>(
         })
         .collect();
     let (proven, unproven): (Vec<Sample>, Vec<Sample>) =
-        of_auditors.into_iter().partition(|of| of.count >= BELIEF_MIN);
+        of_auditors.into_iter().partition(|sample| sample.count >= BELIEF_MIN);
     let mut fits: Vec<f64> = proven.iter().map(Sample::correlation).collect();
     let usual = median(&mut fits).unwrap_or(1.0);
     if usual < HONEST {
         // The auditors contradict each other, so the origins found honest are not reliable yet.
         let all = proven.iter().chain(&unproven);
-        return [Vec::new(), all.map(|of| of.auditor).collect()];
+        return [Vec::new(), all.map(|sample| sample.auditor).collect()];
     }
-    let lies = |of: &&Sample| {
-        of.correlation()
-            < BELIEVED.min(unusual(usual, of.count, deviations(BELIEF_DEVIATIONS, height)))
+    let lies = |sample: &&Sample| {
+        sample.correlation()
+            < BELIEVED.min(unusual(usual, sample.count, deviations(BELIEF_DEVIATIONS, height)))
     };
-    let disbelieved = proven.iter().filter(lies).map(|of| of.auditor).collect();
-    [disbelieved, unproven.iter().map(|of| of.auditor).collect()]
+    let disbelieved = proven.iter().filter(lies).map(|sample| sample.auditor).collect();
+    [disbelieved, unproven.iter().map(|sample| sample.auditor).collect()]
 }
 
 /// The correlation over all auditors without the `faulty` lowest and the `faulty` highest; `None` if no auditor is
@@ -562,9 +570,9 @@ fn pooled<'a>(
     by_auditor.sort_by(|a, b| {
         a.correlation().total_cmp(&b.correlation()).then(a.auditor.cmp(&b.auditor))
     });
-    let joined = |of: &[Sample]| {
+    let joined = |samples: &[Sample]| {
         let mut all = Sample::new(origin, origin);
-        of.iter().for_each(|sample| all.join(sample));
+        samples.iter().for_each(|sample| all.join(sample));
         all
     };
     let middle = joined(&by_auditor[faulty..auditors - faulty]);
@@ -627,15 +635,15 @@ mod tests {
             Manifest { rounds_per_height: 8, audit_permille: 60, ..Manifest::template() };
         let counts = [20_u16, 0, 9];
         let counts = |origin: Origin| if origin == Origin(3) { &[][..] } else { &counts[..] };
-        let of = |height, seed| {
+        let target_of = |height, seed| {
             let seed = Signature([seed; 64]);
             targets(&manifest, &RUN, Height(height), Origin(2), &seed, 15, counts)
         };
         let mut seen = std::collections::BTreeSet::new();
         let mut walks = 0;
         for height in 0..50 {
-            assert_eq!(of(height, 1), of(height, 1));
-            for Target { origin, within, positions } in of(height, 1) {
+            assert_eq!(target_of(height, 1), target_of(height, 1));
+            for Target { origin, within, positions } in target_of(height, 1) {
                 walks += 1;
                 assert!(origin != Origin(2) && origin != Origin(3));
                 let mut sorted = positions.clone();
@@ -647,7 +655,7 @@ mod tests {
         }
         assert_eq!(walks, 24 + 14, "6 % of 400 walks, and one of each other member");
         assert_eq!(seen.len(), 13);
-        assert!((0..50).any(|height| of(height, 1) != of(height, 2)));
+        assert!((0..50).any(|height| target_of(height, 1) != target_of(height, 2)));
         assert_eq!(len_max(&manifest), SEED_LEN + REPEATED * 21);
         let nobody = |_| &[][..];
         let none = targets(&manifest, &RUN, Height(1), Origin(0), &Signature([0; 64]), 1, nobody);
@@ -692,13 +700,13 @@ mod tests {
 
     /// What 15 members find about each other in a height; the last five are liars. About an origin, a liar reports what
     /// `told` returns: 1 for records that fit, −1 for the opposite.
-    fn found(told: impl Fn(u16) -> f64) -> Vec<Sample> {
+    fn found(sign: impl Fn(u16) -> f64) -> Vec<Sample> {
         let pairs = (0..15).flat_map(|origin| (0..15).map(move |auditor| (origin, auditor)));
         let found = pairs.filter(|(origin, auditor)| origin != auditor).map(|(origin, auditor)| {
             let fits = match (auditor < 10, origin < 10) {
                 (true, true) => 0.9,
                 (true, false) => -0.9,
-                (false, _) => told(origin),
+                (false, _) => sign(origin),
             };
             let mut sample = Sample::new(Origin(auditor), Origin(origin));
             for value in [1.0, -0.7] {
@@ -711,7 +719,10 @@ mod tests {
 
     fn failed(heights: &[&[Sample]], faulty: usize) -> Vec<u16> {
         let scores = audit_scores(heights, faulty).scores(15).into_iter().zip(0..);
-        scores.filter(|(score, _)| score.is_some_and(|of| of.fails)).map(|of| of.1).collect()
+        scores
+            .filter(|(score, _)| score.is_some_and(|score| score.fails))
+            .map(|entry| entry.1)
+            .collect()
     }
 
     /// Five of 15 auditors accuse, but only four are tolerated. If all were heard, one accuser would remain in a score.
@@ -766,7 +777,9 @@ mod tests {
         };
         let of_origin = (1..).zip(found).map(|(auditor, fits)| sample(auditor, 0, fits));
         let others = (1..6).flat_map(|origin| {
-            (1..6).filter(move |of| *of != origin).map(move |of| sample(of, origin, 0.95))
+            (1..6)
+                .filter(move |auditor| *auditor != origin)
+                .map(move |auditor| sample(auditor, origin, 0.95))
         });
         let height: Vec<Sample> = of_origin.chain(others).collect();
         let honest: Vec<Sample> = (1..4).map(|auditor| sample(auditor, 0, 0.95)).collect();
@@ -806,7 +819,8 @@ mod tests {
     #[test]
     fn a_member_that_begins_to_lie_fails_soon() {
         let (lies, truth) = ([(1.0, -1.0); 17], [(1.0, 1.0); 17]);
-        let [lies, truth] = [lies, truth].map(|found| [1, 2, 3].map(|of| sample(of, &found)));
+        let [lies, truth] =
+            [lies, truth].map(|found| [1, 2, 3].map(|auditor| sample(auditor, &found)));
         let after = |heights: usize| {
             let new = std::iter::repeat_n(&lies[..], heights);
             let old = std::iter::repeat_n(&truth[..], 16 - heights);

@@ -70,10 +70,11 @@ impl Continuation {
 }
 
 impl From<Continuation> for String {
-    fn from(of: Continuation) -> String {
-        let signature = of.signature.map(|signature| format!(":{}", hex::encode(signature.0)));
+    fn from(continuation: Continuation) -> String {
+        let signature =
+            continuation.signature.map(|signature| format!(":{}", hex::encode(signature.0)));
         let signature = signature.unwrap_or_default();
-        format!("{}:{}{signature}", of.run, of.height)
+        format!("{}:{}{signature}", continuation.run, continuation.height)
     }
 }
 
@@ -87,7 +88,8 @@ impl TryFrom<String> for Continuation {
         let mut parts = text.split(':');
         let run = parts.next().and_then(bytes).and_then(|bytes| bytes.try_into().ok());
         let height = parts.next().and_then(|height| height.parse().ok());
-        let signature = parts.next().map(|digits| bytes(digits).and_then(|of| of.try_into().ok()));
+        let signature =
+            parts.next().map(|digits| bytes(digits).and_then(|bytes| bytes.try_into().ok()));
         let signature = match signature {
             None => None,
             Some(bytes) => Some(Signature(bytes.ok_or_else(wrong)?)),
@@ -129,9 +131,9 @@ mod tests {
     fn a_continuation_reads_back_and_anything_else_is_refused() {
         let keys = Keys::simulated(1);
         for signer in [None, Some(&keys)] {
-            let of = Continuation::new(RunId([3; 32]), 9, &keys.id(), "x", signer);
-            let text = String::from(of);
-            assert_eq!(Continuation::try_from(text.clone()), Ok(of));
+            let continuation = Continuation::new(RunId([3; 32]), 9, &keys.id(), "x", signer);
+            let text = String::from(continuation);
+            assert_eq!(Continuation::try_from(text.clone()), Ok(continuation));
             for wrong in [&text[1..], &format!("{text}:1"), &format!("{text}x"), "", "é:1"] {
                 assert!(Continuation::try_from(wrong.to_owned()).is_err(), "{wrong}");
             }

@@ -109,8 +109,8 @@ mod tests {
 
     const RUN: RunId = RunId([3; 32]);
 
-    fn ids(of: &[u16]) -> Vec<(u16, NodeId)> {
-        of.iter().map(|&at| (at, Keys::simulated(at.into()).id())).collect()
+    fn ids(voters: &[u16]) -> Vec<(u16, NodeId)> {
+        voters.iter().map(|&voter| (voter, Keys::simulated(voter.into()).id())).collect()
     }
 
     /// A header that these voters sign. Each of them may name a model.
@@ -118,8 +118,8 @@ mod tests {
         let (chain, body, voters) = (ChainDigest([height as u8; 32]), [7; 32], ids(next));
         let question = Question { run: &RUN, height: Height(height), chain: &chain };
         let word = Word::Final(set_digest(&body, &voters_digest(&voters)));
-        let sign = |&(at, model): &(u16, Option<ModelDigest>)| {
-            (at, question.sign(&Keys::simulated(at.into()), 1, word, model).seal)
+        let sign = |&(voter, model): &(u16, Option<ModelDigest>)| {
+            (voter, question.sign(&Keys::simulated(voter.into()), 1, word, model).seal)
         };
         let finals = signers.iter().map(sign).collect();
         Header { height, chain, body, voters, view: 1, finals }
@@ -132,7 +132,8 @@ mod tests {
     #[test]
     fn votes_are_followed_from_hand_to_hand() {
         let mut trust = Trust::new(Height(0), ids(&[0, 1, 2, 3]));
-        let unnamed = |of: &[u16]| of.iter().map(|at| (*at, None)).collect::<Vec<_>>();
+        let unnamed =
+            |voters: &[u16]| voters.iter().map(|voter| (*voter, None)).collect::<Vec<_>>();
         let first = header(9, &[1, 2, 3, 7], &unnamed(&[0, 1, 2]));
         assert_eq!(follow(&mut trust, &first), Ok(None));
         assert_eq!(trust.height(), Height(10));

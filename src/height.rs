@@ -182,9 +182,11 @@ pub(crate) fn set_digest(body: &[u8; 32], voters: &[u8; 32]) -> SetDigest {
 /// BLAKE3 of the first `lens` bytes of a ledger's segments.
 fn records_digest(ledger: &Ledger, lens: &[u32]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
-    for (at, &len) in lens.iter().enumerate().filter(|(_, len)| **len > 0) {
-        if let Some(segment) = ledger.held(Origin(at as u16)) {
-            hasher.update(&(at as u16).to_le_bytes()).update(&segment.hash_of_prefix(len as usize));
+    for (index, &len) in lens.iter().enumerate().filter(|(_, len)| **len > 0) {
+        if let Some(segment) = ledger.held(Origin(index as u16)) {
+            hasher
+                .update(&(index as u16).to_le_bytes())
+                .update(&segment.hash_of_prefix(len as usize));
         }
     }
     *hasher.finalize().as_bytes()
@@ -192,7 +194,7 @@ fn records_digest(ledger: &Ledger, lens: &[u32]) -> [u8; 32] {
 
 impl RecordSet {
     /// The set of everything in a ledger. It names no voters yet.
-    pub fn of(ledger: &Ledger, controls: Vec<Control>, clock: u64) -> RecordSet {
+    pub fn new(ledger: &Ledger, controls: Vec<Control>, clock: u64) -> RecordSet {
         let origins = (0..ledger.roster_len() as u16).map(Origin);
         let lens: Vec<u32> = origins.map(|origin| ledger.len_of(origin) as u32).collect();
         let equivocators = ledger.evidence().keys().copied().collect();
@@ -230,7 +232,7 @@ impl RecordSet {
     /// Whether the set has the right form for a roster of `roster_len` members. Voters never vote for a malformed set,
     /// because other nodes could not read it back.
     pub fn is_well_formed(&self, roster_len: usize) -> bool {
-        let counts_not = |of: &Origin| self.lens.get(of.index()) == Some(&0);
+        let counts_not = |origin: &Origin| self.lens.get(origin.index()) == Some(&0);
         self.lens.len() == roster_len
             && self.equivocators.windows(2).all(|pair| pair[0] < pair[1])
             && self.equivocators.iter().all(counts_not)
@@ -239,7 +241,8 @@ impl RecordSet {
 
     /// Whether a ledger holds everything that the set counts, judged by lengths alone.
     pub fn is_held(&self, ledger: &Ledger) -> bool {
-        let holds = |(at, len): (usize, &u32)| ledger.len_of(Origin(at as u16)) >= *len as usize;
+        let holds =
+            |(index, len): (usize, &u32)| ledger.len_of(Origin(index as u16)) >= *len as usize;
         self.lens.len() == ledger.roster_len()
             && self.lens.iter().enumerate().all(holds)
             && self.equivocators.iter().all(|origin| ledger.evidence().contains_key(origin))
@@ -355,7 +358,9 @@ impl CertifiedHeight {
         }
         let equivocators = &self.equivocators;
         let is_sorted = equivocators.windows(2).all(|pair| pair[0] < pair[1]);
-        if !is_sorted || equivocators.last().is_some_and(|&of| usize::from(of) >= roster_len) {
+        if !is_sorted
+            || equivocators.last().is_some_and(|&origin| usize::from(origin) >= roster_len)
+        {
             return Err(malformed());
         }
         for &origin in equivocators {
@@ -364,7 +369,7 @@ impl CertifiedHeight {
         if !are_in_order(&self.controls) {
             return Err(malformed());
         }
-        let set = RecordSet::of(&ledger, self.controls.clone(), self.clock);
+        let set = RecordSet::new(&ledger, self.controls.clone(), self.clock);
         Ok((ledger, RecordSet { voters: self.voters, ..set }))
     }
 
@@ -446,12 +451,13 @@ mod tests {
     fn words_that_nobody_signed_are_not_taken_with_a_certificate() {
         let (run, chain) = (RunId([3; 32]), ChainDigest([4; 32]));
         let question = Question { run: &run, height: Height(17), chain: &chain };
-        let ids: Vec<NodeId> = (0..4).map(|at| Keys::simulated(at).id()).collect();
-        let set = RecordSet::of(&Ledger::new(4), Vec::new(), 9);
+        let ids: Vec<NodeId> = (0..4).map(|voter| Keys::simulated(voter).id()).collect();
+        let set = RecordSet::new(&Ledger::new(4), Vec::new(), 9);
         let word = Word::Final(set.digest());
-        let sign = |at: u64| question.sign(&Keys::simulated(at), 2, word, None).seal;
-        let forged = |at: u16| (at, Seal { model: Some([9; 32]), ..sign(u64::from(at)) });
-        let mut finals: Vec<(u16, Seal)> = (0..3).map(|at| (at as u16, sign(at))).collect();
+        let sign = |voter: u64| question.sign(&Keys::simulated(voter), 2, word, None).seal;
+        let forged = |voter: u16| (voter, Seal { model: Some([9; 32]), ..sign(u64::from(voter)) });
+        let mut finals: Vec<(u16, Seal)> =
+            (0..3).map(|voter| (voter as u16, sign(voter))).collect();
         finals.extend([forged(3), forged(0), forged(1), forged(2)]);
         let certified = CertifiedHeight {
             height: 17,
@@ -466,11 +472,11 @@ mod tests {
         let limits = SegmentLimits { rounds: 2, bytes_per_round: 8, report: 0 };
         let scheme = Keys::simulated(0).scheme();
         let electorate = Electorate { voters: (0..4).map(Origin).collect(), quorum: 3 };
-        let check = |of: &CertifiedHeight| {
-            of.check(&question, scheme, &Roster::new(&ids), &electorate, limits)
+        let check = |certified: &CertifiedHeight| {
+            certified.check(&question, scheme, &Roster::new(&ids), &electorate, limits)
         };
         let genuine: BTreeMap<Origin, Seal> =
-            (0..3).map(|at| (Origin(at as u16), sign(at))).collect();
+            (0..3).map(|voter| (Origin(voter as u16), sign(voter))).collect();
         assert_eq!(check(&certified).unwrap().finals, genuine);
         assert!(check(&CertifiedHeight { view: 1, ..certified.clone() }).is_err());
         assert!(check(&CertifiedHeight { voters: [1; 32], ..certified.clone() }).is_err());

@@ -99,7 +99,7 @@ struct Recent {
 }
 
 impl Recent {
-    fn of(segment: &Segment) -> Recent {
+    fn new(segment: &Segment) -> Recent {
         let len = segment.bytes.len();
         let mut recent = Recent {
             len: len as u32,
@@ -108,10 +108,11 @@ impl Recent {
             rounds: [0; RECENT],
         };
         let rounds = segment.counts.iter().enumerate().rev();
-        let rounds = rounds.flat_map(|(at, &count)| std::iter::repeat_n(at as u16, count.into()));
+        let rounds =
+            rounds.flat_map(|(round, &count)| std::iter::repeat_n(round as u16, count.into()));
         let last = segment.bytes.iter().rev().zip(rounds).take(RECENT);
-        for (at, (&byte, round)) in (0..RECENT).rev().zip(last) {
-            (recent.bytes[at], recent.rounds[at]) = (byte, round);
+        for (index, (&byte, round)) in (0..RECENT).rev().zip(last) {
+            (recent.bytes[index], recent.rounds[index]) = (byte, round);
         }
         recent
     }
@@ -137,7 +138,7 @@ impl<Context> Decode<Context> for StoredSegment {
     fn decode<D: bincode::de::Decoder<Context = Context>>(
         decoder: &mut D,
     ) -> Result<StoredSegment, bincode::error::DecodeError> {
-        Ok(StoredSegment::of(Decode::decode(decoder)?, None))
+        Ok(StoredSegment::with_line(Decode::decode(decoder)?, None))
     }
 }
 
@@ -145,11 +146,11 @@ bincode::impl_borrow_decode!(StoredSegment);
 
 impl StoredSegment {
     fn new(segment: Segment) -> Arc<StoredSegment> {
-        Arc::new(StoredSegment::of(segment, None))
+        Arc::new(StoredSegment::with_line(segment, None))
     }
 
-    fn of(segment: Segment, line: Option<Arc<()>>) -> StoredSegment {
-        StoredSegment { line, recent: Recent::of(&segment), segment, hash: OnceLock::new() }
+    fn with_line(segment: Segment, line: Option<Arc<()>>) -> StoredSegment {
+        StoredSegment { line, recent: Recent::new(&segment), segment, hash: OnceLock::new() }
     }
 
     /// The number of its bytes.
@@ -391,7 +392,7 @@ impl Ledger {
             "an own segment only ever grows"
         );
         let line = self.held(origin).and_then(|held| held.line.clone()).unwrap_or_default();
-        self.put(origin, Some(Arc::new(StoredSegment::of(segment, Some(line)))));
+        self.put(origin, Some(Arc::new(StoredSegment::with_line(segment, Some(line)))));
     }
 
     /// Shares a segment that its origin has signed with other ledgers of this process.
@@ -660,8 +661,8 @@ mod tests {
             let held = StoredSegment::new(segment(&keys, counts, 7));
             for offset in 0..=held.segment.bytes.len() {
                 let held = Arc::clone(&held);
-                let told = SegmentRef { height: 300, origin: Origin(251), offset, held };
-                assert_eq!(told.encoded_len(), crate::codec::encode(&told.delta()).len());
+                let reference = SegmentRef { height: 300, origin: Origin(251), offset, held };
+                assert_eq!(reference.encoded_len(), crate::codec::encode(&reference.delta()).len());
             }
         }
     }
@@ -672,7 +673,8 @@ mod tests {
         for counts in [&[][..], &[2], &[3, 0, 5, 2], &[0, 0, 8], &[1, 0, 0, 1, 1]] {
             let held = StoredSegment::new(segment(&keys, counts, 7));
             let rounds = held.segment.counts.iter().enumerate();
-            let rounds = rounds.flat_map(|(at, &count)| std::iter::repeat_n(at, count.into()));
+            let rounds =
+                rounds.flat_map(|(round, &count)| std::iter::repeat_n(round, count.into()));
             let all: Vec<_> = rounds.zip(held.segment.bytes.iter().copied()).collect();
             for offset in 0..=all.len() + 1 {
                 let expected = all.get(offset..).filter(|new| (1..=RECENT).contains(&new.len()));

@@ -457,12 +457,13 @@ impl Manifest {
     /// What a member of the run `ours` does when it meets this run. `certified` is the member's number of certified
     /// heights. The result is `None` if this run does not continue `ours`.
     pub fn succeeds(&self, ours: &Manifest, certified: u64, scheme: Scheme) -> Option<Succession> {
-        let of = self.continues.filter(|of| of.run == ours.run_id())?;
+        let continuation =
+            self.continues.filter(|continuation| continuation.run == ours.run_id())?;
         let (key, old_key) = (self.key?, ours.key);
         let is_signed =
-            old_key.is_some_and(|old| of.is_signed(scheme, &old, &key, &self.base_hash));
-        let follows = is_signed && certified <= of.height;
-        Some(if follows { Succession::Follow } else { Succession::Choose(of.height) })
+            old_key.is_some_and(|old| continuation.is_signed(scheme, &old, &key, &self.base_hash));
+        let follows = is_signed && certified <= continuation.height;
+        Some(if follows { Succession::Follow } else { Succession::Choose(continuation.height) })
     }
 
     /// How members get a vote, and how they lose it.
@@ -682,9 +683,9 @@ mod tests {
     #[test]
     fn rounds_of_too_many_rows_are_refused() {
         let steps = LocalSteps { steps: Some(1024), ..LocalSteps::default() };
-        let of = |batch| Manifest { batch, ..Manifest::template() }.with_local_steps(&steps);
-        assert_eq!(of(4096).check(), Ok(()));
-        assert_eq!(of(4097).check().unwrap_err().field, "batch");
+        let manifest = |batch| Manifest { batch, ..Manifest::template() }.with_local_steps(&steps);
+        assert_eq!(manifest(4096).check(), Ok(()));
+        assert_eq!(manifest(4097).check().unwrap_err().field, "batch");
     }
 
     #[test]
@@ -692,11 +693,11 @@ mod tests {
         let parameters = 1 << 13;
         let choice = LocalSteps { parameters, ..LocalSteps::default() };
         let shards = |alpha: f64| format!("dirichlet:{alpha}");
-        let of = |rounds, shards| Manifest { rounds, shards, ..Manifest::template() };
-        for single in [of(100, "public".into()), of(900, shards(0.5))] {
+        let manifest = |rounds, shards| Manifest { rounds, shards, ..Manifest::template() };
+        for single in [manifest(100, "public".into()), manifest(900, shards(0.5))] {
             assert_eq!(single.clone().with_local_steps(&choice), single);
         }
-        assert_eq!(of(900, shards(1.0)).with_local_steps(&choice).local_steps, 20);
+        assert_eq!(manifest(900, shards(1.0)).with_local_steps(&choice).local_steps, 20);
     }
 
     #[test]

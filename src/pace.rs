@@ -59,40 +59,43 @@ pub struct Pace {
     /// How many times more slots a member measures than the manifest says.
     pub copies: u16,
     /// Steps of each member, by origin. Members that are missing at the end take the usual number.
-    of: Vec<u16>,
+    by_origin: Vec<u16>,
 }
 
 impl Pace {
     /// The pace before any member has reported its times.
     pub fn first(manifest: &Manifest) -> Pace {
-        Pace { usual: manifest.local_steps.min(FIRST), copies: 1, of: Vec::new() }
+        Pace { usual: manifest.local_steps.min(FIRST), copies: 1, by_origin: Vec::new() }
     }
 
     /// The pace that follows from what members have reported, by origin.
     pub fn next(manifest: &Manifest, reports: &[Option<Report>]) -> Pace {
-        let times = |at: usize| reports.iter().map(move |of| decode(of.as_ref()?.times[at]));
-        let usual_time = |at: usize| median(times(at).flatten().collect());
+        let times =
+            |kind: usize| reports.iter().map(move |report| decode(report.as_ref()?.times[kind]));
+        let usual_time = |kind: usize| median(times(kind).flatten().collect());
         let Some(gradient) = usual_time(0) else {
-            return Pace { usual: manifest.local_steps, copies: 1, of: Vec::new() };
+            return Pace { usual: manifest.local_steps, copies: 1, by_origin: Vec::new() };
         };
         let [least, most] = [manifest.local_steps, manifest.local_steps_max].map(f64::from);
         let exchange = usual_time(1).unwrap_or(0.0);
         let usual = (EXCHANGES * exchange / gradient).clamp(least, most).round();
         // The report of a member that takes too long does not arrive. With a single step, it does.
         let steps = |own: Option<f64>| own.map_or(1.0, |own| (usual * gradient / own).round());
-        let of = times(0).map(|own| steps(own).clamp(1.0, usual) as u16).collect();
-        let is_negligible = usual_time(1).is_some_and(|of| NEGLIGIBLE * of < usual * gradient);
+        let by_origin = times(0).map(|own| steps(own).clamp(1.0, usual) as u16).collect();
+        let is_negligible =
+            usual_time(1).is_some_and(|exchange| NEGLIGIBLE * exchange < usual * gradient);
         let copies = if is_negligible { COPIES } else { 1 };
         let all = reports.iter().flatten().count();
-        let stepping = reports.iter().flatten().filter(|of| of.gradient == Gradient::Backprop);
+        let stepping =
+            reports.iter().flatten().filter(|report| report.gradient == Gradient::Backprop);
         let copies = copies.max((all as f64 / stepping.count().max(1) as f64).round() as u16);
         let copies = if manifest.redundancy == 1 { copies } else { 1 };
-        Pace { usual: usual as u16, copies, of }
+        Pace { usual: usual as u16, copies, by_origin }
     }
 
     /// The number of steps of a member.
-    pub fn of(&self, origin: usize) -> u16 {
-        self.of.get(origin).copied().unwrap_or(self.usual)
+    pub fn steps(&self, origin: usize) -> u16 {
+        self.by_origin.get(origin).copied().unwrap_or(self.usual)
     }
 }
 
@@ -125,7 +128,7 @@ mod tests {
 
     fn after(times: &[[f64; 2]]) -> Pace {
         let reports: Vec<_> =
-            times.iter().map(|of| report(Gradient::Backprop, of.map(Some))).collect();
+            times.iter().map(|times| report(Gradient::Backprop, times.map(Some))).collect();
         Pace::next(&manifest(), &reports)
     }
 
@@ -144,7 +147,7 @@ mod tests {
     fn a_slow_member_takes_fewer_steps_and_changes_nothing_for_the_others() {
         let pace = after(&[[0.01, 0.0], [0.1, 0.0], [0.001, 0.0], [0.01, 0.0], [90.0, 0.0]]);
         assert_eq!(
-            (pace.usual, pace.of(1), pace.of(2), pace.of(4), pace.of(9)),
+            (pace.usual, pace.steps(1), pace.steps(2), pace.steps(4), pace.steps(9)),
             (20, 2, 20, 1, 20)
         );
     }
@@ -163,10 +166,10 @@ mod tests {
     #[test]
     fn members_that_say_nothing_take_one_step() {
         let reports = [None, report(Gradient::Backprop, [None; 2])];
-        assert_eq!(Pace::next(&manifest(), &reports).of(0), 20);
+        assert_eq!(Pace::next(&manifest(), &reports).steps(0), 20);
         let reports = [None, report(Gradient::Backprop, [Some(0.01), None])];
-        assert_eq!([0, 1].map(|at| Pace::next(&manifest(), &reports).of(at)), [1, 20]);
-        assert_eq!(Pace::first(&manifest()).of(0), FIRST);
+        assert_eq!([0, 1].map(|origin| Pace::next(&manifest(), &reports).steps(origin)), [1, 20]);
+        assert_eq!(Pace::first(&manifest()).steps(0), FIRST);
     }
 
     #[test]

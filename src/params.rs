@@ -255,7 +255,7 @@ impl State {
             |(value, inverse): (f32, f64)| (f64::from(value) * inverse).round_ties_even() as i32;
         // This reuses the memory of `base`, because a model may nearly fill the memory.
         let values = base.into_iter().zip(units).map(value).collect();
-        Ok(State::of(Layout { tensors, dim }, values))
+        Ok(State::with_values(Layout { tensors, dim }, values))
     }
 
     /// A state from the values of another one of the same layout, such as a checkpoint's.
@@ -266,10 +266,10 @@ impl State {
         if values.len() != layout.dim {
             return Err(StateError::Length { values: values.len(), parameters: layout.dim });
         }
-        Ok(State::of(layout, values))
+        Ok(State::with_values(layout, values))
     }
 
-    fn of(layout: Layout, values: Vec<i32>) -> State {
+    fn with_values(layout: Layout, values: Vec<i32>) -> State {
         State { layout, values, mark: Mark::default() }
     }
 
@@ -296,7 +296,10 @@ impl State {
         match scales {
             Some(scales) if scales.is_empty() => {}
             Some(scales) if scales.len() == tensors.len() => {
-                tensors.iter_mut().zip(scales).for_each(|(of, scale)| of.scale_log2 = scale as i32);
+                tensors
+                    .iter_mut()
+                    .zip(scales)
+                    .for_each(|(tensor, scale)| tensor.scale_log2 = scale as i32);
             }
             _ => return Err(format!("must have a digit for each of {} tensors", tensors.len())),
         }
@@ -305,9 +308,11 @@ impl State {
 
     /// Multiplies a gradient by the scales of the tensors.
     pub fn scale(&self, gradient: &mut [f32]) {
-        for of in self.layout.tensors.iter().filter(|of| of.scale_log2 != 0) {
-            let factor = pow2_f64(of.scale_log2) as f32;
-            gradient[of.offset..of.offset + of.len].iter_mut().for_each(|slope| *slope *= factor);
+        for tensor in self.layout.tensors.iter().filter(|tensor| tensor.scale_log2 != 0) {
+            let factor = pow2_f64(tensor.scale_log2) as f32;
+            gradient[tensor.offset..tensor.offset + tensor.len]
+                .iter_mut()
+                .for_each(|slope| *slope *= factor);
         }
     }
 
@@ -330,8 +335,8 @@ impl State {
         let units = units_of(&self.layout);
         let (layout, dim) = (&self.layout, self.layout.dim);
         for updates in updates.chunks(TOGETHER) {
-            let tables: Vec<Table> =
-                updates.iter().map(|of| Table::new(of, layout, &units)).collect();
+            let tables: Vec<UpdateTable> =
+                updates.iter().map(|update| UpdateTable::new(update, layout, &units)).collect();
             let parts = (dim * updates.len() / THREAD_WORK_MIN).clamp(1, threads.max(1));
             let part = dim.div_ceil(parts).next_multiple_of(PAGE_SLOTS).max(PAGE_SLOTS);
             let mut parts = (0..).step_by(part).zip(self.values.chunks_mut(part));
@@ -517,12 +522,12 @@ impl End<'_> {
 /// Splits `len` parameters, from number `first` of all tensors on, into periods. For each part, `take` gets its range,
 /// the number of its period, and the place of its first parameter in that period.
 fn by_period(first: usize, len: usize, mut take: impl FnMut(Range<usize>, u64, usize)) {
-    let mut at = 0;
-    while at < len {
-        let within = (first + at) % PAGE_SLOTS;
-        let end = len.min(at + PAGE_SLOTS - within);
-        take(at..end, ((first + at) / PAGE_SLOTS) as u64, within);
-        at = end;
+    let mut start = 0;
+    while start < len {
+        let within = (first + start) % PAGE_SLOTS;
+        let end = len.min(start + PAGE_SLOTS - within);
+        take(start..end, ((first + start) / PAGE_SLOTS) as u64, within);
+        start = end;
     }
 }
 
@@ -535,7 +540,7 @@ const TOGETHER: usize = 8;
 /// The values that an update adds where the page's sign is plus, for each parameter of a period.
 ///
 /// [`State::apply`] uses it, and so does a copy of a state on another device.
-pub struct Table {
+pub struct UpdateTable {
     /// The page.
     pub page: Page,
     /// One table for each unit of the layout's tensors, in the order of [`units_of`]. Places that no tensor of the unit uses
@@ -551,9 +556,9 @@ pub fn units_of(layout: &Layout) -> Vec<i32> {
     units
 }
 
-impl Table {
+impl UpdateTable {
     /// The table of an update. `units` are those of [`units_of`].
-    pub fn new(update: &Update, layout: &Layout, units: &[i32]) -> Table {
+    pub fn new(update: &Update, layout: &Layout, units: &[i32]) -> UpdateTable {
         let [from, to] = [&update.from, &update.to].map(|coefficients| transformed(coefficients));
         let in_unit = |&unit_log2: &i32| {
             let mut changes = Box::new([0; PAGE_SLOTS]);
@@ -571,23 +576,25 @@ impl Table {
             }
             changes
         };
-        Table { page: update.page, changes: units.iter().map(in_unit).collect() }
+        UpdateTable { page: update.page, changes: units.iter().map(in_unit).collect() }
     }
 }
 
 /// The places within a period that tensors of this unit have, in the periods that the page moves.
 fn used_places(layout: &Layout, page: &Page, unit_log2: i32) -> Range<usize> {
     let (mut first, mut last) = (PAGE_SLOTS, 0);
-    for of in layout.tensors.iter().filter(|of| of.unit_log2() == unit_log2 && of.len > 0) {
-        let end = of.offset + of.len;
-        let periods = of.offset / PAGE_SLOTS..(end - 1) / PAGE_SLOTS + 1;
+    for tensor in
+        layout.tensors.iter().filter(|tensor| tensor.unit_log2() == unit_log2 && tensor.len > 0)
+    {
+        let end = tensor.offset + tensor.len;
+        let periods = tensor.offset / PAGE_SLOTS..(end - 1) / PAGE_SLOTS + 1;
         // Among so many periods, the page moves a whole one.
         if periods.len() > page.share()[1] as usize + 1 {
             return 0..PAGE_SLOTS;
         }
         for period in periods.filter(|period| page.moves(*period as u64)) {
             let start = period * PAGE_SLOTS;
-            first = first.min(of.offset.saturating_sub(start));
+            first = first.min(tensor.offset.saturating_sub(start));
             last = last.max((end - start).min(PAGE_SLOTS));
         }
     }
@@ -610,24 +617,24 @@ fn transformed(coefficients: &[i64]) -> Vec<i64> {
 }
 
 /// Adds tables to the parameters from number `first` of all tensors on. `first` must be the start of a period.
-fn add(layout: &Layout, units: &[i32], first: usize, values: &mut [i32], tables: &[Table]) {
-    let mut tensor = layout.tensors.partition_point(|of| of.offset + of.len <= first);
-    for (at, values) in (first..).step_by(PAGE_SLOTS).zip(values.chunks_mut(PAGE_SLOTS)) {
-        let period = (at / PAGE_SLOTS) as u64;
+fn add(layout: &Layout, units: &[i32], first: usize, values: &mut [i32], tables: &[UpdateTable]) {
+    let mut tensor = layout.tensors.partition_point(|tensor| tensor.offset + tensor.len <= first);
+    for (start, values) in (first..).step_by(PAGE_SLOTS).zip(values.chunks_mut(PAGE_SLOTS)) {
+        let period = (start / PAGE_SLOTS) as u64;
         let tables = tables.iter().filter(|table| table.page.moves(period));
         let tables: Vec<_> = tables.map(|table| (table, table.page.signs(period))).collect();
         let mut done = 0;
         while done < values.len() {
-            let of = &layout.tensors[tensor];
-            let Tensor { offset, len, .. } = *of;
-            let end = (offset + len - at).min(values.len());
+            let current = &layout.tensors[tensor];
+            let Tensor { offset, len, .. } = *current;
+            let end = (offset + len - start).min(values.len());
             let unit =
-                units.binary_search(&of.unit_log2()).expect("units are those of the tensors");
+                units.binary_search(&current.unit_log2()).expect("units are those of the tensors");
             for (table, signs) in &tables {
                 kernel::add(&mut values[done..end], signs, done, &table.changes[unit]);
             }
             done = end;
-            tensor += usize::from(offset + len == at + end);
+            tensor += usize::from(offset + len == start + end);
         }
     }
 }
@@ -811,8 +818,8 @@ mod tests {
         state.values.fill(0);
         let run = RunId(std::array::from_fn(|i| i as u8));
         let coefficients = |seed: i64, count: i64| -> Arc<[i64]> {
-            let of = |j: i64| (j * j * 7919 + seed * 104_729) % 2_000_003 - 1_000_001;
-            (0..count).map(|j| of(j) << (seed % 5 + 8)).collect()
+            let value = |j: i64| (j * j * 7919 + seed * 104_729) % 2_000_003 - 1_000_001;
+            (0..count).map(|j| value(j) << (seed % 5 + 8)).collect()
         };
         let page = |round, page| Page::new(&run, Round(round), page);
         let [first, second] = [1, 2].map(|seed| coefficients(seed, 4096));
@@ -944,7 +951,8 @@ mod tests {
             let lsb_log2 = bits + COEFFICIENT_LOG2;
             let mut all = [5; 11];
             add_shifted(&coefficients, lsb_log2, -1, &mut all);
-            let each = coefficients.map(|of| 5i32.wrapping_sub(shift(of, lsb_log2) as i32));
+            let each = coefficients
+                .map(|coefficient| 5i32.wrapping_sub(shift(coefficient, lsb_log2) as i32));
             assert_eq!(all, each, "{bits} bits");
         }
     }

@@ -87,7 +87,7 @@ pub struct Gathering {
 #[derive(Clone, Debug)]
 struct Seen {
     presence: Presence,
-    at: Time,
+    time: Time,
     order: u64,
 }
 
@@ -102,19 +102,19 @@ impl Gathering {
         let order = self.seen.get(&id).map_or(self.heard, |seen| seen.order);
         self.heard += 1;
         if self.seen.len() >= ROSTER_LEN_MAX && !self.seen.contains_key(&id) {
-            let silent = self.seen.iter().min_by_key(|(_, seen)| seen.at).map(|(id, _)| *id);
+            let silent = self.seen.iter().min_by_key(|(_, seen)| seen.time).map(|(id, _)| *id);
             silent.and_then(|id| self.seen.remove(&id));
         }
-        self.seen.insert(id, Seen { presence, at: now, order });
+        self.seen.insert(id, Seen { presence, time: now, order });
     }
 
     /// Announces that this node is present. `beat` grows with time. If the clock was set back, the beat goes on from
     /// the last one that this node has heard of itself.
     pub fn beat(&mut self, keys: &Keys, beat: u64, now: Time) {
         let held = self.seen.get(&keys.id());
-        if held
-            .is_some_and(|held| held.presence.beat >= beat && now.since(held.at).0 < PRESENT.0 / 4)
-        {
+        if held.is_some_and(|held| {
+            held.presence.beat >= beat && now.since(held.time).0 < PRESENT.0 / 4
+        }) {
             return;
         }
         let beat = held.map_or(beat, |held| beat.max(held.presence.beat.saturating_add(1)));
@@ -138,14 +138,14 @@ impl Gathering {
 
     /// Nodes that are present, in the order in which they were first heard.
     pub fn present(&self, now: Time) -> Vec<Presence> {
-        let fresh = self.seen.values().filter(|seen| now.since(seen.at) <= PRESENT);
+        let fresh = self.seen.values().filter(|seen| now.since(seen.time) <= PRESENT);
         let mut fresh: Vec<&Seen> = fresh.collect();
         fresh.sort_unstable_by_key(|seen| seen.order);
         fresh.into_iter().map(|seen| seen.presence.clone()).collect()
     }
 
     /// The present nodes that a neighbor is told, at most [`PRESENT_MAX`].
-    pub fn told(&self, now: Time) -> Vec<Presence> {
+    pub fn to_announce(&self, now: Time) -> Vec<Presence> {
         let mut present = self.present(now);
         present.truncate(PRESENT_MAX);
         present
@@ -177,14 +177,14 @@ mod tests {
         let keys: Vec<Keys> = (0..5).map(Keys::simulated).collect();
         let mut gathering = Gathering::new(RUN, 3);
         let me = keys[4].id();
-        for (at, key) in [(0, 2), (1, 0), (2, 4), (3, 1), (30, 4), (30, 3), (30, 0)] {
-            let now = Time::from_millis(1000 * at);
+        for (time, key) in [(0, 2), (1, 0), (2, 4), (3, 1), (30, 4), (30, 3), (30, 0)] {
+            let now = Time::from_millis(1000 * time);
             let mut other = Gathering::new(RUN, 3);
-            other.beat(&keys[key], at, now);
+            other.beat(&keys[key], time, now);
             assert!(gathering.hear(other.present(now)[0].clone(), Scheme::Simulated, now));
-            let expected = (1..30).contains(&at).then(|| vec![me, keys[2].id(), keys[0].id()]);
-            if at < 30 {
-                assert_eq!(gathering.found(&me, now), expected, "at {at} s");
+            let expected = (1..30).contains(&time).then(|| vec![me, keys[2].id(), keys[0].id()]);
+            if time < 30 {
+                assert_eq!(gathering.found(&me, now), expected, "at {time} s");
             }
         }
         let now = Time::from_millis(30_000);
@@ -213,10 +213,11 @@ mod tests {
     #[test]
     fn a_list_counts_only_with_the_signature_of_the_runs_key() {
         let key = Keys::simulated(77);
-        let founders: Vec<NodeId> = (0..3).map(|at| Keys::simulated(at).id()).collect();
+        let founders: Vec<NodeId> = (0..3).map(|node| Keys::simulated(node).id()).collect();
         let founding = Founding::sign(&RUN, &key, founders.clone());
-        let is_valid =
-            |of: &Founding, minimum| of.is_valid(&RUN, Scheme::Simulated, &key.id(), minimum);
+        let is_valid = |founding: &Founding, minimum| {
+            founding.is_valid(&RUN, Scheme::Simulated, &key.id(), minimum)
+        };
         assert!(is_valid(&founding, 3) && !is_valid(&founding, 4));
         let other = Founding { founders: founders[1..].to_vec(), ..founding.clone() };
         assert!(!is_valid(&other, 2));
@@ -228,18 +229,18 @@ mod tests {
     #[test]
     fn invented_identities_make_room_for_those_that_are_there() {
         let mut gathering = Gathering::new(RUN, 2);
-        let presence = |at: u64, beat| {
-            let keys = Keys::simulated(at);
+        let presence = |node: u64, beat| {
+            let keys = Keys::simulated(node);
             let signature = keys.sign(&presence_statement(&RUN, beat));
             Presence { id: keys.id(), beat, signature }
         };
-        for at in 0..ROSTER_LEN_MAX as u64 + 10 {
-            assert!(gathering.hear(presence(at, 1), Scheme::Simulated, Time(at)));
+        for node in 0..ROSTER_LEN_MAX as u64 + 10 {
+            assert!(gathering.hear(presence(node, 1), Scheme::Simulated, Time(node)));
         }
         assert_eq!(gathering.seen.len(), ROSTER_LEN_MAX);
         let late = presence(1_000_000, 1);
         assert!(gathering.hear(late.clone(), Scheme::Simulated, Time(9_999)));
         assert!(gathering.seen.contains_key(&late.id));
-        assert_eq!(gathering.told(Time(9_999)).len(), PRESENT_MAX);
+        assert_eq!(gathering.to_announce(Time(9_999)).len(), PRESENT_MAX);
     }
 }

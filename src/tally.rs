@@ -107,8 +107,8 @@ impl Tally {
             },
             _ => return true,
         };
-        let Some(at) = decision.position(*voter) else { return true };
-        let (byte, bit) = (at / 8, 1 << (at % 8));
+        let Some(position) = decision.position(*voter) else { return true };
+        let (byte, bit) = (position / 8, 1 << (position % 8));
         let is_known = heard.get(byte).is_some_and(|byte| byte & bit != 0);
         if is_known || (to != Some(*voter) && ones(heard) >= decision.quorum()) {
             return false;
@@ -143,7 +143,7 @@ mod tests {
     }
 
     /// The voters of which a node is told, after it has named its tally.
-    fn told(from: &Decision<()>, mut tally: Tally, to: u16) -> Vec<u16> {
+    fn voters_sent(from: &Decision<()>, mut tally: Tally, to: u16) -> Vec<u16> {
         let is_told = |said: &&Said| tally.add(from, VALUE, said, Some(Origin(to)));
         let voter = |said: &Said| match said {
             Said::Ballot(Origin(voter), _) => *voter,
@@ -155,9 +155,12 @@ mod tests {
     #[test]
     fn a_node_is_told_what_it_lacks() {
         let (ours, theirs) = (decision(&[0, 1, 2, 9]), decision(&[0, 2, 3]));
-        assert_eq!(told(&ours, Teller::default().count(&theirs).cloned().unwrap(), 5), [1, 9]);
         assert_eq!(
-            told(&ours, Teller::default().count(&decision(&[])).cloned().unwrap(), 5),
+            voters_sent(&ours, Teller::default().count(&theirs).cloned().unwrap(), 5),
+            [1, 9]
+        );
+        assert_eq!(
+            voters_sent(&ours, Teller::default().count(&decision(&[])).cloned().unwrap(), 5),
             [0, 1, 2, 9]
         );
     }
@@ -166,8 +169,8 @@ mod tests {
     fn a_quorum_is_enough_but_a_voter_always_hears_its_own_words() {
         let ours = decision(&[0, 1, 2, 3, 4, 5, 9]);
         let theirs = Teller::default().count(&decision(&[0, 1, 2, 6, 7])).cloned().unwrap();
-        assert_eq!(told(&ours, theirs.clone(), 8), [3, 4]);
-        assert_eq!(told(&ours, theirs, 9), [3, 4, 9]);
+        assert_eq!(voters_sent(&ours, theirs.clone(), 8), [3, 4]);
+        assert_eq!(voters_sent(&ours, theirs, 9), [3, 4, 9]);
     }
 
     #[test]

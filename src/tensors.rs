@@ -163,16 +163,16 @@ pub struct Announced {
 /// If two tensors have the same name, or all together are too large for a file.
 pub fn header(tensors: &[Announced], about: &BTreeMap<String, String>) -> Vec<u8> {
     let mut entries = BTreeMap::from([("__metadata__", json!(about))]);
-    let mut at = 0_usize;
+    let mut offset = 0_usize;
     for Announced { name, dtype, shape } in tensors {
         let numbers = shape.iter().try_fold(1_usize, |all, extent| all.checked_mul(*extent));
         let bits = numbers.and_then(|numbers| numbers.checked_mul(dtype.bitsize()));
-        let end = bits.and_then(|bits| at.checked_add(bits / 8));
+        let end = bits.and_then(|bits| offset.checked_add(bits / 8));
         let end = end.expect("tensors that exist fit into memory");
-        let info = TensorInfo { dtype: *dtype, shape: shape.clone(), data_offsets: (at, end) };
+        let info = TensorInfo { dtype: *dtype, shape: shape.clone(), data_offsets: (offset, end) };
         let earlier = entries.insert(name, json!(info));
         assert!(earlier.is_none(), "two tensors are called {name}");
-        at = end;
+        offset = end;
     }
     let mut json = json!(entries).to_string().into_bytes();
     // Spaces are added, so that the numbers begin at a multiple of eight.

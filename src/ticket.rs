@@ -94,8 +94,9 @@ mod tests {
         let guest = Guest::new(&run, &run_key, Keys::simulated(1), 2);
         let (friend, other) = (Keys::simulated(2).id(), Keys::simulated(3).id());
         let invitation = guest.invite(&run, &friend);
-        let is_for =
-            |of: &Invitation, run: &RunId, id| of.is_for(run, Scheme::Simulated, &run_key.id(), id);
+        let is_for = |invitation: &Invitation, run: &RunId, id| {
+            invitation.is_for(run, Scheme::Simulated, &run_key.id(), id)
+        };
         assert!(is_for(&invitation, &run, &friend));
         assert!(
             !is_for(&invitation, &run, &other) && !is_for(&invitation, &RunId([4; 32]), &friend)

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | founders | vote from the start |
 //! | invited members | vote once they have worked for an hour ([`VoteRule::trial`]) |
-//! | strangers | never vote |
+//! | strangers | vote only if a member that leaves hands them its vote |
 //! | one or two members with a vote | the most senior one decides alone, until there are four |
 //! | a member that is away | keeps its vote, so the others may wait for it |
 //! | after a day without it ([`VoteRule::lapse`]) | its vote rests until it is back, if at least four others vote |
@@ -57,7 +57,7 @@ pub struct VoteRule {
 
 /// When a member began to work, and when it had its last records, in the run's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-struct Work {
+struct Tenure {
     since: u64,
     last: u64,
 }
@@ -93,7 +93,7 @@ pub struct Voters {
     median: u64,
     time: u64,
     /// Members that have a vote or can have one later, and their work.
-    candidates: BTreeMap<Origin, Option<Work>>,
+    candidates: BTreeMap<Origin, Option<Tenure>>,
     /// Members that have a vote, by seniority: the one that has voted longest comes first.
     electors: Vec<Origin>,
     /// Members whose vote rests until they are back. In runs of version 15, members that have left and did not come back,
@@ -132,13 +132,15 @@ impl Voters {
 
     /// Whether a member has a vote that it can give up, because another member can decide then.
     pub fn may_leave(&self, origin: Origin, rule: VoteRule) -> bool {
-        let has_heir = || self.candidates.iter().any(|(of, work)| *of != origin && work.is_some());
+        let has_heir =
+            || self.candidates.iter().any(|(member, work)| *member != origin && work.is_some());
         self.is_elector(origin) && (self.electors.len() > 1 || (rule.lasts && has_heir()))
     }
 
     /// Whether the same members vote as before, in any order.
     pub fn are_voting(&self, before: &Voters) -> bool {
-        let voting = |of: &Voters| of.voting().iter().copied().collect::<BTreeSet<Origin>>();
+        let voting =
+            |voters: &Voters| voters.voting().iter().copied().collect::<BTreeSet<Origin>>();
         voting(self) == voting(before)
     }
 
@@ -178,7 +180,7 @@ impl Voters {
         let time = self.time;
         for (origin, work) in &mut self.candidates {
             if news.has_worked(origin) || (is_first && self.electors.contains(origin)) {
-                work.get_or_insert(Work { since: time, last: time }).last = time;
+                work.get_or_insert(Tenure { since: time, last: time }).last = time;
             } else if work.is_some_and(|work| time - work.last > rule.lapse) {
                 *work = None;
             }
@@ -208,10 +210,10 @@ impl Voters {
         if !can_vote || self.electors.contains(&to) {
             return;
         }
-        if let Some(vote) = self.electors.iter_mut().find(|of| **of == from) {
+        if let Some(vote) = self.electors.iter_mut().find(|member| **member == from) {
             *vote = to;
             self.candidates.remove(&from);
-            self.candidates.insert(to, Some(Work { since: self.time, last: self.time }));
+            self.candidates.insert(to, Some(Tenure { since: self.time, last: self.time }));
         }
     }
 
@@ -220,12 +222,12 @@ impl Voters {
     fn elect(&mut self, news: &News<'_>, rule: VoteRule) {
         let most = (self.electors.len().saturating_sub(1) / 3).max(1);
         let mut changes = 0;
-        for at in (0..self.electors.len()).rev() {
-            let origin = self.electors[at];
+        for index in (0..self.electors.len()).rev() {
+            let origin = self.electors[index];
             let work = self.candidates.get(&origin);
             let rests = work == Some(&None) && self.electors.len() > VOTERS_MIN;
             if (work.is_none() || rests) && self.electors.len() > 1 && changes < most {
-                self.electors.remove(at);
+                self.electors.remove(index);
                 changes += 1;
                 if rests {
                     self.gone.insert(origin, 0);
@@ -233,7 +235,7 @@ impl Voters {
             }
         }
         let electors: BTreeSet<Origin> = self.electors.iter().copied().collect();
-        let works = |(origin, work): (&Origin, &Option<Work>)| {
+        let works = |(origin, work): (&Origin, &Option<Tenure>)| {
             let is_new = !electors.contains(origin) && news.has_worked(origin);
             work.filter(|_| is_new).map(|work| (work.since, *origin))
         };
@@ -247,7 +249,7 @@ impl Voters {
             return;
         }
         let time = self.time;
-        new.retain(|(since, of)| time - since >= rule.trial || self.gone.contains_key(of));
+        new.retain(|(since, member)| time - since >= rule.trial || self.gone.contains_key(member));
         let room = match self.electors.len() {
             3.. => most.saturating_sub(changes),
             few if few + new.len() >= VOTERS_MIN => VOTERS_MIN - few,
@@ -266,8 +268,8 @@ mod tests {
 
     const RULE: VoteRule = VoteRule { trial: 3_600, lapse: 86_400, lasts: true };
 
-    pub(super) fn origins(of: &[u16]) -> Vec<Origin> {
-        of.iter().copied().map(Origin).collect()
+    pub(super) fn origins(numbers: &[u16]) -> Vec<Origin> {
+        numbers.iter().copied().map(Origin).collect()
     }
 
     #[test]
@@ -284,7 +286,7 @@ mod tests {
 
     impl Run {
         /// A run with this number of founders.
-        fn of(founders: u16) -> Run {
+        fn founded(founders: u16) -> Run {
             Run(Voters::new((0..founders).map(Origin)))
         }
 
@@ -322,7 +324,7 @@ mod tests {
     #[test]
     fn the_run_goes_on_while_enough_founders_are_there() {
         let needed = |founders: u16| {
-            let voters = Run::of(founders).voting().len();
+            let voters = Run::founded(founders).voting().len();
             quorum(voters, (voters - 1) / 3)
         };
         assert_eq!([1, 2, 3, 4, 5, 7].map(needed), [1, 1, 2, 3, 4, 5]);
@@ -331,7 +333,7 @@ mod tests {
     #[test]
     fn an_evening_moves_no_vote() {
         for founders in [2, 3, 4, 7] {
-            let mut run = Run::of(founders);
+            let mut run = Run::founded(founders);
             let all: Vec<u16> = (0..founders).collect();
             let before = run.work(5, &all).voting();
             // The last ones go on for half a day, and then all are back.
@@ -342,13 +344,13 @@ mod tests {
 
     #[test]
     fn a_maker_decides_alone_until_three_friends_have_worked_for_an_hour() {
-        let mut run = Run::of(1);
+        let mut run = Run::founded(1);
         run.invite(&[1, 2, 3]);
         assert_eq!(run.work(500, &[0, 1, 2]).voting(), [0]);
         assert_eq!(run.work(59, &[0, 1, 2, 3]).voting(), [0]);
         assert_eq!(run.work(2, &[0, 1, 2, 3]).voting(), [0, 1, 2, 3]);
         // With two founders, two more friends are enough.
-        let mut run = Run::of(2);
+        let mut run = Run::founded(2);
         run.invite(&[2, 3]);
         assert_eq!(run.work(500, &[0, 1, 2]).voting(), [0]);
         assert_eq!(run.work(62, &[0, 1, 2, 3]).voting(), [0, 1, 2, 3]);
@@ -356,12 +358,12 @@ mod tests {
 
     #[test]
     fn strangers_never_vote() {
-        assert_eq!(Run::of(3).work(5_000, &[0, 1, 2, 3, 4]).voting(), [0, 1, 2]);
+        assert_eq!(Run::founded(3).work(5_000, &[0, 1, 2, 3, 4]).voting(), [0, 1, 2]);
     }
 
     #[test]
     fn a_vote_rests_after_a_day_and_is_back_at_once() {
-        let mut run = Run::of(7);
+        let mut run = Run::founded(7);
         assert_eq!(run.work(24 * 60 - 1, &[0, 1, 2, 3, 4]).voting().len(), 7);
         assert_eq!(run.work(10, &[0, 1, 2, 3, 4]).voting(), [0, 1, 2, 3, 4]);
         assert_eq!(run.work(30 * 24 * 60, &[0, 1, 2]).voting().len(), 4, "four always vote");
@@ -373,7 +375,7 @@ mod tests {
 
     #[test]
     fn a_member_that_leaves_for_good_never_votes_again() {
-        let mut run = Run::of(4);
+        let mut run = Run::founded(4);
         let (all, left) = ([0, 1, 2, 3], origins(&[1]));
         run.work(5, &all).hear(News { worked: &origins(&all), left: &left, ..News::default() });
         assert_eq!(run.voting(), [0, 2, 3]);
@@ -383,7 +385,7 @@ mod tests {
     /// It moves to another machine, and its friends have worked there for longer.
     #[test]
     fn a_maker_can_hand_its_vote_to_a_new_machine() {
-        let mut run = Run::of(1);
+        let mut run = Run::founded(1);
         run.invite(&[1]).work(500, &[0, 1]).invite(&[2]).work(3, &[0, 1, 2]);
         let hand = |to: u16, worked: &[u16]| {
             let mut run = Run(run.0.clone());
@@ -402,7 +404,7 @@ mod tests {
         let convicted = origins(&[0]);
         let convict = |founders: u16, worked: &[u16]| {
             let worked = origins(worked);
-            let mut run = Run::of(founders);
+            let mut run = Run::founded(founders);
             run.invite(&[9]).work(3, &[0, 1, 2, 3, 9]);
             run.hear(News { worked: &worked, convicted: &convicted, ..News::default() });
             run.voting()
@@ -414,7 +416,7 @@ mod tests {
 
     #[test]
     fn few_votes_change_at_once() {
-        let mut run = Run::of(10);
+        let mut run = Run::founded(10);
         run.hear(News { left: &origins(&[1, 2, 3, 4, 5, 6]), ..News::default() });
         assert_eq!(run.voting().len(), 7);
         assert_eq!(run.work(3, &[0, 7, 8, 9]).voting(), [0, 7, 8, 9]);
@@ -423,13 +425,13 @@ mod tests {
     /// One wrong clock moves nothing, not even the first, and the run's time never goes back.
     #[test]
     fn the_runs_time_is_a_median_of_clocks() {
-        let mut run = Run::of(1);
+        let mut run = Run::founded(1);
         let before = run.work(9, &[0]).0.time();
         for clock in [u64::MAX, 0, 5] {
             run.0.advance(&News { clock, ..News::default() }, RULE);
             assert!((before..before + 600).contains(&run.0.time()));
         }
-        let mut run = Run::of(1);
+        let mut run = Run::founded(1);
         run.0.advance(&News { clock: u64::MAX, ..News::default() }, RULE);
         run.0.advance(&News { clock: 1_000_000, ..News::default() }, RULE);
         run.work(100, &[0]);

@@ -40,9 +40,10 @@ fn transform<T: Copy + Add<Output = T> + Sub<Output = T>>(values: &mut [T]) {
         let mut x = *eight;
         for half in [1, 2, 4] {
             let before = x;
-            for (at, value) in x.iter_mut().enumerate() {
-                let other = before[at ^ half];
-                *value = if at & half == 0 { before[at] + other } else { other - before[at] };
+            for (index, value) in x.iter_mut().enumerate() {
+                let other = before[index ^ half];
+                *value =
+                    if index & half == 0 { before[index] + other } else { other - before[index] };
             }
         }
         *eight = x;

@@ -28,19 +28,19 @@ fn mutations() -> u64 {
 fn spoil(bytes: &mut Vec<u8>, rng: &mut KeyedRng) {
     for _ in 0..1 + rng.index(4) {
         let len = bytes.len();
-        let at = rng.index(len as u32 + 1) as usize;
-        let span = (1 + rng.index(8) as usize).min(len - at.min(len));
+        let index = rng.index(len as u32 + 1) as usize;
+        let span = (1 + rng.index(8) as usize).min(len - index.min(len));
         match rng.index(7) {
-            0 | 1 if at < len => bytes[at] ^= 1 << rng.index(8),
-            2 if at < len => {
-                bytes[at] = [0, 1, 0x7f, 0x80, 0xfb, 0xfd, 0xff][rng.index(7) as usize]
+            0 | 1 if index < len => bytes[index] ^= 1 << rng.index(8),
+            2 if index < len => {
+                bytes[index] = [0, 1, 0x7f, 0x80, 0xfb, 0xfd, 0xff][rng.index(7) as usize]
             }
-            3 => bytes.truncate(at),
-            4 => bytes.insert(at, rng.next_u32() as u8),
-            5 => drop(bytes.drain(at..at + span)),
+            3 => bytes.truncate(index),
+            4 => bytes.insert(index, rng.next_u32() as u8),
+            5 => drop(bytes.drain(index..index + span)),
             _ => {
-                let part = bytes[at..at + span].to_vec();
-                bytes.splice(at..at, part);
+                let part = bytes[index..index + span].to_vec();
+                bytes.splice(index..index, part);
             }
         }
     }
@@ -53,8 +53,8 @@ fn search(name: &str, check: impl Fn(&[u8]), samples: &[Vec<u8>], mutations: u64
         let ended = catch_unwind(AssertUnwindSafe(|| check(bytes)));
         assert!(ended.is_ok(), "{name} panicked at {what}: {bytes:02x?}");
     };
-    for (at, sample) in samples.iter().enumerate() {
-        tried(sample, format!("sample {at}"));
+    for (index, sample) in samples.iter().enumerate() {
+        tried(sample, format!("sample {index}"));
     }
     for seed in 0..mutations {
         let mut rng = KeyedRng::from_seed("rumormill test spoiled bytes", seed, 0);

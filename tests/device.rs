@@ -358,10 +358,10 @@ fn random(rng: &mut KeyedRng, len: usize) -> Vec<f32> {
 /// Compares results with values computed in 64 bits.
 fn near(found: &[f32], expected: &[f64], what: &str) {
     assert_eq!(found.len(), expected.len(), "{what}");
-    for (at, (found, expected)) in found.iter().zip(expected).enumerate() {
+    for (index, (found, expected)) in found.iter().zip(expected).enumerate() {
         let far = (f64::from(*found) - expected).abs();
         let same = far <= 2e-6 * (1.0 + expected.abs());
-        assert!(same || found.is_nan() && expected.is_nan(), "{what} {at}: {found} {expected}");
+        assert!(same || found.is_nan() && expected.is_nan(), "{what} {index}: {found} {expected}");
     }
 }
 
@@ -397,7 +397,7 @@ fn kernels_of_a_card_compute_values_and_rows_as_defined() {
         };
         let each = |f: &dyn Fn(f64, f64, f64) -> f64| -> Vec<f64> {
             let (x, other, bias) = (wide(&x), wide(&other), wide(&bias));
-            (0..rows * width).map(|at| f(x[at], bias[at % width], other[at])).collect()
+            (0..rows * width).map(|index| f(x[index], bias[index % width], other[index])).collect()
         };
         let what = format!("{rows} rows of {width}");
         let found = host.floats(by_block(3, &bias, &[], 0));
@@ -436,12 +436,13 @@ fn kernels_of_a_card_compute_values_and_rows_as_defined() {
         let layer_norm = by_row(&|row| {
             let from = mean(row);
             let scale = 1.0 / (squares(row, from) + f64::from(epsilon)).sqrt();
-            let each = |at: usize| (row[at] - from) * scale * wide_weight[at] + wide_bias[at];
+            let each =
+                |index: usize| (row[index] - from) * scale * wide_weight[index] + wide_bias[index];
             (0..width).map(each).collect()
         });
         let rms_norm = by_row(&|row| {
             let scale = 1.0 / (squares(row, 0.0) + f64::from(epsilon)).sqrt();
-            (0..width).map(|at| row[at] * scale * wide_weight[at]).collect()
+            (0..width).map(|index| row[index] * scale * wide_weight[index]).collect()
         });
         let by_warp = |kind, arrays: [&[f32]; 3]| Request {
             kind,
@@ -463,7 +464,7 @@ fn kernels_of_a_card_compute_values_and_rows_as_defined() {
                 let x = wide(&x);
                 let own = &x[rows.start * width..rows.end * width];
                 let sums: Vec<f64> =
-                    (0..width).map(|at| own.iter().skip(at).step_by(width).sum()).collect();
+                    (0..width).map(|index| own.iter().skip(index).step_by(width).sum()).collect();
                 let length = sums.iter().map(|sum| sum * sum).sum::<f64>().sqrt();
                 let scale = (width as f64).sqrt() / length;
                 sums.into_iter().map(move |sum| sum * scale).collect::<Vec<f64>>()
@@ -546,12 +547,12 @@ fn kernels_of_a_card_turn_heads_and_attend_within_sequences() {
         let mut turned = wide(&x);
         for (row, &position) in turned.chunks_mut(width).zip(&positions) {
             for own in row.chunks_mut(head) {
-                for at in 0..half {
-                    let (a, b) = (own[at], own[at + half]);
-                    let cosine = f64::from(cosines[position as usize * half + at]);
-                    let sine = f64::from(sines[position as usize * half + at]);
-                    own[at] = a * cosine - b * sine;
-                    own[at + half] = b * cosine + a * sine;
+                for index in 0..half {
+                    let (a, b) = (own[index], own[index + half]);
+                    let cosine = f64::from(cosines[position as usize * half + index]);
+                    let sine = f64::from(sines[position as usize * half + index]);
+                    own[index] = a * cosine - b * sine;
+                    own[index + half] = b * cosine + a * sine;
                 }
             }
         }
@@ -608,7 +609,7 @@ fn kernels_of_a_card_give_no_weight_to_a_score_that_has_overflowed() {
     // The score of the first key is minus infinity for both queries.
     let q = [1e30f32; 16];
     let k: Vec<f32> = [-1e30f32; 8].into_iter().chain([1.0; 8]).collect();
-    let v: Vec<f32> = (0..16).map(|at| at as f32).collect();
+    let v: Vec<f32> = (0..16).map(|index| index as f32).collect();
     let found = host.floats(Request {
         kind: 13,
         blocks: 1,
@@ -640,12 +641,14 @@ fn attended(
     let mut out = vec![0.0; q.len()];
     let mut first = 0;
     for &len in lengths {
-        for at in 0..len {
+        for position in 0..len {
             for own in 0..heads {
-                let query = &q[(first + at) * width + own * head..][..head];
+                let query = &q[(first + position) * width + own * head..][..head];
                 let shared = own / (heads / key_heads) * head;
                 let seen: Vec<usize> = (0..len)
-                    .filter(|other| *other <= at + after as usize && other + before as usize >= at)
+                    .filter(|other| {
+                        *other <= position + after as usize && other + before as usize >= position
+                    })
                     .map(|other| (first + other) * key_width + shared)
                     .collect();
                 let score = |key: &usize| {
@@ -656,7 +659,7 @@ fn attended(
                 let total: f64 = weights.iter().sum();
                 for i in 0..head {
                     let sum: f64 = seen.iter().zip(&weights).map(|(key, w)| w * v[key + i]).sum();
-                    out[(first + at) * width + own * head + i] = sum / total;
+                    out[(first + position) * width + own * head + i] = sum / total;
                 }
             }
         }

@@ -44,7 +44,7 @@ fn a_liar_is_named_with_what_it_did_and_how_often_it_was_selected() {
     assert_eq!(result["baseline_accuracy"], Value::Null);
     let line = &result["faulty"][0];
     let between = |key: &str, low, high| {
-        assert!(line[key].as_f64().is_some_and(|at| (low..high).contains(&at)), "{line}");
+        assert!(line[key].as_f64().is_some_and(|value| (low..high).contains(&value)), "{line}");
     };
     between("selected_fraction", 0.0, 1.2);
     between("trust", -1.0, 1.0);
@@ -137,26 +137,26 @@ fn a_running_node_of_a_lab_run_is_told_to_misbehave_and_to_behave() {
     let folder = folder();
     let node = solo(folder.path(), &["--lab"]);
     let directory = folder.path().join("data");
-    let told = |args: &[&str]| run(&[args, &["--data-dir", text(&directory)]].concat());
-    let status = || told(&["status", "--json"]).json();
+    let ask = |args: &[&str]| run(&[args, &["--data-dir", text(&directory)]].concat());
+    let status = || ask(&["status", "--json"]).json();
     assert_eq!(status()["fault"], Value::Null);
     assert_eq!(status()["round"], 16);
     let mode = std::fs::metadata(directory.join("control")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     for kind in ["sign-flip", "label-flip", "silent", "connection-flood"] {
-        let ended = told(&["fault", "set", kind]);
+        let ended = ask(&["fault", "set", kind]);
         assert_eq!((ended.code, &*ended.stdout), (0, ""), "{ended:#?}");
         assert_eq!(status()["fault"]["kind"], kind);
     }
-    assert_eq!(told(&["fault", "set", "alie", "--factor=-1"]).code, 2);
-    let unknown = told(&["fault", "set", "elie"]);
+    assert_eq!(ask(&["fault", "set", "alie", "--factor=-1"]).code, 2);
+    let unknown = ask(&["fault", "set", "elie"]);
     assert!(unknown.code == 2 && unknown.stderr.contains("sign-flip"), "{unknown:#?}");
-    assert_eq!(told(&["fault", "clear"]).code, 0);
+    assert_eq!(ask(&["fault", "clear"]).code, 0);
     assert_eq!(status()["fault"], Value::Null);
     node.signal("INT");
     assert_eq!(node.end().code, 0);
     assert!(!directory.join("control").exists(), "the socket is gone with the node");
-    let ended = told(&["fault", "clear"]);
+    let ended = ask(&["fault", "clear"]);
     assert!(ended.code == 1 && ended.stderr.contains("no node runs"), "{ended:#?}");
 }
 

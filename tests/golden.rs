@@ -160,9 +160,9 @@ fn hello_carries_the_manifest_and_its_hash_is_the_run() {
 fn directions_are_pinned() {
     let signs = Page::new(&RUN, Round(3), 0).signs(0);
     let found = |block: usize| signs[block][..4].iter().map(|word| format!("{word:08x}"));
-    let of = |block: usize| found(block).collect::<Vec<String>>();
-    assert_eq!(of(4), ["7d7c9d25", "d68e8f3c", "270d033c", "af81eb47"]);
-    assert_eq!(of(5), ["c0a72147", "dcec3ae0", "4bcfa9c0", "7f9275c6"]);
+    let found_in = |block: usize| found(block).collect::<Vec<String>>();
+    assert_eq!(found_in(4), ["7d7c9d25", "d68e8f3c", "270d033c", "af81eb47"]);
+    assert_eq!(found_in(5), ["c0a72147", "dcec3ae0", "4bcfa9c0", "7f9275c6"]);
 }
 
 #[test]
@@ -245,10 +245,10 @@ fn set() -> (RecordSet, Ballot) {
     let mut ledger = Ledger::new(2);
     ledger.set_certified(rumormill::id::Origin(1), Some(segment()));
     let control = Control::join(&RUN, Height(3), &Keys::simulated(4), None);
-    let voters = [0, 1].map(|at| (at, Keys::simulated(at.into()).id()));
+    let voters = [0, 1].map(|voter| (voter, Keys::simulated(voter.into()).id()));
     let set = RecordSet {
         voters: voters_digest(&voters),
-        ..RecordSet::of(&ledger, vec![control], 1 << 31)
+        ..RecordSet::new(&ledger, vec![control], 1 << 31)
     };
     let chain = ChainDigest([6; 32]);
     let question = Question { run: &RUN, height: Height(3), chain: &chain };
@@ -332,15 +332,15 @@ fn what_is_encoded_is_decoded() {
 /// Damages a few bytes: flips, cuts, repeats, and inserted large numbers.
 fn mutate(bytes: &mut Vec<u8>, rng: &mut KeyedRng) {
     for _ in 0..=rng.index(4) {
-        let at = rng.index(bytes.len() as u32 + 1) as usize;
+        let index = rng.index(bytes.len() as u32 + 1) as usize;
         match rng.index(6) {
-            0 => bytes.truncate(at),
-            1 => bytes.insert(at, rng.next_u32() as u8),
+            0 => bytes.truncate(index),
+            1 => bytes.insert(index, rng.next_u32() as u8),
             // The varint markers of numbers with two, four, eight and sixteen bytes.
-            2 => bytes.insert(at, 251 + rng.index(5) as u8),
-            3 => bytes.extend_from_within(at..),
+            2 => bytes.insert(index, 251 + rng.index(5) as u8),
+            3 => bytes.extend_from_within(index..),
             _ => {
-                if let Some(byte) = bytes.get_mut(at) {
+                if let Some(byte) = bytes.get_mut(index) {
                     *byte ^= 1 << rng.index(8);
                 }
             }
@@ -419,37 +419,37 @@ impl Pair {
     }
 
     fn connect(&mut self) {
-        for at in 0..2 {
-            let other = self.nodes[1 - at].id();
-            self.handle(at, Input::Disconnected(other));
+        for node in 0..2 {
+            let other = self.nodes[1 - node].id();
+            self.handle(node, Input::Disconnected(other));
         }
-        for at in 0..2 {
-            self.inbox[at].retain(|(_, parcel)| matches!(parcel, Parcel::Slopes(..)));
-            let other = self.nodes[1 - at].id();
-            self.handle(at, Input::Connected(other));
+        for node in 0..2 {
+            self.inbox[node].retain(|(_, parcel)| matches!(parcel, Parcel::Slopes(..)));
+            let other = self.nodes[1 - node].id();
+            self.handle(node, Input::Connected(other));
         }
     }
 
-    fn handle(&mut self, at: usize, input: Input) {
+    fn handle(&mut self, node: usize, input: Input) {
         let mut outputs = Vec::new();
-        self.nodes[at].handle(input, self.now, &mut outputs);
+        self.nodes[node].handle(input, self.now, &mut outputs);
         let mut reconnect = false;
         for output in outputs {
             match output {
-                Output::Send { bytes, .. } => self.send(1 - at, Parcel::Frame(bytes)),
+                Output::Send { bytes, .. } => self.send(1 - node, Parcel::Frame(bytes)),
                 Output::Pass { .. } => unreachable!("frames are bytes here"),
-                Output::Request { request, .. } => self.send(1 - at, Parcel::Request(request)),
+                Output::Request { request, .. } => self.send(1 - node, Parcel::Request(request)),
                 Output::Measure(walk) | Output::Repeat(walk) => {
                     let due = self.now + Time::from_millis(2);
-                    self.inbox[at].push_back((due, Parcel::Slopes(walk)));
+                    self.inbox[node].push_back((due, Parcel::Slopes(walk)));
                 }
                 Output::Distance | Output::Validate(_) => {
                     unreachable!("step size and length are fixed")
                 }
-                Output::Skip { from, .. } => self.handle(at, Input::NotSkipped { from }),
+                Output::Skip { from, .. } => self.handle(node, Input::NotSkipped { from }),
                 Output::Record(Entry::Certified(height)) => {
-                    self.history[at].truncate(height.height as usize);
-                    self.history[at].push(height);
+                    self.history[node].truncate(height.height as usize);
+                    self.history[node].push(height);
                 }
                 Output::Misbehaved { offence, .. } => {
                     self.offences += 1;
@@ -487,46 +487,46 @@ impl Pair {
     /// Advances both nodes by one millisecond.
     fn tick(&mut self) {
         self.now = self.now + Time::from_millis(1);
-        for at in 0..2 {
-            let other = self.nodes[1 - at].id();
-            let waiting = std::mem::take(&mut self.inbox[at]);
+        for node in 0..2 {
+            let other = self.nodes[1 - node].id();
+            let waiting = std::mem::take(&mut self.inbox[node]);
             let (due, later): (Vec<_>, _) =
                 waiting.into_iter().partition(|(due, _)| *due <= self.now);
-            self.inbox[at] = VecDeque::from(later);
+            self.inbox[node] = VecDeque::from(later);
             for (_, parcel) in due {
                 match parcel {
-                    Parcel::Frame(bytes) => self.handle(at, Input::Frame { from: other, bytes }),
+                    Parcel::Frame(bytes) => self.handle(node, Input::Frame { from: other, bytes }),
                     Parcel::Request(request) => {
-                        let response = self.answer(at, &request);
-                        self.send(1 - at, Parcel::Response(Some(response)));
+                        let response = self.answer(node, &request);
+                        self.send(1 - node, Parcel::Response(Some(response)));
                     }
                     Parcel::Response(response) => {
-                        self.handle(at, Input::Response { from: other, response });
+                        self.handle(node, Input::Response { from: other, response });
                     }
                     Parcel::Slopes(walk) => {
                         let slope = |slot: &Slot| {
                             ((walk.round.0 * 7 + u64::from(slot.0) * 3) % 11) as f64 / 10.0
                         };
                         let slopes = walk.slots.iter().map(slope).collect();
-                        self.handle(at, Input::Slopes { walk, slopes });
+                        self.handle(node, Input::Slopes { walk, slopes });
                     }
                 }
             }
-            self.handle(at, Input::Wake);
+            self.handle(node, Input::Wake);
         }
     }
 
-    fn answer(&self, at: usize, request: &Request) -> Response {
+    fn answer(&self, node: usize, request: &Request) -> Response {
         match request {
-            Request::Manifest => Response::Manifest(Box::new(self.nodes[at].manifest().clone())),
-            Request::Founders => Response::Founders(self.nodes[at].state().founding().cloned()),
+            Request::Manifest => Response::Manifest(Box::new(self.nodes[node].manifest().clone())),
+            Request::Founders => Response::Founders(self.nodes[node].state().founding().cloned()),
             Request::Headers { from } => {
-                Response::Headers(self.nodes[at].deciding().headers(Height(*from)))
+                Response::Headers(self.nodes[node].deciding().headers(Height(*from)))
             }
             Request::Checkpoint { .. } | Request::Here { .. } => Response::Nothing,
             Request::History { from } => {
                 let from = usize::try_from(*from).unwrap_or(usize::MAX);
-                Response::History(self.history[at].iter().skip(from).take(4).cloned().collect())
+                Response::History(self.history[node].iter().skip(from).take(4).cloned().collect())
             }
         }
     }

@@ -50,35 +50,38 @@ impl Network {
         }
     }
 
-    fn at(&self, name: &str) -> String {
+    fn namespace(&self, name: &str) -> String {
         format!("{}{name}", self.tag)
     }
 
     fn host(&mut self, name: &str) -> Result<(), String> {
-        ip(&format!("netns add {}", self.at(name)))?;
+        ip(&format!("netns add {}", self.namespace(name)))?;
         self.names.push(name.to_owned());
-        ip(&format!("-n {} link set lo up", self.at(name)))?;
+        ip(&format!("-n {} link set lo up", self.namespace(name)))?;
         Ok(())
     }
 
     fn switch(&mut self, name: &str) -> Result<(), String> {
         self.host(name)?;
-        ip(&format!("-n {} link add br0 type bridge mcast_snooping 0", self.at(name)))?;
-        ip(&format!("-n {} link set br0 up", self.at(name)))?;
+        ip(&format!("-n {} link add br0 type bridge mcast_snooping 0", self.namespace(name)))?;
+        ip(&format!("-n {} link set br0 up", self.namespace(name)))?;
         Ok(())
     }
 
     /// Connects an interface of a host to a switch. The addresses may be empty.
     fn plug(&self, host: &str, interface: &str, switch: &str, address: &str) -> Result<(), String> {
-        let (at, switch, port) = (self.at(host), self.at(switch), format!("{host}-{interface}"));
-        ip(&format!("-n {switch} link add {port} type veth peer name {interface} netns {at}"))?;
+        let (namespace, switch, port) =
+            (self.namespace(host), self.namespace(switch), format!("{host}-{interface}"));
+        ip(&format!(
+            "-n {switch} link add {port} type veth peer name {interface} netns {namespace}"
+        ))?;
         ip(&format!("-n {switch} link set {port} master br0 up"))?;
         if address.contains(':') {
-            ip(&format!("-n {at} addr add {address} dev {interface} nodad"))?;
+            ip(&format!("-n {namespace} addr add {address} dev {interface} nodad"))?;
         } else if !address.is_empty() {
-            ip(&format!("-n {at} addr add {address} dev {interface}"))?;
+            ip(&format!("-n {namespace} addr add {address} dev {interface}"))?;
         }
-        ip(&format!("-n {at} link set {interface} up"))?;
+        ip(&format!("-n {namespace} link set {interface} up"))?;
         Ok(())
     }
 
@@ -87,24 +90,24 @@ impl Network {
         self.switch("left")?;
         self.switch("right")?;
         self.plug("left", "cable", "right", "")?;
-        ip(&format!("-n {} link set cable master br0", self.at("left")))?;
-        for at in 0..hosts {
-            let (host, switch) = (format!("h{at}"), if at < left { "left" } else { "right" });
+        ip(&format!("-n {} link set cable master br0", self.namespace("left")))?;
+        for index in 0..hosts {
+            let (host, switch) = (format!("h{index}"), if index < left { "left" } else { "right" });
             self.host(&host)?;
-            self.plug(&host, "eth0", switch, &format!("10.77.0.{}/24", at + 1))?;
-            ip(&format!("-n {} route add 224.0.0.0/4 dev eth0", self.at(&host)))?;
+            self.plug(&host, "eth0", switch, &format!("10.77.0.{}/24", index + 1))?;
+            ip(&format!("-n {} route add 224.0.0.0/4 dev eth0", self.namespace(&host)))?;
         }
         Ok(())
     }
 
     /// Disconnects the cable between the switches, or connects it again.
     fn cable(&self, state: &str) {
-        ip(&format!("-n {} link set cable {state}", self.at("left"))).unwrap();
+        ip(&format!("-n {} link set cable {state}", self.namespace("left"))).unwrap();
     }
 
     /// Sets rules for packets on a host.
     fn rules(&self, host: &str, rules: &str) -> Result<(), String> {
-        does("ip", &["netns", "exec", &self.at(host), "nft", rules]).map(|_| ())
+        does("ip", &["netns", "exec", &self.namespace(host), "nft", rules]).map(|_| ())
     }
 
     /// A home with one host, behind a router that lets nothing in. `ports` says how the router chooses ports.
@@ -116,9 +119,9 @@ impl Network {
         self.plug(&router, "wan", "inet", &format!("203.0.113.{number}/24"))?;
         self.plug(&router, "lan", &lan, "192.168.1.1/24")?;
         self.plug(host, "eth0", &lan, &format!("192.168.1.{}/24", 10 * number))?;
-        ip(&format!("-n {} route add default via 192.168.1.1", self.at(host)))?;
+        ip(&format!("-n {} route add default via 192.168.1.1", self.namespace(host)))?;
         let forward = ["sysctl", "-qw", "net.ipv4.ip_forward=1"];
-        does("ip", &[&["netns", "exec", &self.at(&router)][..], &forward].concat())?;
+        does("ip", &[&["netns", "exec", &self.namespace(&router)][..], &forward].concat())?;
         self.rules(
             &router,
             &format!(
@@ -148,7 +151,10 @@ impl Network {
     fn start(&self, host: &str, args: &[&str]) -> Running {
         let program = rumormill();
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.at(host)]).arg(program.get_program()).args(args);
+        command
+            .args(["netns", "exec", &self.namespace(host)])
+            .arg(program.get_program())
+            .args(args);
         for (name, value) in program.get_envs() {
             match value {
                 Some(value) => command.env(name, value),
@@ -168,7 +174,7 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         for name in &self.names {
-            let _ = ip(&format!("netns del {}", self.at(name)));
+            let _ = ip(&format!("netns del {}", self.namespace(name)));
         }
     }
 }
@@ -218,11 +224,11 @@ fn init(folder: &tempfile::TempDir, members: usize, rounds: &str) -> String {
 fn started(network: &Network, hosts: usize, rounds: &str) -> Run {
     let folder = folder();
     let path = init(&folder, hosts, rounds);
-    let directory = |at: usize| text(&folder.path().join(at.to_string())).to_owned();
+    let directory = |index: usize| text(&folder.path().join(index.to_string())).to_owned();
     let directories: Vec<String> = (0..hosts).map(directory).collect();
-    let start = |at: usize| {
-        let places = ["--run", &path, "--data-dir", &directories[at]];
-        network.node(&format!("h{at}"), &[&places[..], &["--gradient-rate", "12"]].concat())
+    let start = |index: usize| {
+        let places = ["--run", &path, "--data-dir", &directories[index]];
+        network.node(&format!("h{index}"), &[&places[..], &["--gradient-rate", "12"]].concat())
     };
     let nodes = (0..hosts).map(start).collect();
     Run { _folder: folder, directories, nodes }
@@ -239,9 +245,9 @@ fn hosts_find_each_other_and_a_cut_network_goes_on_where_the_majority_is() {
     network.cable("down");
     let (majority, minority) = directories.split_at(3);
     let went = certified(&majority[0]);
-    let goes_to = |height: u64| majority.iter().all(|at| certified(at) >= height);
+    let goes_to = |height: u64| majority.iter().all(|index| certified(index) >= height);
     wait_until("the majority goes on", || goes_to(went + 4));
-    let stood: Vec<u64> = minority.iter().map(|at| certified(at)).collect();
+    let stood: Vec<u64> = minority.iter().map(|index| certified(index)).collect();
     wait_until("the majority goes on", || goes_to(went + 6));
     for (directory, stood) in minority.iter().zip(&stood) {
         assert!(*stood < went + 4, "a minority certified");
@@ -251,7 +257,7 @@ fn hosts_find_each_other_and_a_cut_network_goes_on_where_the_majority_is() {
     }
     network.cable("up");
     wait_until("the minority has caught up", || {
-        minority.iter().zip(&stood).all(|(at, stood)| certified(at) > stood + 4)
+        minority.iter().zip(&stood).all(|(index, stood)| certified(index) > stood + 4)
     });
     all_identical(nodes);
 }
@@ -260,11 +266,11 @@ fn hosts_find_each_other_and_a_cut_network_goes_on_where_the_majority_is() {
 fn hosts_that_lose_packets_end_identical() {
     let lossy = |network: &mut Network| {
         network.two_switches(3, 2)?;
-        (0..3).try_for_each(|at| {
+        (0..3).try_for_each(|index| {
             let rules = "add table inet trouble; \
                          add chain inet trouble arrive { type filter hook input priority 0; }; \
                          add rule inet trouble arrive iifname eth0 numgen random mod 100 < 10 drop";
-            network.rules(&format!("h{at}"), rules)
+            network.rules(&format!("h{index}"), rules)
         })
     };
     let Some(network) = Network::new("l", lossy) else { return };
@@ -278,14 +284,14 @@ fn a_restarted_node_is_found_where_it_was_although_all_hosts_share_an_address() 
     let with_docker = |network: &mut Network| {
         network.two_switches(2, 1)?;
         for host in ["h0", "h1"] {
-            let at = network.at(host);
-            ip(&format!("-n {at} link add docker0 type bridge"))?;
-            ip(&format!("-n {at} addr add 172.17.0.1/16 dev docker0"))?;
+            let namespace = network.namespace(host);
+            ip(&format!("-n {namespace} link add docker0 type bridge"))?;
+            ip(&format!("-n {namespace} addr add 172.17.0.1/16 dev docker0"))?;
             // A bridge is up only if something is connected to it.
-            ip(&format!("-n {at} link add veth0 type veth peer name veth1"))?;
-            ip(&format!("-n {at} link set veth0 master docker0 up"))?;
-            ip(&format!("-n {at} link set veth1 up"))?;
-            ip(&format!("-n {at} link set docker0 up"))?;
+            ip(&format!("-n {namespace} link add veth0 type veth peer name veth1"))?;
+            ip(&format!("-n {namespace} link set veth0 master docker0 up"))?;
+            ip(&format!("-n {namespace} link set veth1 up"))?;
+            ip(&format!("-n {namespace} link set docker0 up"))?;
         }
         Ok(())
     };
@@ -297,9 +303,9 @@ fn a_restarted_node_is_found_where_it_was_although_all_hosts_share_an_address() 
         std::fs::create_dir(directory).unwrap();
         std::fs::write(format!("{directory}/port"), "24001").unwrap();
     }
-    let start = |at: usize, more: &[&str]| {
-        let place = ["--no-mdns", "--run", &path, "--data-dir", &directories[at]];
-        network.node(&format!("h{at}"), &[&place[..], &["--gradient-rate", "12"], more].concat())
+    let start = |index: usize, more: &[&str]| {
+        let place = ["--no-mdns", "--run", &path, "--data-dir", &directories[index]];
+        network.node(&format!("h{index}"), &[&place[..], &["--gradient-rate", "12"], more].concat())
     };
     let first = start(0, &[]);
     let second = start(1, &["--peer", "10.77.0.1:24001"]);
@@ -331,9 +337,9 @@ fn a_laptop_that_slept_goes_on() {
 fn hosts_with_ipv6_only_find_each_other() {
     let six = |network: &mut Network| {
         network.switch("sw")?;
-        for at in 0..2 {
-            network.host(&format!("h{at}"))?;
-            network.plug(&format!("h{at}"), "eth0", "sw", &format!("fd77::{}/64", at + 1))?;
+        for index in 0..2 {
+            network.host(&format!("h{index}"))?;
+            network.plug(&format!("h{index}"), "eth0", "sw", &format!("fd77::{}/64", index + 1))?;
         }
         Ok(())
     };

@@ -60,12 +60,13 @@ fn a_finished_run_verifies_evaluates_and_exports_as_its_nodes_ended() {
     assert_eq!(len, 4 * 2_570, "softmax on 256 pixels and 10 classes, f32");
 
     // A checkpoint made from the log alone must equal the one that the node wrote.
-    let made = folder.path().join("made.safetensors");
+    let rebuilt = folder.path().join("made.safetensors");
     fs::remove_file(checkpoint_of(&directory)).unwrap();
     let ended =
-        run(&["checkpoint", "--data-dir", text(&directory), "--out", text(&made), "--json"]);
+        run(&["checkpoint", "--data-dir", text(&directory), "--out", text(&rebuilt), "--json"]);
     assert_eq!((ended.code, &ended.json()["height"]), (0, &8.into()));
-    let of_file = ["eval", "--data-dir", text(&directory), "--checkpoint", text(&made), "--json"];
+    let of_file =
+        ["eval", "--data-dir", text(&directory), "--checkpoint", text(&rebuilt), "--json"];
     assert_eq!(run(&of_file).json()["state_hash"], line["state_hash"]);
 }
 
@@ -76,12 +77,12 @@ fn damage_and_foreign_files_are_named_with_their_place_and_both_values() {
     let directory = folder.path().join("a");
     let log = directory.join("ledger.log");
     let whole = fs::read(&log).unwrap();
-    let damaged = |at: usize| {
+    let damaged = |offset: usize| {
         let mut bytes = whole.clone();
-        bytes[at] ^= 1;
+        bytes[offset] ^= 1;
         fs::write(&log, bytes).unwrap();
         let ended = verify(&directory);
-        assert_eq!(ended.code, 1, "byte {at}: {ended:#?}");
+        assert_eq!(ended.code, 1, "byte {offset}: {ended:#?}");
         ended.stderr
     };
     let middle = damaged(whole.len() / 2);
@@ -209,8 +210,11 @@ fn a_late_node_takes_the_model_that_members_have_signed_and_no_other() {
     let line = first.end().json();
     for ended in [fetched, replayed, warned, without] {
         assert_eq!(ended.code, 0, "{ended:#?}");
-        let of = ended.json();
-        assert_eq!((&of["state_hash"], &of["digest"]), (&line["state_hash"], &line["digest"]));
+        let result = ended.json();
+        assert_eq!(
+            (&result["state_hash"], &result["digest"]),
+            (&line["state_hash"], &line["digest"])
+        );
     }
 }
 
@@ -365,9 +369,10 @@ fn numbers_are_learned_and_predicted() {
 
     // Without labels, and with the columns in another order.
     fs::write(path("new.csv"), "rooms,area\n3,40.5\n1,10.5\n").unwrap();
-    let told = run(&["predict", "--model", text(&out), "--data", text(&path("new.csv"))]);
-    let found: Vec<f64> = told.stdout.lines().skip(1).map(|line| line.parse().unwrap()).collect();
-    assert_eq!(found.len(), 2, "{told:#?}");
+    let predicted = run(&["predict", "--model", text(&out), "--data", text(&path("new.csv"))]);
+    let found: Vec<f64> =
+        predicted.stdout.lines().skip(1).map(|line| line.parse().unwrap()).collect();
+    assert_eq!(found.len(), 2, "{predicted:#?}");
     assert!((found[0] - 270.0).abs() < 60.0 && (found[1] - 80.0).abs() < 60.0, "{found:?}");
     let scored = run(&["predict", "--model", text(&out), "--data", text(&data)]);
     let share = scored.stderr.strip_prefix("400 rows, R² ").and_then(|rest| rest.get(..6));

@@ -57,7 +57,7 @@ fn a_node_shows_its_run_to_its_own_machine_only() {
     let course = std::fs::read_to_string(directory.join("metrics.jsonl")).unwrap();
     let points: Vec<Value> =
         course.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let loss = |at: usize| points[at]["eval/loss"].as_f64().unwrap();
+    let loss = |index: usize| points[index]["eval/loss"].as_f64().unwrap();
     assert!(points.len() > 1 && loss(points.len() - 1) < loss(0), "{course}");
 }
 

@@ -84,7 +84,7 @@ fn every_released_flag_is_there() {
         let help = run(&words.chain(["--help"]).collect::<Vec<_>>());
         assert_eq!(help.code, 0, "{command}: {help:?}");
         let offered: Vec<&str> =
-            help.stdout.split(|of: char| of != '-' && !of.is_alphanumeric()).collect();
+            help.stdout.split(|letter: char| letter != '-' && !letter.is_alphanumeric()).collect();
         for flag in names(flags) {
             assert!(offered.contains(&flag), "{command} {flag}");
         }
@@ -99,12 +99,12 @@ fn every_released_key_is_there() {
     let ended = run(&[&["local", "--data", text(&data)], &args[..]].concat());
     let object = ended.json();
     for path in names(&interface()["local --json"]) {
-        let mut at = &object;
+        let mut value = &object;
         for key in path.split('.') {
-            at = if key == "[]" {
-                &at[0]
+            value = if key == "[]" {
+                &value[0]
             } else {
-                at.get(key).unwrap_or_else(|| panic!("{path}: {object}"))
+                value.get(key).unwrap_or_else(|| panic!("{path}: {object}"))
             };
         }
     }

@@ -320,8 +320,8 @@ pub(crate) fn has_python(packages: &str) -> bool {
 }
 
 /// Runs a Python program in a folder, and returns what it prints.
-pub(crate) fn python(program: &str, at: &Path) -> String {
-    let output = Command::new("python3").args(["-c", program]).current_dir(at).output();
+pub(crate) fn python(program: &str, folder: &Path) -> String {
+    let output = Command::new("python3").args(["-c", program]).current_dir(folder).output();
     let output = output.expect("python3 is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("Python prints text")

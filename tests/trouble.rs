@@ -45,16 +45,16 @@ struct Host {
 fn hosts(folder: &Path, run: &Path, n: usize, rate: &str, timeout: &str) -> Vec<Host> {
     let ports: Vec<u16> = (0..n).map(|_| free_port()).collect();
     let address = |port: u16| format!("/ip4/127.0.0.1/tcp/{port}");
-    let host = |at: usize| {
+    let host = |index: usize| {
         let mut args = ["node", "--json", "--log", "debug", "--no-mdns", "--gradient-rate", rate]
             .map(String::from)
             .to_vec();
         args.extend(["--timeout", timeout, "--run", text(run)].map(String::from));
-        args.extend(["--listen".into(), address(ports[at])]);
+        args.extend(["--listen".into(), address(ports[index])]);
         for step in [1, 2, n - 1] {
-            args.extend(["--peer".into(), address(ports[(at + step) % n])]);
+            args.extend(["--peer".into(), address(ports[(index + step) % n])]);
         }
-        let directory = folder.join(format!("node-{at}"));
+        let directory = folder.join(format!("node-{index}"));
         args.extend(["--data-dir".into(), text(&directory).into()]);
         // The tests read whole logs.
         args.extend(["--retain-heights", "0"].map(String::from));
@@ -119,7 +119,7 @@ fn certified(path: &Path) -> BTreeMap<(u64, u16), Vec<u8>> {
     let mut all = BTreeMap::new();
     for entry in entries(path) {
         if let Entry::Certified(height) = entry {
-            all.retain(|&(at, _), _| at < height.height);
+            all.retain(|&(record_height, _), _| record_height < height.height);
             for segment in height.segments.iter() {
                 all.insert((height.height, segment.origin), segment.bytes.clone());
             }
@@ -176,8 +176,8 @@ fn nodes_killed_at_random_lose_nothing_and_end_identical() {
     let (mut kills, mut lives) = (0, Vec::new());
     let begun = Instant::now();
     while kills < wanted || !restarts.is_empty() {
-        restarts.retain(|&(at, node)| {
-            let due = at <= Instant::now();
+        restarts.retain(|&(time, node)| {
+            let due = time <= Instant::now();
             if due {
                 nodes[node] = Some(hosts[node].start());
             }
@@ -215,19 +215,19 @@ fn nodes_killed_at_random_lose_nothing_and_end_identical() {
     all_identical_within(nodes, patience);
     let ledger = certified(&hosts[0].ledger());
     let (mut records, mut late) = (0, 0);
-    for (at, host) in hosts.iter().enumerate() {
-        assert_eq!(certified(&host.ledger()), ledger, "ledger of node {at}");
+    for (index, host) in hosts.iter().enumerate() {
+        assert_eq!(certified(&host.ledger()), ledger, "ledger of node {index}");
         let origin = host.origin();
         let after = own_segments(&host.ledger());
         // Older entries were dropped from the log. The certified heights still hold the records that count.
         let first = after.first_key_value().map_or(0, |(height, _)| *height);
-        for (height, bytes) in &before[at] {
+        for (height, bytes) in &before[index] {
             let kept =
                 *height < first || after.get(height).is_some_and(|kept| kept.starts_with(bytes));
-            assert!(kept, "node {at} lost own records of height {height}");
+            assert!(kept, "node {index} lost own records of height {height}");
             let counted = ledger.get(&(*height, origin)).map_or(&[][..], |bytes| bytes);
             let shorter = counted.len().min(bytes.len());
-            assert_eq!(counted[..shorter], bytes[..shorter], "node {at}, height {height}");
+            assert_eq!(counted[..shorter], bytes[..shorter], "node {index}, height {height}");
             records += bytes.len();
             late += bytes.len() - shorter;
         }
@@ -406,17 +406,17 @@ fn a_read_only_directory_is_named() {
 fn the_key_of_another_node_is_refused_with_both_names() {
     let folder = folder();
     let run_file = init(folder.path(), &["--members", "1", "--rounds", "16"]);
-    let (mine, other) = (folder.path().join("mine"), folder.path().join("other"));
-    assert_eq!(solo(&run_file, &mine).code, 0);
+    let (own_folder, other) = (folder.path().join("mine"), folder.path().join("other"));
+    assert_eq!(solo(&run_file, &own_folder).code, 0);
     let name = |directory: &Path| {
         let ended = run(&["id", "--data-dir", text(directory), "--json"]);
         ended.json()["peer_id"].as_str().unwrap().to_owned()
     };
-    let (me, them) = (name(&mine), name(&other));
-    fs::copy(other.join("identity.key"), mine.join("identity.key")).unwrap();
-    let before = fs::read(mine.join("ledger.log")).unwrap();
-    refused(&solo(&run_file, &mine), &["ledger.log", &me, "identity.key", &them]);
-    assert_eq!(fs::read(mine.join("ledger.log")).unwrap(), before);
+    let (me, friend) = (name(&own_folder), name(&other));
+    fs::copy(other.join("identity.key"), own_folder.join("identity.key")).unwrap();
+    let before = fs::read(own_folder.join("ledger.log")).unwrap();
+    refused(&solo(&run_file, &own_folder), &["ledger.log", &me, "identity.key", &friend]);
+    assert_eq!(fs::read(own_folder.join("ledger.log")).unwrap(), before);
 }
 
 #[test]

@@ -316,7 +316,7 @@ fn run_files_with_mistakes_are_refused_with_the_key() {
         ("mdns = true", "mnds = true", &["mnds"][..]),
         ("batch = 256", "batsch = 256", &["batsch"]),
         ("[node]", "[nodes]", &["nodes"]),
-        ("version = 18", "version = 1", &["version", "is 1", "speaks versions 15 to 18"]),
+        ("version = 18", "version = 1", &["version", "is 1", "speaks versions 15 and 18"]),
         ("batch = 256", "batch = 0", &["batch", "between 1 and"]),
         ("batch = 256", "batch = many", &["line "]),
         ("batch = 256", "batch = \"256\"", &["line ", "batch"]),
@@ -431,9 +431,9 @@ fn a_damaged_ledger_is_named_with_the_place_and_left_alone() {
     solo.train();
     let path = solo.file("ledger.log");
     let whole = fs::read(&path).unwrap();
-    for at in [48, 56, 70, whole.len() / 2, whole.len() - 1] {
+    for offset in [48, 56, 70, whole.len() / 2, whole.len() - 1] {
         let mut flipped = whole.clone();
-        flipped[at] ^= 0x40;
+        flipped[offset] ^= 0x40;
         fs::write(&path, flipped).unwrap();
         solo.refused(&[], 1, &["ledger.log", "damaged at byte", "restore the file"]);
     }

@@ -20,7 +20,7 @@ use rumormill::data::{Dataset, Raw, Scaling, Values, digits};
 use rumormill::direction::{Direction, Frames, PAGE_SLOTS, Page, different_slots};
 use rumormill::id::{NodeId, Round, RunId, Slot};
 use rumormill::lb8;
-use rumormill::learner::{Learner, Task, slopes_along};
+use rumormill::learner::{Directions, Learner, Task, slopes_along};
 use rumormill::manifest::{LocalSteps, Manifest};
 use rumormill::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::params::{End, State, TensorSpec, Update, coefficient};
@@ -72,13 +72,13 @@ fn group(title: &str, unit: &str, mut kernels: Vec<Kernel<'_>>) {
     let longest = kernels.iter_mut().map(|(_, _, kernel)| seconds(kernel)).fold(0.0, f64::max);
     let repetitions = ((20.0 / longest) as usize).clamp(5, REPETITIONS);
     for _ in 0..repetitions {
-        for (at, (_, units, kernel)) in kernels.iter_mut().enumerate() {
-            let all = f64::from(calls[at]) * *units;
+        for (index, (_, units, kernel)) in kernels.iter_mut().enumerate() {
+            let all = f64::from(calls[index]) * *units;
             let before = processor_ns();
             let start = Instant::now();
-            (0..calls[at]).for_each(|_| kernel());
-            times[at].push(start.elapsed().as_secs_f64() * 1e9 / all);
-            processor[at] += (processor_ns() - before) / (all * repetitions as f64);
+            (0..calls[index]).for_each(|_| kernel());
+            times[index].push(start.elapsed().as_secs_f64() * 1e9 / all);
+            processor[index] += (processor_ns() - before) / (all * repetitions as f64);
         }
     }
     println!("\n{title}, {repetitions} repetitions");
@@ -273,7 +273,7 @@ fn local_steps(title: &str, objective: Arc<dyn Objective>, population: usize) {
     let (node, gradient) = (NodeId([2; 32]), Gradient::Backprop);
     let path = Some(LocalPath { steps: STEPS, rate: 1e-6 });
     let slots = (0..manifest.slots_per_round).map(Slot).collect();
-    let walk = Walk { round: Round(0), slots, of: node, rows: gradient, gradient, path };
+    let walk = Walk { round: Round(0), slots, owner: node, rows: gradient, gradient, path };
     let (state, own) = (base.clone(), Arc::clone(&objective));
     let task = Task { objective, rows: None, population, base, threads: 1 };
     let mut learner = Learner::new(task, &manifest);
@@ -314,7 +314,7 @@ fn gradient(title: &str, objective: &dyn Objective, rows: usize) {
     let [mut first, mut second, mut third, mut fourth] =
         std::array::from_fn(|_| Scratch::default());
     let measure = |slots: &[Slot], gradient: Gradient, rows: &[u32], scratch: &mut Scratch| {
-        let along = (&frames, Round(0), slots);
+        let along = Directions { frames: &frames, round: Round(0), slots };
         black_box(slopes_along(objective, &state, along, gradient, rows, scratch));
     };
     let kernels: Vec<Kernel<'_>> = vec![

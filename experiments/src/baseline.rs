@@ -1,14 +1,16 @@
 //! Baselines without links, for the theory's event counts: Nesterov's method and synchronous D-SGD.
 
-use crate::learning_curve::{LearningCurve, Plan};
-use crate::problem::Objective;
+use crate::event::Effort;
+use crate::learning_curve::{LearningCurve, Looks};
+use crate::problem::Problem;
+use rumormill_rivals::model::Curvature;
 
 /// Minimizes the mean of all `f_i` by Nesterov's method for strongly convex functions.
 ///
 /// Stops when the gradient is at most `precision`, or after `steps` steps.
 pub fn minimizer(
-    problem: &impl Objective,
-    (mu, smoothness): (f64, f64),
+    problem: &impl Problem,
+    Curvature { mu, smoothness }: Curvature,
     precision: f64,
     steps: usize,
 ) -> Vec<f64> {
@@ -46,11 +48,11 @@ pub fn minimizer(
 ///
 /// A round takes one unit of time, one gradient per node and one exchange per edge.
 pub fn synchronous(
-    problem: &impl Objective,
+    problem: &impl Problem,
     edges: &[(usize, usize)],
     step: &dyn Fn(f64) -> f64,
     start: &[Vec<f64>],
-    plan: &Plan,
+    plan: &Looks,
     loss: &mut dyn FnMut(&[f64]) -> f64,
 ) -> LearningCurve {
     let mut degree = vec![0u32; start.len()];
@@ -67,7 +69,7 @@ pub fn synchronous(
     loop {
         if time >= due {
             let nodes = x.iter().map(Vec::as_slice);
-            if !course.look(plan, (time, gradients, exchanges), nodes, loss) {
+            if !course.look(plan, Effort { time, gradients, edges: exchanges }, nodes, loss) {
                 return course;
             }
             due = plan.next(time);
@@ -110,7 +112,7 @@ mod tests {
     fn a_round_on_two_nodes_by_hand() {
         let rows = vec![vec![vec![1.0]]; 2];
         let problem = LeastSquares::new(&rows, &[vec![0.0], vec![4.0]]);
-        let plan = Plan { goal: 0.0, time_max: 1.0, every: 1.0, share: 0.0 };
+        let plan = Looks { goal: 0.0, time_max: 1.0, every: 1.0, share: 0.0 };
         let start = [vec![1.0], vec![3.0]];
         let mut seen = Vec::new();
         let mut loss = |x: &[f64]| {

@@ -1,4 +1,4 @@
-//! Runs [`Member`]s over simulated links: queues, delays, losses, slow machines, crashes and partitions.
+//! Runs [`Rival`]s over simulated links: queues, delays, losses, slow machines, crashes and partitions.
 //!
 //! There is only model time. The same seed gives the same run. The caller computes gradients, and the driver decides when
 //! they are ready: a node computes one at a time, at its own speed.
@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rumormill::id::NodeId;
 use rumormill::time::Time;
-use rumormill_rivals::peer::{Input, Output};
+use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
 use crate::link::{Agenda, LinkModel, Links};
-use crate::method::Member;
+use crate::method::Rival;
 use crate::simulation::Action;
 
 /// Computes the gradient of a node at a point and time.
@@ -19,15 +19,15 @@ pub type GradientOf<'a> = &'a mut dyn FnMut(usize, &[f64], Time) -> Vec<f64>;
 /// Shortest time until a node that waits is woken again.
 const WAIT: Time = Time::from_millis(1);
 
-enum Happening {
+enum DriverEvent {
     Wake(usize),
     Deliver { to: usize, from: usize, bytes: Vec<u8> },
     Computed { node: usize, gradient: Vec<f64> },
     Action(Action),
 }
 
-struct Node {
-    member: Box<dyn Member>,
+struct RivalNode {
+    member: Box<dyn Rival>,
     /// Time of a forward pass of a quarter of a minibatch.
     pass_time: Time,
     is_up: bool,
@@ -38,14 +38,14 @@ struct Node {
 
 /// A network of members.
 pub struct Driver {
-    nodes: Vec<Node>,
+    nodes: Vec<RivalNode>,
     ids: Vec<NodeId>,
     numbers: BTreeMap<NodeId, usize>,
     edges: Vec<(usize, usize)>,
     /// The links, with the bytes sent so far.
     pub links: Links,
     cuts: Vec<BTreeSet<usize>>,
-    agenda: Agenda<Happening>,
+    agenda: Agenda<DriverEvent>,
     now: Time,
     /// Number of gradients that all nodes have asked for.
     pub gradients: u64,
@@ -55,13 +55,13 @@ impl Driver {
     /// A network of nodes that are down. Each comes with its identity and the time of a forward pass of a quarter of a
     /// minibatch. [`Action::Start`] starts a node.
     pub fn new(
-        nodes: Vec<(NodeId, Time, Box<dyn Member>)>,
+        nodes: Vec<(NodeId, Time, Box<dyn Rival>)>,
         edges: Vec<(usize, usize)>,
         link: LinkModel,
         seed: u64,
     ) -> Driver {
         let ids: Vec<NodeId> = nodes.iter().map(|(id, ..)| *id).collect();
-        let nodes = nodes.into_iter().map(|(_, pass_time, member)| Node {
+        let nodes = nodes.into_iter().map(|(_, pass_time, member)| RivalNode {
             member,
             pass_time,
             is_up: false,
@@ -82,42 +82,42 @@ impl Driver {
     }
 
     /// Plans an action. A node that leaves is down, and keeps its state.
-    pub fn at(&mut self, at: Time, action: Action) {
-        self.agenda.push(at, Happening::Action(action));
+    pub fn plan(&mut self, time: Time, action: Action) {
+        self.agenda.push(time, DriverEvent::Action(action));
     }
 
     /// A node, if it is up.
-    pub fn member(&self, node: usize) -> Option<&dyn Member> {
+    pub fn member(&self, node: usize) -> Option<&dyn Rival> {
         let node = &self.nodes[node];
         node.is_up.then_some(&*node.member)
     }
 
     /// Runs until a time.
     pub fn run(&mut self, limit: Time, gradient_of: GradientOf<'_>) {
-        while let Some((at, happening)) = self.agenda.pop(limit) {
-            self.now = at;
+        while let Some((time, happening)) = self.agenda.pop(limit) {
+            self.now = time;
             match happening {
-                Happening::Wake(node) => {
-                    if self.nodes[node].wake_at == Some(at) {
+                DriverEvent::Wake(node) => {
+                    if self.nodes[node].wake_at == Some(time) {
                         self.nodes[node].wake_at = None;
-                        self.handle(node, Input::Wake, gradient_of);
+                        self.handle(node, PeerInput::Wake, gradient_of);
                     }
                 }
-                Happening::Deliver { to, from, bytes } => {
+                DriverEvent::Deliver { to, from, bytes } => {
                     let from = self.ids[from];
-                    self.handle(to, Input::Frame { from, bytes }, gradient_of);
+                    self.handle(to, PeerInput::Frame { from, bytes }, gradient_of);
                 }
-                Happening::Computed { node, gradient } => match self.nodes[node].is_up {
-                    true => self.handle(node, Input::Gradient(gradient), gradient_of),
+                DriverEvent::Computed { node, gradient } => match self.nodes[node].is_up {
+                    true => self.handle(node, PeerInput::Gradient(gradient), gradient_of),
                     false => self.nodes[node].held = Some(gradient),
                 },
-                Happening::Action(action) => self.act(action, gradient_of),
+                DriverEvent::Action(action) => self.act(action, gradient_of),
             }
         }
     }
 
     /// Gives an input to a node that is up, and carries out its outputs.
-    fn handle(&mut self, node: usize, input: Input, gradient_of: GradientOf<'_>) {
+    fn handle(&mut self, node: usize, input: PeerInput, gradient_of: GradientOf<'_>) {
         if !self.nodes[node].is_up {
             return;
         }
@@ -125,31 +125,31 @@ impl Driver {
         self.nodes[node].member.handle(input, self.now, &mut outputs);
         for output in outputs {
             match output {
-                Output::Send { to, bytes } => {
+                PeerOutput::Send { to, bytes } => {
                     let to = self.numbers[&to];
                     let open = self.carries(node, to) && self.nodes[to].is_up;
-                    let sent = self.links.send((node, to), bytes.len(), self.now, open);
+                    let sent = self.links.send(node, to, bytes.len(), self.now, open);
                     if let Some((arrival, _)) = sent {
-                        self.agenda.push(arrival, Happening::Deliver { to, from: node, bytes });
+                        self.agenda.push(arrival, DriverEvent::Deliver { to, from: node, bytes });
                     }
                 }
-                Output::Gradient { x, .. } => {
+                PeerOutput::Gradient { x, .. } => {
                     self.gradients += 1;
                     let gradient = gradient_of(node, &x, self.now);
-                    let at = &self.nodes[node];
-                    let ready = self.now + Time(at.pass_time.0 * at.member.passes());
-                    self.agenda.push(ready, Happening::Computed { node, gradient });
+                    let host = &self.nodes[node];
+                    let ready = self.now + Time(host.pass_time.0 * host.member.passes());
+                    self.agenda.push(ready, DriverEvent::Computed { node, gradient });
                 }
-                Output::Misbehaved { .. } | Output::Event(_) => {}
+                PeerOutput::Misbehaved { .. } | PeerOutput::Event(_) => {}
             }
         }
-        let at = &mut self.nodes[node];
-        if let Some(deadline) = at.member.deadline() {
+        let host = &mut self.nodes[node];
+        if let Some(deadline) = host.member.deadline() {
             // A deadline that has passed means that the node waits for something else.
             let deadline = if deadline > self.now { deadline } else { self.now + WAIT };
-            if at.wake_at.is_none_or(|wake_at| wake_at <= self.now || deadline < wake_at) {
-                at.wake_at = Some(deadline);
-                self.agenda.push(deadline, Happening::Wake(node));
+            if host.wake_at.is_none_or(|wake_at| wake_at <= self.now || deadline < wake_at) {
+                host.wake_at = Some(deadline);
+                self.agenda.push(deadline, DriverEvent::Wake(node));
             }
         }
     }
@@ -177,19 +177,19 @@ impl Driver {
             Action::Copy(_) | Action::UseCopy(_) => {}
         }
         if let Some(node) = started {
-            self.handle(node, Input::Wake, gradient_of);
+            self.handle(node, PeerInput::Wake, gradient_of);
             if let Some(gradient) = self.nodes[node].held.take() {
-                self.handle(node, Input::Gradient(gradient), gradient_of);
+                self.handle(node, PeerInput::Gradient(gradient), gradient_of);
             }
         }
         let after = self.open();
         for &(a, b) in before.difference(&after) {
-            self.handle(a, Input::Disconnected(self.ids[b]), gradient_of);
-            self.handle(b, Input::Disconnected(self.ids[a]), gradient_of);
+            self.handle(a, PeerInput::Disconnected(self.ids[b]), gradient_of);
+            self.handle(b, PeerInput::Disconnected(self.ids[a]), gradient_of);
         }
         for &(a, b) in after.difference(&before) {
-            self.handle(a, Input::Connected(self.ids[b]), gradient_of);
-            self.handle(b, Input::Connected(self.ids[a]), gradient_of);
+            self.handle(a, PeerInput::Connected(self.ids[b]), gradient_of);
+            self.handle(b, PeerInput::Connected(self.ids[a]), gradient_of);
         }
     }
 

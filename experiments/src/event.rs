@@ -12,7 +12,7 @@ use crate::problem::uniform;
 
 /// The clock that fired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum Firing {
     /// The gradient clock of a node.
     Gradient(usize),
     /// The clock of an edge, by its position in the graph.
@@ -52,7 +52,7 @@ impl Clocks {
     }
 
     /// The time of the next event, and the event.
-    pub fn next_event(&mut self) -> (Time, Event) {
+    pub fn next_event(&mut self) -> (Time, Firing) {
         let edge_total = self.edge_sums.last().copied().unwrap_or(0.0);
         let gradient_total = self.gradient_rate * self.nodes as f64;
         let total = gradient_total + edge_total;
@@ -61,18 +61,18 @@ impl Clocks {
         let mark = uniform(&mut self.rng) * total;
         let event = if mark < gradient_total {
             let node = (mark / self.gradient_rate) as usize;
-            Event::Gradient(node.min(self.nodes - 1))
+            Firing::Gradient(node.min(self.nodes - 1))
         } else {
             let mark = mark - gradient_total;
             let edge = self.edge_sums.partition_point(|&sum| sum <= mark);
-            Event::Edge(edge.min(self.edge_sums.len() - 1))
+            Firing::Edge(edge.min(self.edge_sums.len() - 1))
         };
         (self.time, event)
     }
 }
 
 /// A network of nodes that run one algorithm.
-pub trait Network {
+pub trait Clocked {
     /// The gradient clock of a node fired.
     fn on_gradient(&mut self, time: Time, node: usize);
     /// The clock of an edge fired.
@@ -85,7 +85,7 @@ pub trait Network {
 
 /// Counts at the moment an error was first reached.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Mark {
+pub struct Effort {
     /// Gradient events so far.
     pub gradients: u64,
     /// Edge events so far.
@@ -96,7 +96,7 @@ pub struct Mark {
 
 /// How a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum Finish {
     /// Every goal was reached.
     Reached,
     /// Time ran out first.
@@ -110,31 +110,31 @@ pub const DIVERGED: f64 = 1e6;
 
 /// The result of a run.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct Descent {
     /// One entry per goal, in the order of the goals; `None` when not reached.
-    pub marks: Vec<Option<Mark>>,
+    pub marks: Vec<Option<Effort>>,
     /// How it ended.
-    pub end: End,
+    pub end: Finish,
     /// The counts at the end.
-    pub last: Mark,
+    pub last: Effort,
     /// The error at the end; finite unless the run diverged.
     pub error: f64,
     /// (time, gradients, edges, error) at about equal spans of time.
-    pub trace: Vec<(Mark, f64)>,
+    pub trace: Vec<(Effort, f64)>,
 }
 
 /// Runs until the last of the falling `goals` is reached, the run diverges, or `time_max` units have passed.
 ///
 /// The error is checked after every event. The trace gets about `TRACE_POINTS` entries.
 pub fn run(
-    network: &mut impl Network,
+    network: &mut impl Clocked,
     clocks: &mut Clocks,
     goals: &[f64],
     time_max: f64,
-) -> Outcome {
+) -> Descent {
     let start = network.error();
-    let mut now = Mark { gradients: 0, edges: 0, time: 0.0 };
-    let mut marks: Vec<Option<Mark>> = vec![None; goals.len()];
+    let mut now = Effort { gradients: 0, edges: 0, time: 0.0 };
+    let mut marks: Vec<Option<Effort>> = vec![None; goals.len()];
     let mut trace = vec![(now, start)];
     let mut reached = 0;
     loop {
@@ -142,14 +142,14 @@ pub fn run(
         now.time = time.as_secs_f64();
         if now.time > time_max {
             let error = network.error();
-            return Outcome { marks, end: End::OutOfTime, last: now, error, trace };
+            return Descent { marks, end: Finish::OutOfTime, last: now, error, trace };
         }
         match event {
-            Event::Gradient(node) => {
+            Firing::Gradient(node) => {
                 network.on_gradient(time, node);
                 now.gradients += 1;
             }
-            Event::Edge(edge) => {
+            Firing::Edge(edge) => {
                 network.on_edge(time, edge);
                 now.edges += 1;
             }
@@ -159,7 +159,7 @@ pub fn run(
             trace.push((now, error));
         }
         if error.is_nan() || error > start * DIVERGED {
-            return Outcome { marks, end: End::Diverged, last: now, error, trace };
+            return Descent { marks, end: Finish::Diverged, last: now, error, trace };
         }
         while reached < goals.len() && error <= goals[reached] {
             marks[reached] = Some(now);
@@ -167,7 +167,7 @@ pub fn run(
         }
         if reached == goals.len() && !goals.is_empty() {
             trace.push((now, error));
-            return Outcome { marks, end: End::Reached, last: now, error, trace };
+            return Descent { marks, end: Finish::Reached, last: now, error, trace };
         }
     }
 }
@@ -202,8 +202,8 @@ mod tests {
             let (time, event) = clocks.next_event();
             end = time.as_secs_f64();
             match event {
-                Event::Gradient(node) => counts[node] += 1,
-                Event::Edge(edge) => counts[3 + edge] += 1,
+                Firing::Gradient(node) => counts[node] += 1,
+                Firing::Edge(edge) => counts[3 + edge] += 1,
             }
         }
         for (count, rate) in counts.iter().zip([2.0, 2.0, 2.0, 0.5, 4.0]) {

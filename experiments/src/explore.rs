@@ -26,7 +26,7 @@ pub struct World {
 
 /// The result of an exploration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct Explored {
     /// Different states.
     pub states: u64,
     /// States in which at least one voter has decided.
@@ -37,7 +37,7 @@ pub struct Found {
 
 /// An honest voter: what it has said, and what it has heard from each other voter.
 #[derive(Clone)]
-struct Node {
+struct HonestVoter {
     decision: Decision<()>,
     said: Vec<(View, Word)>,
     /// Number of words heard from each honest voter.
@@ -68,70 +68,73 @@ impl World {
     }
 
     /// The value that a voter proposes. There is one value per voter; faulty voters may also vote for that of voter 0.
-    fn value(of: u16) -> [u8; 32] {
-        [of as u8 + 1; 32]
+    fn value(voter: u16) -> [u8; 32] {
+        [voter as u8 + 1; 32]
     }
 
     /// Says everything that a voter can say without waiting.
-    fn speak(&self, nodes: &mut [Node], at: usize) {
-        let me = Origin(at as u16);
+    fn speak(&self, nodes: &mut [HonestVoter], speaker: usize) {
+        let me = Origin(speaker as u16);
         loop {
-            let node = &nodes[at];
+            let node = &nodes[speaker];
             let view = node.decision.view();
             let word = match (node.decision.owed(me), node.decision.duty(me)) {
                 (Some((view, digest)), _) => Some((view, Word::Final(digest))),
                 (None, _) if view > self.views => None,
-                (None, Some(Duty::Propose)) => Some((view, Word::Vote(World::value(at as u16)))),
+                (None, Some(Duty::Propose)) => {
+                    Some((view, Word::Vote(World::value(speaker as u16))))
+                }
                 (None, Some(Duty::Carry(digest) | Duty::Judge(digest))) => {
                     Some((view, Word::Vote(digest)))
                 }
                 (None, None) => None,
             };
             let Some(word) = word else { break };
-            World::say(&mut nodes[at], me, word);
+            World::say(&mut nodes[speaker], me, word);
         }
     }
 
-    fn say(node: &mut Node, me: Origin, word: (View, Word)) {
+    fn say(node: &mut HonestVoter, me: Origin, word: (View, Word)) {
         node.decision.remember(word.0, &word.1);
         node.decision.hear(me, ballot(word));
         node.said.push(word);
     }
 
     /// Visits all states that follow from one state.
-    fn next(&self, nodes: &[Node], visit: &mut impl FnMut(Vec<Node>)) {
-        let mut step = |at: usize, change: &mut dyn FnMut(&mut Vec<Node>)| {
+    fn next(&self, nodes: &[HonestVoter], visit: &mut impl FnMut(Vec<HonestVoter>)) {
+        let mut step = |node: usize, change: &mut dyn FnMut(&mut Vec<HonestVoter>)| {
             let mut next = nodes.to_vec();
             change(&mut next);
-            self.speak(&mut next, at);
+            self.speak(&mut next, node);
             visit(next);
         };
         let crashed = nodes.iter().filter(|node| node.has_crashed).count();
-        for (at, node) in nodes.iter().enumerate() {
+        for (index, node) in nodes.iter().enumerate() {
             if node.decision.decided().is_some() {
                 continue;
             }
-            let me = Origin(at as u16);
+            let me = Origin(index as u16);
             let view = node.decision.view();
             if view <= self.views && node.decision.may_skip(me) {
-                step(at, &mut |next| World::say(&mut next[at], me, (view, Word::Skip)));
+                step(index, &mut |next| World::say(&mut next[index], me, (view, Word::Skip)));
             }
             if !node.has_crashed && crashed < usize::from(self.crashes) {
-                step(at, &mut |next| {
-                    let said = next[at].said.clone();
-                    next[at].decision = self.decision();
+                step(index, &mut |next| {
+                    let said = next[index].said.clone();
+                    next[index].decision = self.decision();
                     for word in said {
-                        next[at].decision.remember(word.0, &word.1);
-                        next[at].decision.hear(me, ballot(word));
+                        next[index].decision.remember(word.0, &word.1);
+                        next[index].decision.hear(me, ballot(word));
                     }
-                    next[at].heard.fill(0);
-                    next[at].lies.clear();
-                    next[at].has_crashed = true;
+                    next[index].heard.fill(0);
+                    next[index].lies.clear();
+                    next[index].has_crashed = true;
                 });
             }
             for liar in self.honest()..self.voters {
                 let values = [World::value(liar), World::value(0)];
-                let words = values.iter().flat_map(|&of| [Word::Vote(of), Word::Final(of)]);
+                let words =
+                    values.iter().flat_map(|&voter| [Word::Vote(voter), Word::Final(voter)]);
                 for word in words.chain([Word::Skip]) {
                     for view in 1..=self.views {
                         let lie = (liar, view, word);
@@ -141,25 +144,25 @@ impl World {
                         if last.is_some_and(|last| *last >= lie) {
                             continue;
                         }
-                        step(at, &mut |next| {
-                            next[at].lies.push(lie);
-                            next[at].decision.hear(Origin(liar), ballot((view, word)));
+                        step(index, &mut |next| {
+                            next[index].lies.push(lie);
+                            next[index].decision.hear(Origin(liar), ballot((view, word)));
                         });
                     }
                 }
             }
             // These steps come last, so that they are followed first.
-            for other in (0..nodes.len()).filter(|&other| other != at) {
+            for other in (0..nodes.len()).filter(|&other| other != index) {
                 let Some(&word) = nodes[other].said.get(node.heard[other]) else { continue };
-                step(at, &mut |next| {
-                    next[at].heard[other] += 1;
-                    next[at].decision.hear(Origin(other as u16), ballot(word));
+                step(index, &mut |next| {
+                    next[index].heard[other] += 1;
+                    next[index].decision.hear(Origin(other as u16), ballot(word));
                 });
             }
         }
     }
 
-    fn key(nodes: &[Node]) -> u128 {
+    fn key(nodes: &[HonestVoter]) -> u128 {
         let mut hasher = blake3::Hasher::new();
         let mut bytes = Vec::with_capacity(256);
         let word = |bytes: &mut Vec<u8>, view: View, word: &Word| {
@@ -171,12 +174,12 @@ impl World {
             bytes.extend([view as u8, kind, value]);
         };
         for node in nodes {
-            node.said.iter().for_each(|(view, of)| word(&mut bytes, *view, of));
+            node.said.iter().for_each(|(view, spoken)| word(&mut bytes, *view, spoken));
             bytes.push(255);
             bytes.extend(node.heard.iter().map(|&heard| heard as u8));
-            for (liar, view, of) in &node.lies {
+            for (liar, view, spoken) in &node.lies {
                 bytes.push(*liar as u8);
-                word(&mut bytes, *view, of);
+                word(&mut bytes, *view, spoken);
             }
             bytes.extend([255, u8::from(node.has_crashed)]);
         }
@@ -189,17 +192,17 @@ impl World {
     ///
     /// # Errors
     /// If two honest voters decided differently: all that they said.
-    pub fn explore(&self, limit: Duration) -> Result<Found, String> {
-        let node = || Node {
+    pub fn explore(&self, limit: Duration) -> Result<Explored, String> {
+        let node = || HonestVoter {
             decision: self.decision(),
             said: Vec::new(),
             heard: vec![0; usize::from(self.honest())],
             lies: Vec::new(),
             has_crashed: false,
         };
-        let mut first: Vec<Node> = (0..self.honest()).map(|_| node()).collect();
-        (0..first.len()).for_each(|at| self.speak(&mut first, at));
-        let (began, mut found) = (Instant::now(), Found::default());
+        let mut first: Vec<HonestVoter> = (0..self.honest()).map(|_| node()).collect();
+        (0..first.len()).for_each(|node| self.speak(&mut first, node));
+        let (began, mut found) = (Instant::now(), Explored::default());
         let (mut seen, mut open) = (HashSet::from([World::key(&first)]), vec![first]);
         while let Some(nodes) = open.pop() {
             found.states += 1;
@@ -218,7 +221,7 @@ impl World {
                 }
             });
         }
-        Ok(Found { is_all: true, ..found })
+        Ok(Explored { is_all: true, ..found })
     }
 }
 

@@ -55,7 +55,7 @@ impl Curve {
 }
 
 /// The curves of one condition.
-pub(crate) struct Row {
+pub(crate) struct Condition {
     pub(crate) title: String,
     pub(crate) curves: Vec<Curve>,
 }
@@ -65,7 +65,7 @@ pub(crate) struct Row {
 ///
 /// # Errors
 /// If the drawing library fails.
-pub(crate) fn draw(axes: [&str; 2], measure: &str, rows: &[Row]) -> Result<String> {
+pub(crate) fn draw(axes: [&str; 2], measure: &str, rows: &[Condition]) -> Result<String> {
     let mut svg = String::new();
     let size = (2 * PANEL.0, rows.len().max(1) as u32 * (PANEL.1 + HEAD));
     let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
@@ -79,14 +79,14 @@ fn draw_on(
     root: &DrawingArea<SVGBackend<'_>, Shift>,
     axes: [&str; 2],
     measure: &str,
-    rows: &[Row],
+    rows: &[Condition],
 ) -> Drawn {
     root.fill(&WHITE)?;
     for (area, row) in root.split_evenly((rows.len().max(1), 1)).iter().zip(rows) {
         let (head, body) = area.split_vertically(HEAD);
         head.draw(&Text::new(row.title.clone(), (16, 12), ("sans-serif", 18).into_font()))?;
         for (column, panel) in body.split_evenly((1, 2)).iter().enumerate() {
-            draw_panel(root, panel, (axes[column], measure), column, &row.curves)?;
+            draw_panel(root, panel, axes[column], measure, column, &row.curves)?;
         }
     }
     root.present()?;
@@ -96,7 +96,8 @@ fn draw_on(
 fn draw_panel(
     root: &DrawingArea<SVGBackend<'_>, Shift>,
     panel: &DrawingArea<SVGBackend<'_>, Shift>,
-    (x_title, y_title): (&str, &str),
+    x_title: &str,
+    y_title: &str,
     column: usize,
     curves: &[Curve],
 ) -> Drawn {
@@ -159,16 +160,16 @@ fn draw_panel(
 /// Moves heights apart, so that labels do not overlap, and keeps them above `bottom`.
 fn spaced(heights: Vec<i32>, bottom: i32) -> Vec<i32> {
     let mut order: Vec<usize> = (0..heights.len()).collect();
-    order.sort_by_key(|&at| heights[at]);
+    order.sort_by_key(|&index| heights[index]);
     let mut placed = heights;
     for pair in 1..order.len() {
         let least = placed[order[pair - 1]] + LABEL_HEIGHT;
         placed[order[pair]] = placed[order[pair]].max(least);
     }
     let mut most = bottom;
-    for &at in order.iter().rev() {
-        placed[at] = placed[at].min(most);
-        most = placed[at] - LABEL_HEIGHT;
+    for &index in order.iter().rev() {
+        placed[index] = placed[index].min(most);
+        most = placed[index] - LABEL_HEIGHT;
     }
     placed
 }
@@ -190,7 +191,7 @@ mod tests {
             curve("first", vec![[0.0, 0.0, 0.1], [3e6, 1.0, f64::NAN], [4e6, 2.0, 0.9]]),
             curve("silent", vec![[0.0, 0.0, 0.1], [0.0, 2.0, 0.1]]),
         ];
-        let row = Row { title: "title".into(), curves };
+        let row = Condition { title: "title".into(), curves };
         let svg = draw(["bytes", "seconds"], "accuracy", &[row]).unwrap();
         assert!(svg.starts_with("<svg") && !svg.contains("NaN"));
         assert_eq!((svg.matches("first").count(), svg.matches("silent").count()), (2, 1));

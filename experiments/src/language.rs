@@ -9,7 +9,7 @@ use rumormill::data::Dataset;
 use rumormill::data::source::Content;
 use rumormill::direction::{Frames, PAGE_SLOTS, Page};
 use rumormill::id::{NodeId, Round, RunId, Slot};
-use rumormill::learner::slopes_along;
+use rumormill::learner::{Directions, slopes_along};
 use rumormill::objective::device::Device;
 use rumormill::objective::language::LanguageTask;
 use rumormill::objective::{ModelSpec, Objective, Scratch};
@@ -22,7 +22,7 @@ use crate::data::{load, look};
 
 /// Arguments of `language`.
 #[derive(Args)]
-pub struct LanguageArgs {
+pub struct TimingArgs {
     /// Model folder, .gguf file, or a .bin file of llama2.c.
     #[arg(long)]
     weights: PathBuf,
@@ -47,7 +47,7 @@ pub struct LanguageArgs {
 ///
 /// # Errors
 /// If the model or the data cannot be loaded.
-pub fn run(args: &LanguageArgs) -> Result<bool> {
+pub fn run(args: &TimingArgs) -> Result<bool> {
     let content = match &args.model {
         ModelSpec::Language(spec) if spec.task == LanguageTask::Chat => {
             Content::Conversations { needs_answer: true }
@@ -90,7 +90,7 @@ const PARTS: [&str; 3] = [
     "update of the model",
 ];
 
-fn time(args: &LanguageArgs, model: &LanguageModel, state: &mut State, rows: usize) {
+fn time(args: &TimingArgs, model: &LanguageModel, state: &mut State, rows: usize) {
     let run = RunId([1; 32]);
     let mut scratch = Scratch::default();
     let mut batch = vec![0; args.batch as usize];
@@ -105,7 +105,7 @@ fn time(args: &LanguageArgs, model: &LanguageModel, state: &mut State, rows: usi
         if model.is_differentiable() {
             let began = Instant::now();
             let frames = Frames { draws: run, pages: 1 };
-            let along = (&frames, number, &slots[..]);
+            let along = Directions { frames: &frames, round: number, slots: &slots[..] };
             slopes_along(model, state, along, Gradient::Backprop, &batch, &mut scratch);
             took[0] = began.elapsed().as_secs_f64();
         }

@@ -2,11 +2,11 @@
 //!
 //! For problems on which a look (a measurement of all nodes) costs more than an event.
 
-use crate::event::{Clocks, Event, Network};
+use crate::event::{Clocked, Clocks, Effort, Firing};
 
 /// The state of a network at one moment.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Point {
+pub struct CurvePoint {
     /// Units of model time, or rounds.
     pub time: f64,
     /// Gradients of all nodes so far.
@@ -21,7 +21,7 @@ pub struct Point {
 
 /// When the network is measured, and when the course ends.
 #[derive(Clone, Copy, Debug)]
-pub struct Plan {
+pub struct Looks {
     /// The course ends when the loss of the worst node is at most this.
     pub goal: f64,
     /// The course ends after this many units of time at the latest.
@@ -36,28 +36,28 @@ pub struct Plan {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LearningCurve {
     /// The looks taken, in order.
-    pub points: Vec<Point>,
+    pub points: Vec<CurvePoint>,
 }
 
 impl LearningCurve {
     /// The first look at which a value was at the goal. `of` picks the value: the worst node's or the mean's.
-    pub fn reached(&self, goal: f64, of: impl Fn(&Point) -> f64) -> Option<&Point> {
-        self.points.iter().find(|point| of(point) <= goal)
+    pub fn reached(&self, goal: f64, error: impl Fn(&CurvePoint) -> f64) -> Option<&CurvePoint> {
+        self.points.iter().find(|point| error(point) <= goal)
     }
 
     /// The last look.
     ///
     /// # Panics
     /// If there is none.
-    pub fn last(&self) -> &Point {
+    pub fn last(&self) -> &CurvePoint {
         self.points.last().expect("a course has a look at the start")
     }
 
     /// Measures the nodes and adds a point. Returns whether the course goes on.
     pub fn look<'a>(
         &mut self,
-        plan: &Plan,
-        (time, gradients, edges): (f64, u64, u64),
+        plan: &Looks,
+        Effort { time, gradients, edges }: Effort,
         nodes: impl Iterator<Item = &'a [f64]> + Clone,
         loss: &mut dyn FnMut(&[f64]) -> f64,
     ) -> bool {
@@ -71,13 +71,13 @@ impl LearningCurve {
         }
         center.iter_mut().for_each(|sum| *sum /= count);
         let mean = loss(&center);
-        self.points.push(Point { time, gradients, edges, mean, worst });
+        self.points.push(CurvePoint { time, gradients, edges, mean, worst });
         // `fold` with `max` drops NaN, but the mean shows it.
         worst > plan.goal && mean.is_finite() && worst.is_finite() && time < plan.time_max
     }
 }
 
-impl Plan {
+impl Looks {
     /// The time of the next look.
     pub fn next(&self, time: f64) -> f64 {
         time + self.every.max(self.share * time)
@@ -86,10 +86,10 @@ impl Plan {
 
 /// Runs a network of `nodes` nodes by its clocks until the plan ends. `loss` measures parameters.
 pub fn follow(
-    network: &mut impl Network,
+    network: &mut impl Clocked,
     nodes: usize,
     clocks: &mut Clocks,
-    plan: &Plan,
+    plan: &Looks,
     loss: &mut dyn FnMut(&[f64]) -> f64,
 ) -> LearningCurve {
     let mut course = LearningCurve::default();
@@ -100,17 +100,17 @@ pub fn follow(
         let now = time.as_secs_f64();
         if now >= due {
             let xs = (0..nodes).map(|node| network.x(node));
-            if !course.look(plan, (now, gradients, edges), xs, loss) {
+            if !course.look(plan, Effort { time: now, gradients, edges }, xs, loss) {
                 return course;
             }
             due = plan.next(now);
         }
         match event {
-            Event::Gradient(node) => {
+            Firing::Gradient(node) => {
                 network.on_gradient(time, node);
                 gradients += 1;
             }
-            Event::Edge(edge) => {
+            Firing::Edge(edge) => {
                 network.on_edge(time, edge);
                 edges += 1;
             }

@@ -111,7 +111,8 @@ impl Links {
     /// `open` says whether the link carries anything.
     pub fn send(
         &mut self,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         len: usize,
         now: Time,
         open: bool,
@@ -159,14 +160,14 @@ pub struct Agenda<T> {
 
 #[derive(Clone, Debug)]
 struct Planned<T> {
-    at: Time,
+    time: Time,
     sequence: u64,
     what: T,
 }
 
 impl<T> PartialEq for Planned<T> {
     fn eq(&self, other: &Planned<T>) -> bool {
-        (self.at, self.sequence) == (other.at, other.sequence)
+        (self.time, self.sequence) == (other.time, other.sequence)
     }
 }
 impl<T> Eq for Planned<T> {}
@@ -177,7 +178,7 @@ impl<T> PartialOrd for Planned<T> {
 }
 impl<T> Ord for Planned<T> {
     fn cmp(&self, other: &Planned<T>) -> Ordering {
-        (other.at, other.sequence).cmp(&(self.at, self.sequence))
+        (other.time, other.sequence).cmp(&(self.time, self.sequence))
     }
 }
 
@@ -189,15 +190,15 @@ impl<T> Default for Agenda<T> {
 
 impl<T> Agenda<T> {
     /// Plans something.
-    pub fn push(&mut self, at: Time, what: T) {
+    pub fn push(&mut self, time: Time, what: T) {
         self.sequence += 1;
-        self.queue.push(Planned { at, sequence: self.sequence, what });
+        self.queue.push(Planned { time, sequence: self.sequence, what });
     }
 
     /// Takes what happens next, unless it happens after `limit`.
     pub fn pop(&mut self, limit: Time) -> Option<(Time, T)> {
-        self.queue.peek().filter(|next| next.at <= limit)?;
-        self.queue.pop().map(|next| (next.at, next.what))
+        self.queue.peek().filter(|next| next.time <= limit)?;
+        self.queue.pop().map(|next| (next.time, next.what))
     }
 
     /// All that is planned, in no order.
@@ -223,7 +224,7 @@ mod tests {
     fn frames_wait_for_the_upload_of_their_sender_only() {
         let mut links = Links::new(home(), 1);
         // 125,000 bytes take 0.1 s at 1.25 MB/s, and 20 ms to arrive.
-        let mut arrives = |from, to| links.send((from, to), 125_000, Time::ZERO, true).unwrap().0;
+        let mut arrives = |from, to| links.send(from, to, 125_000, Time::ZERO, true).unwrap().0;
         assert_eq!(arrives(0, 1), Time::from_millis(120));
         assert_eq!(arrives(0, 2), Time::from_millis(220));
         assert_eq!(arrives(3, 1), Time::from_millis(120));
@@ -242,8 +243,8 @@ mod tests {
     #[test]
     fn what_is_planned_for_one_time_happens_in_the_order_of_planning() {
         let mut agenda = Agenda::default();
-        for (at, what) in [(2, 'c'), (1, 'a'), (1, 'b')] {
-            agenda.push(Time(at), what);
+        for (time, what) in [(2, 'c'), (1, 'a'), (1, 'b')] {
+            agenda.push(Time(time), what);
         }
         let order: Vec<char> =
             std::iter::from_fn(|| agenda.pop(Time(1))).map(|next| next.1).collect();

@@ -4,11 +4,11 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
+use rayon::prelude::*;
 
 use rumormill_experiments::attack_table::AttackTable;
 use rumormill_experiments::sim::{self, Usage, plot};
@@ -23,11 +23,11 @@ static ALLOCATOR: rumormill_language::memory::Allocator = rumormill_language::me
 #[command(name = "rumormill-lab", version)]
 struct Arguments {
     #[command(subcommand)]
-    command: Command,
+    command: LabCommand,
 }
 
 #[derive(Subcommand)]
-enum Command {
+enum LabCommand {
     /// Recompute a file of test vectors and print a JSON summary. Exits with 1 if a value differs.
     Vectors {
         /// File of lb8, nna or dadao test vectors.
@@ -44,7 +44,7 @@ enum Command {
         seeds: u64,
         /// Use only this kind of trouble (default: all kinds in turn).
         #[arg(long)]
-        only: Option<soak::Mix>,
+        only: Option<soak::Trouble>,
     },
     /// Go through all schedules of a small decision, each state once. Exits with 1 if two honest voters decide
     /// differently.
@@ -93,7 +93,7 @@ enum Command {
     BenchSim(scale::Scale),
     /// Time the rounds of a node that trains a language model; prints CSV.
     #[cfg(feature = "language")]
-    Language(Box<rumormill_experiments::language::LanguageArgs>),
+    Language(Box<rumormill_experiments::language::TimingArgs>),
     /// Repeat a published or measured result. Prints claim, own number, reference and verdict.
     Reproduce {
         #[command(subcommand)]
@@ -115,42 +115,29 @@ fn main() -> ExitCode {
 }
 
 /// Runs a command. Returns whether the result is as it should be.
-fn run(command: Command) -> Result<bool> {
+fn run(command: LabCommand) -> Result<bool> {
     match command {
-        Command::Vectors { file } => {
+        LabCommand::Vectors { file } => {
             let tally = vectors::check_file(&file)?;
             println!("{}", serde_json::to_string(&tally)?);
             Ok(tally.mismatches == 0)
         }
-        Command::Soak { from, seeds, only } => {
-            let end = from.saturating_add(seeds);
-            let (next, failed) = (AtomicU64::new(from), AtomicU64::new(0));
-            let threads = std::thread::available_parallelism().map_or(1, usize::from);
-            std::thread::scope(|scope| {
-                for _ in 0..threads {
-                    scope.spawn(|| {
-                        loop {
-                            let seed = next.fetch_add(1, Ordering::Relaxed);
-                            if seed >= end {
-                                break;
-                            }
-                            let mix = only.unwrap_or_else(|| soak::Mix::of(seed));
-                            if let Err(problem) = mix.run(seed) {
-                                failed.fetch_add(1, Ordering::Relaxed);
-                                println!("{mix:?}: {problem}");
-                            }
-                        }
-                    });
-                }
-            });
-            let failed = failed.into_inner();
+        LabCommand::Soak { from, seeds, only } => {
+            let fails = |seed: &u64| {
+                let trouble = only.unwrap_or_else(|| soak::Trouble::for_seed(*seed));
+                trouble
+                    .run(*seed)
+                    .inspect_err(|problem| println!("{trouble:?}: {problem}"))
+                    .is_err()
+            };
+            let failed = (from..from.saturating_add(seeds)).par_bridge().filter(fails).count();
             println!("{seeds} seeds, {failed} failed");
             Ok(failed == 0)
         }
-        Command::Explore { voters, faulty, crashes, views, seconds } => {
+        LabCommand::Explore { voters, faulty, crashes, views, seconds } => {
             let world = explore::World { voters, faulty: faulty.min(voters - 1), crashes, views };
             match world.explore(Duration::from_secs(seconds)) {
-                Ok(explore::Found { states, decided, is_all }) => {
+                Ok(explore::Explored { states, decided, is_all }) => {
                     let all = if is_all { "all of them" } else { "time is up" };
                     println!("{states} states ({all}), {decided} with a decision, none with two");
                     Ok(true)
@@ -161,18 +148,18 @@ fn run(command: Command) -> Result<bool> {
                 }
             }
         }
-        Command::Spread { trials } => {
+        LabCommand::Spread { trials } => {
             print!("{}", spread::table(trials)?);
             Ok(true)
         }
-        Command::Sim(args) => sim::run(&args),
-        Command::Sweep(args) => sweep::run(&args),
-        Command::Plot { trace, out } => plot::run(&trace, &out).map(|()| true),
-        Command::AttackTable(table) => table.run(),
-        Command::Compare(args) => compare::run(&args).map(|()| true),
-        Command::BenchSim(scale) => scale.run(),
+        LabCommand::Sim(args) => sim::run(&args),
+        LabCommand::Sweep(args) => sweep::run(&args),
+        LabCommand::Plot { trace, out } => plot::run(&trace, &out).map(|()| true),
+        LabCommand::AttackTable(table) => table.run(),
+        LabCommand::Compare(args) => compare::run(&args).map(|()| true),
+        LabCommand::BenchSim(scale) => scale.run(),
         #[cfg(feature = "language")]
-        Command::Language(args) => rumormill_experiments::language::run(&args),
-        Command::Reproduce { what } => reproduce::run(what),
+        LabCommand::Language(args) => rumormill_experiments::language::run(&args),
+        LabCommand::Reproduce { what } => reproduce::run(what),
     }
 }

@@ -7,11 +7,11 @@ use rumormill::id::{Origin, RunId};
 use rumormill::time::Time;
 use rumormill_rivals::acid;
 use rumormill_rivals::dadao::{self, Constants};
-use rumormill_rivals::onebyte::{self, Link, ScalarCodec, Stream};
+use rumormill_rivals::onebyte::{self, ScalarCodec, Stream, Track};
 
-use crate::event::Network;
+use crate::event::Clocked;
 use crate::graph::Graph;
-use crate::problem::Objective;
+use crate::problem::Problem;
 
 /// One node of an algorithm.
 pub trait Agent {
@@ -34,7 +34,7 @@ pub struct Agents<'a, O, A> {
     scratch: Vec<f64>,
 }
 
-impl<'a, O: Objective, A: Agent> Agents<'a, O, A> {
+impl<'a, O: Problem, A: Agent> Agents<'a, O, A> {
     /// A network at time zero.
     pub fn new(problem: &'a O, graph: &'a Graph, nodes: Vec<A>, optimum: &'a [f64]) -> Self {
         let (squared, scratch) = (vec![0.0; nodes.len()], vec![0.0; problem.dim()]);
@@ -49,7 +49,7 @@ impl<'a, O: Objective, A: Agent> Agents<'a, O, A> {
     }
 }
 
-impl<O: Objective, A: Agent> Network for Agents<'_, O, A> {
+impl<O: Problem, A: Agent> Clocked for Agents<'_, O, A> {
     fn on_gradient(&mut self, time: Time, node: usize) {
         self.nodes[node]
             .step(time, &mut self.scratch, |x, out| self.problem.gradient(node, x, out));
@@ -114,7 +114,7 @@ pub struct OneByte<C> {
     origin: Origin,
     node: onebyte::Node<C>,
     /// For each other node, this end of the edge and the number of exchanges.
-    links: Vec<(Link<C>, u64)>,
+    links: Vec<(Track<C>, u64)>,
     gradients: u64,
     direction: Vec<f64>,
 }
@@ -125,7 +125,7 @@ impl<C: ScalarCodec + Clone> OneByte<C> {
         let mut run = RunId([0; 32]);
         run.0[..8].copy_from_slice(&seed.to_le_bytes());
         let node = |(x, origin): (&Vec<f64>, Origin)| {
-            let links = start.iter().map(|_| (Link::new(x.len(), codec.clone()), 0)).collect();
+            let links = start.iter().map(|_| (Track::new(x.len(), codec.clone()), 0)).collect();
             let node = onebyte::Node::new(constants, x.clone(), codec.clone());
             OneByte { run, origin, node, links, gradients: 0, direction: x.clone() }
         };
@@ -164,15 +164,16 @@ impl<C: ScalarCodec> Agent for OneByte<C> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::{self, Clocks, End};
+    use crate::event::{self, Clocks, Finish};
     use crate::graph::Graph;
     use crate::problem::LeastSquares;
     use rumormill_rivals::dadao::Rates;
+    use rumormill_rivals::model::Curvature;
     use rumormill_rivals::onebyte::TrackedLb8;
     use rumormill_topology::family::Family;
 
     fn constants(problem: &LeastSquares, graph: &Graph, margin: f64) -> Constants {
-        let (mu, smoothness) = problem.curvature();
+        let Curvature { mu, smoothness } = problem.curvature();
         Constants::new(mu, smoothness, Rates { chi: graph.chi(), margin }).unwrap()
     }
 
@@ -205,7 +206,7 @@ mod tests {
         let mut network = Agents::new(&problem, &graph, dense(&constants, &start), &optimum);
         let slow = graph.clone().scaled(0.3 * rate);
         let outcome = event::run(&mut network, &mut Clocks::new(1, &slow, 1.0), &[1e-9], 1e5);
-        assert_eq!(outcome.end, End::Diverged);
+        assert_eq!(outcome.end, Finish::Diverged);
         assert_eq!(outcome.marks, [None]);
     }
 }

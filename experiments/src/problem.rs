@@ -8,10 +8,10 @@ use nalgebra::{DMatrix, DVector};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use rumormill::objective::{Scratch, TableModel};
-use rumormill_rivals::model::VectorModel;
+use rumormill_rivals::model::{Curvature, VectorModel};
 
 /// A sum of per-node objectives.
-pub trait Objective {
+pub trait Problem {
     /// Number of nodes.
     fn nodes(&self) -> usize;
     /// Number of coordinates.
@@ -69,12 +69,12 @@ impl LeastSquares {
     }
 
     /// μ and L: the least strong convexity and the largest smoothness of any node.
-    pub fn curvature(&self) -> (f64, f64) {
-        let mut range = (f64::INFINITY, 0.0f64);
+    pub fn curvature(&self) -> Curvature {
+        let mut range = Curvature::NONE;
         for (hessian, _) in &self.quadratics {
             let hessian = DMatrix::from_row_slice(self.dim, self.dim, hessian);
             let values = hessian.symmetric_eigenvalues();
-            range = (range.0.min(values.min()), range.1.max(values.max()));
+            range = range.including(values.min(), values.max());
         }
         range
     }
@@ -106,7 +106,7 @@ fn quadratic(dim: usize, rows: &[Vec<f64>], targets: &[f64]) -> (Vec<f64>, Vec<f
     (hessian, linear)
 }
 
-impl Objective for LeastSquares {
+impl Problem for LeastSquares {
     fn nodes(&self) -> usize {
         self.quadratics.len()
     }
@@ -134,7 +134,7 @@ pub struct Logistic {
     pub mu: f64,
 }
 
-impl Objective for Logistic {
+impl Problem for Logistic {
     fn nodes(&self) -> usize {
         self.rows.len()
     }
@@ -160,11 +160,11 @@ impl Objective for Logistic {
 impl Logistic {
     /// μ and the usual bound `max(μ, max_i mean|a|²/4)` for L. Like the published program, it leaves the penalty out of
     /// L.
-    pub fn curvature(&self) -> (f64, f64) {
+    pub fn curvature(&self) -> Curvature {
         let bound = |rows: &Vec<Vec<f64>>| {
             rows.iter().flatten().map(|a| a * a).sum::<f64>() / (4.0 * rows.len() as f64)
         };
-        (self.mu, self.rows.iter().map(bound).fold(self.mu, f64::max))
+        Curvature { mu: self.mu, smoothness: self.rows.iter().map(bound).fold(self.mu, f64::max) }
     }
 }
 
@@ -210,11 +210,11 @@ impl<'a> Sharded<'a> {
     }
 
     /// μ and L over all nodes; `None` if the model is not convex.
-    pub fn curvature(&self) -> Option<(f64, f64)> {
-        let mut range = (f64::INFINITY, 0.0f64);
+    pub fn curvature(&self) -> Option<Curvature> {
+        let mut range = Curvature::NONE;
         for (shard, weight) in self.shards.iter().zip(&self.weights) {
-            let (mu, smoothness) = VectorModel::new(self.model).curvature(&[shard])?;
-            range = (range.0.min(weight * mu), range.1.max(weight * smoothness));
+            let Curvature { mu, smoothness } = VectorModel::new(self.model).curvature(&[shard])?;
+            range = range.including(weight * mu, weight * smoothness);
         }
         Some(range)
     }
@@ -225,7 +225,7 @@ impl<'a> Sharded<'a> {
     }
 }
 
-impl Objective for Sharded<'_> {
+impl Problem for Sharded<'_> {
     fn nodes(&self) -> usize {
         self.shards.len()
     }
@@ -280,7 +280,7 @@ mod tests {
             sum.iter_mut().zip(g).for_each(|(sum, g)| *sum += g);
         }
         assert!(sum.iter().all(|s| s.abs() < 1e-9), "{sum:?}");
-        let (mu, l) = problem.curvature();
+        let Curvature { mu, smoothness: l } = problem.curvature();
         assert!(0.0 < mu && mu < l && start.len() == 4);
     }
 
@@ -290,6 +290,6 @@ mod tests {
         let mut out = [0.0];
         problem.gradient(0, &[0.0], &mut out);
         assert_eq!(out, [1.0]);
-        assert_eq!(problem.curvature(), (0.5, 1.0));
+        assert_eq!(problem.curvature(), Curvature { mu: 0.5, smoothness: 1.0 });
     }
 }

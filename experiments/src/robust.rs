@@ -28,7 +28,7 @@ use crate::problem::{below, uniform};
 
 /// The nodes of a run, and how they train.
 #[derive(Clone, Copy, Debug)]
-pub struct Setup {
+pub struct Arena {
     /// Number of all nodes, n.
     pub nodes: usize,
     /// Number of faulty nodes, f.
@@ -47,7 +47,7 @@ pub struct Setup {
 
 /// What the faulty nodes do.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Fault {
+pub enum Threat {
     /// No node is faulty: all n are honest.
     None,
     /// Faulty nodes send the negated mean of what the honest nodes send.
@@ -57,8 +57,8 @@ pub enum Fault {
     /// Moves along the attack's direction. The published search finds the factor against nearest-neighbor averaging on
     /// a full list.
     Searched(Attack),
-    /// Moves along the attack's direction. Under [`Scheme::Selection`] a search finds the factor against the whole
-    /// selection; otherwise as [`Fault::Searched`].
+    /// Moves along the attack's direction. Under [`Defense::Selection`] a search finds the factor against the whole
+    /// selection; otherwise as [`Threat::Searched`].
     Adaptive(Attack),
     /// Moves along the attack's direction by a given factor.
     Fixed(Attack, f64),
@@ -66,8 +66,8 @@ pub enum Fault {
 
 /// How honest nodes combine what they hold.
 #[derive(Clone, Copy)]
-pub enum Scheme<'a> {
-    /// The plain mean over all honest nodes; for [`Fault::None`].
+pub enum Defense<'a> {
+    /// The plain mean over all honest nodes; for [`Threat::None`].
     Average,
     /// Nearest-neighbor averaging of half steps at every node.
     Monna,
@@ -84,7 +84,7 @@ pub enum Scheme<'a> {
 
 /// The results of one run.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct Attacked {
     /// Test accuracy of node 0 in percent after every span.
     pub accuracy: Vec<f64>,
     /// Largest distance of an honest node from the honest mean after every span.
@@ -96,7 +96,7 @@ pub struct Outcome {
 }
 
 /// The data of a run, with a second set of labels for label flipping.
-pub struct Task {
+pub struct ImageTask {
     model: TableModel,
     flipped: TableModel,
     labels: Vec<u16>,
@@ -105,9 +105,9 @@ pub struct Task {
     features: usize,
 }
 
-impl Task {
+impl ImageTask {
     /// The task of training a perceptron on a data set.
-    pub fn new(dataset: Dataset, hidden: &'static [usize]) -> Task {
+    pub fn new(dataset: Dataset, hidden: &'static [usize]) -> ImageTask {
         let (labels, classes) = (dataset.train.labels.clone(), dataset.classes);
         let features = dataset.features;
         let mut flipped = dataset.clone();
@@ -115,7 +115,7 @@ impl Task {
         flipped.train.labels.iter_mut().for_each(|label| *label = last - *label);
         let model = TableModel::mlp(dataset.into(), hidden, 0.0);
         let flipped = TableModel::mlp(flipped.into(), hidden, 0.0);
-        Task { model, flipped, labels, classes, hidden, features }
+        ImageTask { model, flipped, labels, classes, hidden, features }
     }
 
     fn dim(&self) -> usize {
@@ -171,17 +171,17 @@ impl Task {
 /// # Errors
 /// If training diverges or a rule refuses its vectors.
 pub fn run(
-    task: &Task,
-    setup: Setup,
+    task: &ImageTask,
+    setup: Arena,
     seed: u64,
     rounds: usize,
-    fault: Fault,
-    scheme: Scheme<'_>,
+    fault: Threat,
+    scheme: Defense<'_>,
     progress: &mut dyn FnMut(usize, f64, f64),
-) -> Result<Outcome> {
+) -> Result<Attacked> {
     let mut group = Group::new(task, setup, seed, fault)?;
     let mut course =
-        Outcome { accuracy: vec![], consensus: vec![], worst: f64::INFINITY, seconds: 0.0 };
+        Attacked { accuracy: vec![], consensus: vec![], worst: f64::INFINITY, seconds: 0.0 };
     for round in 0..rounds {
         let step = setup.step / (1 + round / setup.span) as f64;
         group.half_step(step)?;
@@ -196,7 +196,7 @@ pub fn run(
             course.consensus.push(consensus);
         }
     }
-    let differ = !matches!(scheme, Scheme::Average | Scheme::Selection);
+    let differ = !matches!(scheme, Defense::Average | Defense::Selection);
     for node in group.nodes.iter().take(if differ { group.nodes.len() } else { 1 }) {
         course.worst = course.worst.min(task.accuracy(node.x(), &mut group.scratch));
     }
@@ -205,9 +205,9 @@ pub fn run(
 
 /// The honest nodes of a run.
 struct Group<'a> {
-    task: &'a Task,
-    setup: Setup,
-    fault: Fault,
+    task: &'a ImageTask,
+    setup: Arena,
+    fault: Threat,
     shards: Vec<Vec<u32>>,
     nodes: Vec<Node>,
     /// Mean gradient on flipped labels, if the attack is label flipping.
@@ -218,9 +218,9 @@ struct Group<'a> {
 }
 
 impl<'a> Group<'a> {
-    fn new(task: &'a Task, setup: Setup, seed: u64, fault: Fault) -> Result<Group<'a>> {
+    fn new(task: &'a ImageTask, setup: Arena, seed: u64, fault: Threat) -> Result<Group<'a>> {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let honest = setup.nodes - if fault == Fault::None { 0 } else { setup.faulty };
+        let honest = setup.nodes - if fault == Threat::None { 0 } else { setup.faulty };
         let x = task.start(&mut rng);
         let shards = task.shards(honest, &mut rng);
         let config = Config { nodes: setup.nodes, faulty: setup.faulty, beta: setup.beta };
@@ -243,7 +243,7 @@ impl<'a> Group<'a> {
             rows.clear();
             let batch = 0..self.setup.batch;
             rows.extend(batch.map(|_| shard[below(&mut self.rng, shard.len())]));
-            if self.fault == Fault::LabelFlip {
+            if self.fault == Threat::LabelFlip {
                 self.task.flipped.gradient(node.x(), &rows, &mut gradient, &mut self.scratch);
                 let sums = self.flipped.iter_mut().zip(&gradient);
                 sums.for_each(|(sum, value)| *sum += value / count);
@@ -260,7 +260,7 @@ impl<'a> Group<'a> {
         x.iter().map(|x| distance(x, &center)).fold(0.0, f64::max)
     }
 
-    fn mix(&mut self, step: f64, scheme: Scheme<'_>) -> Result<()> {
+    fn mix(&mut self, step: f64, scheme: Defense<'_>) -> Result<()> {
         let half: Vec<&[f64]> = self.nodes.iter().map(Node::x).collect();
         let mean = attack::mean(&half);
         let attack = || {
@@ -270,11 +270,11 @@ impl<'a> Group<'a> {
             (gram, factor, moved(&mean, &direction, factor))
         };
         match scheme {
-            Scheme::Average => {
+            Defense::Average => {
                 self.nodes.iter_mut().for_each(|node| node.replace(&mean));
                 return Ok(());
             }
-            Scheme::Monna => {
+            Defense::Monna => {
                 let (gram, factor, faulty) = attack();
                 let weights: Vec<_> = (0..half.len())
                     .map(|node| {
@@ -286,17 +286,17 @@ impl<'a> Group<'a> {
                 vectors.push(&faulty);
                 combine(&vectors, &weights, &mut self.next);
             }
-            Scheme::Selection => {
+            Defense::Selection => {
                 let momenta: Vec<&[f64]> = self.nodes.iter().map(Node::momentum).collect();
                 // The momentum follows from the half step: m = (x − half)/step.
                 let zero = vec![0.0; mean.len()];
                 let center = attack::mean(&momenta);
                 let direction = match self.fault {
                     // Negates the momenta instead of the half steps, because the size alone would reveal negated half steps.
-                    Fault::SignFlip
-                    | Fault::Searched(Attack::Alie)
-                    | Fault::Adaptive(Attack::Alie)
-                    | Fault::Fixed(Attack::Alie, _) => {
+                    Threat::SignFlip
+                    | Threat::Searched(Attack::Alie)
+                    | Threat::Adaptive(Attack::Alie)
+                    | Threat::Fixed(Attack::Alie, _) => {
                         self.fault.direction(&momenta, &center, &[], step)
                     }
                     // A half step moved by `v` is a momentum moved by `−v/step`.
@@ -310,7 +310,7 @@ impl<'a> Group<'a> {
                 let score =
                     |factor: f64| shift(&gram, factor, &selected(&products(factor), self.setup));
                 let factor = match self.fault {
-                    Fault::Searched(_) => {
+                    Threat::Searched(_) => {
                         let centered = Gram::new(&momenta, &direction, &center);
                         self.fault.factor(|factor| centered.score(factor, self.setup.faulty))
                     }
@@ -332,7 +332,7 @@ impl<'a> Group<'a> {
                 let model = self.next[0].clone();
                 self.next.iter_mut().skip(1).for_each(|next| next.copy_from_slice(&model));
             }
-            Scheme::Rule { rule, graph } => {
+            Defense::Rule { rule, graph } => {
                 let (.., faulty) = attack();
                 let shared = graph.is_none() && !rule.is_centered();
                 for node in 0..half.len() {
@@ -341,13 +341,13 @@ impl<'a> Group<'a> {
                         rest[node - 1].copy_from_slice(&first[0]);
                         continue;
                     }
-                    let of = |j: usize| if j < half.len() { half[j] } else { &faulty[..] };
+                    let half_step = |j: usize| if j < half.len() { half[j] } else { &faulty[..] };
                     let mut held = vec![half[node]];
                     match graph {
-                        Some(graph) => held.extend(graph[node].iter().map(|&j| of(j))),
+                        Some(graph) => held.extend(graph[node].iter().map(|&j| half_step(j))),
                         None => {
                             let others = (0..self.setup.nodes).filter(|&j| j != node);
-                            held.extend(others.map(of));
+                            held.extend(others.map(half_step));
                         }
                     }
                     rule.combine(0, &held, &mut self.next[node])?;
@@ -361,14 +361,14 @@ impl<'a> Group<'a> {
     }
 }
 
-impl Fault {
+impl Threat {
     /// The vector per unit of factor that is added to the mean of honest half steps.
     fn direction(self, half: &[&[f64]], mean: &[f64], flipped: &[f64], step: f64) -> Vec<f64> {
         match self {
-            Fault::None => vec![0.0; mean.len()],
-            Fault::SignFlip => mean.iter().map(|value| -2.0 * value).collect(),
-            Fault::LabelFlip => flipped.iter().map(|value| -step * value).collect(),
-            Fault::Searched(attack) | Fault::Adaptive(attack) | Fault::Fixed(attack, _) => {
+            Threat::None => vec![0.0; mean.len()],
+            Threat::SignFlip => mean.iter().map(|value| -2.0 * value).collect(),
+            Threat::LabelFlip => flipped.iter().map(|value| -step * value).collect(),
+            Threat::Searched(attack) | Threat::Adaptive(attack) | Threat::Fixed(attack, _) => {
                 attack.direction(half, mean)
             }
         }
@@ -376,9 +376,9 @@ impl Fault {
 
     fn factor(self, score: impl FnMut(f64) -> f64) -> f64 {
         match self {
-            Fault::None | Fault::SignFlip | Fault::LabelFlip => 1.0,
-            Fault::Fixed(_, factor) => factor,
-            Fault::Searched(_) | Fault::Adaptive(_) => attack::search(16, score).0,
+            Threat::None | Threat::SignFlip | Threat::LabelFlip => 1.0,
+            Threat::Fixed(_, factor) => factor,
+            Threat::Searched(_) | Threat::Adaptive(_) => attack::search(16, score).0,
         }
     }
 }
@@ -388,7 +388,7 @@ fn moved(center: &[f64], direction: &[f64], factor: f64) -> Vec<f64> {
 }
 
 /// The other honest nodes whose half steps a node holds when the round closes.
-fn heard(rng: &mut ChaCha8Rng, node: usize, honest: usize, setup: Setup) -> Vec<usize> {
+fn heard(rng: &mut ChaCha8Rng, node: usize, honest: usize, setup: Arena) -> Vec<usize> {
     let mut others: Vec<usize> = (0..honest).filter(|&j| j != node).collect();
     let count = setup.nodes - 2 * setup.faulty - 1;
     for place in 0..count {
@@ -406,7 +406,7 @@ fn nearest_weights(
     factor: f64,
     node: usize,
     heard: &[usize],
-    setup: Setup,
+    setup: Arena,
 ) -> Vec<(usize, f64)> {
     let keep = setup.nodes - 2 * setup.faulty;
     let faulty = heard.len() + setup.faulty + setup.faulty + 1;
@@ -430,7 +430,7 @@ fn nearest_weights(
 /// Inner products of all n momenta. The f copies of the faulty momentum are last.
 ///
 /// The Gram matrix must be that of momenta around zero.
-fn with_copies(gram: &Gram, factor: f64, setup: Setup) -> Vec<Vec<f64>> {
+fn with_copies(gram: &Gram, factor: f64, setup: Arena) -> Vec<Vec<f64>> {
     let honest = setup.nodes - setup.faulty;
     // The faulty momentum is the mean plus the factor times the direction.
     let faulty = |i: usize| {
@@ -477,7 +477,7 @@ fn shift(gram: &Gram, factor: f64, weights: &[f64]) -> f64 {
 ///    deviations below the median are dropped.
 /// 3. *Nearest-neighbor mixing*: a momentum's weight is how often it is among the `n − f` nearest of a remaining
 ///    momentum.
-pub fn selected(products: &[Vec<f64>], setup: Setup) -> Vec<f64> {
+pub fn selected(products: &[Vec<f64>], setup: Arena) -> Vec<f64> {
     let n = products.len();
     let lengths: Vec<f64> = (0..n).map(|i| products[i][i].max(0.0).sqrt()).collect();
     let typical = median(lengths.iter().copied());
@@ -551,8 +551,8 @@ mod tests {
     use crate::problem::normal;
     use rumormill_rivals::monna::Received;
 
-    const SETUP: Setup =
-        Setup { nodes: 11, faulty: 2, batch: 1, beta: 0.5, step: 1.0, span: 1, hidden: &[] };
+    const SETUP: Arena =
+        Arena { nodes: 11, faulty: 2, batch: 1, beta: 0.5, step: 1.0, span: 1, hidden: &[] };
 
     fn vectors(seed: u64, count: usize, dim: usize) -> Vec<Vec<f64>> {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);

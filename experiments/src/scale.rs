@@ -126,8 +126,8 @@ impl Scale {
     fn report(&self, network: &Simulation<ModelTrainer>, done: bool, wall_s: f64) {
         let protocols: Vec<_> =
             network.nodes.iter().filter_map(|node| node.protocol.as_ref()).collect();
-        let total = |of: fn(&rumormill::protocol::Stats) -> u64| -> u64 {
-            protocols.iter().map(|protocol| of(&protocol.stats())).sum()
+        let total = |count: fn(&rumormill::protocol::Stats) -> u64| -> u64 {
+            protocols.iter().map(|protocol| count(&protocol.stats())).sum()
         };
         println!("nodes            {}", self.nodes);
         println!(

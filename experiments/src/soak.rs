@@ -1,6 +1,6 @@
 //! Mixed troubles from one seed. Whatever the network does, the honest nodes must end with the same model.
 //!
-//! A [`Mix`] selects the kind of trouble:
+//! A [`Trouble`] selects the kind of trouble:
 //!
 //! - [`scenario`] draws graph, speeds, loss, partitions, crashes and late starts from its seed, and runs until nothing
 //!   happens any more.
@@ -49,7 +49,7 @@ pub const FAULTS: [FaultKind; 16] = [
 
 /// A kind of trouble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Mix {
+pub enum Trouble {
     /// Loss, partitions, crashes and late starts.
     Calm,
     /// The same, with nodes that are not founders and join.
@@ -70,15 +70,15 @@ pub enum Mix {
     Copies,
 }
 
-impl Mix {
+impl Trouble {
     /// The kind for a seed if none is selected: all kinds in turn.
-    pub fn of(seed: u64) -> Mix {
-        let all = [Mix::Calm, Mix::Joins, Mix::Audits, Mix::Away, Mix::Faults];
-        let votes = [Mix::Evenings, Mix::Friends, Mix::Restored, Mix::Copies];
+    pub fn for_seed(seed: u64) -> Trouble {
+        let all = [Trouble::Calm, Trouble::Joins, Trouble::Audits, Trouble::Away, Trouble::Faults];
+        let votes = [Trouble::Evenings, Trouble::Friends, Trouble::Restored, Trouble::Copies];
         // Every other turn has the kinds of `votes`, so that a seed of the first five kinds stays what it was.
         match (seed / 5) % 2 {
             0 => all[seed as usize % 5],
-            _ => *votes.get(seed as usize % 5).unwrap_or(&Mix::Faults),
+            _ => *votes.get(seed as usize % 5).unwrap_or(&Trouble::Faults),
         }
     }
 
@@ -88,15 +88,15 @@ impl Mix {
     /// A description of the problem, if the run does not end as it should.
     pub fn run(self, seed: u64) -> Result<(), String> {
         match self {
-            Mix::Calm => scenario(seed),
-            Mix::Joins => joined(seed),
-            Mix::Audits => audited(seed).map(|_| ()),
-            Mix::Away => away(seed),
-            Mix::Faults => byzantine(FAULTS[(seed / 5) as usize % FAULTS.len()], seed),
-            Mix::Evenings => votes::evenings(seed),
-            Mix::Friends => votes::friends(seed),
-            Mix::Restored => votes::restored(seed),
-            Mix::Copies => votes::copies(seed),
+            Trouble::Calm => scenario(seed),
+            Trouble::Joins => joined(seed),
+            Trouble::Audits => audited(seed).map(|_| ()),
+            Trouble::Away => away(seed),
+            Trouble::Faults => byzantine(FAULTS[(seed / 5) as usize % FAULTS.len()], seed),
+            Trouble::Evenings => votes::evenings(seed),
+            Trouble::Friends => votes::friends(seed),
+            Trouble::Restored => votes::restored(seed),
+            Trouble::Copies => votes::copies(seed),
         }
     }
 }
@@ -145,7 +145,7 @@ fn troubled(seed: u64, audit_permille: u16, joiners: usize) -> Result<bool, Stri
         manifest.rounds = u64::from(manifest.rounds_per_height) * 12;
     }
     if joiners > 0 {
-        let founders = (0..(n - joiners) as u64).map(|at| Keys::simulated(at).id());
+        let founders = (0..(n - joiners) as u64).map(|node| Keys::simulated(node).id());
         manifest.founders = Founders::Members(founders.collect());
         manifest.rounds = u64::from(manifest.rounds_per_height) * 12;
         manifest.selection = [Rule::Stack, Rule::Nnm, Rule::Median][rng.index(3) as usize];
@@ -162,34 +162,34 @@ fn troubled(seed: u64, audit_permille: u16, joiners: usize) -> Result<bool, Stri
         late.insert(rng.index(n as u32) as usize);
     }
     for node in 0..n {
-        let at = if late.contains(&node) { 200 + u64::from(rng.index(8_000)) } else { 0 };
-        network.at(Time::from_millis(at), Action::Start(node));
+        let time = if late.contains(&node) { 200 + u64::from(rng.index(8_000)) } else { 0 };
+        network.plan(Time::from_millis(time), Action::Start(node));
     }
-    let mut at = 0;
+    let mut time_ms = 0;
     for _ in 0..1 + rng.index(3) {
-        at += 200 + u64::from(rng.index(3_000));
+        time_ms += 200 + u64::from(rng.index(3_000));
         let group = (0..n).filter(|_| rng.index(3) == 0).collect();
-        network.at(Time::from_millis(at), Action::Partition(group));
-        at += 200 + u64::from(rng.index(10_000));
-        network.at(Time::from_millis(at), Action::Heal);
+        network.plan(Time::from_millis(time_ms), Action::Partition(group));
+        time_ms += 200 + u64::from(rng.index(10_000));
+        network.plan(Time::from_millis(time_ms), Action::Heal);
     }
-    let mut at = 0;
+    let mut time_ms = 0;
     for _ in 0..rng.index(6) {
-        at += u64::from(rng.index(2_000));
+        time_ms += u64::from(rng.index(2_000));
         // Sometimes all nodes crash at once, as in a power cut.
         let all = rng.index(6) == 0;
         let one = rng.index(n as u32) as usize;
         for node in (0..n).filter(|&node| all || node == one) {
-            network.at(Time::from_millis(at), Action::Crash { node, lost_tail: 0 });
+            network.plan(Time::from_millis(time_ms), Action::Crash { node, lost_tail: 0 });
             let down = 50 + u64::from(rng.index(3_000));
-            network.at(Time::from_millis(at + down), Action::Start(node));
+            network.plan(Time::from_millis(time_ms + down), Action::Start(node));
         }
     }
     if joiners > 0 && n - joiners > 3 {
         // A voter leaves as after Ctrl-C, and comes back.
-        let (node, at) = (rng.index((n - joiners) as u32) as usize, u64::from(rng.index(6_000)));
+        let (node, time) = (rng.index((n - joiners) as u32) as usize, u64::from(rng.index(6_000)));
         let gone = Some(Time::from_millis(30_000));
-        network.at(Time::from_millis(at), Action::Leave { node, gone });
+        network.plan(Time::from_millis(time), Action::Leave { node, gone });
     }
     network.run(Time::from_millis(4 * 3_600_000));
     verdict(&network, 0, seed)?;
@@ -223,7 +223,7 @@ pub fn away(seed: u64) -> Result<(), String> {
     };
     // Some nodes join, and a few of them start late.
     let joiners = rng.index(2) as usize * (n - 4).min(2);
-    let founders = (0..(n - joiners) as u64).map(|at| Keys::simulated(at).id());
+    let founders = (0..(n - joiners) as u64).map(|node| Keys::simulated(node).id());
     manifest.founders = Founders::Members(founders.collect());
     let link = LinkModel {
         latency: Time::from_millis(1 + u64::from(rng.index(40))),
@@ -241,23 +241,23 @@ pub fn away(seed: u64) -> Result<(), String> {
     network.retained = (rng.index(2) == 0).then_some(20);
     for node in 0..n {
         let late = if node < n - joiners { 0 } else { u64::from(rng.index(100_000)) };
-        network.at(Time::from_millis(late), Action::Start(node));
+        network.plan(Time::from_millis(late), Action::Start(node));
     }
-    let mut at = Time::from_millis(500);
+    let mut time = Time::from_millis(500);
     for _ in 0..3 + rng.index(8) {
         let node = rng.index(n as u32) as usize;
         // From a tenth of a second to two minutes, log-uniformly.
         let gone = Time::from_secs_f64(0.1 * 1200_f64.powf(rng.unit_f64()));
         if rng.index(2) == 0 {
-            network.at(at, Action::Crash { node, lost_tail: 0 });
-            network.at(at + gone, Action::Start(node));
+            network.plan(time, Action::Crash { node, lost_tail: 0 });
+            network.plan(time + gone, Action::Start(node));
         } else {
-            network.at(at, Action::Partition(BTreeSet::from([node])));
-            network.at(at + gone, Action::Heal);
+            network.plan(time, Action::Partition(BTreeSet::from([node])));
+            network.plan(time + gone, Action::Heal);
         }
         // Sometimes the next node leaves before this one is back.
         let back = if rng.index(3) == 0 { Time(gone.0 / 2) } else { gone };
-        at = at + back + Time::from_millis(u64::from(rng.index(3_000)));
+        time = time + back + Time::from_millis(u64::from(rng.index(3_000)));
     }
     network.run(Time::from_millis(4 * 3_600_000));
     verdict(&network, 0, seed)
@@ -286,12 +286,12 @@ pub fn byzantine(fault: FaultKind, seed: u64) -> Result<(), String> {
     let link = LinkModel { loss, ..LinkModel::default() };
     let mut network = network(n, manifest.clone(), edges, link, seed, &mut rng);
     for node in 0..faulty {
-        let at = node as u64;
+        let key = node as u64;
         let rng = match fault {
-            FaultKind::FalseHistory => KeyedRng::from_seed("rumormill v1 historian", at, 0),
-            _ => KeyedRng::from_seed("rumormill v1 liar", seed, at),
+            FaultKind::FalseHistory => KeyedRng::from_seed("rumormill v1 historian", key, 0),
+            _ => KeyedRng::from_seed("rumormill v1 liar", seed, key),
         };
-        let (keys, run) = (Keys::simulated(at), manifest.run_id());
+        let (keys, run) = (Keys::simulated(key), manifest.run_id());
         let saboteur = ProtocolAttack::new(fault, manifest.clone(), run, keys, rng);
         network.nodes[node].saboteur = Some(saboteur);
     }
@@ -299,10 +299,10 @@ pub fn byzantine(fault: FaultKind, seed: u64) -> Result<(), String> {
     // In half of the runs one honest node restarts.
     if rng.index(2) == 0 && faulty + 1 < n {
         let node = faulty + rng.index((n - faulty) as u32) as usize;
-        let at = 100 + u64::from(rng.index(2_000));
+        let time_ms = 100 + u64::from(rng.index(2_000));
         let gone = 100 + u64::from(rng.index(20_000));
-        network.at(Time::from_millis(at), Action::Crash { node, lost_tail: 0 });
-        network.at(Time::from_millis(at + gone), Action::Start(node));
+        network.plan(Time::from_millis(time_ms), Action::Crash { node, lost_tail: 0 });
+        network.plan(Time::from_millis(time_ms + gone), Action::Start(node));
     }
     network.run(Time::from_millis(4 * 3_600_000));
     verdict(&network, faulty, seed)
@@ -378,28 +378,28 @@ fn network(
 /// Checks that all honest nodes that are up have finished with the same model, and that none reported an honest node.
 fn verdict(network: &Simulation<Bookkeeper>, faulty: usize, seed: u64) -> Result<(), String> {
     let mut first = None;
-    for (at, node) in network.nodes.iter().enumerate().skip(faulty) {
+    for (index, node) in network.nodes.iter().enumerate().skip(faulty) {
         let Some(protocol) = node.protocol.as_ref() else { continue };
         if !protocol.is_finished() {
             return Err(format!(
-                "seed {seed}: node {at} is not finished at {:?}: {}; {:?}",
+                "seed {seed}: node {index} is not finished at {:?}: {}; {:?}",
                 network.now,
                 protocol.missing(),
                 protocol.training().stalled()
             ));
         }
-        let model = &network.trainer.models[at];
-        let (other, digest, other_model) = *first.get_or_insert((at, protocol.digest(), model));
+        let model = &network.trainer.models[index];
+        let (other, digest, other_model) = *first.get_or_insert((index, protocol.digest(), model));
         if digest != protocol.digest() {
-            return Err(format!("seed {seed}: nodes {other} and {at} differ in their digests"));
+            return Err(format!("seed {seed}: nodes {other} and {index} differ in their digests"));
         }
         if model != other_model {
-            return Err(format!("seed {seed}: nodes {other} and {at} differ in their models"));
+            return Err(format!("seed {seed}: nodes {other} and {index} differ in their models"));
         }
         let of_faulty =
             |line: &&String| (0..faulty).any(|liar| line.starts_with(&format!("Some({liar}) ")));
         if let Some(line) = node.complaints.iter().find(|line| !of_faulty(line)) {
-            return Err(format!("seed {seed}: node {at} complains of an honest node: {line}"));
+            return Err(format!("seed {seed}: node {index} complains of an honest node: {line}"));
         }
     }
     match first {

@@ -24,7 +24,7 @@ pub struct Estimate {
 }
 
 impl Estimate {
-    fn of(samples: &[f64]) -> Estimate {
+    fn new(samples: &[f64]) -> Estimate {
         let n = samples.len() as f64;
         let mean = samples.iter().sum::<f64>() / n;
         let variance = samples.iter().map(|x| (x - mean).powi(2)).sum::<f64>() / (n - 1.0).max(1.0);
@@ -84,8 +84,8 @@ pub fn table(trials: u64) -> Result<String> {
                 let rates = edge_rates(&topology, scheme, 1.0)?;
                 let times: Vec<(f64, f64)> =
                     (0..trials).map(|seed| trial(&topology, &rates, seed)).collect();
-                let column = |of: fn(&(f64, f64)) -> f64| {
-                    Estimate::of(&times.iter().map(of).collect::<Vec<_>>())
+                let column = |value: fn(&(f64, f64)) -> f64| {
+                    Estimate::new(&times.iter().map(value).collect::<Vec<_>>())
                 };
                 anyhow::Ok((column(|t| t.0), column(|t| t.1)))
             });
@@ -115,7 +115,7 @@ mod tests {
     fn two_nodes_wait_for_one_exponential_time() {
         let pair = Topology::from_edges(2, [(0, 1)]).unwrap();
         let times: Vec<f64> = (0..4000).map(|seed| trial(&pair, &[2.0], seed).1).collect();
-        let estimate = Estimate::of(&times);
+        let estimate = Estimate::new(&times);
         // The mean is 1/2. The tolerance is five standard errors of 0.5/√4000.
         assert!((estimate.mean - 0.5).abs() < 0.04, "{estimate:?}");
     }
@@ -127,7 +127,7 @@ mod tests {
         // (mean 1.5).
         let times: Vec<f64> = (0..6000).map(|seed| trial(&line, &[1.0, 1.0], seed).1).collect();
         let expected = (2.0 + 2.0 + 1.5) / 3.0;
-        assert!((Estimate::of(&times).mean - expected).abs() < 0.1);
+        assert!((Estimate::new(&times).mean - expected).abs() < 0.1);
     }
 
     #[test]

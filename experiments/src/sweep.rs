@@ -8,11 +8,11 @@ use anyhow::{Context, Result};
 use clap::Args;
 use rumormill::step::StepChoice;
 
-use crate::figure::{self, Curve, Row, Tone};
+use crate::figure::{self, Condition, Curve, Tone};
 use crate::sim::plan::Plan;
 use crate::sim::scenario::Scenario;
 use crate::sim::trace::Sample;
-use crate::sim::{Outcome, Seeds, Usage, simulate};
+use crate::sim::{SeedRun, Seeds, Usage, simulate};
 
 /// Arguments of `sweep`.
 #[derive(Args, Clone, Debug)]
@@ -36,27 +36,33 @@ pub struct SweepArgs {
 /// The scenario with one number of nodes and one step size.
 struct Variant {
     name: String,
-    outcomes: Vec<Outcome>,
+    outcomes: Vec<SeedRun>,
 }
 
 impl Variant {
     fn last(&self, value: fn(&Sample) -> f64) -> Vec<f64> {
-        self.outcomes.iter().filter_map(|of| of.samples.last()).map(value).collect()
+        self.outcomes.iter().filter_map(|outcome| outcome.samples.last()).map(value).collect()
     }
 
     /// Time, bytes, loss and highest loss: means over the seeds, sample by sample, up to the end of the shortest run.
     fn means(&self) -> Vec<[f64; 4]> {
-        let samples = self.outcomes.iter().map(|of| of.samples.len()).min().unwrap_or(0);
+        let samples = self.outcomes.iter().map(|outcome| outcome.samples.len()).min().unwrap_or(0);
         let columns: [fn(&Sample) -> f64; 4] = [
             |sample| sample.time_s,
             |sample| sample.bytes as f64,
             |sample| sample.loss,
             |sample| sample.loss_max,
         ];
-        let of = |at: usize, value: fn(&Sample) -> f64| {
-            mean(&self.outcomes.iter().map(|of| value(&of.samples[at])).collect::<Vec<f64>>())
+        let mean_at = |sample: usize, value: fn(&Sample) -> f64| {
+            mean(
+                &self
+                    .outcomes
+                    .iter()
+                    .map(|outcome| value(&outcome.samples[sample]))
+                    .collect::<Vec<f64>>(),
+            )
         };
-        (0..samples).map(|at| columns.map(|value| of(at, value))).collect()
+        (0..samples).map(|sample| columns.map(|value| mean_at(sample, value))).collect()
     }
 }
 
@@ -105,7 +111,7 @@ pub fn run(args: &SweepArgs) -> Result<bool> {
                 .map(|[time, bytes, _, worst]| [bytes, time, worst])
                 .collect(),
         });
-        let row = Row { title, curves: curves.collect() };
+        let row = Condition { title, curves: curves.collect() };
         let svg = figure::draw(axes, "held-out loss, worst node", &[row])?;
         fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
         for (name, text) in [("sweep.txt", table), ("sweep.csv", csv), ("sweep.svg", svg)] {
@@ -113,7 +119,7 @@ pub fn run(args: &SweepArgs) -> Result<bool> {
             fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
         }
     }
-    let good = |variant: &Variant| variant.outcomes.iter().all(|of| of.verdict.is_good());
+    let good = |variant: &Variant| variant.outcomes.iter().all(|outcome| outcome.verdict.is_good());
     Ok(variants.iter().all(good))
 }
 

@@ -33,7 +33,7 @@ pub struct ModelTrainer {
     crowds: Crowds,
     auditors: Auditors,
     /// Values reported lately, for auditors that do not measure.
-    told: BTreeMap<(Round, NodeId), BTreeMap<Slot, f64>>,
+    reported: BTreeMap<(Round, NodeId), BTreeMap<Slot, f64>>,
     seed: u64,
     /// Gradient events of all nodes: measurements of a whole walk or a part of it.
     pub gradients: u64,
@@ -78,7 +78,7 @@ impl ModelTrainer {
             lies: Vec::new(),
             crowds: Crowds::default(),
             auditors,
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             seed,
             gradients: 0,
         };
@@ -144,13 +144,13 @@ impl ModelTrainer {
         let mut honest = self.pupils.iter().filter(|other| other.lie.is_none());
         let accuses = match self.auditors {
             Auditors::Honest => return None,
-            Auditors::Accuse => honest.any(|other| other.id == walk.of),
-            Auditors::Frame => honest.next().is_some_and(|victim| victim.id == walk.of),
+            Auditors::Accuse => honest.any(|other| other.id == walk.owner),
+            Auditors::Frame => honest.next().is_some_and(|victim| victim.id == walk.owner),
             Auditors::Copy => false,
         };
-        let told = self.told.get(&(walk.round, walk.of))?;
+        let reported = self.reported.get(&(walk.round, walk.owner))?;
         let sign = if accuses { -1.0 } else { 1.0 };
-        walk.slots.iter().map(|slot| Some(sign * told.get(slot)?)).collect()
+        walk.slots.iter().map(|slot| Some(sign * reported.get(slot)?)).collect()
     }
 }
 
@@ -167,11 +167,11 @@ impl Trainer for ModelTrainer {
             Some(lie) => lie.measure(learner, walk),
         };
         if self.auditors != Auditors::Honest {
-            if self.told.len() == WALKS_MAX {
-                self.told.pop_first();
+            if self.reported.len() == WALKS_MAX {
+                self.reported.pop_first();
             }
-            let told = self.told.entry((walk.round, walk.of)).or_default();
-            told.extend(walk.slots.iter().copied().zip(slopes.iter().copied()));
+            let reported = self.reported.entry((walk.round, walk.owner)).or_default();
+            reported.extend(walk.slots.iter().copied().zip(slopes.iter().copied()));
         }
         slopes
     }

@@ -21,7 +21,7 @@ mod nna;
 
 /// The result of checking a file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Tally {
+pub struct Cases {
     /// Number of cases in the file.
     pub cases: usize,
     /// Number of cases and other checks that differ by more than their tolerance.
@@ -43,7 +43,7 @@ const SPECTRAL: f64 = 1e-9;
 ///
 /// # Errors
 /// If the file cannot be read, is not JSON, or does not match any of the schemas.
-pub fn check_file(path: &Path) -> Result<Tally> {
+pub fn check_file(path: &Path) -> Result<Cases> {
     let shown = path.display();
     let text = fs::read_to_string(path).with_context(|| format!("cannot read {shown}"))?;
     let value: Value =
@@ -55,8 +55,8 @@ pub fn check_file(path: &Path) -> Result<Tally> {
 ///
 /// # Errors
 /// If the value does not match any of the schemas.
-pub fn check(value: Value) -> Result<Tally> {
-    let mut tally = Tally::default();
+pub fn check(value: Value) -> Result<Cases> {
+    let mut tally = Cases::default();
     let has = |key: &str| value.get(key).is_some();
     if has("levels_f32_bits") {
         lb8::lb8_file(&serde_json::from_value(value)?, &mut tally)?;
@@ -72,11 +72,11 @@ pub fn check(value: Value) -> Result<Tally> {
 
 /// The comparison of one case. It is correct until a value differs.
 struct Check<'a> {
-    tally: &'a mut Tally,
+    tally: &'a mut Cases,
     right: bool,
 }
 
-impl Tally {
+impl Cases {
     /// Compares a case.
     fn case(&mut self, compare: impl FnOnce(&mut Check<'_>)) {
         self.cases += 1;
@@ -189,10 +189,10 @@ mod tests {
             let mut count = 0;
             visit(&mut value.clone(), "", &mut |_, _| count += 1);
             for target in (0..count).step_by(stride) {
-                let (mut changed, mut k, mut at) = (value.clone(), 0, String::new());
+                let (mut changed, mut k, mut place) = (value.clone(), 0, String::new());
                 visit(&mut changed, "", &mut |path, number| {
                     if k == target && !ignored(path) {
-                        at = path.to_string();
+                        place = path.to_string();
                         let old = number.as_f64().unwrap();
                         *number = match number.as_u64() {
                             Some(integer) => (integer + 1).into(),
@@ -201,12 +201,12 @@ mod tests {
                     }
                     k += 1;
                 });
-                if at.is_empty() {
+                if place.is_empty() {
                     continue;
                 }
                 // An error is as good as a mismatch: the change no longer fits the schema.
                 let caught = check(changed).map_or(true, |tally| tally.mismatches > 0);
-                assert!(caught, "{name}{at} changed unnoticed");
+                assert!(caught, "{name}{place} changed unnoticed");
             }
         }
     }

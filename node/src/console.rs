@@ -12,6 +12,11 @@ pub(crate) fn usage(message: impl Into<String>) -> anyhow::Error {
     Usage(message.into()).into()
 }
 
+/// Refuses the command line with this message if `is_wrong`.
+pub(crate) fn refuse_if(is_wrong: bool, message: impl Into<String>) -> Result<()> {
+    if is_wrong { Err(usage(message)) } else { Ok(()) }
+}
+
 /// No peer could be reached. The program ends with exit code 4.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -28,6 +33,12 @@ pub(crate) fn print(text: &str) -> Result<()> {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),
         written => written.context("cannot write to stdout"),
     }
+}
+
+/// Prints the result of a command: one JSON object with `--json`, and otherwise the text. Returns the exit code of success.
+pub(crate) fn report(as_json: bool, object: &impl serde::Serialize, text: &str) -> Result<u8> {
+    print(&if as_json { serde_json::to_string(object)? + "\n" } else { text.into() })?;
+    Ok(0)
 }
 
 /// A time span for people, such as `3 min 20 s`.

@@ -30,18 +30,18 @@ fn read(bytes: &[u8], most: u64) -> Result<Vec<u8>, String> {
     let mut archive = ZipArchive::new(Cursor::new(bytes)).map_err(|error| damaged(&error))?;
     let too_long = || format!("holds more than {most} bytes");
     let mut files = Vec::new();
-    for at in 0..archive.len() {
-        let file = archive.by_index_raw(at).map_err(|error| damaged(&error))?;
+    for index in 0..archive.len() {
+        let file = archive.by_index_raw(index).map_err(|error| damaged(&error))?;
         let name = file.name().map_err(|error| damaged(&error))?;
         if file.is_file() && !name.starts_with("__MACOSX/") {
-            files.push((at, name.into_owned()));
+            files.push((index, name.into_owned()));
         }
     }
     if files.iter().any(|(_, name)| name == "xl/workbook.xml") {
         // The sizes that an archive names may be wrong, and the reader of spreadsheets has no limit.
         let mut left = most + 1;
-        for (at, _) in &files {
-            let file = archive.by_index(*at).map_err(|error| damaged(&error))?;
+        for (index, _) in &files {
+            let file = archive.by_index(*index).map_err(|error| damaged(&error))?;
             left -=
                 io::copy(&mut file.take(left), &mut io::sink()).map_err(|error| damaged(&error))?;
         }
@@ -52,13 +52,13 @@ fn read(bytes: &[u8], most: u64) -> Result<Vec<u8>, String> {
             "this kind of spreadsheet is not read; save the table as .xlsx or \"CSV UTF-8\"".into(),
         );
     }
-    let [(at, _)] = files[..] else {
+    let [(index, _)] = files[..] else {
         return Err(format!(
             "this archive has {} files; unpack it, and name one of them",
             files.len()
         ));
     };
-    let file = archive.by_index(at).map_err(|error| damaged(&error))?;
+    let file = archive.by_index(index).map_err(|error| damaged(&error))?;
     let mut unpacked = Vec::new();
     file.take(most + 1).read_to_end(&mut unpacked).map_err(|error| damaged(&error))?;
     if unpacked.len() as u64 > most { Err(too_long()) } else { Ok(unpacked) }
@@ -103,7 +103,7 @@ fn rows(book: &mut Xlsx<Cursor<&[u8]>>, name: &str) -> Result<Vec<StringRecord>,
             continue;
         }
         let (row, column) = cell.get_position();
-        if rows.last().is_none_or(|(at, _)| *at != row) {
+        if rows.last().is_none_or(|(number, _)| *number != row) {
             rows.push((row, StringRecord::new()));
         }
         width = width.max(column as usize + 1);
@@ -166,8 +166,8 @@ mod tests {
         let sheet = |rows: &str| {
             format!(r#"<worksheet xmlns="{main}"><sheetData>{rows}</sheetData></worksheet>"#)
         };
-        let text = |at: &str, text: &str| {
-            format!(r#"<c r="{at}" t="inlineStr"><is><t>{text}</t></is></c>"#)
+        let text = |cell: &str, text: &str| {
+            format!(r#"<c r="{cell}" t="inlineStr"><is><t>{text}</t></is></c>"#)
         };
         let rows = format!(
             r#"<row r="3">{}{}{}</row><row r="4"><c r="B4"><v>1.5</v></c><c r="C4" s="1"><v>45943.5</v></c>{}</row>
@@ -228,10 +228,10 @@ mod tests {
     #[test]
     fn damaged_archives_are_errors() {
         let whole = workbook("5");
-        for at in (0..whole.len()).step_by(7) {
-            assert!(unpack(&whole[..at], 1 << 20).is_err(), "cut at {at}");
+        for len in (0..whole.len()).step_by(7) {
+            assert!(unpack(&whole[..len], 1 << 20).is_err(), "cut at {len}");
             let mut flipped = whole.clone();
-            flipped[at] ^= 0xff;
+            flipped[len] ^= 0xff;
             // Some bytes do not matter.
             let _ = unpack(&flipped, 1 << 20);
         }

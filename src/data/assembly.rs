@@ -313,8 +313,8 @@ fn scale(train: Values, test: Values, scaling: Scaling) -> (Features, Features, 
                 Scaling::Magnitude => (1.0, 0.0),
                 Scaling::Global | Scaling::PerColumn => byte_standardization(&train),
             };
-            let of = |values| Features::U8 { values, scale, offset };
-            (of(train), of(test), Vec::new())
+            let features_of = |values| Features::U8 { values, scale, offset };
+            (features_of(train), features_of(test), Vec::new())
         }
         (Values::Numbers(train), Values::Numbers(test)) => {
             let columns: Vec<(f64, f64)> =

@@ -6,7 +6,7 @@ use csv::StringRecord;
 use serde::Deserialize;
 
 use super::dialect::SAMPLE;
-use super::kind::Mark;
+use super::kind::DecimalMark;
 
 /// Minimum number of rows below a line of names that nothing but its label gives away.
 const ROWS_BELOW_NAMES: usize = 8;
@@ -29,7 +29,7 @@ pub struct Columns {
     /// Columns that are left out, by name or by number from 1.
     pub ignored: Vec<String>,
     /// What separates the decimals of numbers. `None` if the file decides.
-    pub decimal: Option<Mark>,
+    pub decimal: Option<DecimalMark>,
 }
 
 /// What becomes of a row with a missing number.

@@ -91,7 +91,10 @@ impl Example {
     ///
     /// # Errors
     /// What is missing or has another form, and what would fit.
-    pub fn of(mut object: Map<String, Value>, needs_answer: bool) -> Result<Example, String> {
+    pub fn from_json(
+        mut object: Map<String, Value>,
+        needs_answer: bool,
+    ) -> Result<Example, String> {
         let messages = match () {
             () if object.contains_key("messages") => list(object.remove("messages"), "messages")?,
             () if object.contains_key("conversations") => {
@@ -155,7 +158,7 @@ impl Example {
 
     /// The last answer, if there is one.
     pub fn answer(&self) -> Option<&str> {
-        self.messages.iter().rfind(|of| of.is_answer()).map(|of| &*of.content)
+        self.messages.iter().rfind(|message| message.is_answer()).map(|message| &*message.content)
     }
 
     /// Reads a row of a data set.
@@ -190,14 +193,14 @@ fn list(value: Option<Value>, key: &str) -> Result<Vec<Message>, String> {
     let Some(Value::Array(items)) = value else {
         return Err(format!("{key:?} is no list of messages with role and content"));
     };
-    let message = |(at, item): (usize, Value)| {
+    let message = |(index, item): (usize, Value)| {
         let Value::Object(mut item) = item else {
             return Err(format!(
                 "message {} in {key:?} is no object with role and content",
-                at + 1
+                index + 1
             ));
         };
-        let name = |name| format!("{name} of message {} in {key:?}", at + 1);
+        let name = |name| format!("{name} of message {} in {key:?}", index + 1);
         let role = text(given(&mut item, &["role", "from"]), &name("role"))?;
         let content = match given(&mut item, &["content", "value"]) {
             // A call of a tool needs no text.
@@ -233,9 +236,10 @@ mod tests {
     use super::*;
 
     fn read(json: &str) -> Result<String, String> {
-        let example = Example::of(serde_json::from_str(json).unwrap(), true)?;
+        let example = Example::from_json(serde_json::from_str(json).unwrap(), true)?;
         assert_eq!(Example::from_row(&example.to_row()).unwrap(), example);
-        let messages = example.messages.iter().map(|of| format!("{}: {}", of.role, of.content));
+        let messages =
+            example.messages.iter().map(|message| format!("{}: {}", message.role, message.content));
         let columns = example.columns.iter().map(|(name, value)| format!("{name}={value}"));
         let text = Some(example.text.clone()).filter(|text| !text.is_empty());
         Ok(messages.chain(text).chain(columns).collect::<Vec<_>>().join(" | "))
@@ -283,7 +287,7 @@ mod tests {
         let json = r#"{"messages": [{"role": "user", "content": "2+2?"},
             {"role": "assistant", "content": "5", "weight": 0},
             {"role": "assistant", "content": null, "tool_calls": [{"function": {"name": "add"}}]}]}"#;
-        let example = Example::of(serde_json::from_str(json).unwrap(), true).unwrap();
+        let example = Example::from_json(serde_json::from_str(json).unwrap(), true).unwrap();
         let answers: Vec<bool> = example.messages.iter().map(Message::is_answer).collect();
         assert_eq!(answers, [false, false, true]);
         assert_eq!(example.messages[2].more["tool_calls"][0]["function"]["name"], "add");

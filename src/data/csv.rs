@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use super::cells::{Columns, Missing, is_missing, is_name_of_labels, position};
 use super::dialect::{Cells, SAMPLE};
-use super::kind::{Column, Evidence, Kind, Mark, Unclear};
+use super::kind::{Clues, Column, DecimalMark, Kind, Unclear};
 use super::{CELLS_MAX, Head, Raw, Scaling, Values, excerpt};
 
 /// Minimum number of rows to notice that a column only counts them.
@@ -183,9 +183,9 @@ pub fn column(
     let (text, _) = super::encoding::text(bytes).map_err(CsvError::Encoding)?;
     let cells = Cells::of_numbers(text, is_tsv);
     let first = named(&cells.rows().next().ok_or(CsvError::Empty)?);
-    let at = find(asked, &first)?;
+    let index = find(asked, &first)?;
     let names = cells.rows().count().saturating_sub(rows);
-    Ok(cells.rows().skip(names).map(|row| row.get(at).unwrap_or_default().to_owned()).collect())
+    Ok(cells.rows().skip(names).map(|row| row.get(index).unwrap_or_default().to_owned()).collect())
 }
 
 /// The position of a column that the user names.
@@ -246,7 +246,7 @@ struct Reading<'a> {
     choice: Choice,
     is_new: bool,
     /// The decimal marks that columns show.
-    marks: Vec<Mark>,
+    marks: Vec<DecimalMark>,
     notes: Vec<String>,
 }
 
@@ -298,8 +298,8 @@ impl<'a> Reading<'a> {
     }
 
     /// The name of a column in parentheses, for messages. Empty without a name.
-    fn name(&self, at: usize) -> String {
-        let name = self.first.get(at).filter(|name| self.choice.has_names && !name.is_empty());
+    fn name(&self, index: usize) -> String {
+        let name = self.first.get(index).filter(|name| self.choice.has_names && !name.is_empty());
         name.map(|name| format!(" ({})", excerpt(name))).unwrap_or_default()
     }
 
@@ -315,7 +315,8 @@ impl<'a> Reading<'a> {
         let (values, mut labels) = self.values(plain, &columns);
         self.read_labels(&mut labels);
         if width == 0 {
-            let names: Vec<&str> = self.choice.features.iter().map(|at| &self.first[*at]).collect();
+            let names: Vec<&str> =
+                self.choice.features.iter().map(|index| &self.first[*index]).collect();
             return Err(CsvError::OnlyTexts(excerpt(&names.join(", "))));
         }
         let values = self.without_gaps(values, &kinds, &mut labels)?;
@@ -352,8 +353,8 @@ impl<'a> Reading<'a> {
                 let line = self.cells.line_of(&row);
                 return Err(CsvError::Ragged { line, cells: row.len(), expected });
             }
-            for (column, at) in features.iter().enumerate() {
-                let cell = &row[*at];
+            for (column, index) in features.iter().enumerate() {
+                let cell = &row[*index];
                 let number = cell.parse().ok().filter(|value: &f64| value.is_finite());
                 plain.values.push(number.unwrap_or(f64::NAN));
                 plain.is_odd[column] |= number.is_none() && !is_missing(cell);
@@ -365,21 +366,22 @@ impl<'a> Reading<'a> {
                         && !cell.starts_with(['0', '.']);
                 }
             }
-            plain.labels.push(label.map(|at| row[at].to_owned()).unwrap_or_default());
+            plain.labels.push(label.map(|index| row[index].to_owned()).unwrap_or_default());
         }
         Ok(plain)
     }
 
     /// What each column of features holds. `None` stands for plain numbers.
     fn judge(&mut self, plain: &Plain) -> Result<Vec<Option<Column>>, CsvError> {
-        let is_open = |at: usize| plain.points[at] == (true, true);
-        let looked_at: Vec<usize> =
-            (0..plain.is_odd.len()).filter(|&at| plain.is_odd[at] || is_open(at)).collect();
+        let is_open = |index: usize| plain.points[index] == (true, true);
+        let looked_at: Vec<usize> = (0..plain.is_odd.len())
+            .filter(|&index| plain.is_odd[index] || is_open(index))
+            .collect();
         let mut columns = vec![None; plain.is_odd.len()];
         if looked_at.is_empty() {
             return Ok(columns);
         }
-        let mut evidence = vec![Evidence::default(); looked_at.len()];
+        let mut evidence = vec![Clues::default(); looked_at.len()];
         for (row, cells) in self.rows().enumerate() {
             self.cells.report("the check of other cells", &cells);
             for (evidence, &column) in evidence.iter_mut().zip(&looked_at) {
@@ -388,8 +390,8 @@ impl<'a> Reading<'a> {
         }
         let has_point = plain.points.contains(&(true, false));
         if self.columns.decimal.is_none() {
-            let marks = evidence.iter().filter_map(Evidence::mark);
-            self.marks = marks.chain(has_point.then_some(Mark::Point)).collect();
+            let marks = evidence.iter().filter_map(Clues::mark);
+            self.marks = marks.chain(has_point.then_some(DecimalMark::Point)).collect();
         }
         let marks = self.marks.clone();
         for (evidence, &column) in evidence.iter().zip(&looked_at) {
@@ -404,8 +406,8 @@ impl<'a> Reading<'a> {
     }
 
     fn unclear(&self, unclear: Unclear, column: usize) -> CsvError {
-        let at = self.choice.features[column];
-        let (column, name) = (at + 1, self.name(at));
+        let index = self.choice.features[column];
+        let (column, name) = (index + 1, self.name(index));
         match unclear {
             Unclear::Stray(row, cell) => {
                 CsvError::Number { line: self.line(row), column, name, cell: excerpt(&cell) }
@@ -420,23 +422,24 @@ impl<'a> Reading<'a> {
         if !self.is_new {
             return;
         }
-        let name = |at: usize| match self.first.get(at).filter(|_| self.choice.has_names) {
+        let name = |index: usize| match self.first.get(index).filter(|_| self.choice.has_names) {
             Some(name) if !name.is_empty() => excerpt(name),
-            _ => format!("column {}", at + 1),
+            _ => format!("column {}", index + 1),
         };
         let named = |is: &dyn Fn(&Kind) -> bool| {
             let found = columns.iter().map(kind_of).zip(&self.choice.features);
             found
                 .filter(|(kind, _)| is(kind))
-                .map(|(kind, at)| (name(*at), kind))
+                .map(|(kind, index)| (name(*index), kind))
                 .collect::<Vec<_>>()
         };
         let words = named(&|kind| matches!(kind, Kind::Words(_)));
         let dates = named(&|kind| *kind == Kind::Date);
         let texts = named(&|kind| *kind == Kind::Text);
-        let join = |of: Vec<(String, Kind)>| {
-            let more = of.len().saturating_sub(8);
-            let mut names: Vec<String> = of.into_iter().take(8).map(|(name, _)| name).collect();
+        let join = |columns: Vec<(String, Kind)>| {
+            let more = columns.len().saturating_sub(8);
+            let mut names: Vec<String> =
+                columns.into_iter().take(8).map(|(name, _)| name).collect();
             names.extend((more > 0).then(|| format!("{more} more")));
             names.join(", ")
         };
@@ -462,20 +465,20 @@ impl<'a> Reading<'a> {
         let mut unknown: BTreeMap<usize, (usize, String)> = BTreeMap::new();
         for (row, cells) in self.rows().enumerate() {
             self.cells.report("the words and dates", &cells);
-            for (at, column) in columns.iter().enumerate() {
+            for (index, column) in columns.iter().enumerate() {
                 let Some(column) = column else {
-                    all.push(values[row * width + at]);
+                    all.push(values[row * width + index]);
                     continue;
                 };
-                let cell = &cells[self.choice.features[at]];
+                let cell = &cells[self.choice.features[index]];
                 if !column.push(cell, &mut all) {
-                    let found = unknown.entry(at).or_insert((0, excerpt(cell)));
+                    let found = unknown.entry(index).or_insert((0, excerpt(cell)));
                     found.0 += 1;
                 }
             }
         }
-        for (at, (rows, cell)) in unknown {
-            let column = self.choice.features[at];
+        for (index, (rows, cell)) in unknown {
+            let column = self.choice.features[index];
             self.notes.push(format!(
                 "warning: column {}{} has words that the training rows did not have, in {rows} rows, such as {cell:?}",
                 column + 1,
@@ -490,11 +493,11 @@ impl<'a> Reading<'a> {
         if labels.iter().all(|label| label.is_empty() || label.parse::<f64>().is_ok()) {
             return;
         }
-        let mut evidence = Evidence::default();
+        let mut evidence = Clues::default();
         labels.iter().enumerate().for_each(|(row, label)| evidence.add(row, label));
         let Ok(column) = evidence.judge(&self.marks, self.cells.separator) else { return };
         if column.kind != Kind::Number
-            || !(evidence.mark() == Some(Mark::Comma) || evidence.has_many_values())
+            || !(evidence.mark() == Some(DecimalMark::Comma) || evidence.has_many_values())
         {
             return;
         }
@@ -529,7 +532,7 @@ impl<'a> Reading<'a> {
                 return Err(self.gap(row, gap, kinds));
             }
             if is_unlabeled && missing != Missing::Drop && !is_blank && self.is_new {
-                let column = self.choice.label.map_or(0, |at| at + 1);
+                let column = self.choice.label.map_or(0, |index| index + 1);
                 return Err(CsvError::Label { line: self.line(row), column });
             }
             if is_blank && self.is_new {
@@ -564,12 +567,12 @@ impl<'a> Reading<'a> {
             end
         });
         let column = ends.zip(&self.choice.features).find(|(end, _)| feature < *end);
-        CsvError::Missing { line: self.line(row), column: column.map_or(0, |(_, at)| at + 1) }
+        CsvError::Missing { line: self.line(row), column: column.map_or(0, |(_, index)| index + 1) }
     }
 
     /// The names of the columns, and what they hold. Texts are left out if they have names.
     fn head(&self, kinds: Vec<Kind>) -> Head {
-        let name = |at: usize| self.first[at].to_owned();
+        let name = |index: usize| self.first[index].to_owned();
         let label = self.choice.label.filter(|_| self.choice.has_names).map(name);
         let is_plain = kinds.iter().all(|kind| *kind == Kind::Number);
         if !self.choice.has_names {
@@ -578,7 +581,7 @@ impl<'a> Reading<'a> {
         let columns =
             self.choice.features.iter().zip(kinds).filter(|(_, kind)| *kind != Kind::Text);
         let (names, kinds): (Vec<String>, Vec<Kind>) =
-            columns.map(|(at, kind)| (name(*at), kind)).unzip();
+            columns.map(|(index, kind)| (name(*index), kind)).unzip();
         Head { names, label, kinds: if is_plain { vec![] } else { kinds }, ..Head::default() }
     }
 }
@@ -594,7 +597,7 @@ fn choose(
     let asked = columns.label.as_ref().map(|label| find(label, names)).transpose()?;
     let ignored = columns.ignored.iter().map(|name| find(name, names));
     let ignored = ignored.collect::<Result<Vec<usize>, _>>()?;
-    let read: Vec<usize> = (0..first.len()).filter(|at| !ignored.contains(at)).collect();
+    let read: Vec<usize> = (0..first.len()).filter(|index| !ignored.contains(index)).collect();
     let below: Vec<StringRecord> = cells.rows().skip(1).take(SAMPLE).collect();
     let known = model.map(|(head, _)| head);
     let kinds = known.map(|head| head.kinds.clone()).unwrap_or_default();
@@ -622,17 +625,18 @@ fn choose(
         }
         None => asked.or(read.last().copied()),
     };
-    let features: Vec<usize> = read.iter().copied().filter(|at| Some(*at) != label).collect();
+    let features: Vec<usize> = read.iter().copied().filter(|index| Some(*index) != label).collect();
     if features.is_empty() {
         return Err(CsvError::NoFeatures { line: cells.line_of(first) });
     }
     let has_names = columns.header.unwrap_or_else(|| {
         let asked = columns.ignored.iter().filter(|name| name.parse::<usize>().is_err());
-        let is_named = asked.chain(&columns.label).any(|name| names.iter().any(|of| of == name));
+        let is_named =
+            asked.chain(&columns.label).any(|name| names.iter().any(|other| other == name));
         is_named
             || names_columns(first, &below, &features)
-            || label.is_some_and(|at| {
-                is_name_of_labels(&first[at], below.iter().filter_map(|row| row.get(at)))
+            || label.is_some_and(|index| {
+                is_name_of_labels(&first[index], below.iter().filter_map(|row| row.get(index)))
             })
     });
     let has_units = has_names && has_units(&below, &read);
@@ -649,7 +653,8 @@ fn by_name(head: &Head, first: &StringRecord) -> Result<Option<Places>, CsvError
         let exact = first.iter().position(|cell| cell == name);
         exact.or_else(|| {
             let name = plain_name(name);
-            let mut found = (0..plain.len()).filter(|at| plain[*at] == name && !name.is_empty());
+            let mut found =
+                (0..plain.len()).filter(|index| plain[*index] == name && !name.is_empty());
             // Two similar names could be exchanged.
             found.next().filter(|_| found.next().is_none())
         })
@@ -660,7 +665,9 @@ fn by_name(head: &Head, first: &StringRecord) -> Result<Option<Places>, CsvError
             features.into_iter().flatten().collect(),
             head.label.as_ref().and_then(place),
         ))),
-        Some(at) if features.iter().any(Option::is_some) => Err(absent(&head.names[at], first)),
+        Some(index) if features.iter().any(Option::is_some) => {
+            Err(absent(&head.names[index], first))
+        }
         Some(_) => Ok(None),
     }
 }
@@ -672,11 +679,11 @@ fn has_units(rows: &[StringRecord], read: &[usize]) -> bool {
     };
     let is_number = |cell: &str| cell.parse::<f64>().is_ok_and(f64::is_finite);
     let mut above_numbers = 0;
-    for &at in read {
-        let cell = first.get(at).unwrap_or_default();
+    for &index in read {
+        let cell = first.get(index).unwrap_or_default();
         let has_numbers = rest
             .iter()
-            .filter_map(|row| row.get(at))
+            .filter_map(|row| row.get(index))
             .all(|cell| is_number(cell) || is_missing(cell));
         let unit = cell.trim_matches(['(', ')', '[', ']']);
         if is_number(cell)
@@ -695,20 +702,22 @@ fn has_units(rows: &[StringRecord], read: &[usize]) -> bool {
 /// Names are words, and no cells like those below.
 fn names_columns(first: &StringRecord, below: &[StringRecord], read: &[usize]) -> bool {
     let is_number = |cell: &str| {
-        super::kind::number(cell, Mark::Point).is_some()
-            || super::kind::number(cell, Mark::Comma).is_some()
+        super::kind::number(cell, DecimalMark::Point).is_some()
+            || super::kind::number(cell, DecimalMark::Comma).is_some()
     };
-    let is_word = |at: &&usize| !is_number(&first[**at]) && !is_missing(&first[**at]);
-    if read.iter().any(|at| is_number(&first[*at])) || !read.iter().any(|at| is_word(&at)) {
+    let is_word = |index: &&usize| !is_number(&first[**index]) && !is_missing(&first[**index]);
+    if read.iter().any(|index| is_number(&first[*index]))
+        || !read.iter().any(|index| is_word(&index))
+    {
         return false;
     }
     // In a table of words, a line of names has words of its own.
-    let cells = |at: usize| below.iter().filter_map(move |row| row.get(at));
-    let has_numbers = read.iter().any(|&at| cells(at).next().is_some_and(is_number));
+    let cells = |index: usize| below.iter().filter_map(move |row| row.get(index));
+    let has_numbers = read.iter().any(|&index| cells(index).next().is_some_and(is_number));
     let recurs = read
         .iter()
         .filter(is_word)
-        .filter(|at| cells(**at).any(|cell| cell == &first[**at]))
+        .filter(|index| cells(**index).any(|cell| cell == &first[**index]))
         .count();
     has_numbers || 2 * recurs < read.len()
 }
@@ -731,8 +740,9 @@ fn leave_out_row_numbers(raw: &mut Raw) {
     let counts = |column: &ArrayView1<'_, f64>| {
         column.len() >= COUNTED_MIN && column.windows(2).into_iter().all(|w| w[1] == w[0] + 1.0)
     };
-    if let Some(at) = values.columns().into_iter().position(|column| counts(&column)) {
-        let name = names.get(at).map_or_else(|| format!("{}", at + 1), |name| format!("{name:?}"));
+    if let Some(index) = values.columns().into_iter().position(|column| counts(&column)) {
+        let name =
+            names.get(index).map_or_else(|| format!("{}", index + 1), |name| format!("{name:?}"));
         raw.notes.push(format!(
             "warning: column {name} only counts the rows; if it is no measurement, leave it out with --ignore-columns"
         ));
@@ -856,10 +866,11 @@ mod tests {
     #[test]
     fn a_word_among_numbers_is_an_error_and_no_header() {
         for (text, line, column) in [("1,x,0\n1,2,0\n", 1, 2), ("a,b,c\n1,2,0\nx,2,0\n", 3, 1)] {
-            let CsvError::Number { line: at, column: of, cell, .. } = error(text) else {
+            let CsvError::Number { line: found_line, column: found_column, cell, .. } = error(text)
+            else {
                 panic!("{text}")
             };
-            assert_eq!((at, of, &*cell), (line, column, "x"));
+            assert_eq!((found_line, found_column, &*cell), (line, column, "x"));
         }
         assert!(matches!(error("1,2,a\n1,inf,b\n"), CsvError::Number { line: 2, column: 2, .. }));
     }

@@ -36,26 +36,26 @@ pub(super) struct Cells<'a> {
 impl<'a> Cells<'a> {
     /// The cells of a file. `is_tsv` says that tabs separate them.
     pub(super) fn new(text: &'a str, is_tsv: bool) -> Cells<'a> {
-        Cells::of(Cow::Borrowed(text), is_tsv)
+        Cells::from_text(Cow::Borrowed(text), is_tsv)
     }
 
     /// The same for a table of numbers. Blanks can separate its cells, too.
     pub(super) fn of_numbers(text: Cow<'a, str>, is_tsv: bool) -> Cells<'a> {
-        let cells = Cells::of(text, is_tsv);
+        let cells = Cells::from_text(text, is_tsv);
         if cells.fit(cells.separator) > 0.5 {
             return cells;
         }
         match with_tabs(&cells.text[cells.start..]) {
             Some(text) => {
                 let notes = ["blanks separate the cells".into()].into_iter();
-                let cells = Cells::of(Cow::Owned(text), true);
+                let cells = Cells::from_text(Cow::Owned(text), true);
                 Cells { notes: notes.chain(cells.notes).collect(), ..cells }
             }
             None => cells,
         }
     }
 
-    fn of(text: Cow<'a, str>, is_tsv: bool) -> Cells<'a> {
+    fn from_text(text: Cow<'a, str>, is_tsv: bool) -> Cells<'a> {
         let (start, named) = named_separator(&text);
         let mut cells = Cells {
             separator: named.unwrap_or(if is_tsv { b'\t' } else { b',' }),
@@ -70,7 +70,8 @@ impl<'a> Cells<'a> {
             let fit = |separator: &u8| cells.fit(*separator);
             // Of several equal ones, `max_by` takes the last.
             let best = SEPARATORS.iter().rev().max_by(|a, b| fit(a).total_cmp(&fit(b)));
-            cells.separator = best.copied().filter(|of| fit(of) > 0.0).unwrap_or(b',');
+            cells.separator =
+                best.copied().filter(|separator| fit(separator) > 0.0).unwrap_or(b',');
         }
         if cells.separator == b'\t' && is_tsv {
             cells.is_quoted = has_quoted_cells(&cells.text[start..]);
@@ -102,7 +103,9 @@ impl<'a> Cells<'a> {
         let widths: Vec<usize> = cells.lines().take(TRIED).map(|row| row.len()).collect();
         match usual(&widths) {
             0 | 1 => 0.0,
-            width => widths.iter().filter(|of| **of == width).count() as f64 / widths.len() as f64,
+            width => {
+                widths.iter().filter(|other| **other == width).count() as f64 / widths.len() as f64
+            }
         }
     }
 
@@ -149,11 +152,11 @@ impl<'a> Cells<'a> {
 
     /// The rows of the table, without lines that have no content. Rows with another number of cells stay as they are.
     pub(super) fn rows(&self) -> impl Iterator<Item = StringRecord> + '_ {
-        self.lines().enumerate().map(|(at, mut row)| {
+        self.lines().enumerate().map(|(index, mut row)| {
             if row.len() > self.width && row.iter().skip(self.width).all(str::is_empty) {
                 row.truncate(self.width);
             }
-            if at == 0 {
+            if index == 0 {
                 row = self.first_row(row);
             }
             row
@@ -183,13 +186,14 @@ impl<'a> Cells<'a> {
     }
 
     fn start_of(&self, row: &StringRecord) -> usize {
-        let end = self.start + row.position().map_or(0, |at: &Position| at.byte() as usize);
+        let end =
+            self.start + row.position().map_or(0, |position: &Position| position.byte() as usize);
         self.text.len() - self.text[end..].trim_start_matches(['\r', '\n']).len()
     }
 
     /// The line where a row begins, from 1. The reader's own count is that of the last row's end, before blank lines.
     pub(super) fn line_of(&self, row: &StringRecord) -> usize {
-        let start = self.start + row.position().map_or(0, |at| at.byte() as usize);
+        let start = self.start + row.position().map_or(0, |position| position.byte() as usize);
         self.line_at(self.text.len() - self.text[start..].trim_start().len())
     }
 
@@ -203,7 +207,7 @@ impl<'a> Cells<'a> {
             return None;
         }
         let bytes = self.text.as_bytes();
-        let find = |from: usize| self.text[from..].find('"').map(|at| from + at);
+        let find = |from: usize| self.text[from..].find('"').map(|offset| from + offset);
         let ends_cell = |byte: Option<&u8>| {
             byte.is_none_or(|byte| *byte == self.separator || b"\r\n ".contains(byte))
         };
@@ -214,8 +218,8 @@ impl<'a> Cells<'a> {
                 continue;
             }
             let mut close = find(open + 1);
-            while let Some(at) = close.filter(|at| bytes.get(at + 1) == Some(&b'"')) {
-                close = find(at + 2);
+            while let Some(offset) = close.filter(|offset| bytes.get(offset + 1) == Some(&b'"')) {
+                close = find(offset + 2);
             }
             let Some(close) = close else { return Some(self.line_at(open)) };
             let cell = &self.text[open + 1..close];
@@ -262,7 +266,7 @@ fn is_word(cell: &str) -> bool {
 
 /// The most common number; the largest of several.
 fn usual(widths: &[usize]) -> usize {
-    let count = |width: usize| widths.iter().filter(|of| **of == width).count();
+    let count = |width: usize| widths.iter().filter(|other| **other == width).count();
     widths.iter().copied().max_by_key(|&width| (count(width), width)).unwrap_or(0)
 }
 
@@ -327,16 +331,16 @@ fn with_tabs(text: &str) -> Option<String> {
 fn has_quoted_cells(text: &str) -> bool {
     let bytes = text.as_bytes();
     let ends = |byte: Option<&u8>| byte.is_none_or(|byte| b"\t\r\n".contains(byte));
-    let (mut needed, mut at) = (false, 0);
+    let (mut needed, mut offset) = (false, 0);
     let (mut quoted, mut words) = (0, 0);
-    while at < bytes.len() {
-        if bytes[at] != b'"' {
-            let len = text[at..].find(['\t', '\r', '\n']).unwrap_or(text.len() - at);
-            words += usize::from(is_word(&text[at..at + len]));
-            at += len + 1;
+    while offset < bytes.len() {
+        if bytes[offset] != b'"' {
+            let len = text[offset..].find(['\t', '\r', '\n']).unwrap_or(text.len() - offset);
+            words += usize::from(is_word(&text[offset..offset + len]));
+            offset += len + 1;
             continue;
         }
-        let mut close = at + 1;
+        let mut close = offset + 1;
         loop {
             match text[close..].find('"') {
                 None => return false,
@@ -353,9 +357,9 @@ fn has_quoted_cells(text: &str) -> bool {
         if !ends(bytes.get(close + 1)) {
             return false;
         }
-        needed |= text[at + 1..close].contains(['\t', '\n']);
+        needed |= text[offset + 1..close].contains(['\t', '\n']);
         quoted += 1;
-        at = close + 2;
+        offset = close + 2;
     }
     quoted > 0 && (needed || words == 0)
 }

@@ -251,11 +251,16 @@ impl Stroke {
             }
             Loop(_) => {
                 let count = wobbled.len();
-                let at = |index: usize| wobbled[index % count];
-                let mut points = vec![middle(at(0), at(1))];
+                let corner = |index: usize| wobbled[index % count];
+                let mut points = vec![middle(corner(0), corner(1))];
                 for index in 0..count {
-                    let end = middle(at(index + 1), at(index + 2));
-                    bend(middle(at(index), at(index + 1)), at(index + 1), end, &mut points);
+                    let end = middle(corner(index + 1), corner(index + 2));
+                    bend(
+                        middle(corner(index), corner(index + 1)),
+                        corner(index + 1),
+                        end,
+                        &mut points,
+                    );
                 }
                 points
             }

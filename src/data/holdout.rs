@@ -82,7 +82,7 @@ fn select(raw: &Raw, rows: &[usize]) -> Raw {
     let values = match &raw.values {
         Values::Bytes(values) => Values::Bytes(pick(values, rows)),
         Values::Numbers(values) => Values::Numbers(pick(values, rows)),
-        Values::Texts(texts) => Values::Texts(rows.iter().map(|&at| texts[at].clone()).collect()),
+        Values::Texts(texts) => Values::Texts(rows.iter().map(|&row| texts[row].clone()).collect()),
     };
     let labels = rows.iter().map(|&row| raw.labels[row].clone()).collect();
     let (head, notes) = (raw.head.clone(), raw.notes.clone());

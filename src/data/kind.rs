@@ -1,6 +1,6 @@
 //! The second step of reading a table: what each column holds.
 //!
-//! A column is judged as a whole ([`Evidence`]), never by one cell. The result says which features it becomes, and how this file
+//! A column is judged as a whole ([`Clues`]), never by one cell. The result says which features it becomes, and how this file
 //! writes its numbers and dates.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,7 +79,7 @@ impl Kind {
 /// What separates the decimals of a number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Mark {
+pub enum DecimalMark {
     /// As in 1,234.5
     #[default]
     Point,
@@ -87,7 +87,7 @@ pub enum Mark {
     Comma,
 }
 
-crate::named!(Mark, "decimal mark");
+crate::named!(DecimalMark, "decimal mark");
 
 /// The order of a date's parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,14 +101,14 @@ enum Order {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Column {
     pub(super) kind: Kind,
-    mark: Mark,
+    mark: DecimalMark,
     order: Order,
 }
 
 impl Column {
     /// A column of plain numbers.
     pub(super) fn plain() -> Column {
-        Column { kind: Kind::Number, mark: Mark::Point, order: Order::Year }
+        Column { kind: Kind::Number, mark: DecimalMark::Point, order: Order::Year }
     }
 
     /// Appends the features of a cell, which are NaN if its value is missing. Returns `false` if the cell holds something
@@ -122,8 +122,10 @@ impl Column {
             Kind::Words(words) => {
                 let place = place_of(cell, words);
                 match words.len() {
-                    ..=2 => out.push(place.map_or(f64::NAN, |at| at as f64)),
-                    len => out.extend((0..len).map(|at| f64::from(u8::from(place == Some(at))))),
+                    ..=2 => out.push(place.map_or(f64::NAN, |index| index as f64)),
+                    len => {
+                        out.extend((0..len).map(|index| f64::from(u8::from(place == Some(index)))))
+                    }
                 }
                 return place.is_some() || cell.is_empty();
             }
@@ -136,7 +138,7 @@ impl Column {
 
 /// What the cells of a column are like.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Evidence {
+pub(super) struct Clues {
     /// Number of cells with a value.
     cells: usize,
     missing: usize,
@@ -176,7 +178,7 @@ pub(super) enum Unclear {
     Dates(String),
 }
 
-impl Evidence {
+impl Clues {
     /// Looks at a cell.
     pub(super) fn add(&mut self, row: usize, cell: &str) {
         if is_missing(cell) {
@@ -191,8 +193,8 @@ impl Evidence {
             }
         }
         // Most cells of large tables are such numbers.
-        if let Some(at) = only_mark(cell).filter(|at| cell.len() - at != 4) {
-            let (count, first) = &mut self.only[usize::from(cell.as_bytes()[at] == b',')];
+        if let Some(index) = only_mark(cell).filter(|index| cell.len() - index != 4) {
+            let (count, first) = &mut self.only[usize::from(cell.as_bytes()[index] == b',')];
             *count += 1;
             if first.is_empty() {
                 *first = cell.to_owned();
@@ -209,7 +211,7 @@ impl Evidence {
         {
             *count += usize::from(date(cell, order).is_some());
         }
-        match [Mark::Point, Mark::Comma].map(|mark| number(cell, mark)) {
+        match [DecimalMark::Point, DecimalMark::Comma].map(|mark| number(cell, mark)) {
             [None, None] if NO_NUMBERS.contains(&cell) => self.gaps += 1,
             [None, None] => {
                 self.strays += 1;
@@ -249,10 +251,10 @@ impl Evidence {
     }
 
     /// The mark that the cells show without doubt.
-    pub(super) fn mark(&self) -> Option<Mark> {
+    pub(super) fn mark(&self) -> Option<DecimalMark> {
         match [&self.only[0], &self.only[1]].map(|(count, _)| *count > 0) {
-            [true, false] => Some(Mark::Point),
-            [false, true] => Some(Mark::Comma),
+            [true, false] => Some(DecimalMark::Point),
+            [false, true] => Some(DecimalMark::Comma),
             _ => None,
         }
     }
@@ -271,7 +273,7 @@ impl Evidence {
     }
 
     /// What the column holds. `marks` are those that other columns of the file show, and `separator` separates its cells.
-    pub(super) fn judge(&self, marks: &[Mark], separator: u8) -> Result<Column, Unclear> {
+    pub(super) fn judge(&self, marks: &[DecimalMark], separator: u8) -> Result<Column, Unclear> {
         let column = |kind| Column { kind, ..Column::plain() };
         if self.cells == 0 {
             return Ok(column(Kind::Number));
@@ -303,22 +305,22 @@ impl Evidence {
             // Some cells have one mark, and some the other.
             None if self.only[0].0 > 0 => return Err(Unclear::Open(self.only[1].1.clone())),
             None if self.open.0 > 0 => self.open_mark(marks, separator)?,
-            None => Mark::Point,
+            None => DecimalMark::Point,
         };
         Ok(Column { mark, ..column(Kind::Number) })
     }
 
     /// The decimal mark of a column in which each mark stands before exactly three digits.
-    fn open_mark(&self, marks: &[Mark], separator: u8) -> Result<Mark, Unclear> {
-        let has = |mark: Mark| marks.contains(&mark);
+    fn open_mark(&self, marks: &[DecimalMark], separator: u8) -> Result<DecimalMark, Unclear> {
+        let has = |mark: DecimalMark| marks.contains(&mark);
         let is_comma = self.open.1.contains(',');
-        match (has(Mark::Point), has(Mark::Comma)) {
-            (true, false) => Ok(Mark::Point),
-            (false, true) => Ok(Mark::Comma),
+        match (has(DecimalMark::Point), has(DecimalMark::Comma)) {
+            (true, false) => Ok(DecimalMark::Point),
+            (false, true) => Ok(DecimalMark::Comma),
             // Numbers from 1,000 on have a comma, and smaller ones have none.
-            _ if is_comma && (100.0..1000.0).contains(&self.largest) => Ok(Mark::Point),
-            _ if is_comma && separator == b',' => Ok(Mark::Point),
-            _ if !is_comma && separator != b';' => Ok(Mark::Point),
+            _ if is_comma && (100.0..1000.0).contains(&self.largest) => Ok(DecimalMark::Point),
+            _ if is_comma && separator == b',' => Ok(DecimalMark::Point),
+            _ if !is_comma && separator != b';' => Ok(DecimalMark::Point),
             _ => Err(Unclear::Open(self.open.1.clone())),
         }
     }
@@ -361,7 +363,7 @@ impl Evidence {
     pub(super) fn judge_as(
         &self,
         kind: &Kind,
-        marks: &[Mark],
+        marks: &[DecimalMark],
         separator: u8,
     ) -> Result<Column, Unclear> {
         let column = Column { kind: kind.clone(), ..Column::plain() };
@@ -384,7 +386,7 @@ impl Evidence {
 fn place_of(cell: &str, words: &[String]) -> Option<usize> {
     words.iter().position(|word| word == cell).or_else(|| {
         let plain = plain_word(cell);
-        let mut found = (0..words.len()).filter(|at| plain_word(&words[*at]) == plain);
+        let mut found = (0..words.len()).filter(|index| plain_word(&words[*index]) == plain);
         found.next().filter(|_| found.next().is_none() && !plain.is_empty())
     })
 }
@@ -419,20 +421,20 @@ fn only_mark(cell: &str) -> Option<usize> {
 ///
 /// The other mark, blanks, apostrophes and underscores may separate thousands. An amount in parentheses is negative. `true` and
 /// `false` are 1 and 0.
-pub(super) fn number(cell: &str, mark: Mark) -> Option<(f64, &str)> {
+pub(super) fn number(cell: &str, mark: DecimalMark) -> Option<(f64, &str)> {
     if let Some(plain) = cell.parse().ok().filter(|value: &f64| value.is_finite()) {
         // `1.250` is a thousand and a quarter with the other mark.
-        if mark == Mark::Point || !cell.contains('.') {
+        if mark == DecimalMark::Point || !cell.contains('.') {
             return Some((plain, ""));
         }
     }
-    if mark == Mark::Comma
-        && let Some(at) =
-            only_mark(cell).filter(|at| cell.as_bytes()[*at] == b',' && cell.len() < 32)
+    if mark == DecimalMark::Comma
+        && let Some(index) =
+            only_mark(cell).filter(|index| cell.as_bytes()[*index] == b',' && cell.len() < 32)
     {
         let mut plain = [0; 32];
         plain[..cell.len()].copy_from_slice(cell.as_bytes());
-        plain[at] = b'.';
+        plain[index] = b'.';
         let plain = std::str::from_utf8(&plain[..cell.len()]).expect("digits and marks");
         return plain.parse().ok().map(|number| (number, ""));
     }
@@ -457,8 +459,8 @@ pub(super) fn number(cell: &str, mark: Mark) -> Option<(f64, &str)> {
         return None;
     }
     let (decimal, thousands) = match mark {
-        Mark::Point => ('.', ','),
-        Mark::Comma => (',', '.'),
+        DecimalMark::Point => ('.', ','),
+        DecimalMark::Comma => (',', '.'),
     };
     let (whole, part) = match sign.is_empty() {
         true => digits.split_once(decimal).unwrap_or((digits, "")),
@@ -532,8 +534,8 @@ fn date_in_words(cell: &str) -> Option<f64> {
         Ok(day) => (second, day),
         Err(_) => (first, second.parse().ok()?),
     };
-    let is_name = |of: &Month| {
-        let name = of.to_string();
+    let is_name = |candidate: &Month| {
+        let name = candidate.to_string();
         (month.len() == 3 || month.len() == name.len())
             && name.get(..month.len()).is_some_and(|start| start.eq_ignore_ascii_case(month))
     };
@@ -575,8 +577,8 @@ fn time_of_day(clock: &str) -> Option<f64> {
 mod tests {
     use super::*;
 
-    fn judged(cells: &str, marks: &[Mark], separator: u8) -> Result<Column, Unclear> {
-        let mut evidence = Evidence::default();
+    fn judged(cells: &str, marks: &[DecimalMark], separator: u8) -> Result<Column, Unclear> {
+        let mut evidence = Clues::default();
         cells.split('|').enumerate().for_each(|(row, cell)| evidence.add(row, cell));
         evidence.judge(marks, separator)
     }
@@ -609,13 +611,14 @@ mod tests {
 
     #[test]
     fn an_open_mark_is_decided_by_the_file_or_refused() {
-        let mark =
-            |cells, marks: &[Mark], separator| judged(cells, marks, separator).map(|of| of.mark);
-        assert_eq!(mark("1.250|2.500", &[], b','), Ok(Mark::Point));
-        assert_eq!(mark("1.250|2.500", &[Mark::Comma], b';'), Ok(Mark::Comma));
+        let mark = |cells, marks: &[DecimalMark], separator| {
+            judged(cells, marks, separator).map(|column| column.mark)
+        };
+        assert_eq!(mark("1.250|2.500", &[], b','), Ok(DecimalMark::Point));
+        assert_eq!(mark("1.250|2.500", &[DecimalMark::Comma], b';'), Ok(DecimalMark::Comma));
         assert_eq!(mark("1.250|2.500", &[], b';'), Err(Unclear::Open("1.250".into())));
-        assert_eq!(mark("1.250|0.500", &[], b';'), Ok(Mark::Point));
-        assert_eq!(mark("1,250|2,500", &[], b','), Ok(Mark::Point));
+        assert_eq!(mark("1.250|0.500", &[], b';'), Ok(DecimalMark::Point));
+        assert_eq!(mark("1,250|2,500", &[], b','), Ok(DecimalMark::Point));
         assert_eq!(mark("1,250|2,500", &[], b';'), Err(Unclear::Open("1,250".into())));
         assert_eq!(mark("1.250,5|2,250.5", &[], b';'), Err(Unclear::Open("1.250,5".into())));
     }

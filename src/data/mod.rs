@@ -140,9 +140,12 @@ impl Head {
     pub fn features(&self) -> Vec<String> {
         match self.kinds.is_empty() {
             true => self.names.clone(),
-            false => {
-                self.names.iter().zip(&self.kinds).flat_map(|(name, of)| of.names(name)).collect()
-            }
+            false => self
+                .names
+                .iter()
+                .zip(&self.kinds)
+                .flat_map(|(name, kind)| kind.names(name))
+                .collect(),
         }
     }
 }
@@ -288,7 +291,8 @@ impl Table {
         }
         let labels: Vec<u8> = self.labels.iter().flat_map(|label| label.to_le_bytes()).collect();
         hasher.update(&labels);
-        let targets: Vec<u8> = self.targets.iter().flat_map(|of| of.to_le_bytes()).collect();
+        let targets: Vec<u8> =
+            self.targets.iter().flat_map(|target| target.to_le_bytes()).collect();
         hasher.update(&targets);
     }
 }

@@ -79,10 +79,10 @@ mod tests {
     #[test]
     fn a_damaged_file_is_an_error() {
         let whole = file();
-        for at in 0..whole.len() {
-            assert!(rows(&whole[..at]).is_err(), "cut at {at}");
+        for len in 0..whole.len() {
+            assert!(rows(&whole[..len]).is_err(), "cut at {len}");
             let mut flipped = whole.clone();
-            flipped[at] ^= 0xff;
+            flipped[len] ^= 0xff;
             // Some bytes do not matter, or are text.
             let _ = rows(&flipped);
         }

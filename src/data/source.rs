@@ -472,8 +472,9 @@ mod tests {
 
     #[test]
     fn a_file_without_a_known_suffix_tells_its_format() {
-        let rows =
-            |row: &str| (0..40).map(|at| row.replace('x', &at.to_string())).collect::<String>();
+        let rows = |row: &str| {
+            (0..40).map(|index| row.replace('x', &index.to_string())).collect::<String>()
+        };
         for text in [rows("1 1:x 2:1\n0 1:x\n"), rows("x 2 a\nx 3 b\n"), rows("x;2,5;a\nx;3,5;b\n")]
         {
             let dataset = load("iris.data", &[("iris.data", text.as_bytes())]).unwrap();

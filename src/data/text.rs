@@ -159,7 +159,7 @@ fn rows(
     if format == TextFormat::Parquet {
         let rows = super::parquet::rows(bytes).map_err(TextError::Parquet)?;
         let columns = Columns { header: Some(true), ..columns.clone() };
-        return table(&rows, &columns, is_labeled, &|at, _| at);
+        return table(&rows, &columns, is_labeled, &|index, _| index);
     }
     let (text, note) = super::encoding::text(bytes).map_err(TextError::Encoding)?;
     let of_cells = |is_tsv| {
@@ -217,7 +217,7 @@ pub fn conversations(bytes: &[u8], needs_answer: bool) -> Result<Raw, TextError>
     let (text, note) = super::encoding::text(bytes).map_err(TextError::Encoding)?;
     let mut texts = Vec::new();
     for (object, line) in json(&text)? {
-        let example = Example::of(object, needs_answer);
+        let example = Example::from_json(object, needs_answer);
         texts.push(example.map_err(|problem| TextError::Json { line, problem })?.to_row());
     }
     finish(Rows { texts, notes: note.into_iter().collect(), ..Rows::default() })
@@ -256,8 +256,8 @@ fn passages(text: &str) -> Vec<String> {
 
 /// Which of two columns holds the labels: the one with fewer different cells, and the second one if there are equally many.
 fn shorter(rows: &[StringRecord]) -> usize {
-    let different = |at: usize| {
-        let cells = rows.iter().skip(1).take(SAMPLE).filter_map(|row| row.get(at));
+    let different = |index: usize| {
+        let cells = rows.iter().skip(1).take(SAMPLE).filter_map(|row| row.get(index));
         cells.collect::<std::collections::BTreeSet<_>>().len()
     };
     usize::from(different(1) <= different(0))
@@ -288,7 +288,7 @@ fn table(
     };
     let text = place(&columns.text, &TEXT_NAMES, "--text-column")?;
     let label = place(&columns.label, &LABEL_NAMES, "--label-column")?;
-    let other = |at: usize| (expected == 2).then(|| 1 - at);
+    let other = |index: usize| (expected == 2).then(|| 1 - index);
     let no_text = || absent(TEXT_NAMES.join("|"), "--text-column");
     let no_label = || absent(LABEL_NAMES.join("|"), "--label-column");
     let (text, label) = match (text, label) {
@@ -318,8 +318,8 @@ fn table(
     if has_names {
         found.notes.push("the first line names the columns".into());
     }
-    for (at, row) in rows.iter().enumerate().skip(usize::from(has_names)) {
-        let line = || line(at, row);
+    for (index, row) in rows.iter().enumerate().skip(usize::from(has_names)) {
+        let line = || line(index, row);
         if row.len() != expected {
             return Err(TextError::Ragged { line: line(), cells: row.len(), expected });
         }
@@ -398,7 +398,7 @@ fn objects(text: &str, columns: &Columns, is_labeled: bool) -> Result<Rows, Text
 fn without_nan(line: &str) -> String {
     let parts = line.split('"').enumerate();
     // Every second part is within quotes. An escaped quote can mislead this, but then the line is refused as before.
-    let part = |(at, part): (usize, &str)| match at % 2 {
+    let part = |(index, part): (usize, &str)| match index % 2 {
         0 => part.replace("NaN", "null"),
         _ => part.to_owned(),
     };

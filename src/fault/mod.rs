@@ -197,8 +197,8 @@ mod tests {
 
     #[test]
     fn every_kind_is_listed_once_and_reads_back() {
-        for (at, kind) in FaultKind::all().enumerate() {
-            assert_eq!(kind as usize, at);
+        for (index, kind) in FaultKind::all().enumerate() {
+            assert_eq!(kind as usize, index);
             assert_eq!(kind.to_string().parse(), Ok(kind));
         }
         assert_eq!(FaultKind::Sybil as usize + 1, FaultKind::all().count());

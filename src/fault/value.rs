@@ -107,7 +107,7 @@ impl Lie {
     }
 
     /// The lie of one faulty node. `place` is its index among the faulty nodes.
-    pub fn of(fault: Fault, place: usize) -> Lie {
+    pub fn for_fault(fault: Fault, place: usize) -> Lie {
         Lie { place, ..Lie::new(fault.kind, fault.factor) }
     }
 
@@ -165,8 +165,8 @@ impl Liar {
     /// The value that is sent instead of a slope; see [`Lie::tell`].
     pub fn tell(&mut self, own: f64, crowd: &HonestValues, moment: Moment) -> f64 {
         let own = if self.lie.kind == FaultKind::Stale { self.replay(own) } else { own };
-        let told = self.lie.tell(own, crowd, moment, &mut self.rng);
-        if self.lie.kind == FaultKind::LargestOpposing { told * BEYOND_SCALE } else { told }
+        let lie = self.lie.tell(own, crowd, moment, &mut self.rng);
+        if self.lie.kind == FaultKind::LargestOpposing { lie * BEYOND_SCALE } else { lie }
     }
 
     fn replay(&mut self, own: f64) -> f64 {
@@ -228,7 +228,7 @@ mod tests {
         let liars = |round| {
             let moment = Moment { round, rounds: 100 };
             let fault = Fault { kind: FaultKind::Sleeper, factor: None };
-            let tell = |place| Lie::of(fault, place).tell(1.0, &crowd, moment, &mut rng());
+            let tell = |place| Lie::for_fault(fault, place).tell(1.0, &crowd, moment, &mut rng());
             [0, 1, 2].map(tell)
         };
         assert_eq!(liars(0), [-1.0, 1.0, 1.0]);
@@ -240,10 +240,10 @@ mod tests {
     #[test]
     fn a_free_rider_measures_some_values_and_then_repeats_them() {
         let mut liar = Liar::new(Lie::new(FaultKind::Stale, None), rng());
-        let mut told = |own: f64| liar.tell(own, &HonestValues::default(), Moment::default());
-        let first: Vec<f64> = (0..EARLIER_MAX).map(|own| told(own as f64)).collect();
+        let mut tell = |own: f64| liar.tell(own, &HonestValues::default(), Moment::default());
+        let first: Vec<f64> = (0..EARLIER_MAX).map(|own| tell(own as f64)).collect();
         assert_eq!(first[5], 5.0);
-        let later: Vec<f64> = (0..2 * EARLIER_MAX).map(|_| told(-1.0)).collect();
+        let later: Vec<f64> = (0..2 * EARLIER_MAX).map(|_| tell(-1.0)).collect();
         assert_eq!(later, [&first[..], &first].concat());
     }
 }

@@ -95,8 +95,8 @@ impl ValueAttack {
         }
         let values: Vec<Vec<f64>> = self.simulated.iter().map(|node| measure(Some(node))).collect();
         let mut crowds = self.crowds.lock().unwrap_or_else(PoisonError::into_inner);
-        let crowd = |(at, slot): (usize, &Slot)| {
-            let of_slot = values.iter().map(|slopes| slopes[at]);
+        let crowd = |(index, slot): (usize, &Slot)| {
+            let of_slot = values.iter().map(|slopes| slopes[index]);
             *crowds.entry(key(slot)).or_insert(HonestValues::new(of_slot, self.honest, self.faulty))
         };
         let found = walk.slots.iter().enumerate().map(crowd).collect();
@@ -130,10 +130,10 @@ mod tests {
             }
         };
         let gradient = Gradient::Probe;
-        let (slots, of) = ([Slot(2), Slot(7)].into(), NodeId([0; 32]));
-        let walk = Walk { round: Round(1), slots, of, rows: gradient, gradient, path: None };
+        let (slots, owner) = ([Slot(2), Slot(7)].into(), NodeId([0; 32]));
+        let walk = Walk { round: Round(1), slots, owner, rows: gradient, gradient, path: None };
         let mut asked = Vec::new();
-        let mut told = |value_attack: &mut ValueAttack| {
+        let mut tell = |value_attack: &mut ValueAttack| {
             value_attack.slopes(&walk, |whose| {
                 asked.push(whose.map(|node| node.id.0[0]));
                 let first = whose.map_or(5.0, |node| f64::from(node.id.0[0]));
@@ -141,9 +141,9 @@ mod tests {
             })
         };
         // The simulated' slopes are 1 and 2 along the first slot.
-        assert_eq!(told(&mut value_attack(FaultKind::Foe)), [-0.75, -7.5]);
-        assert_eq!(told(&mut value_attack(FaultKind::Mimic)), [1.0, 10.0]);
-        assert_eq!(told(&mut value_attack(FaultKind::SignFlip)), [-5.0, -50.0]);
+        assert_eq!(tell(&mut value_attack(FaultKind::Foe)), [-0.75, -7.5]);
+        assert_eq!(tell(&mut value_attack(FaultKind::Mimic)), [1.0, 10.0]);
+        assert_eq!(tell(&mut value_attack(FaultKind::SignFlip)), [-5.0, -50.0]);
         assert_eq!(asked, [Some(1), Some(2), None]);
     }
 }

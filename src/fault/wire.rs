@@ -37,7 +37,7 @@ const FAR_HEIGHTS: u64 = 1000;
 const BACKUP_VERSIONS: u32 = 2;
 
 /// The node's own records of a height, as its log has them.
-struct Own {
+struct OwnSegment {
     first: Segment,
     latest: Segment,
     /// Number of signatures so far.
@@ -52,7 +52,7 @@ pub struct ProtocolAttack {
     keys: Keys,
     rng: KeyedRng,
     /// At most [`HEIGHTS_MAX`].
-    own: BTreeMap<u64, Own>,
+    own: BTreeMap<u64, OwnSegment>,
     /// Heights that this node voted on. At most [`HEIGHTS_MAX`].
     voted: BTreeSet<u64>,
     /// At most [`FRAMES_MAX`].
@@ -83,7 +83,8 @@ impl ProtocolAttack {
     pub fn record(&mut self, entry: &Entry) {
         match entry {
             Entry::Own { height, segment } => {
-                let first = || Own { first: segment.clone(), latest: segment.clone(), versions: 0 };
+                let first =
+                    || OwnSegment { first: segment.clone(), latest: segment.clone(), versions: 0 };
                 let own = self.own.entry(*height).or_insert_with(first);
                 own.latest = segment.clone();
                 own.versions += 1;
@@ -229,7 +230,7 @@ impl ProtocolAttack {
         &self,
         exchange: &mut Exchange,
         me: u16,
-        other: impl Fn(&ProtocolAttack, u64, &Own) -> Option<Segment>,
+        other: impl Fn(&ProtocolAttack, u64, &OwnSegment) -> Option<Segment>,
     ) {
         for delta in exchange.segments.iter_mut().filter(|delta| delta.origin == me) {
             let own = self.own.get(&delta.height);
@@ -240,19 +241,20 @@ impl ProtocolAttack {
     }
 
     /// Signs `counts` and `bytes` instead of the records of segment `of`.
-    fn sign(&self, height: u64, of: &Segment, counts: Vec<u16>, bytes: Vec<u8>) -> Segment {
+    fn sign(&self, height: u64, original: &Segment, counts: Vec<u16>, bytes: Vec<u8>) -> Segment {
         // Only receivers check these limits.
         let limits = SegmentLimits { rounds: 0, bytes_per_round: 0, report: 0 };
         let scheme = self.keys.scheme();
         let context = Context { run: &self.run, height: Height(height), scheme, limits };
-        Segment::sign(&context, &self.keys, of.gradient, counts, bytes, of.closed)
+        Segment::sign(&context, &self.keys, original.gradient, counts, bytes, original.closed)
     }
 
     /// The first signed prefix with other records after it. A node signs this after its log was restored to that point.
-    fn continue_from_backup(&self, height: u64, own: &Own) -> Segment {
+    fn continue_from_backup(&self, height: u64, own: &OwnSegment) -> Segment {
         let kept = own.first.bytes.len();
         let bytes = own.latest.bytes.iter().enumerate();
-        let bytes = bytes.map(|(at, &byte)| if at < kept { byte } else { byte ^ 1 }).collect();
+        let bytes =
+            bytes.map(|(index, &byte)| if index < kept { byte } else { byte ^ 1 }).collect();
         self.sign(height, &own.latest, own.latest.counts.clone(), bytes)
     }
 
@@ -338,7 +340,7 @@ impl ProtocolAttack {
                         Arc::new(RecordSet { clock: set.clock.wrapping_add(1), ..(**set).clone() })
                     });
                     let word =
-                        Word::Vote(other.as_ref().map_or([view as u8; 32], |of| of.digest()));
+                        Word::Vote(other.as_ref().map_or([view as u8; 32], |set| set.digest()));
                     exchange.sets.extend(other.map(|set| (height, set)));
                     word
                 }
@@ -380,8 +382,8 @@ fn malformed(exchange: &Exchange, bytes: Vec<u8>, rng: &mut KeyedRng) -> Vec<Vec
         1 => return vec![vec![2; FRAME_LEN_MAX + 7]],
         2 => {
             let mut bytes = bytes;
-            let at = rng.index(bytes.len() as u32) as usize;
-            bytes[at] = rng.next_u32() as u8;
+            let index = rng.index(bytes.len() as u32) as usize;
+            bytes[index] = rng.next_u32() as u8;
             return vec![bytes];
         }
         3 => {
@@ -514,7 +516,7 @@ mod tests {
     }
 
     /// The one exchange that the neighbor gets.
-    fn told(saboteur: &mut ProtocolAttack, to: usize) -> Exchange {
+    fn sent_to(saboteur: &mut ProtocolAttack, to: usize) -> Exchange {
         let frames = sent(saboteur, to);
         assert_eq!(frames.len(), 1);
         match Frame::decode(&frames[0]) {
@@ -537,7 +539,7 @@ mod tests {
     fn values_and_sockets_change_no_frame() {
         for kind in FaultKind::all() {
             if kind.is_value() || kind.needs_sockets() {
-                assert_eq!(told(&mut saboteur(kind), 1), exchange(), "{kind}");
+                assert_eq!(sent_to(&mut saboteur(kind), 1), exchange(), "{kind}");
             }
         }
     }
@@ -545,7 +547,7 @@ mod tests {
     #[test]
     fn equivocation_signs_one_thing_for_one_half_and_another_for_the_other() {
         let mut saboteur = saboteur(FaultKind::Equivocation);
-        let [a, b] = HALVES.map(|to| own(&told(&mut saboteur, to), 3).unwrap());
+        let [a, b] = HALVES.map(|to| own(&sent_to(&mut saboteur, to), 3).unwrap());
         assert!(a.contradicts(&b));
     }
 
@@ -561,7 +563,7 @@ mod tests {
     #[test]
     fn withheld_records_reach_a_third() {
         let mut saboteur = saboteur(FaultKind::Withhold);
-        let seen = [0, 1, 2].map(|to| own(&told(&mut saboteur, to), 3).is_some());
+        let seen = [0, 1, 2].map(|to| own(&sent_to(&mut saboteur, to), 3).is_some());
         assert_eq!(seen, [false, true, false]);
     }
 
@@ -583,7 +585,7 @@ mod tests {
         let honest = exchange();
         let forged = (0..100)
             .filter(|_| {
-                told(&mut saboteur, 1).segments[0].signature != honest.segments[0].signature
+                sent_to(&mut saboteur, 1).segments[0].signature != honest.segments[0].signature
             })
             .count();
         assert!((5..60).contains(&forged), "{forged}");
@@ -601,19 +603,19 @@ mod tests {
             }
             other => panic!("{other:?}"),
         }
-        assert_eq!(told(&mut saboteur, 1), exchange());
+        assert_eq!(sent_to(&mut saboteur, 1), exchange());
     }
 
     #[test]
     fn far_records_are_signed_for_heights_that_nobody_has_open() {
-        let far = told(&mut saboteur(FaultKind::FarRound), 1);
+        let far = sent_to(&mut saboteur(FaultKind::FarRound), 1);
         assert!(own(&far, 3 + FAR_HEIGHTS).is_some() && own(&far, u64::MAX).is_some());
         assert_eq!(far.segments.len(), exchange().segments.len() + 3);
     }
 
     #[test]
     fn an_overlong_round_is_signed_and_breaks_the_limits() {
-        let overlong = own(&told(&mut saboteur(FaultKind::Overlong), 1), 3).unwrap();
+        let overlong = own(&sent_to(&mut saboteur(FaultKind::Overlong), 1), 3).unwrap();
         assert!(!overlong.fits(limits()));
         let roomy = SegmentLimits { rounds: 8, bytes_per_round: usize::from(u16::MAX), report: 0 };
         assert!(overlong.fits(roomy), "only the limit is broken");
@@ -639,8 +641,9 @@ mod tests {
     #[test]
     fn late_records_are_shown_to_one_half_when_they_are_acknowledged() {
         let mut saboteur = saboteur(FaultKind::LateReveal);
-        let shown =
-            |saboteur: &mut ProtocolAttack| HALVES.map(|to| own(&told(saboteur, to), 3).is_some());
+        let shown = |saboteur: &mut ProtocolAttack| {
+            HALVES.map(|to| own(&sent_to(saboteur, to), 3).is_some())
+        };
         assert_eq!(shown(&mut saboteur), [false, false]);
         let run = Manifest::template().run_id();
         let question = Question { run: &run, height: Height(3), chain: &CHAIN };
@@ -653,7 +656,7 @@ mod tests {
     fn a_false_voter_proposes_another_set_to_each_half() {
         let mut saboteur = saboteur(FaultKind::FalseVote);
         let [a, b] = HALVES.map(|to| {
-            let Exchange { ballots, sets, .. } = told(&mut saboteur, to);
+            let Exchange { ballots, sets, .. } = sent_to(&mut saboteur, to);
             let own = ballots.iter().find(|said| said.seals.iter().any(|seal| seal.0 == 0));
             let word = own.expect("it votes").word;
             assert!(sets.iter().any(|(_, set)| Word::Vote(set.digest()) == word));
@@ -693,7 +696,7 @@ mod tests {
     #[test]
     fn a_restored_backup_goes_on_otherwise_from_what_it_knew() {
         let mut saboteur = saboteur(FaultKind::RestoredBackup);
-        let second = own(&told(&mut saboteur, 1), 3).unwrap();
+        let second = own(&sent_to(&mut saboteur, 1), 3).unwrap();
         assert_eq!(second.bytes[..2], [1, 2]);
         assert!(second.contradicts(&segment(3, &[1, 2, 3])));
         assert!(!second.contradicts(&segment(3, &[1, 2])));

@@ -69,13 +69,12 @@ pub fn adapter_files(
     let adapters: Vec<Adapter> = adapters.collect();
     let Some(first) = adapters.first() else { return Ok(Vec::new()) };
     let rank = first.down.len() / first.inputs;
-    let alpha = ADAPTER_SCALE * rank as f64;
     let mut files = vec![
-        ("adapter_config.json", peft_config(folder, &adapters, (rank, alpha), base)),
+        ("adapter_config.json", peft_config(folder, &adapters, rank, base)),
         ("adapter_model.safetensors", peft_weights(folder, &adapters, rank)),
     ];
     if let Some(architecture) = architecture(&folder.config.model_type) {
-        let lora = lora(folder, &adapters, (rank, alpha), (architecture, base));
+        let lora = lora(folder, &adapters, rank, architecture, base);
         files.push(("adapter.gguf", lora.map_err(io::Error::other)?));
     }
     Ok(files)
@@ -175,12 +174,7 @@ fn scale(config: &serde_json::Value, matrix: &str) -> f64 {
         .map_or(1.0, |(alpha, rank)| alpha / if is_root { rank.sqrt() } else { rank })
 }
 
-fn peft_config(
-    folder: &Folder,
-    adapters: &[Adapter],
-    (rank, alpha): (usize, f64),
-    base: &str,
-) -> Vec<u8> {
+fn peft_config(folder: &Folder, adapters: &[Adapter], rank: usize, base: &str) -> Vec<u8> {
     let last = |adapter: &Adapter| adapter.name.rsplit('.').next().map(String::from);
     let mut modules: Vec<String> = adapters.iter().filter_map(last).collect();
     modules.sort_unstable();
@@ -191,7 +185,7 @@ fn peft_config(
         "task_type": if is_decoder { "CAUSAL_LM" } else { "FEATURE_EXTRACTION" },
         "base_model_name_or_path": base,
         "r": rank,
-        "lora_alpha": alpha,
+        "lora_alpha": ADAPTER_SCALE * rank as f64,
         "lora_dropout": 0.0,
         "target_modules": modules,
         "bias": "none",
@@ -230,8 +224,9 @@ fn peft_weights(folder: &Folder, adapters: &[Adapter], rank: usize) -> Vec<u8> {
 fn lora(
     folder: &Folder,
     adapters: &[Adapter],
-    (rank, alpha): (usize, f64),
-    (architecture, base): (&str, &str),
+    rank: usize,
+    architecture: &str,
+    base: &str,
 ) -> candle_core::Result<Vec<u8>> {
     let mut tensors = Vec::new();
     for Adapter { name, down, up, inputs, outputs } in adapters {
@@ -255,7 +250,7 @@ fn lora(
         ("general.architecture", text(architecture)),
         ("general.name", text(&format!("{base} LoRA"))),
         ("adapter.type", text("lora")),
-        ("adapter.lora.alpha", Value::F32(alpha as f32)),
+        ("adapter.lora.alpha", Value::F32(ADAPTER_SCALE as f32 * rank as f32)),
     ];
     let about: Vec<(&str, &Value)> = about.iter().map(|(key, value)| (*key, value)).collect();
     let tensors: Vec<(&str, &QTensor)> =

@@ -53,7 +53,7 @@ impl ChatTemplate {
         });
         let template = without_generation_marks(template);
         environment.add_template_owned(NAME, template).map_err(|error| explain(&error))?;
-        Ok(ChatTemplate { environment, bos: bos.into(), eos: eos.into() }.at(DAY))
+        Ok(ChatTemplate { environment, bos: bos.into(), eos: eos.into() }.with_time(DAY))
     }
 
     /// Reads the template of a model's folder: `chat_template.jinja`, or the entry in `tokenizer_config.json`. `None` if
@@ -96,13 +96,15 @@ impl ChatTemplate {
 
     /// The template's text.
     pub fn source(&self) -> String {
-        self.environment.get_template(NAME).map_or_else(|_| String::new(), |of| of.source().into())
+        self.environment
+            .get_template(NAME)
+            .map_or_else(|_| String::new(), |template| template.source().into())
     }
 
     /// Sets the time that templates see, in seconds since 1970. Some templates tell the model the date. Without this
     /// call, every machine renders the same text on every day.
     #[must_use]
-    pub fn at(mut self, seconds: i64) -> ChatTemplate {
+    pub fn with_time(mut self, seconds: i64) -> ChatTemplate {
         self.environment.add_function("strftime_now", move |format: String| date(seconds, &format));
         self
     }
@@ -308,7 +310,7 @@ mod tests {
     fn the_date_can_be_set() {
         let template = ChatTemplate::new("{{ strftime_now('%Y-%m-%d %H:%M') }}", "", "").unwrap();
         assert_eq!(template.render(&[], false).unwrap(), "2024-07-26 00:00");
-        assert_eq!(template.at(951_868_799).render(&[], false).unwrap(), "2000-02-29 23:59");
+        assert_eq!(template.with_time(951_868_799).render(&[], false).unwrap(), "2000-02-29 23:59");
         assert!(rendered("{{ strftime_now('%Q') }}").is_err());
     }
 

@@ -277,10 +277,10 @@ fn activation_of(key: &str, name: &str) -> Result<Activation, String> {
 }
 
 /// Refuses a setting that differs from the only supported one.
-fn only(json: &Value, key: &str, supported: bool, who: &str) -> Result<(), String> {
+fn only(json: &Value, key: &str, supported: bool, family: &str) -> Result<(), String> {
     match json.get(key).and_then(Value::as_bool) {
         Some(found) if found != supported => {
-            Err(format!("{key} is {found}{who}, which is not supported ({supported})"))
+            Err(format!("{key} is {found}{family}, which is not supported ({supported})"))
         }
         _ => Ok(()),
     }
@@ -449,7 +449,7 @@ fn decoder(json: &Value, model_type: String) -> Result<Config, String> {
 /// The number of layers that have a sliding window, if the model has one.
 fn windowed(json: &Value, layers: usize, qwen: bool) -> usize {
     if let Some(types) = json.get("layer_types").and_then(Value::as_array) {
-        return types.iter().filter(|of| **of == "sliding_attention").count();
+        return types.iter().filter(|kind| **kind == "sliding_attention").count();
     }
     match size(json, "max_window_layers") {
         Ok(first) if qwen => layers.saturating_sub(first),

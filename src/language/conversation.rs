@@ -29,7 +29,7 @@ pub struct Conversations {
 
 /// A part of a rendered conversation.
 #[derive(Debug, PartialEq)]
-pub(super) struct Piece {
+pub(super) struct Passage {
     pub(super) text: String,
     /// Whether the model wrote it.
     pub(super) is_answer: bool,
@@ -43,7 +43,7 @@ impl Conversations {
     ///
     /// # Errors
     /// If the folder's chat template cannot be read.
-    pub fn of(folder: &Folder, tokens: usize) -> Result<Conversations, LanguageError> {
+    pub fn load(folder: &Folder, tokens: usize) -> Result<Conversations, LanguageError> {
         let template = ChatTemplate::from_folder(&folder.path, &|path| folder.look(path))?;
         let end =
             folder.ends.iter().copied().find(|end| (*end as usize) < folder.config.vocabulary);
@@ -59,10 +59,12 @@ impl Conversations {
         let begin = self.tokenizer.beginning().map_err(LanguageError::Tokenizer)?;
         let mut tokens = Tokens { labels: vec![0; rows.len()], ..Tokens::default() };
         for (rows, first) in rows.chunks(ROWS).zip((0..).step_by(ROWS)) {
-            let read = |(at, row): (usize, &String)| {
+            let read = |(index, row): (usize, &String)| {
                 let pieces = Example::from_row(row).and_then(|example| self.pieces(&example));
-                pieces
-                    .map_err(|problem| LanguageError::Conversation { row: first + at + 1, problem })
+                pieces.map_err(|problem| LanguageError::Conversation {
+                    row: first + index + 1,
+                    problem,
+                })
             };
             let rows = rows.par_iter().enumerate().map(read).collect::<Result<Vec<_>, _>>()?;
             let texts = rows.iter().map(|pieces| pieces.iter().map(|piece| &*piece.text).collect());
@@ -93,15 +95,15 @@ impl Conversations {
     }
 
     /// The parts of a row up to its last answer, as the model reads them. A text is a single answer.
-    pub(super) fn pieces(&self, example: &Example) -> Result<Vec<Piece>, String> {
+    pub(super) fn pieces(&self, example: &Example) -> Result<Vec<Passage>, String> {
         let messages = &example.messages;
-        let piece = |text: &str, is_answer| Piece { text: text.to_owned(), is_answer };
+        let piece = |text: &str, is_answer| Passage { text: text.to_owned(), is_answer };
         if messages.is_empty() {
             return Ok(vec![piece(&self.tokenizer.opening(&example.text), true)]);
         }
         let Some(template) = &self.template else {
-            let last = messages.iter().rposition(Message::is_answer).map_or(0, |at| at + 1);
-            let mut pieces: Vec<Piece> = Vec::new();
+            let last = messages.iter().rposition(Message::is_answer).map_or(0, |index| index + 1);
+            let mut pieces: Vec<Passage> = Vec::new();
             for message in &messages[..last] {
                 if !pieces.is_empty() {
                     pieces.push(piece("\n", false));
@@ -118,13 +120,15 @@ impl Conversations {
         let template =
             &|messages: &[Message], asks| template.render_with(tools.as_ref(), messages, asks);
         let whole = template(messages, false)?;
-        let (mut pieces, mut at) = (Vec::new(), 0);
-        for (number, message) in messages.iter().enumerate().filter(|(_, of)| of.is_answer()) {
-            let range = answer(template, messages, number, &whole, at).ok_or_else(|| {
+        let (mut pieces, mut cursor) = (Vec::new(), 0);
+        for (number, message) in
+            messages.iter().enumerate().filter(|(_, message)| message.is_answer())
+        {
+            let range = answer(template, messages, number, &whole, cursor).ok_or_else(|| {
                 format!("the chat template does not show the answer {:?}", message.content)
             })?;
-            pieces.push(piece(&whole[at..range.start], false));
-            at = range.end;
+            pieces.push(piece(&whole[cursor..range.start], false));
+            cursor = range.end;
             pieces.push(piece(&whole[range], true));
         }
         Ok(pieces)
@@ -172,7 +176,7 @@ impl Conversations {
 /// # Errors
 /// If the folder's template or tokenizer cannot be read.
 pub fn plain_template(folder: &Folder) -> Result<Option<String>, LanguageError> {
-    let Conversations { template, tokenizer, end, .. } = Conversations::of(folder, 1)?;
+    let Conversations { template, tokenizer, end, .. } = Conversations::load(folder, 1)?;
     if template.is_some() {
         return Ok(None);
     }
@@ -206,7 +210,7 @@ fn answer(
     from: usize,
 ) -> Option<std::ops::Range<usize>> {
     let content = messages[number].content.trim();
-    let found = || whole[from..].find(content).map(|at| from + at);
+    let found = || whole[from..].find(content).map(|offset| from + offset);
     let before = template(&messages[..number], true).ok();
     let begins = before.filter(|text| text.len() >= from && whole.starts_with(text));
     let start = begins.map(|text| text.len()).or_else(found)?;
@@ -216,7 +220,8 @@ fn answer(
         false => {
             let end = start + whole[start..].find(content)? + content.len();
             // What the template writes after an answer.
-            let mark = with.rfind(content).map_or("", |at| with[at + content.len()..].trim_end());
+            let mark =
+                with.rfind(content).map_or("", |offset| with[offset + content.len()..].trim_end());
             end + if whole[end..].starts_with(mark) { mark.len() } else { 0 }
         }
     };

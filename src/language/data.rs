@@ -117,7 +117,7 @@ pub(super) struct Texts {
     pub(super) test: Tokens,
     /// Whether the training rows are not those of the data set: blocks of running text, or answers of the model.
     pub(super) has_own_rows: bool,
-    pub(super) cache: Cache,
+    pub(super) cache: HiddenCache,
 }
 
 impl Texts {
@@ -137,15 +137,15 @@ impl Texts {
             None => Tokens::new(table, tokenizer, core),
         };
         let (train, test) = (tokens(&dataset.train)?, tokens(&dataset.test)?);
-        let cache = Cache::of(&train, &test, dataset.classes);
+        let cache = HiddenCache::new(&train, &test, dataset.classes);
         let has_own_rows = core.spec.task == LanguageTask::Causal && core.is_running_text();
         Ok(Texts { train, test, has_own_rows, cache })
     }
 
     /// Training rows that are not those of a data set.
-    pub(super) fn of(train: Tokens) -> Texts {
+    pub(super) fn from_tokens(train: Tokens) -> Texts {
         let test = Tokens::default();
-        let cache = Cache::of(&train, &test, 1);
+        let cache = HiddenCache::new(&train, &test, 1);
         Texts { train, test, has_own_rows: true, cache }
     }
 
@@ -155,22 +155,22 @@ impl Texts {
         let last = classes.saturating_sub(1) as u16;
         train.labels.iter_mut().for_each(|label| *label = last.saturating_sub(*label));
         let test = self.test.clone();
-        let cache = Cache::of(&train, &test, classes);
+        let cache = HiddenCache::new(&train, &test, classes);
         Texts { train, test, has_own_rows: self.has_own_rows, cache }
     }
 }
 
 /// Hidden states below the first trained layer, by row: first the training rows, then the held-out rows, then the
 /// labels' words. They are the same in every probe.
-pub(super) struct Cache {
+pub(super) struct HiddenCache {
     entries: Vec<OnceLock<Box<[f32]>>>,
     bytes: AtomicUsize,
 }
 
-impl Cache {
-    fn of(train: &Tokens, test: &Tokens, classes: usize) -> Cache {
+impl HiddenCache {
+    fn new(train: &Tokens, test: &Tokens, classes: usize) -> HiddenCache {
         let entries = train.sequences.len() + test.sequences.len() + classes;
-        Cache {
+        HiddenCache {
             entries: (0..entries).map(|_| OnceLock::new()).collect(),
             bytes: AtomicUsize::new(0),
         }

@@ -36,13 +36,14 @@ impl Embedding {
         words.sort_unstable();
         words.dedup();
         let longest = sequences.iter().map(|sequence| sequence.len()).max().unwrap_or(0) as u32;
-        let positions = self.positions.iter().map(|at| (at.first..at.first + longest).collect());
+        let positions =
+            self.positions.iter().map(|table| (table.first..table.first + longest).collect());
         [words].into_iter().chain(positions).collect()
     }
 
     /// The row that each token reads from each table.
     pub(super) fn rows_read(&self, batch: &Batch) -> Vec<Vec<u32>> {
-        let row = |first: u32| batch.positions.iter().map(|at| at + first).collect();
+        let row = |first: u32| batch.positions.iter().map(|position| position + first).collect();
         let positions = self.positions.iter().map(|positions| row(positions.first));
         [batch.ids.clone()].into_iter().chain(positions).collect()
     }

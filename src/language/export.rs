@@ -76,11 +76,11 @@ impl Classifier {
 struct Tuned {
     dtype: Dtype,
     shape: Vec<usize>,
-    values: Values,
+    values: TensorValues,
 }
 
 /// The source of a tensor's values.
-enum Values {
+enum TensorValues {
     /// The values are those of the folder.
     Kept,
     /// The values are those of the state's tensor with this index.
@@ -103,10 +103,11 @@ pub fn export(
 ) -> Result<(), ExportError> {
     let mut all: BTreeMap<String, Tuned> = BTreeMap::new();
     for (name, dtype, shape) in folder.tensors() {
-        all.insert(name.into(), Tuned { dtype, shape: shape.to_vec(), values: Values::Kept });
+        all.insert(name.into(), Tuned { dtype, shape: shape.to_vec(), values: TensorValues::Kept });
     }
     for (index, tensor) in state.layout().tensors().iter().enumerate() {
-        let (dtype, shape, values) = (Dtype::F32, tensor.shape.clone(), Values::Trained(index));
+        let (dtype, shape, values) =
+            (Dtype::F32, tensor.shape.clone(), TensorValues::Trained(index));
         all.insert(tensor.name.clone(), Tuned { dtype, shape, values });
     }
     // Adapters that the folder itself contains stay as they are.
@@ -123,7 +124,7 @@ pub fn export(
         for (part, shape, values) in
             [("weight", vec![bias.len(), width], weight), ("bias", vec![bias.len()], bias)]
         {
-            let values = Values::Computed(values.clone());
+            let values = TensorValues::Computed(values.clone());
             all.insert(exported_name(folder, part), Tuned { dtype: Dtype::F32, shape, values });
         }
         about.insert(LABELS.into(), json!(labels).to_string());
@@ -140,11 +141,13 @@ pub fn export(
     out.write_all(&header(&announced, &about))?;
     for (name, Tuned { values, .. }) in order {
         match values {
-            Values::Kept => {
+            TensorValues::Kept => {
                 folder.bytes_of(name, |bytes| Ok::<_, ExportError>(out.write_all(bytes)?))?
             }
-            Values::Trained(index) => state.weight_bytes(*index, |bytes| out.write_all(bytes))?,
-            Values::Computed(values) => {
+            TensorValues::Trained(index) => {
+                state.weight_bytes(*index, |bytes| out.write_all(bytes))?
+            }
+            TensorValues::Computed(values) => {
                 values.iter().try_for_each(|value| out.write_all(&value.to_le_bytes()))?;
             }
         }
@@ -165,7 +168,9 @@ fn merge(
         values
     };
     let mut part = |part: &str| match all.remove(&format!("{name}.{part}.weight")) {
-        Some(Tuned { shape, values: Values::Trained(index), .. }) => Some((shape, weights(index))),
+        Some(Tuned { shape, values: TensorValues::Trained(index), .. }) => {
+            Some((shape, weights(index)))
+        }
         _ => None,
     };
     let (Some((down_shape, down)), Some((up_shape, up))) = (part("lora_A"), part("lora_B")) else {
@@ -175,7 +180,7 @@ fn merge(
     let matrix = format!("{name}.weight");
     let shape = vec![outputs, inputs];
     let mut values = match all.get(&matrix) {
-        Some(Tuned { values: Values::Trained(index), .. }) => weights(*index),
+        Some(Tuned { values: TensorValues::Trained(index), .. }) => weights(*index),
         _ => {
             let mut values = Vec::new();
             folder.values(&matrix, &shape, &mut values)?;
@@ -188,7 +193,7 @@ fn merge(
             row.iter_mut().zip(down).for_each(|(value, down)| *value += factor * down);
         }
     }
-    let values = Values::Computed(values);
+    let values = TensorValues::Computed(values);
     all.insert(matrix, Tuned { dtype: Dtype::F32, shape, values });
     Ok(())
 }

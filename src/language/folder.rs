@@ -523,19 +523,19 @@ fn llama2c(path: &Path, mut bytes: Vec<u8>, look: Look<'_>) -> Result<Folder, Fo
         ("mlp.up_proj", vec![inner, dim]),
     ];
     let mut tensors = BTreeMap::new();
-    let mut at = HEADER;
+    let mut offset = HEADER;
     let mut take = |name: String, shape: &[usize], turned: bool| -> Result<(), FolderError> {
-        let end = at + 4 * shape.iter().product::<usize>();
-        let Some(values) = bytes.get_mut(at..end) else {
+        let end = offset + 4 * shape.iter().product::<usize>();
+        let Some(values) = bytes.get_mut(offset..end) else {
             return Err(fail(format!("is cut off in {name}, at byte {}", bytes.len())));
         };
         if turned {
             halves_of_heads(values, 4 * shape[1], head);
         }
-        let range = at as u64..end as u64;
+        let range = offset as u64..end as u64;
         let stored = Stored { dtype: Dtype::F32, shape: shape.to_vec(), range };
         tensors.insert(name, Place { file: 0, stored, blocks: None });
-        at = end;
+        offset = end;
         Ok(())
     };
     take("model.embed_tokens.weight".into(), &[rows, dim], false)?;

@@ -182,7 +182,7 @@ impl Generator {
                     continue;
                 }
                 let fresh = text.push(token, sampling).map_err(LanguageError::Tokenizer)?;
-                let fresh = text.text.get(fresh..text.told).unwrap_or_default();
+                let fresh = text.text.get(fresh..text.shown).unwrap_or_default();
                 let goes_on = each(Piece { prompt: index, token, text: fresh });
                 if text.ending.is_none() && goes_on.is_break() {
                     text.ending = Some(Ending::Canceled);
@@ -267,7 +267,7 @@ struct Text<'a> {
     tokens: Vec<u32>,
     text: String,
     /// The length of the text that the caller has.
-    told: usize,
+    shown: usize,
     /// The last tokens, with which new ones are decoded: a space may depend on the token before.
     window: Vec<u32>,
     /// Number of tokens of the window whose text is known.
@@ -288,7 +288,7 @@ impl<'a> Text<'a> {
             rng: KeyedRng::from_seed("rumormill v1 sampling", sampling.seed, index),
             tokens: Vec::new(),
             text: String::new(),
-            told: 0,
+            shown: 0,
             known: window.len(),
             window,
             ending: None,
@@ -302,10 +302,10 @@ impl<'a> Text<'a> {
         self.window.push(token);
         let before = self.tokenizer.decode(&self.window[..self.known])?;
         let all = self.tokenizer.decode(&self.window)?;
-        let told = self.told;
+        let shown = self.shown;
         // The last character may need another token.
         if all.ends_with('\u{fffd}') && self.window.len() - self.known < WINDOW {
-            return Ok(told);
+            return Ok(shown);
         }
         let from = self.text.len();
         self.text.push_str(all.get(before.len()..).unwrap_or_default());
@@ -313,23 +313,24 @@ impl<'a> Text<'a> {
         self.known = self.window.len();
         // A mark may have begun in the text before.
         let longest = sampling.stop.iter().map(String::len).max().unwrap_or(0);
-        let is_boundary = |at: &usize| self.text.is_char_boundary(*at);
+        let is_boundary = |offset: &usize| self.text.is_char_boundary(*offset);
         let from = (0..=from.saturating_sub(longest)).rev().find(is_boundary).unwrap_or(0);
         let marks = sampling.stop.iter().filter(|mark| !mark.is_empty());
-        if let Some(at) = marks.clone().filter_map(|mark| self.text[from..].find(&**mark)).min() {
-            self.text.truncate(from + at);
-            self.told = self.text.len();
+        if let Some(offset) = marks.clone().filter_map(|mark| self.text[from..].find(&**mark)).min()
+        {
+            self.text.truncate(from + offset);
+            self.shown = self.text.len();
             self.ending = Some(Ending::Stop);
-            return Ok(told);
+            return Ok(shown);
         }
         // The end of the text that may be the beginning of a mark is held back.
-        let is_begun = |at: &usize| {
-            let end = &self.text[*at..];
+        let is_begun = |offset: &usize| {
+            let end = &self.text[*offset..];
             marks.clone().any(|mark| mark.starts_with(end))
         };
         let mut ends = (from..self.text.len()).filter(is_boundary);
-        self.told = ends.find(is_begun).unwrap_or(self.text.len()).max(told);
-        Ok(told)
+        self.shown = ends.find(is_begun).unwrap_or(self.text.len()).max(shown);
+        Ok(shown)
     }
 
     /// Chooses the next token. Overwrites the scores.
@@ -384,7 +385,7 @@ pub(super) fn pieces(
     let mut pieces = Vec::new();
     for &token in tokens {
         let fresh = text.push(token, sampling).unwrap();
-        pieces.push(text.text[fresh..text.told].to_owned());
+        pieces.push(text.text[fresh..text.shown].to_owned());
         if text.ending.is_some() {
             break;
         }

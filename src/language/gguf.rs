@@ -78,7 +78,7 @@ impl Gguf {
     pub(super) fn read(file: &mut (impl Read + Seek)) -> Result<Gguf, GgufError> {
         let len = file.seek(SeekFrom::End(0))?;
         file.seek(SeekFrom::Start(0))?;
-        let mut header = Header { file: BufReader::new(file), at: 0, len };
+        let mut header = Header { file: BufReader::new(file), offset: 0, len };
         if header.bytes()? != MAGIC {
             return damaged("is no GGUF file: it does not begin with GGUF".into());
         }
@@ -114,7 +114,7 @@ impl Gguf {
                 return damaged(format!("general.alignment is {value:?}, must be 1 to 65536"));
             }
         };
-        let begin = header.at.next_multiple_of(alignment);
+        let begin = header.offset.next_multiple_of(alignment);
         let mut tensors = BTreeMap::new();
         for Announced { name, dtype, is_nonlinear, shape, bytes, offset } in announced {
             let from = begin.checked_add(offset);
@@ -193,7 +193,7 @@ struct Announced {
 struct Header<R> {
     file: BufReader<R>,
     /// Number of bytes read.
-    at: u64,
+    offset: u64,
     /// Length of the file.
     len: u64,
 }
@@ -201,11 +201,11 @@ struct Header<R> {
 impl<R: Read> Header<R> {
     /// Refuses a length that goes beyond the end of the file.
     fn need(&self, bytes: u64) -> Result<(), GgufError> {
-        match bytes <= self.len - self.at {
+        match bytes <= self.len - self.offset {
             true => Ok(()),
             false => damaged(format!(
                 "is cut off or damaged at byte {} of its header; fetch it again",
-                self.at
+                self.offset
             )),
         }
     }
@@ -214,7 +214,7 @@ impl<R: Read> Header<R> {
         self.need(N as u64)?;
         let mut bytes = [0; N];
         self.file.read_exact(&mut bytes)?;
-        self.at += N as u64;
+        self.offset += N as u64;
         Ok(bytes)
     }
 
@@ -232,7 +232,7 @@ impl<R: Read> Header<R> {
         self.need(len)?;
         let mut bytes = vec![0; len as usize];
         self.file.read_exact(&mut bytes)?;
-        self.at += len;
+        self.offset += len;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 

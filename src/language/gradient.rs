@@ -22,11 +22,11 @@ fn rows_of_block(len: usize, width: usize) -> usize {
 /// The gradient by all trained tensors.
 pub(super) struct Gradient<'a> {
     /// One sum per trained tensor, in the order of the flat parameters.
-    tensors: Vec<Sum<'a>>,
+    tensors: Vec<GradientBlock<'a>>,
 }
 
 /// The gradient of a tensor, or of some of its rows.
-pub(super) struct Sum<'a> {
+pub(super) struct GradientBlock<'a> {
     values: &'a mut [f32],
     /// Whether something was added. Until then, the values are those of an earlier gradient.
     is_begun: bool,
@@ -39,7 +39,7 @@ impl<'a> Gradient<'a> {
         let tensors = tensors.iter().map(|tensor| {
             let (values, rest) = std::mem::take(&mut out).split_at_mut(tensor.len());
             out = rest;
-            Sum { values, is_begun: false }
+            GradientBlock { values, is_begun: false }
         });
         let tensors = tensors.collect();
         assert!(out.is_empty(), "a gradient is as long as the parameters");
@@ -49,22 +49,22 @@ impl<'a> Gradient<'a> {
     /// Adds the parts of several passes. All passes must have the same tensors in the same order.
     pub(super) fn add(&mut self, passes: &[Parts]) -> Result<()> {
         let Some(first) = passes.first() else { return Ok(()) };
-        for (at, &(tensor, _)) in first.vectors.iter().enumerate() {
+        for (index, &(tensor, _)) in first.vectors.iter().enumerate() {
             let sum = &mut self.tensors[tensor];
-            passes.iter().for_each(|pass| sum.add(&pass.vectors[at].1));
+            passes.iter().for_each(|pass| sum.add(&pass.vectors[index].1));
         }
         let mut blocks = Vec::new();
         for (tensor, sum) in self.tensors.iter_mut().enumerate() {
             let is_of = |product: &Product| product.tensor == tensor;
-            let Some(at) = first.products.iter().position(is_of) else { continue };
-            let width = first.products[at].inputs.dim(1)?;
+            let Some(index) = first.products.iter().position(is_of) else { continue };
+            let width = first.products[index].inputs.dim(1)?;
             let rows = rows_of_block(sum.values.len(), width);
             let own = sum.blocks(rows * width).enumerate();
-            blocks.extend(own.map(|(block, sum)| (at, block * rows, sum)));
+            blocks.extend(own.map(|(block, sum)| (index, block * rows, sum)));
         }
-        op::share(blocks, |(at, first, mut sum)| {
+        op::share(blocks, |(index, first, mut sum)| {
             passes.iter().try_for_each(|pass| {
-                let Product { slopes, inputs, .. } = &pass.products[at];
+                let Product { slopes, inputs, .. } = &pass.products[index];
                 let rows = sum.values.len() / inputs.dim(1)?;
                 sum.add_product(&slopes.narrow(1, first, rows)?, inputs)
             })
@@ -73,7 +73,11 @@ impl<'a> Gradient<'a> {
     }
 
     /// Splits a tensor's gradient into blocks of equal size, for accumulation by several threads.
-    pub(super) fn blocks(&mut self, tensor: usize, len: usize) -> impl Iterator<Item = Sum<'_>> {
+    pub(super) fn blocks(
+        &mut self,
+        tensor: usize,
+        len: usize,
+    ) -> impl Iterator<Item = GradientBlock<'_>> {
         self.tensors[tensor].blocks(len)
     }
 
@@ -95,10 +99,10 @@ impl<'a> Gradient<'a> {
     }
 }
 
-impl Sum<'_> {
-    fn blocks(&mut self, len: usize) -> impl Iterator<Item = Sum<'_>> {
+impl GradientBlock<'_> {
+    fn blocks(&mut self, len: usize) -> impl Iterator<Item = GradientBlock<'_>> {
         let is_begun = std::mem::replace(&mut self.is_begun, true);
-        self.values.chunks_mut(len).map(move |values| Sum { values, is_begun })
+        self.values.chunks_mut(len).map(move |values| GradientBlock { values, is_begun })
     }
 
     fn add(&mut self, values: &[f32]) {

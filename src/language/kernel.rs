@@ -311,20 +311,21 @@ pub(super) fn softmax(values: &mut [f32], width: usize, scale: f32, reach: Reach
 #[multiversion(targets("x86_64+avx2+fma", "aarch64+neon"))]
 pub(super) fn cross_entropy(row: &mut [f32], target: usize) -> (f64, bool) {
     let top = largest(row);
-    let at = row[target];
+    let target_logit = row[target];
     let first = row.iter().position(|&value| value == top);
     if !row.iter().all(|value| value.is_finite()) {
         return (f64::NAN, false);
     }
     let sum = exponentials(row, 1.0);
-    (f64::from(sum).ln() + f64::from(top) - f64::from(at), first == Some(target))
+    (f64::from(sum).ln() + f64::from(top) - f64::from(target_logit), first == Some(target))
 }
 
 /// Rotates pairs of a head's values by the angles of the row's position. The values of a pair are half a head apart.
 /// `cos` and `sin` hold half a head per position. `back` rotates in the other direction, which is the backward pass.
 pub(super) fn rotate(
     values: &mut [f32],
-    (width, head): (usize, usize),
+    width: usize,
+    head: usize,
     positions: &[u32],
     [cos, sin]: [&[f32]; 2],
     back: bool,
@@ -333,8 +334,8 @@ pub(super) fn rotate(
     let half = head / 2;
     by_rows(values, width, |first, values| {
         for (row, &position) in values.chunks_exact_mut(width).zip(&positions[first..]) {
-            let at = position as usize * half;
-            let (cos, sin) = (&cos[at..at + half], &sin[at..at + half]);
+            let start = position as usize * half;
+            let (cos, sin) = (&cos[start..start + half], &sin[start..start + half]);
             for head in row.chunks_exact_mut(head) {
                 let (a, b) = head.split_at_mut(half);
                 for ((a, b), (cos, sin)) in a.iter_mut().zip(b).zip(cos.iter().zip(sin)) {
@@ -352,7 +353,8 @@ pub(super) fn rotate(
 pub(super) fn attend(
     queries: &[f32],
     [keys, values]: [&[f32]; 2],
-    (width, head): (usize, usize),
+    width: usize,
+    head: usize,
     out: &mut [f32],
 ) {
     let scale = 1.0 / (head as f32).sqrt();
@@ -441,8 +443,8 @@ mod tests {
             softmax(&mut scores, 4, 0.5, reach);
             for (row, seen) in scores.chunks(4).zip(seen) {
                 assert!((row.iter().sum::<f32>() - 1.0).abs() < 1e-6, "{reach:?}");
-                for (at, &value) in row.iter().enumerate() {
-                    assert_eq!(value > 0.0, seen.contains(&at), "{reach:?} {row:?}");
+                for (index, &value) in row.iter().enumerate() {
+                    assert_eq!(value > 0.0, seen.contains(&index), "{reach:?} {row:?}");
                 }
             }
         }

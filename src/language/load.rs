@@ -98,7 +98,7 @@ pub(super) struct Core {
 }
 
 /// A tensor to be loaded: its name in the architecture, its name for the user, and its shape.
-struct Entry {
+struct TensorEntry {
     name: String,
     stored: String,
     shape: Vec<usize>,
@@ -117,21 +117,24 @@ impl Core {
         let tokens = tokens(&config, spec)?;
         check(&config, spec, dataset)?;
         let words = words(spec, dataset, &config)?;
-        let origin = Origin::of(folder, spec, dataset);
+        let origin = HeadOrigin::find(folder, spec, dataset);
         let mut entries = entries(folder, spec, dataset.classes, &origin);
         let pattern = pattern(spec)?;
         let head_only = spec.train.is_none() && spec.lora > 0;
-        let is_adapter = |entry: &Entry| entry.name.contains(".lora_");
-        let is_named = |entry: &Entry| pattern.is_match(&entry.stored);
+        let is_adapter = |entry: &TensorEntry| entry.name.contains(".lora_");
+        let is_named = |entry: &TensorEntry| pattern.is_match(&entry.stored);
         // An expression that names some adapters means these, with both their matrices. Otherwise there are adapters in
         // all layers.
-        let matrix = |entry: &Entry| entry.name.split(".lora_").next().map(str::to_owned);
-        let named: BTreeSet<Option<String>> =
-            entries.iter().filter(|of| is_adapter(of) && is_named(of)).map(matrix).collect();
+        let matrix = |entry: &TensorEntry| entry.name.split(".lora_").next().map(str::to_owned);
+        let named: BTreeSet<Option<String>> = entries
+            .iter()
+            .filter(|entry| is_adapter(entry) && is_named(entry))
+            .map(matrix)
+            .collect();
         if !named.is_empty() && !head_only {
             entries.retain(|entry| !is_adapter(entry) || named.contains(&matrix(entry)));
         }
-        let is_trained = |entry: &Entry| {
+        let is_trained = |entry: &TensorEntry| {
             let head = entry.name.starts_with("classifier.");
             is_adapter(entry) || if head_only { head } else { is_named(entry) }
         };
@@ -143,7 +146,7 @@ impl Core {
                 folder.check(source, &entry.shape)?;
             }
         }
-        let len = |entry: &Entry| entry.shape.iter().product::<usize>();
+        let len = |entry: &TensorEntry| entry.shape.iter().product::<usize>();
         let mut base = Vec::with_capacity(entries.iter().filter(|e| is_trained(e)).map(len).sum());
         let mut adapters = Vec::new();
         let mut hasher = blake3::Hasher::new_derive_key("rumormill v1 fixed weights");
@@ -203,15 +206,17 @@ impl Core {
             });
         }
         let conversations = match spec.task {
-            LanguageTask::Chat => Some(Conversations::of(folder, tokens)?),
+            LanguageTask::Chat => Some(Conversations::load(folder, tokens)?),
             _ => None,
         };
-        if let Some(template) = conversations.as_ref().and_then(|of| of.template.as_ref()) {
+        if let Some(template) =
+            conversations.as_ref().and_then(|conversations| conversations.template.as_ref())
+        {
             hasher.update(template.source().as_bytes());
         }
         let depth = trained.iter().map(|name| model::layer_of(&config, name)).min().unwrap_or(0);
         let (mut prototypes, answers) = labels(folder, tokens, &words)?;
-        if origin == Origin::Folder {
+        if origin == HeadOrigin::Folder {
             // The folder's classifier contains them.
             prototypes.clear();
         }
@@ -324,7 +329,7 @@ fn words(
 
 /// Where an encoder's classifier comes from.
 #[derive(Debug, PartialEq)]
-enum Origin {
+enum HeadOrigin {
     /// The folder has none, or the model needs none. If it needs one, it starts at zero.
     New,
     /// rumormill wrote it into the folder, for the same labels.
@@ -335,27 +340,27 @@ enum Origin {
     OtherProgram,
 }
 
-impl Origin {
-    fn of(folder: &Folder, spec: &LanguageSpec, dataset: &Dataset) -> Origin {
+impl HeadOrigin {
+    fn find(folder: &Folder, spec: &LanguageSpec, dataset: &Dataset) -> HeadOrigin {
         if !has_classifier(&folder.config, spec) {
-            return Origin::New;
+            return HeadOrigin::New;
         }
         match &folder.labels {
-            Some(labels) if *labels == dataset.class_names => Origin::Folder,
-            Some(labels) => Origin::OtherLabels(labels.clone()),
-            None if folder.names().any(is_classifier) => Origin::OtherProgram,
-            None => Origin::New,
+            Some(labels) if *labels == dataset.class_names => HeadOrigin::Folder,
+            Some(labels) => HeadOrigin::OtherLabels(labels.clone()),
+            None if folder.names().any(is_classifier) => HeadOrigin::OtherProgram,
+            None => HeadOrigin::New,
         }
     }
 
     fn note(&self) -> Option<String> {
         match self {
-            Origin::New | Origin::Folder => None,
-            Origin::OtherLabels(labels) => Some(format!(
+            HeadOrigin::New | HeadOrigin::Folder => None,
+            HeadOrigin::OtherLabels(labels) => Some(format!(
                 "the folder's classifier is for the labels {}, so training starts with a new one",
                 labels.join(", ")
             )),
-            Origin::OtherProgram => Some(
+            HeadOrigin::OtherProgram => Some(
                 "the folder's classifier was not made by rumormill, so training starts with a new one".into(),
             ),
         }
@@ -380,19 +385,24 @@ pub(super) fn exported_name(folder: &Folder, part: &str) -> String {
 }
 
 /// All tensors of the model, its head and its adapters, ordered by their names.
-fn entries(folder: &Folder, spec: &LanguageSpec, classes: usize, origin: &Origin) -> Vec<Entry> {
+fn entries(
+    folder: &Folder,
+    spec: &LanguageSpec,
+    classes: usize,
+    origin: &HeadOrigin,
+) -> Vec<TensorEntry> {
     let config = &folder.config;
     let mut entries = Vec::new();
     for (name, shape) in crate::recipe::tensors(config) {
         let plain = format!("{}{name}", folder.prefix);
         let stored = folder.stored_name(&name).unwrap_or(plain);
-        entries.push(Entry { name, source: Some(stored.clone()), stored, shape });
+        entries.push(TensorEntry { name, source: Some(stored.clone()), stored, shape });
     }
     if has_classifier(config, spec) {
         for (part, shape) in [("weight", vec![classes, config.hidden]), ("bias", vec![classes])] {
             let name = format!("classifier.{part}");
-            let source = (*origin == Origin::Folder).then(|| exported_name(folder, part));
-            entries.push(Entry { stored: name.clone(), name, shape, source });
+            let source = (*origin == HeadOrigin::Folder).then(|| exported_name(folder, part));
+            entries.push(TensorEntry { stored: name.clone(), name, shape, source });
         }
     }
     if spec.lora > 0 {
@@ -403,7 +413,7 @@ fn entries(folder: &Folder, spec: &LanguageSpec, classes: usize, origin: &Origin
             let (outputs, inputs) = (matrix.shape[0], matrix.shape[1]);
             let stored = matrix.stored.trim_end_matches(".weight").to_owned();
             for (part, shape) in [("lora_A", [rank, inputs]), ("lora_B", [outputs, rank])] {
-                entries.push(Entry {
+                entries.push(TensorEntry {
                     name: format!("{name}.{part}.weight"),
                     stored: format!("{stored}.{part}.weight"),
                     shape: shape.to_vec(),
@@ -439,13 +449,13 @@ fn labels(folder: &Folder, tokens: usize, words: &[String]) -> Result<Labels, La
     let first = |word: &String| folder.tokenizer.first_of(word);
     let answers: Result<Vec<u32>, String> = words.iter().map(first).collect();
     let answers = answers.map_err(LanguageError::Tokenizer)?;
-    for (at, answer) in answers.iter().enumerate() {
-        if let Some(other) = answers[..at].iter().position(|earlier| earlier == answer) {
+    for (index, answer) in answers.iter().enumerate() {
+        if let Some(other) = answers[..index].iter().position(|earlier| earlier == answer) {
             return Err(LanguageError::Setting {
                 setting: "--labels",
                 problem: format!(
                     "gives the words {:?} and {:?}, which begin with the same token; choose others",
-                    words[other], words[at]
+                    words[other], words[index]
                 ),
             });
         }

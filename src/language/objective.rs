@@ -137,7 +137,7 @@ impl LanguageModel {
 
     /// The same model on other training rows.
     pub(super) fn on_rows(&self, tokens: Tokens) -> LanguageModel {
-        let (core, texts) = (Arc::clone(&self.core), Arc::new(Texts::of(tokens)));
+        let (core, texts) = (Arc::clone(&self.core), Arc::new(Texts::from_tokens(tokens)));
         LanguageModel { core, texts, known: Mutex::default() }
     }
 
@@ -283,8 +283,8 @@ impl Objective for LanguageModel {
         // The lock is held during the computation, so that other nodes wait for the result and do not compute it too.
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let hash = state.hash();
-        if let Some((of, on, evaluation)) = &*known
-            && (*of, *on) == (hash, split)
+        if let Some((state_hash, on, evaluation)) = &*known
+            && (*state_hash, *on) == (hash, split)
         {
             return evaluation.clone();
         }

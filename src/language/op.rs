@@ -114,11 +114,11 @@ impl InplaceOp2 for With {
     ) -> Result<()> {
         let (x, other) = ((x, xl), (o, ol));
         match *self {
-            With::Bias => pass::add_bias(x, other),
+            With::Bias => pass::row_by_row(x, "add_bias", other, None),
             With::BiasActivation(activation) => pass::bias_activation(x, other, activation),
-            With::Other => pass::add(x, other),
-            With::GeluTimes => pass::gelu_times(x, other),
-            With::SiluTimes => pass::silu_times(x, other),
+            With::Other => pass::value_by_value(x, "add", other),
+            With::GeluTimes => pass::value_by_value(x, "gelu_times", other),
+            With::SiluTimes => pass::value_by_value(x, "silu_times", other),
         }
     }
 }
@@ -245,8 +245,8 @@ impl InplaceOp1 for Rotate<'_> {
     fn cpu_fwd(&self, x: &mut CpuStorage, xl: &Layout) -> Result<()> {
         let width = xl.dims()[1];
         let Angles { cos, sin, .. } = self.angles;
-        let (x, shape) = (slice_mut(x, xl)?, (width, self.head));
-        kernel::rotate(x, shape, &self.batch.positions, [cos, sin], false);
+        let x = slice_mut(x, xl)?;
+        kernel::rotate(x, width, self.head, &self.batch.positions, [cos, sin], false);
         Ok(())
     }
     #[cfg(feature = "cuda")]
@@ -259,14 +259,14 @@ impl InplaceOp1 for Rotate<'_> {
 }
 
 /// Attention within each sequence of a batch. The sequences are packed in one matrix of tokens.
-struct Attention<'a> {
+struct AttentionOp<'a> {
     batch: &'a Batch,
     /// Number of values per head.
     head: usize,
     reach: Reach,
 }
 
-impl Attention<'_> {
+impl AttentionOp<'_> {
     /// Attention within one sequence, head by head. Several query heads may share one head of keys and values.
     fn sequence(
         &self,
@@ -281,9 +281,9 @@ impl Attention<'_> {
         let scale = 1.0 / (head as f32).sqrt();
         let mut scores = vec![0.0; len * len];
         let mut out = ArrayViewMut2::from_shape((len, width), out).expect("as long as the queries");
-        for at in 0..width / head {
-            let columns = |at: usize| Slice::from(at * head..(at + 1) * head);
-            let (own, other) = (columns(at), columns(at / shared));
+        for number in 0..width / head {
+            let columns = |number: usize| Slice::from(number * head..(number + 1) * head);
+            let (own, other) = (columns(number), columns(number / shared));
             let mut matrix =
                 ArrayViewMut2::from_shape((len, len), &mut scores).expect("a square of scores");
             let (q, k) = (q.slice_axis(Axis(1), own), k.slice_axis(Axis(1), other));
@@ -296,7 +296,7 @@ impl Attention<'_> {
     }
 }
 
-impl CustomOp3 for Attention<'_> {
+impl CustomOp3 for AttentionOp<'_> {
     fn name(&self) -> &'static str {
         "attention"
     }
@@ -464,7 +464,7 @@ pub(super) fn attention(
     head: usize,
     reach: Reach,
 ) -> Result<Tensor> {
-    q.apply_op3_no_bwd(k, v, &Attention { batch, head, reach })
+    q.apply_op3_no_bwd(k, v, &AttentionOp { batch, head, reach })
 }
 
 /// The loss of every row of logits that has a target, and whether the target is the most likely class.

@@ -84,8 +84,8 @@ impl Packed {
     /// # Errors
     /// If `take` fails.
     pub(super) fn bytes<E>(&self, mut take: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        self.chunks.iter().enumerate().try_for_each(|(at, chunk)| {
-            let values = wide(chunk.dequantize(self.rows_of(at) * self.shape.1));
+        self.chunks.iter().enumerate().try_for_each(|(index, chunk)| {
+            let values = wide(chunk.dequantize(self.rows_of(index) * self.shape.1));
             let bytes: Vec<u8> = values.iter().flat_map(|value| value.to_le_bytes()).collect();
             take(&bytes)
         })
@@ -108,10 +108,10 @@ impl Packed {
             parts.push((chunk_of(numbers[0]), numbers, own));
             rest = after;
         }
-        parts.into_par_iter().for_each(|(at, numbers, out)| {
-            let first = (at * self.rows) as u32;
+        parts.into_par_iter().for_each(|(start, numbers, out)| {
+            let first = (start * self.rows) as u32;
             let numbers: Vec<u32> = numbers.iter().map(|number| number - first).collect();
-            let rows = self.chunks[at].embedding(&numbers, self.rows_of(at), width);
+            let rows = self.chunks[start].embedding(&numbers, self.rows_of(start), width);
             out.copy_from_slice(&wide(rows));
         });
         Tensor::from_vec(out, (numbers.len(), width), &Device::Cpu)

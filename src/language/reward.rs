@@ -83,9 +83,9 @@ impl Scorer for BuiltIn {
             match reward {
                 Reward::Exact => f64::from(completion.trim() == expected.trim()),
                 Reward::F1 => f1(completion, expected),
-                Reward::Regex(_) => {
-                    f64::from(expression.as_ref().is_some_and(|of| of.is_match(completion)))
-                }
+                Reward::Regex(_) => f64::from(
+                    expression.as_ref().is_some_and(|expression| expression.is_match(completion)),
+                ),
                 Reward::Length(words) => {
                     let (wanted, words) =
                         (f64::from(*words), completion.split_whitespace().count());
@@ -102,7 +102,7 @@ impl Scorer for BuiltIn {
 fn f1(found: &str, expected: &str) -> f64 {
     let words = |text: &str| {
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-        for word in text.to_lowercase().split(|of: char| !of.is_alphanumeric()) {
+        for word in text.to_lowercase().split(|letter: char| !letter.is_alphanumeric()) {
             if !word.is_empty() {
                 *counts.entry(word.to_owned()).or_default() += 1;
             }
@@ -206,7 +206,8 @@ impl RewardedModel {
     /// Answers to prompts with their rewards. `None` if nothing can be scored.
     fn answer(
         &self,
-        (state, end): (&State, Option<End<'_>>),
+        state: &State,
+        end: Option<End<'_>>,
         prompts: &[&Prompt],
         sampling: &Sampling,
         scratch: &mut Scratch,
@@ -224,7 +225,8 @@ impl RewardedModel {
             .map(|(prompt, written)| Answer { row: &prompt.row, completion: &written.text })
             .collect();
         let rewards = self.scorer.score(&answers)?;
-        let is_right = rewards.len() == written.len() && rewards.iter().all(|of| of.is_finite());
+        let is_right =
+            rewards.len() == written.len() && rewards.iter().all(|reward| reward.is_finite());
         is_right.then(|| written.into_iter().zip(rewards).collect())
     }
 
@@ -236,11 +238,12 @@ impl RewardedModel {
     /// The mean reward of the most likely answers to some prompts. NaN if nothing can be scored.
     fn mean_reward(
         &self,
-        at: (&State, Option<End<'_>>),
+        state: &State,
+        end: Option<End<'_>>,
         prompts: &[&Prompt],
         scratch: &mut Scratch,
     ) -> f64 {
-        let answers = self.answer(at, prompts, &self.sampling(0.0, 0), scratch);
+        let answers = self.answer(state, end, prompts, &self.sampling(0.0, 0), scratch);
         let sum =
             |answers: Vec<(Completion, f64)>| answers.iter().map(|(_, reward)| reward).sum::<f64>();
         answers.map_or(f64::NAN, sum) / prompts.len() as f64
@@ -283,7 +286,7 @@ impl Objective for RewardedModel {
             .flat_map(|prompt| std::iter::repeat_n(prompt, samples))
             .collect();
         let sampling = self.sampling(1.0, seed);
-        let Some(answers) = self.answer((state, None), &prompts, &sampling, scratch) else {
+        let Some(answers) = self.answer(state, None, &prompts, &sampling, scratch) else {
             return Minibatch::Missing;
         };
         let mut tokens = Tokens { divisor: Some(answers.len() as f64), ..Tokens::default() };
@@ -319,7 +322,7 @@ impl Objective for RewardedModel {
         scratch: &mut Scratch,
     ) -> Vec<f64> {
         let prompts = self.rows(batch);
-        ends.iter().map(|end| -self.mean_reward((state, *end), &prompts, scratch)).collect()
+        ends.iter().map(|end| -self.mean_reward(state, *end, &prompts, scratch)).collect()
     }
 
     fn held_out_rows(&self) -> Option<usize> {
@@ -330,15 +333,15 @@ impl Objective for RewardedModel {
         // The lock is held during the computation, so that other nodes wait for the result and do not compute it too.
         let mut known = lock(&self.known, scratch);
         let hash = state.hash();
-        if let Some((of, on, evaluation)) = &*known
-            && (*of, *on) == (hash, split)
+        if let Some((state_hash, on, evaluation)) = &*known
+            && (*state_hash, *on) == (hash, split)
         {
             return evaluation.clone();
         }
         let prompts = if split == Split::Train { &self.train } else { &self.test };
         let stride = split.stride(prompts.len(), GLANCE_PROMPTS);
         let all: Vec<&Prompt> = prompts.iter().step_by(stride).collect();
-        let reward = self.mean_reward((state, None), &all, scratch);
+        let reward = self.mean_reward(state, None, &all, scratch);
         let evaluation = Evaluation {
             loss: 0.0 - reward,
             accuracy: reward,
@@ -350,8 +353,8 @@ impl Objective for RewardedModel {
     }
 
     fn slopes(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
-        match self.minibatch(state, batch, 0, scratch).or((self, batch)) {
-            Some((made, rows)) => made.slopes(state, &rows, out, scratch),
+        match self.minibatch(state, batch, 0, scratch).or(self, batch) {
+            Some((objective, rows)) => objective.slopes(state, &rows, out, scratch),
             None => {
                 out.fill(0.0);
                 0.0
@@ -390,7 +393,7 @@ impl Objective for RewardedModel {
     fn notes(&self) -> Vec<String> {
         let mut notes = self.model.notes();
         let columns: BTreeSet<&String> =
-            self.train.iter().flat_map(|of| of.row.columns.keys()).collect();
+            self.train.iter().flat_map(|prompt| prompt.row.columns.keys()).collect();
         let columns: Vec<&str> = columns.into_iter().map(String::as_str).collect();
         notes.push(format!(
             "the model answers {} prompts {} times each, with up to {} tokens{}",

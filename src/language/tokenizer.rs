@@ -50,8 +50,8 @@ impl Tokenizer {
         let mut rest = bytes.get(4..).ok_or("is shorter than its header")?;
         let (mut tokens, mut scores) = (Vec::new(), Vec::new());
         while !rest.is_empty() {
-            let at = bytes.len() - rest.len();
-            let cut = || format!("is cut off at byte {at}, in token {}", tokens.len());
+            let offset = bytes.len() - rest.len();
+            let cut = || format!("is cut off at byte {offset}, in token {}", tokens.len());
             let (score, after) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
             let (len, after) = after.split_first_chunk::<4>().ok_or_else(cut)?;
             let (token, after) =
@@ -94,7 +94,7 @@ impl Tokenizer {
                 // The tokenizer stops early where it truncates, and does not say so. With room for one more token, the
                 // result is too long if the text is.
                 let longer = truncated(&mut hub, &texts, tokens.saturating_add(1))?;
-                let is_cut: Vec<bool> = longer.iter().map(|of| of.len() > tokens).collect();
+                let is_cut: Vec<bool> = longer.iter().map(|ids| ids.len() > tokens).collect();
                 let cut = texts.iter().zip(&is_cut).filter(|(_, cut)| **cut).map(|(text, _)| *text);
                 let mut cut = truncated(&mut hub, &cut.collect::<Vec<_>>(), tokens)?.into_iter();
                 let one = |(whole, is_cut): (tokenizers::Encoding, bool)| {
@@ -157,14 +157,14 @@ impl Tokenizer {
         let encoded = hub.encode_batch(whole, false).map_err(|error| error.to_string())?;
         let sorted = |(pieces, encoding): (&Vec<&str>, &tokenizers::Encoding)| {
             let mut sorted = vec![Vec::new(); pieces.len()];
-            let (mut at, mut end) = (0, pieces.first().map_or(0, |piece| piece.len()));
+            let (mut index, mut end) = (0, pieces.first().map_or(0, |piece| piece.len()));
             let ids = embedded(&hub, encoding, *vocabulary)?;
             for (id, (_, last)) in ids.into_iter().zip(encoding.get_offsets()) {
-                while *last > end && at + 1 < pieces.len() {
-                    at += 1;
-                    end += pieces[at].len();
+                while *last > end && index + 1 < pieces.len() {
+                    index += 1;
+                    end += pieces[index].len();
                 }
-                sorted[at].push(id);
+                sorted[index].push(id);
             }
             Ok(sorted)
         };
@@ -296,7 +296,7 @@ impl Scored {
         }
         let mut merges: Vec<(f32, usize, usize, [&str; 2])> = Vec::new();
         for (id, token) in names.iter().enumerate().skip(BYTES as usize + 256) {
-            let pairs = token.char_indices().skip(1).map(|(at, _)| token.split_at(at));
+            let pairs = token.char_indices().skip(1).map(|(cut, _)| token.split_at(cut));
             merges.extend(pairs.filter_map(|(left, right)| {
                 let first = *vocabulary.get(left)?;
                 vocabulary.get(right).map(|_| (self.scores[id], id, first, [left, right]))
@@ -380,30 +380,30 @@ impl Scored {
             }
         }
         // The score and the token that result from merging the tokens at `at` and `at + 1`, if they can be merged.
-        let merged = |ids: &[u32], at: usize| -> Option<(f32, u32)> {
-            let (&left, &right) = (ids.get(at)?, ids.get(at + 1)?);
+        let merged = |ids: &[u32], index: usize| -> Option<(f32, u32)> {
+            let (&left, &right) = (ids.get(index)?, ids.get(index + 1)?);
             let pair = [left, right].map(|id| &self.tokens[id as usize][..]).concat();
             let id = *self.index.get(&pair)?;
             Some((self.scores[id as usize], id))
         };
         let mut pairs: Vec<Option<(f32, u32)>> =
-            (0..ids.len()).map(|at| merged(&ids, at)).collect();
+            (0..ids.len()).map(|index| merged(&ids, index)).collect();
         loop {
             let mut best: Option<(f32, usize, u32)> = None;
-            for (at, pair) in pairs.iter().enumerate() {
+            for (index, pair) in pairs.iter().enumerate() {
                 if let Some((score, id)) = *pair
                     && best.is_none_or(|(highest, ..)| score > highest)
                 {
-                    best = Some((score, at, id));
+                    best = Some((score, index, id));
                 }
             }
-            let Some((_, at, id)) = best else { return ids };
-            ids[at] = id;
-            ids.remove(at + 1);
-            pairs.remove(at + 1);
-            pairs[at] = merged(&ids, at);
-            if at > 0 {
-                pairs[at - 1] = merged(&ids, at - 1);
+            let Some((_, index, id)) = best else { return ids };
+            ids[index] = id;
+            ids.remove(index + 1);
+            pairs.remove(index + 1);
+            pairs[index] = merged(&ids, index);
+            if index > 0 {
+                pairs[index - 1] = merged(&ids, index - 1);
             }
         }
     }

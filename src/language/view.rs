@@ -89,7 +89,7 @@ pub(super) struct Place {
     /// Index among the trained tensors.
     pub(super) tensor: usize,
     /// Its start.
-    pub(super) at: usize,
+    pub(super) start: usize,
     /// Its length.
     pub(super) len: usize,
 }
@@ -109,11 +109,11 @@ impl Write<'_> {
     /// the memory.
     fn chunks<'o>(&self, mut room: &'o mut [f32]) -> Vec<(usize, usize, &'o mut [f32])> {
         let (mut chunks, mut begun) = (Vec::new(), 0);
-        for &Place { tensor, at, len } in self.places {
-            let (own, rest) = room.split_at_mut(at + len - begun);
-            let own = own[at - begun..].chunks_mut(WRITE_CHUNK).enumerate();
+        for &Place { tensor, start, len } in self.places {
+            let (own, rest) = room.split_at_mut(start + len - begun);
+            let own = own[start - begun..].chunks_mut(WRITE_CHUNK).enumerate();
             chunks.extend(own.map(|(chunk, out)| (tensor, chunk * WRITE_CHUNK, out)));
-            (room, begun) = (rest, at + len);
+            (room, begun) = (rest, start + len);
         }
         chunks
     }
@@ -155,8 +155,8 @@ impl InplaceOp1 for WriteAll<'_> {
     }
     fn cpu_fwd(&self, storage: &mut CpuStorage, layout: &Layout) -> Result<()> {
         let out = slice_mut(storage, layout)?;
-        for (tensor, &(at, len)) in self.places.iter().enumerate() {
-            self.source.write(0, tensor, 0, &mut out[at..at + len]);
+        for (tensor, &(index, len)) in self.places.iter().enumerate() {
+            self.source.write(0, tensor, 0, &mut out[index..index + len]);
         }
         Ok(())
     }
@@ -180,9 +180,9 @@ const ALIGNMENT: usize = 64;
 pub(super) fn places_in_view(lengths: impl Iterator<Item = usize>) -> (Vec<(usize, usize)>, usize) {
     let mut end = 0usize;
     let place = |len: usize| {
-        let at = end.next_multiple_of(ALIGNMENT);
-        end = at + len;
-        (at, len)
+        let start = end.next_multiple_of(ALIGNMENT);
+        end = start + len;
+        (start, len)
     };
     let places = lengths.map(place).collect();
     (places, end)
@@ -264,8 +264,9 @@ impl View {
             }
         }
         let placed = |tensors: Vec<usize>| {
-            let (places, len) = places_in_view(tensors.iter().map(|&at| core.tensors[at].len()));
-            let place = |(tensor, (at, len))| Place { tensor, at, len };
+            let (places, len) =
+                places_in_view(tensors.iter().map(|&index| core.tensors[index].len()));
+            let place = |(tensor, (start, len))| Place { tensor, start, len };
             (tensors.into_iter().zip(places).map(place).collect::<Vec<Place>>(), len)
         };
         let new_room = |len: usize| {
@@ -284,8 +285,8 @@ impl View {
         let mut tensors = vec![None; core.trained.len()];
         let of_halves = places.values().map(|places| (&room, places));
         for (room, places) in of_halves.chain([(&around, &around_places)]) {
-            for &Place { tensor, at, len } in places {
-                tensors[tensor] = Some(room.narrow(1, at, len)?);
+            for &Place { tensor, start, len } in places {
+                tensors[tensor] = Some(room.narrow(1, start, len)?);
             }
         }
         Ok((Rooms::Halves { room, places, around, around_places }, tensors))
@@ -295,8 +296,8 @@ impl View {
     fn rooms_of_all(core: &Core) -> Result<(Rooms, Vec<Option<Tensor>>)> {
         let (places, len) = places_in_view(core.tensors.iter().map(TensorSpec::len));
         let all = Tensor::zeros(len, DType::F32, &core.device)?;
-        let of = |&(at, len): &(usize, usize)| Ok(Some(all.narrow(0, at, len)?));
-        let tensors = places.iter().map(of).collect::<Result<_>>()?;
+        let part = |&(start, len): &(usize, usize)| Ok(Some(all.narrow(0, start, len)?));
+        let tensors = places.iter().map(part).collect::<Result<_>>()?;
         Ok((Rooms::All(all, places), tensors))
     }
 
@@ -394,10 +395,10 @@ impl View {
 /// Splits the rows into runs of neighboring rows. Returns each run's first parameter in the table, and its place in the
 /// output.
 fn runs(numbers: &[u32], width: usize) -> impl Iterator<Item = (usize, Range<usize>)> {
-    let mut at = 0;
+    let mut end = 0;
     numbers.chunk_by(|a, b| a + 1 == *b).map(move |run| {
-        let begin = at;
-        at += run.len() * width;
-        (run[0] as usize * width, begin..at)
+        let begin = end;
+        end += run.len() * width;
+        (run[0] as usize * width, begin..end)
     })
 }

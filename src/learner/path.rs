@@ -26,7 +26,7 @@ use std::sync::Arc;
 use super::sizes::Sizes;
 use super::{Learner, scaled_gradient, seed};
 use crate::direction::{PAGE_SLOTS, Page};
-use crate::id::{NodeId, Round};
+use crate::id::NodeId;
 use crate::objective::{Minibatch, Objective};
 use crate::params::{Update, coefficients};
 use crate::protocol::{LocalPath, Walk};
@@ -39,7 +39,7 @@ const SHORTENING: f64 = 4.0;
 const SHORTENED_MIN: f64 = 1e-6;
 
 /// Where the steps of a page have led, and the sums of its slopes.
-struct Progress {
+struct PagePath {
     page: Page,
     displacement: Arc<[i64]>,
     slopes: Vec<f64>,
@@ -51,7 +51,8 @@ impl Learner {
         &mut self,
         walk: &Walk,
         path: LocalPath,
-        (node, rows): (&NodeId, Option<&[u32]>),
+        node: &NodeId,
+        rows: Option<&[u32]>,
         objective: Option<&dyn Objective>,
     ) -> Vec<f64> {
         let steps = usize::from(path.steps.max(1));
@@ -62,9 +63,9 @@ impl Learner {
         if let Some(rows) = rows {
             drawn.iter_mut().for_each(|row| *row = rows[*row as usize]);
         }
-        let mut pages: Vec<Progress> = (0..)
+        let mut pages: Vec<PagePath> = (0..)
             .zip((0..self.slots).step_by(PAGE_SLOTS))
-            .map(|(page, first)| Progress {
+            .map(|(page, first)| PagePath {
                 page: self.frames.page(walk.round, page),
                 displacement: Arc::default(),
                 slopes: vec![0.0; (self.slots - first).min(PAGE_SLOTS)],
@@ -76,8 +77,8 @@ impl Learner {
         let mut sizes = objective.is_uneven().then(Sizes::default);
         let (mut measured, mut step, mut part) = (0, 0, 1.0);
         while let Some(rows) = drawn.chunks(batch).nth(step) {
-            let of = (node, walk.round, step);
-            let loss = self.add_slopes(objective, of, rows, &mut pages, sizes.as_mut());
+            let seed = seed(&self.frames.draws, node, walk.round).wrapping_add(step as u64);
+            let loss = self.add_slopes(objective, seed, rows, &mut pages, sizes.as_mut());
             measured += u32::from(loss.is_some());
             if step == 0 {
                 worst = loss.map_or(f64::INFINITY, |loss| too_high(loss.max(self.base_loss)));
@@ -87,7 +88,7 @@ impl Learner {
             if is_suspect && self.is_raised(objective, loss, rows, &mut pages) {
                 part /= SHORTENING;
                 self.shortened = self.shortened.min(part);
-                pages.iter_mut().for_each(|of| of.slopes.fill(0.0));
+                pages.iter_mut().for_each(|progress| progress.slopes.fill(0.0));
                 sizes = sizes.map(|_| Sizes::default());
                 (measured, step) = (0, 0);
                 continue;
@@ -100,7 +101,7 @@ impl Learner {
         self.go_back(&mut pages);
         // Without a measured step, this is NaN.
         let unit = part / f64::from(measured);
-        let mean = |at: usize| pages[at / PAGE_SLOTS].slopes[at % PAGE_SLOTS] * unit;
+        let mean = |slot: usize| pages[slot / PAGE_SLOTS].slopes[slot % PAGE_SLOTS] * unit;
         walk.slots.iter().map(|slot| mean(slot.0 as usize)).collect()
     }
 
@@ -111,7 +112,7 @@ impl Learner {
         objective: &dyn Objective,
         loss: Option<f64>,
         rows: &[u32],
-        pages: &mut [Progress],
+        pages: &mut [PagePath],
     ) -> bool {
         self.go_back(pages);
         let before = objective.losses(&self.state, &[None], rows, &mut self.scratch)[0];
@@ -119,10 +120,10 @@ impl Learner {
     }
 
     /// Back to where the path began.
-    fn go_back(&mut self, pages: &mut [Progress]) {
-        let back = pages.iter_mut().map(|of| Update {
-            page: of.page,
-            from: std::mem::take(&mut of.displacement),
+    fn go_back(&mut self, pages: &mut [PagePath]) {
+        let back = pages.iter_mut().map(|progress| Update {
+            page: progress.page,
+            from: std::mem::take(&mut progress.displacement),
             to: Arc::default(),
         });
         let back: Vec<Update> = back.filter(|update| !update.from.is_empty()).collect();
@@ -134,17 +135,16 @@ impl Learner {
     fn add_slopes(
         &mut self,
         objective: &dyn Objective,
-        (node, round, step): (&NodeId, Round, usize),
+        seed: u64,
         rows: &[u32],
-        pages: &mut [Progress],
+        pages: &mut [PagePath],
         sizes: Option<&mut Sizes>,
     ) -> Option<f64> {
-        let seed = seed(&self.frames.draws, node, round).wrapping_add(step as u64);
-        let made = objective.minibatch(&self.state, rows, seed, &mut self.scratch);
-        let is_drawn = matches!(made, Minibatch::Drawn);
-        let (on, rows) = made.or((objective, rows))?;
+        let minibatch = objective.minibatch(&self.state, rows, seed, &mut self.scratch);
+        let is_drawn = matches!(minibatch, Minibatch::Drawn);
+        let (on, rows) = minibatch.or(objective, rows)?;
         let (loss, gradient) = scaled_gradient(on, &self.state, &rows, sizes, &mut self.scratch);
-        for Progress { page, slopes, .. } in pages {
+        for PagePath { page, slopes, .. } in pages {
             let found = page.slopes(&gradient);
             slopes.iter_mut().zip(found).for_each(|(sum, slope)| *sum += f64::from(slope));
         }
@@ -153,14 +153,14 @@ impl Learner {
     }
 
     /// Moves the model to where the slopes so far lead.
-    fn go(&mut self, pages: &mut [Progress], rate: f64) {
+    fn go(&mut self, pages: &mut [PagePath], rate: f64) {
         let unit = rate / self.slots.min(PAGE_SLOTS) as f64;
         let updates: Vec<Update> = pages
             .iter_mut()
-            .map(|of| {
-                let to = coefficients(&of.slopes, -unit);
-                let from = std::mem::replace(&mut of.displacement, Arc::clone(&to));
-                Update { page: of.page, from, to }
+            .map(|progress| {
+                let to = coefficients(&progress.slopes, -unit);
+                let from = std::mem::replace(&mut progress.displacement, Arc::clone(&to));
+                Update { page: progress.page, from, to }
             })
             .collect();
         self.update(&updates);

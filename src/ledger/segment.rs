@@ -194,22 +194,23 @@ impl Segment {
     /// The round of the first byte after `offset`. If there is none, the last round.
     pub(super) fn round_at(&self, offset: usize) -> usize {
         let mut before = 0;
-        let mut at = 0;
+        let mut start = 0;
         for (round, &count) in self.counts.iter().enumerate() {
-            at = round;
+            start = round;
             before += usize::from(count);
             if before > offset {
                 break;
             }
         }
-        at
+        start
     }
 }
 
 fn counts_fit(counts: &[u16], len: usize, limits: SegmentLimits) -> bool {
-    let most = |at: usize| if at < limits.rounds { limits.bytes_per_round } else { limits.report };
+    let most =
+        |part: usize| if part < limits.rounds { limits.bytes_per_round } else { limits.report };
     counts.len() <= limits.counts_max()
         && counts.last() != Some(&0)
-        && counts.iter().enumerate().all(|(at, &count)| usize::from(count) <= most(at))
+        && counts.iter().enumerate().all(|(index, &count)| usize::from(count) <= most(index))
         && counts.iter().map(|&count| usize::from(count)).sum::<usize>() == len
 }

@@ -178,13 +178,14 @@ impl Minibatch {
     /// nothing to measure.
     pub fn or<'a>(
         &'a self,
-        drawn: (&'a dyn Objective, &'a [u32]),
+        objective: &'a dyn Objective,
+        drawn: &'a [u32],
     ) -> Option<(&'a dyn Objective, Cow<'a, [u32]>)> {
         match self {
-            Minibatch::Drawn => Some((drawn.0, Cow::Borrowed(drawn.1))),
-            Minibatch::Made(made) => {
-                let rows = made.training_rows().unwrap_or(0) as u32;
-                Some((&**made, (0..rows).collect()))
+            Minibatch::Drawn => Some((objective, Cow::Borrowed(drawn))),
+            Minibatch::Made(objective) => {
+                let rows = objective.training_rows().unwrap_or(0) as u32;
+                Some((&**objective, (0..rows).collect()))
             }
             Minibatch::Missing => None,
         }

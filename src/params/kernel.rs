@@ -19,7 +19,7 @@ const ROWS: usize = BLOCK_PARAMETERS / ROW;
 /// Adds `sign · table` to a part of a period. The first value is number `first` of it.
 #[multiversion(targets("x86_64+avx512f+avx512dq+avx512vl", "x86_64+avx2+bmi2", "aarch64+neon"))]
 pub(super) fn add(values: &mut [i32], signs: &Signs, first: usize, table: &[i32; PAGE_SLOTS]) {
-    for Piece { range, mut words, lane } in pieces(signs, first, values.len()) {
+    for SignRun { range, mut words, lane } in pieces(signs, first, values.len()) {
         let table = &table[first + range.start..first + range.end];
         let values = &mut values[range];
         if values.len() < ROW {
@@ -105,7 +105,7 @@ pub(super) fn end(
     let at_end = |value: i32, word: u32| {
         value as f32 * lsb + f32::from_bits(step.to_bits() ^ word & 1 << 31)
     };
-    for Piece { range, mut words, lane } in pieces(signs, first, values.len()) {
+    for SignRun { range, mut words, lane } in pieces(signs, first, values.len()) {
         let (values, out) = (&values[range.clone()], &mut out[range]);
         if values.len() < ROW {
             for ((value, out), word) in values.iter().zip(out).zip(&words[lane..]) {
@@ -123,7 +123,7 @@ pub(super) fn end(
 }
 
 /// Values that are whole rows of one block, or a part of one row.
-struct Piece {
+struct SignRun {
     /// Which of the values.
     range: Range<usize>,
     /// The block's words, shifted so that the signs of the first row are on top.
@@ -134,22 +134,25 @@ struct Piece {
 
 /// The pieces of `len` values, the first of which is number `first` of the period of these signs.
 #[inline(always)]
-fn pieces(signs: &Signs, first: usize, len: usize) -> impl Iterator<Item = Piece> {
-    let mut at = 0;
+fn pieces(signs: &Signs, first: usize, len: usize) -> impl Iterator<Item = SignRun> {
+    let mut start = 0;
     std::iter::from_fn(move || {
-        let left = len - at;
+        let left = len - start;
         if left == 0 {
             return None;
         }
-        let (row, lane) = ((first + at) / ROW, (first + at) % ROW);
-        let most =
-            if lane > 0 { ROW - lane } else { BLOCK_PARAMETERS - (first + at) % BLOCK_PARAMETERS };
+        let (row, lane) = ((first + start) / ROW, (first + start) % ROW);
+        let most = if lane > 0 {
+            ROW - lane
+        } else {
+            BLOCK_PARAMETERS - (first + start) % BLOCK_PARAMETERS
+        };
         let taken = match left.min(most) {
             few if few < ROW => few,
             rows => rows / ROW * ROW,
         };
         let words = signs[row / ROWS].map(|word| word << (row % ROWS));
-        at += taken;
-        Some(Piece { range: at - taken..at, words, lane })
+        start += taken;
+        Some(SignRun { range: start - taken..start, words, lane })
     })
 }

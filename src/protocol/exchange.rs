@@ -74,7 +74,7 @@ impl Protocol {
         out: &mut Vec<Output>,
     ) {
         let is_same_start =
-            start.is_none_or(|of| !self.is_started() || of.era == self.run.rules.era);
+            start.is_none_or(|start| !self.is_started() || start.era == self.run.rules.era);
         if *manifest != self.run.rules.manifest || !is_same_start {
             self.neighbors.dismiss(&from);
             out.push(Output::Refused { peer: from, manifest, start });
@@ -183,10 +183,10 @@ impl Protocol {
         if self.neighbors.differs(&from) {
             return Ok(());
         }
-        for told in exchange.ballots {
-            let (height, neighbors) = (told.height, &mut self.neighbors);
+        for ballots in exchange.ballots {
+            let (height, neighbors) = (ballots.height, &mut self.neighbors);
             let heard = |ballot| neighbors.note_ballot(from, height, &ballot);
-            if !self.deciding.take_ballots(&self.run, told, are_checked, heard) {
+            if !self.deciding.take_ballots(&self.run, ballots, are_checked, heard) {
                 return Err(invalid("a voter's word".into()));
             }
         }
@@ -205,13 +205,14 @@ impl Protocol {
         me: Option<Origin>,
         out: &mut Vec<Output>,
     ) -> Result<(), InsertError> {
-        let (height, origin) = statement.of();
+        let (height, origin) = statement.subject();
         let (run, training) = (&self.run, &mut self.training);
         let members = self.deciding.ledger(height).map_or(0, |ledger| ledger.roster_len());
         if me == Some(origin) {
             match self.deciding.take_own(run, statement.into_delta())? {
                 Inserted::Extended(_) => {
-                    let segment = self.deciding.ledger(height).and_then(|of| of.segment(origin));
+                    let segment =
+                        self.deciding.ledger(height).and_then(|ledger| ledger.segment(origin));
                     let segment = segment.expect("just extended").clone();
                     training.go_on_from(run, height, &segment);
                     out.push(Output::Record(Entry::Own { height, segment }));
@@ -233,7 +234,7 @@ impl Protocol {
                     self.neighbors.note_records();
                 }
 
-                self.neighbors.note_held(from, (height, origin), members, len);
+                self.neighbors.note_held(from, height, origin, members, len);
                 if is_equivocation {
                     self.on_equivocation(height, origin, out);
                 }

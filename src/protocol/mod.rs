@@ -281,7 +281,7 @@ impl Protocol {
     pub fn stats(&self) -> Stats {
         let Times { idle, running, .. } = self.times;
         let parts = [self.neighbors.stats(), self.deciding.stats(), self.training.stats()];
-        parts.into_iter().fold(Stats { idle, running, ..Stats::default() }, |sum, of| sum + *of)
+        parts.into_iter().fold(Stats { idle, running, ..Stats::default() }, |sum, part| sum + *part)
     }
 
     /// Whether the founders are known.

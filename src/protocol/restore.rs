@@ -128,7 +128,7 @@ mod tests {
             Segment { counts, bytes, closed: false, gradient: Gradient::Probe, signature };
         let mut ledger = Ledger::new(4);
         ledger.set_certified(Origin(1), Some(segment));
-        let set = Arc::new(RecordSet::of(&ledger, Vec::new(), 0));
+        let set = Arc::new(RecordSet::new(&ledger, Vec::new(), 0));
         let segments = vec![(Origin(1), Arc::clone(ledger.held(Origin(1)).unwrap()))];
         let entry = Entry::Backed { height: 0, set, segments, evidence: Vec::new() };
         assert!(protocol.restore(entry, &mut Vec::new()).is_err());

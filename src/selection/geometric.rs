@@ -51,7 +51,7 @@ fn distances(window: &Window, members: &[usize]) -> Vec<Vec<f64>> {
     let row = |&a: &usize| members.iter().map(|&b| window.distance(a, b)).collect();
     let mut rows: Vec<Vec<f64>> = members.iter().map(row).collect();
     let pairs = members.iter().enumerate();
-    let pairs = pairs.flat_map(|(at, &a)| members[..at].iter().map(move |&b| (a, b)));
+    let pairs = pairs.flat_map(|(index, &a)| members[..index].iter().map(move |&b| (a, b)));
     let known = pairs.map(|(a, b)| window.distance(a, b)).filter(|distance| distance.is_finite());
     let median = median(known.collect());
     rows.iter_mut().flatten().filter(|d| d.is_infinite()).for_each(|d| *d = median);
@@ -61,7 +61,7 @@ fn distances(window: &Window, members: &[usize]) -> Vec<Vec<f64>> {
 /// The weights of points with the given squared distances; their mean is 1.
 fn weiszfeld(distances: &[Vec<f64>]) -> Vec<f64> {
     let count = distances.len();
-    let sum = |at: &usize| distances[*at].iter().map(|distance| distance.sqrt()).sum::<f64>();
+    let sum = |index: &usize| distances[*index].iter().map(|distance| distance.sqrt()).sum::<f64>();
     let start = (0..count).min_by(|a, b| sum(a).total_cmp(&sum(b)));
     let mut weights = vec![0.0; count];
     start.into_iter().for_each(|start| weights[start] = 1.0);
@@ -96,8 +96,8 @@ mod tests {
         let weights = GeometricMedian.choose(&momenta(&[&round], 5), 1).weights;
         let slot = &round.values().slots[0];
         let limits = super::super::tests::LIMITS;
-        let at = GeometricMedian.combine(slot, &weights, limits).unwrap();
-        assert!((-0.5..=0.5).contains(&at), "{at}");
+        let median = GeometricMedian.combine(slot, &weights, limits).unwrap();
+        assert!((-0.5..=0.5).contains(&median), "{median}");
         assert!(weights[4] < 0.01, "{weights:?}");
     }
 

@@ -329,10 +329,10 @@ mod tests {
 
     #[test]
     fn middle_and_spread_by_hand() {
-        let of = |values: &[f64]| middle_and_spread(values.iter().copied());
-        assert_eq!(of(&[]), None);
-        assert_eq!(of(&[2.0]), Some((2.0, 0.0)));
+        let middle_of = |values: &[f64]| middle_and_spread(values.iter().copied());
+        assert_eq!(middle_of(&[]), None);
+        assert_eq!(middle_of(&[2.0]), Some((2.0, 0.0)));
         // Deviations from 3: 0, 1, 2, 2, 97; the middle one is 2.
-        assert_eq!(of(&[100.0, 1.0, 3.0, 5.0, 2.0]), Some((3.0, 3.0 * 1.4826 * 2.0)));
+        assert_eq!(middle_of(&[100.0, 1.0, 3.0, 5.0, 2.0]), Some((3.0, 3.0 * 1.4826 * 2.0)));
     }
 }

@@ -33,11 +33,11 @@ impl Reputation {
         if self.sums.len() < trust.len() {
             self.sums.resize(trust.len(), (0.0, 0.0));
         }
-        let counts = |at: usize| counts(at) && trust[at] != 0.0;
+        let counts = |origin: usize| counts(origin) && trust[origin] != 0.0;
         let mut counted: Vec<f64> = trust
             .iter()
             .enumerate()
-            .filter(|(at, _)| counts(*at))
+            .filter(|(index, _)| counts(*index))
             .map(|(_, &trust)| trust)
             .collect();
         counted.sort_by(f64::total_cmp);
@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn who_does_not_count_is_no_measure() {
         let mut reputation = Reputation::default();
-        reputation.add(&[0.5, 0.4, -0.9, -0.9, -0.9], |at| at < 2);
+        reputation.add(&[0.5, 0.4, -0.9, -0.9, -0.9], |origin| origin < 2);
         assert_eq!(reputation.values()[0], Some(1.0));
     }
 }

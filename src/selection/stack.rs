@@ -44,9 +44,9 @@ mod tests {
         // the nearest neighbors of honest origins.
         for seed in 0..10 {
             let mut values = gradient(9, 0.3, seed);
-            for (at, slot) in values.iter_mut().enumerate() {
+            for (index, slot) in values.iter_mut().enumerate() {
                 let mean = slot.iter().sum::<f64>() / 9.0;
-                let apart = if at.is_multiple_of(2) { 1.5 } else { -1.5 };
+                let apart = if index.is_multiple_of(2) { 1.5 } else { -1.5 };
                 slot.extend([mean + apart; 2]);
             }
             let round = round(&values.iter().map(Vec::as_slice).collect::<Vec<_>>());

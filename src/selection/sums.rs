@@ -59,7 +59,7 @@ pub(super) struct Sums {
     /// Pairs that share a slot, by `(a, b)` with `a < b`.
     pairs: Vec<Pair>,
     /// By roster position, up to the last origin with a value.
-    pub(super) sizes: Vec<Sizes>,
+    pub(super) sizes: Vec<Magnitudes>,
 }
 
 /// Sums over the slots that two origins share.
@@ -78,7 +78,7 @@ struct Pair {
 
 /// How many values an origin has, and of what size.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Sizes {
+pub(super) struct Magnitudes {
     pub(super) all: f64,
     /// Above [`GATE`] typical magnitudes.
     pub(super) large: f64,
@@ -97,27 +97,27 @@ impl Sums {
         let clipped = |value: f64| (value / unit).clamp(-SCORING_CLIP, SCORING_CLIP);
         let last = values.slots.iter().filter_map(|slot| slot.last());
         let origins = last.map(|entry| entry.0.index() + 1).max().unwrap_or(0);
-        let mut sizes = vec![Sizes::default(); origins];
+        let mut sizes = vec![Magnitudes::default(); origins];
         let mut places: Vec<Vec<(usize, usize)>> = vec![Vec::new(); origins];
         for (slot, entries) in values.slots.iter().enumerate() {
-            for (at, &(origin, value)) in entries.iter().enumerate() {
+            for (index, &(origin, value)) in entries.iter().enumerate() {
                 let size = &mut sizes[origin.index()];
                 size.all += 1.0;
                 size.large += f64::from(u8::from(value.abs() > GATE * typical));
                 size.small += f64::from(u8::from(value.abs() < typical / GATE));
                 size.shared += f64::from(u8::from(entries.len() > 1));
                 size.magnitude += (value.abs() / unit).min(SIZE_CLIP);
-                places[origin.index()].push((slot, at));
+                places[origin.index()].push((slot, index));
             }
         }
         // One row of pairs at a time, because all pairs of a large roster would take too much memory.
         let mut row = vec![Pair::default(); origins];
         let mut pairs = Vec::new();
         for (a, places) in places.iter().enumerate() {
-            for &(slot, at) in places {
+            for &(slot, position) in places {
                 let entries = &values.slots[slot];
-                let (raw_a, value_a) = (entries[at].1, clipped(entries[at].1));
-                for &(b, raw_b) in &entries[at + 1..] {
+                let (raw_a, value_a) = (entries[position].1, clipped(entries[position].1));
+                for &(b, raw_b) in &entries[position + 1..] {
                     let value_b = clipped(raw_b);
                     let sums = &mut row[b.index()];
                     sums.slots += 1.0;
@@ -159,7 +159,7 @@ pub(super) struct Window {
     product: Vec<f64>,
     /// Of squares of the row's origin, over the slots that it shares with the column's.
     energy: Vec<f64>,
-    pub(super) sizes: Vec<Sizes>,
+    pub(super) sizes: Vec<Magnitudes>,
 }
 
 impl Window {
@@ -172,18 +172,18 @@ impl Window {
             difference: square.clone(),
             product: square.clone(),
             energy: square,
-            sizes: vec![Sizes::default(); origins],
+            sizes: vec![Magnitudes::default(); origins],
         };
         let mut factor = 1.0;
         for round in momenta.rounds.iter().rev() {
             let sums = round.sums();
             for pair in &sums.pairs {
                 let (a, b) = (usize::from(pair.a), usize::from(pair.b));
-                let (at, mirrored) = (a * origins + b, b * origins + a);
-                window.slots[at] += factor * pair.slots;
-                window.difference[at] += factor * pair.difference;
-                window.product[at] += factor * pair.product;
-                window.energy[at] += factor * pair.energy[0];
+                let (cell, mirrored) = (a * origins + b, b * origins + a);
+                window.slots[cell] += factor * pair.slots;
+                window.difference[cell] += factor * pair.difference;
+                window.product[cell] += factor * pair.product;
+                window.energy[cell] += factor * pair.energy[0];
                 window.energy[mirrored] += factor * pair.energy[1];
             }
             for (sum, size) in window.sizes.iter_mut().zip(&sums.sizes) {
@@ -195,13 +195,16 @@ impl Window {
             }
             factor *= momenta.beta * momenta.beta;
         }
-        momenta.excluded.iter().for_each(|origin| window.sizes[origin.index()] = Sizes::default());
+        momenta
+            .excluded
+            .iter()
+            .for_each(|origin| window.sizes[origin.index()] = Magnitudes::default());
         for a in 0..origins {
             for b in a + 1..origins {
-                let (at, mirrored) = (a * origins + b, b * origins + a);
-                window.slots[mirrored] = window.slots[at];
-                window.difference[mirrored] = window.difference[at];
-                window.product[mirrored] = window.product[at];
+                let (cell, mirrored) = (a * origins + b, b * origins + a);
+                window.slots[mirrored] = window.slots[cell];
+                window.difference[mirrored] = window.difference[cell];
+                window.product[mirrored] = window.product[cell];
             }
         }
         window
@@ -214,7 +217,7 @@ impl Window {
 
     /// The mean magnitude of an origin's values, in typical magnitudes.
     pub(super) fn size(&self, origin: usize) -> f64 {
-        let Sizes { all, magnitude, .. } = self.sizes[origin];
+        let Magnitudes { all, magnitude, .. } = self.sizes[origin];
         if all > 0.0 { magnitude / all } else { 0.0 }
     }
 
@@ -228,22 +231,22 @@ impl Window {
     /// The mean squared difference of two origins over the slots that they share, in the unit of the loss. It is
     /// infinite without shared slots, and zero from an origin to itself.
     pub(super) fn distance(&self, a: usize, b: usize) -> f64 {
-        let at = a * self.origins + b;
+        let cell = a * self.origins + b;
         match () {
             () if a == b => 0.0,
-            () if self.slots[at] > 0.0 => self.difference[at] / self.slots[at],
+            () if self.slots[cell] > 0.0 => self.difference[cell] / self.slots[cell],
             () => f64::INFINITY,
         }
     }
 
     /// The same of clipped values, in typical magnitudes.
     pub(super) fn clipped_distance(&self, a: usize, b: usize) -> f64 {
-        let (at, mirrored) = (a * self.origins + b, b * self.origins + a);
+        let (cell, mirrored) = (a * self.origins + b, b * self.origins + a);
         match () {
             () if a == b => 0.0,
-            () if self.slots[at] > 0.0 => {
-                let squares = self.energy[at] + self.energy[mirrored];
-                (squares - 2.0 * self.product[at]) / self.slots[at]
+            () if self.slots[cell] > 0.0 => {
+                let squares = self.energy[cell] + self.energy[mirrored];
+                (squares - 2.0 * self.product[cell]) / self.slots[cell]
             }
             () => f64::INFINITY,
         }
@@ -252,9 +255,9 @@ impl Window {
     /// The correlation (about zero) of clipped values over the slots that two origins share. It is zero without shared
     /// slots, or if one origin has only zeros there.
     pub(super) fn correlation(&self, a: usize, b: usize) -> f64 {
-        let (at, mirrored) = (a * self.origins + b, b * self.origins + a);
-        let energy = self.energy[at] * self.energy[mirrored];
-        if energy > 0.0 { (self.product[at] / energy.sqrt()).clamp(-1.0, 1.0) } else { 0.0 }
+        let (cell, mirrored) = (a * self.origins + b, b * self.origins + a);
+        let energy = self.energy[cell] * self.energy[mirrored];
+        if energy > 0.0 { (self.product[cell] / energy.sqrt()).clamp(-1.0, 1.0) } else { 0.0 }
     }
 }
 
@@ -302,7 +305,7 @@ mod tests {
         assert_eq!((pair.product, pair.energy), (0.5, [0.5, 5.0]));
         assert_eq!(
             sums.sizes[2],
-            Sizes { all: 2.0, large: 1.0, small: 0.0, shared: 2.0, magnitude: 6.0 }
+            Magnitudes { all: 2.0, large: 1.0, small: 0.0, shared: 2.0, magnitude: 6.0 }
         );
     }
 

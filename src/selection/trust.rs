@@ -138,8 +138,8 @@ mod tests {
     fn choice(seed: u64, lie: impl Fn(&[f64]) -> f64) -> Choice {
         let mut values = gradient(11, 1.0, seed);
         for slot in &mut values {
-            let told = lie(slot);
-            slot.extend([told; 4]);
+            let false_value = lie(slot);
+            slot.extend([false_value; 4]);
         }
         let round = round(&values.iter().map(Vec::as_slice).collect::<Vec<_>>());
         Trust.choose(&momenta(&[&round], 15), 4)

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{News, VOTERS_MIN, VoteRule, Voters, Work};
+use super::{News, Tenure, VOTERS_MIN, VoteRule, Voters};
 use crate::id::Origin;
 
 /// Number of heights after a member's leaving in which it may still have records.
@@ -20,7 +20,7 @@ impl Voters {
             let is_old = self.gone.get(origin).is_some_and(|heights| *heights > 0);
             let worked = news.has_worked(origin) && !is_old;
             if worked || is_first {
-                work.get_or_insert(Work { since: time, last: time }).last = time;
+                work.get_or_insert(Tenure { since: time, last: time }).last = time;
             }
             if worked {
                 self.gone.remove(origin);
@@ -40,26 +40,26 @@ impl Voters {
     fn elect_released(&mut self, news: &News<'_>, rule: VoteRule) {
         let most = (self.electors.len().saturating_sub(1) / 3).max(1);
         let mut changes = 0;
-        for at in (0..self.electors.len()).rev() {
-            let origin = self.electors[at];
+        for index in (0..self.electors.len()).rev() {
+            let origin = self.electors[index];
             let is_faulty = !self.candidates.contains_key(&origin);
             let is_absent = self.candidates.get(&origin).is_some_and(Option::is_none);
             let leaves = self.gone.contains_key(&origin) || is_faulty;
             let lapses = is_absent && self.electors.len() > VOTERS_MIN;
             if (leaves || lapses) && self.electors.len() > 1 && changes < most {
-                self.electors.remove(at);
+                self.electors.remove(index);
                 changes += 1;
             }
         }
-        let worked = |work: &Work| self.time - work.since >= rule.trial;
+        let worked = |work: &Tenure| self.time - work.since >= rule.trial;
         let electors: BTreeSet<Origin> = self.electors.iter().copied().collect();
-        let is_new = |of: &Origin| !electors.contains(of) && news.has_worked(of);
+        let is_new = |member: &Origin| !electors.contains(member) && news.has_worked(member);
         let mut new: Vec<(u64, Origin)> = self
             .candidates
             .iter()
             .filter(|(origin, _)| is_new(origin))
             .filter_map(|(origin, work)| {
-                Some((work.as_ref().filter(|of| worked(of))?.since, *origin))
+                Some((work.as_ref().filter(|work| worked(work))?.since, *origin))
             })
             .collect();
         new.sort_unstable();
@@ -150,6 +150,6 @@ mod tests {
         assert_eq!(voters.voting().len(), 4);
         work(&mut voters, 30 * 24 * 60, &[0, 1, 2]);
         assert_eq!(voters.voting().len(), 4);
-        assert!([0, 1, 2].iter().all(|&at| voters.is_elector(Origin(at))));
+        assert!([0, 1, 2].iter().all(|&origin| voters.is_elector(Origin(origin))));
     }
 }

@@ -212,13 +212,13 @@ fn vector(bytes: &[u8]) {
         let mut peer = vector_peer(0, monna);
         let mut out = Vec::new();
         let from = Keys::simulated(1).id();
-        peer.handle(peer::Input::Connected(from), now, &mut out);
+        peer.handle(peer::PeerInput::Connected(from), now, &mut out);
         for packet in unpack(bytes).into_iter().take(64) {
             let bytes = packet.to_vec();
-            peer.handle(peer::Input::Frame { from, bytes }, now, &mut out);
-            peer.handle(peer::Input::Gradient(vec![0.5; 3]), now, &mut out);
+            peer.handle(peer::PeerInput::Frame { from, bytes }, now, &mut out);
+            peer.handle(peer::PeerInput::Gradient(vec![0.5; 3]), now, &mut out);
             now = now + Time::from_millis(10);
-            peer.handle(peer::Input::Wake, now, &mut out);
+            peer.handle(peer::PeerInput::Wake, now, &mut out);
         }
     }
 }
@@ -417,7 +417,7 @@ fn packets(all: &[Vec<u8>], skip: usize) -> Vec<Vec<u8>> {
 fn vector_peer(index: u64, monna: bool) -> peer::Peer {
     use rumormill_rivals::{acid, monna as rule};
     let ids: Vec<NodeId> = (0..2).map(|i| Keys::simulated(i).id()).collect();
-    let schedule = peer::Schedule::Linear { step: 0.1 };
+    let schedule = peer::StepSchedule::Linear { step: 0.1 };
     let algorithm = match monna {
         false => {
             peer::Algorithm::Acid { constants: acid::Constants::PLAIN, schedule, momentum: 0.0 }
@@ -449,28 +449,28 @@ fn vector_frames() -> Vec<Vec<u8>> {
         let mut peers = [vector_peer(0, monna), vector_peer(1, monna)];
         let mut said = Vec::new();
         let mut now = Time::ZERO;
-        let mut queue: VecDeque<(usize, peer::Input)> = VecDeque::new();
-        queue.push_back((0, peer::Input::Connected(ids[1])));
-        queue.push_back((1, peer::Input::Connected(ids[0])));
+        let mut queue: VecDeque<(usize, peer::PeerInput)> = VecDeque::new();
+        queue.push_back((0, peer::PeerInput::Connected(ids[1])));
+        queue.push_back((1, peer::PeerInput::Connected(ids[0])));
         for _ in 0..200 {
             let (to, input) = queue.pop_front().unwrap_or_else(|| {
                 now = now + Time::from_millis(5);
-                queue.push_back((1, peer::Input::Wake));
-                (0, peer::Input::Wake)
+                queue.push_back((1, peer::PeerInput::Wake));
+                (0, peer::PeerInput::Wake)
             });
             let mut out = Vec::new();
             peers[to].handle(input, now, &mut out);
             for output in out {
                 match output {
-                    peer::Output::Send { bytes, .. } => {
+                    peer::PeerOutput::Send { bytes, .. } => {
                         if to == 1 {
                             said.push(bytes.clone());
                         }
                         let from = ids[to];
-                        queue.push_back((1 - to, peer::Input::Frame { from, bytes }));
+                        queue.push_back((1 - to, peer::PeerInput::Frame { from, bytes }));
                     }
-                    peer::Output::Gradient { .. } => {
-                        queue.push_back((to, peer::Input::Gradient(vec![0.25; 3])));
+                    peer::PeerOutput::Gradient { .. } => {
+                        queue.push_back((to, peer::PeerInput::Gradient(vec![0.25; 3])));
                     }
                     _ => {}
                 }

@@ -7,8 +7,8 @@ fn main() -> io::Result<()> {
         let folder = std::path::Path::new("corpus").join(name);
         std::fs::create_dir_all(&folder)?;
         println!("{name}: {} seeds", samples.len());
-        samples.iter().enumerate().try_for_each(|(at, bytes)| {
-            std::fs::write(folder.join(format!("seed-{at:03}")), bytes)
+        samples.iter().enumerate().try_for_each(|(index, bytes)| {
+            std::fs::write(folder.join(format!("seed-{index:03}")), bytes)
         })
     };
     for target in &rumormill_fuzz::TARGETS {

@@ -118,8 +118,8 @@ pub const STRESS_NODES_MAX: usize = 1000;
 /// Places the nodes on a circle in this order, the first one on top.
 fn circle(order: Vec<usize>) -> Places {
     let mut places = vec![(0.0, 0.0); order.len()];
-    for (at, &node) in order.iter().enumerate() {
-        let angle = std::f64::consts::TAU * at as f64 / order.len() as f64;
+    for (index, &node) in order.iter().enumerate() {
+        let angle = std::f64::consts::TAU * index as f64 / order.len() as f64;
         places[node] = (angle.sin(), -angle.cos());
     }
     places

@@ -5,7 +5,6 @@
 //! family, size, parameters and seed.
 
 use std::collections::BTreeSet;
-use std::str::FromStr;
 
 use thiserror::Error;
 

@@ -29,7 +29,6 @@
 
 use std::collections::VecDeque;
 use std::ops::{AddAssign, SubAssign};
-use std::str::FromStr;
 
 use nalgebra::{DMatrix, DVector};
 use thiserror::Error;
@@ -164,7 +163,7 @@ pub fn optimal(topology: &Topology) -> Result<OptimalRates, RateError> {
     })
 }
 
-struct Found {
+struct Best {
     probabilities: Vec<f64>,
     /// A lower bound of R for all probabilities.
     rate_bound: f64,
@@ -177,7 +176,7 @@ struct Search<'a> {
     squarings: u32,
     /// Number of evaluations that are still allowed.
     evaluations_left: usize,
-    best: Found,
+    best: Best,
     best_rate: f64,
 }
 
@@ -187,7 +186,7 @@ impl<'a> Search<'a> {
             topology,
             squarings: SQUARINGS_FIRST,
             evaluations_left: evaluations_max(topology.node_count()),
-            best: Found { probabilities: Vec::new(), rate_bound: 0.0 },
+            best: Best { probabilities: Vec::new(), rate_bound: 0.0 },
             best_rate: f64::INFINITY,
         }
     }
@@ -211,7 +210,7 @@ impl<'a> Search<'a> {
     /// Takes steps with the same β until they gain little.
     fn ascend(&mut self, mut probabilities: Vec<f64>) -> Vec<f64> {
         let mut here = self.visit(&probabilities);
-        let mut curvature = Curvature::default();
+        let mut curvature = Secants::default();
         let mut stalled = 0;
         while !self.is_done() {
             let slope = here.slope(&probabilities);
@@ -221,7 +220,7 @@ impl<'a> Search<'a> {
                 if curvature.pairs.is_empty() {
                     break;
                 }
-                curvature = Curvature::default();
+                curvature = Secants::default();
                 continue;
             };
             let gain = there.objective - here.objective;
@@ -240,11 +239,11 @@ impl<'a> Search<'a> {
     /// Halves the step until it gains enough. Returns its size, and the new probabilities with their evaluation.
     fn step(
         &mut self,
-        here: &Evaluation,
+        here: &SearchPoint,
         slope: &[f64],
         probabilities: &[f64],
         direction: &[f64],
-    ) -> Option<(f64, Vec<f64>, Evaluation)> {
+    ) -> Option<(f64, Vec<f64>, SearchPoint)> {
         let promised = dot(slope, direction);
         if promised <= 0.0 {
             return None;
@@ -271,7 +270,7 @@ impl<'a> Search<'a> {
     }
 
     /// Evaluates the probabilities and keeps them if they are the best so far.
-    fn visit(&mut self, probabilities: &[f64]) -> Evaluation {
+    fn visit(&mut self, probabilities: &[f64]) -> SearchPoint {
         let here = self.evaluate(probabilities);
         self.evaluations_left = self.evaluations_left.saturating_sub(1);
         self.best.rate_bound = self.best.rate_bound.max(here.rate_bound);
@@ -282,7 +281,7 @@ impl<'a> Search<'a> {
         here
     }
 
-    fn evaluate(&self, probabilities: &[f64]) -> Evaluation {
+    fn evaluate(&self, probabilities: &[f64]) -> SearchPoint {
         let edges = self.topology.edges();
         let inverse = pseudo_inverse(self.topology, probabilities);
         let across = |m: &DMatrix<f64>, a, b| m[(a, a)] + m[(b, b)] - 2.0 * m[(a, b)];
@@ -315,11 +314,11 @@ impl<'a> Search<'a> {
         gammas.iter_mut().for_each(|gamma| *gamma /= mean_resistance);
         let bound = least_bound(&alphas, &gammas, (lambda_2 * largest).sqrt().recip());
         let rate = (largest / lambda_2).sqrt();
-        Evaluation { objective, gradient, rate, rate_bound: bound.recip() }
+        SearchPoint { objective, gradient, rate, rate_bound: bound.recip() }
     }
 }
 
-struct Evaluation {
+struct SearchPoint {
     /// F_β.
     objective: f64,
     /// The derivative of F_β with respect to each probability.
@@ -330,7 +329,7 @@ struct Evaluation {
     rate_bound: f64,
 }
 
-impl Evaluation {
+impl SearchPoint {
     /// The derivative of F_β with respect to ln p, if p is scaled to the sum 1.
     fn slope(&self, probabilities: &[f64]) -> Vec<f64> {
         probabilities.iter().zip(&self.gradient).map(|(p, g)| p * (g - 1.0)).collect()
@@ -339,11 +338,11 @@ impl Evaluation {
 
 /// The last steps, which show how F_β is curved.
 #[derive(Default)]
-struct Curvature {
-    pairs: VecDeque<Pair>,
+struct Secants {
+    pairs: VecDeque<Secant>,
 }
 
-struct Pair {
+struct Secant {
     /// The step in ln p.
     moved: Vec<f64>,
     /// How much the slope decreased.
@@ -352,11 +351,11 @@ struct Pair {
     product: f64,
 }
 
-impl Curvature {
+impl Secants {
     fn remember(&mut self, moved: Vec<f64>, change: Vec<f64>) {
         let product = dot(&moved, &change);
         if product > PRODUCT_MIN {
-            self.pairs.push_back(Pair { moved, change, product });
+            self.pairs.push_back(Secant { moved, change, product });
         }
         if self.pairs.len() > PAIRS_MAX {
             self.pairs.pop_front();

@@ -197,8 +197,8 @@ pub fn vertex_connectivity(topology: &Topology) -> Bounds {
     let mut upper = least;
     let others = (0..n).filter(|&i| i != center && !joined(center, i)).map(|i| (center, i));
     let around: Vec<_> = lists[center].iter().map(|&(i, _)| i).collect();
-    let pairs = around.iter().enumerate().flat_map(|(at, &a)| {
-        around[at + 1..].iter().filter(move |&&b| !joined(a, b)).map(move |&b| (a, b))
+    let pairs = around.iter().enumerate().flat_map(|(index, &a)| {
+        around[index + 1..].iter().filter(move |&&b| !joined(a, b)).map(move |&b| (a, b))
     });
     for (from, to) in others.chain(pairs) {
         // Without articulation points, the connectivity is at least 2.

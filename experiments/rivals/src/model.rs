@@ -5,6 +5,26 @@ use std::any::Any;
 use rumormill::objective::{Evaluation, Objective, Scratch, Split, TableModel};
 use rumormill::params::State;
 
+/// Bounds of the eigenvalues of a loss's Hessian.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Curvature {
+    /// The strong convexity μ.
+    pub mu: f64,
+    /// The smoothness L.
+    pub smoothness: f64,
+}
+
+impl Curvature {
+    /// The bounds of no loss at all.
+    pub const NONE: Curvature = Curvature { mu: f64::INFINITY, smoothness: 0.0 };
+
+    /// Bounds that hold for one more loss.
+    #[must_use]
+    pub fn including(self, mu: f64, smoothness: f64) -> Curvature {
+        Curvature { mu: self.mu.min(mu), smoothness: self.smoothness.max(smoothness) }
+    }
+}
+
 /// A model, with memory for its passes. A [`TableModel`] takes vectors as they are. Other models get a state that is made of them.
 pub struct VectorModel<'a> {
     objective: &'a dyn Objective,
@@ -43,11 +63,11 @@ impl<'a> VectorModel<'a> {
 
     /// The lowest strong convexity μ and the highest smoothness L of the mean loss over any of these shards. `None` if the model is not
     /// convex.
-    pub fn curvature(&self, shards: &[impl AsRef<Vec<u32>>]) -> Option<(f64, f64)> {
+    pub fn curvature(&self, shards: &[impl AsRef<Vec<u32>>]) -> Option<Curvature> {
         let mut distinct = shards.chunk_by(|a, b| a.as_ref() == b.as_ref());
-        distinct.try_fold((f64::INFINITY, 0.0f64), |(lowest, highest), equal| {
+        distinct.try_fold(Curvature::NONE, |all, equal| {
             let (mu, smoothness) = crate::curvature::curvature(self.table?, equal[0].as_ref())?;
-            Some((lowest.min(mu), highest.max(smoothness)))
+            Some(all.including(mu, smoothness))
         })
     }
 

@@ -291,8 +291,8 @@ mod tests {
         Node::new(CONFIG, Origin(0), vec![x]).unwrap()
     }
 
-    fn received<'a>(of: &'a [(u16, [f64; 1])]) -> Vec<Received<'a>> {
-        of.iter().map(|(id, vector)| Received { origin: Origin(*id), vector }).collect()
+    fn received<'a>(vectors: &'a [(u16, [f64; 1])]) -> Vec<Received<'a>> {
+        vectors.iter().map(|(id, vector)| Received { origin: Origin(*id), vector }).collect()
     }
 
     #[test]

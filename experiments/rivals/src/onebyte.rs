@@ -13,7 +13,7 @@
 //! converge.
 //!
 //! On an edge, the difference of two *quantized* `u·w` would leave an error, because `w` does not vanish at the
-//! optimum. So each end of a [`Link`] keeps an estimate `ŵ` of what the neighbor can know of its `w`. The estimate is
+//! optimum. So each end of a [`Track`] keeps an estimate `ŵ` of what the neighbor can know of its `w`. The estimate is
 //! built from the symbols sent so far. Each end sends only the *innovation*
 //!
 //! ```text
@@ -198,7 +198,7 @@ impl<C: ScalarCodec> Node<C> {
     }
 
     /// First half of an edge event: the edge clock fired. Returns the symbol to send over this link.
-    pub fn on_edge(&mut self, time: Time, direction: &[f64], link: &Link<C>) -> C::Symbol {
+    pub fn on_edge(&mut self, time: Time, direction: &[f64], link: &Track<C>) -> C::Symbol {
         self.dadao.message(time, &mut self.jump);
         link.own.encode(direction, &self.jump)
     }
@@ -209,7 +209,7 @@ impl<C: ScalarCodec> Node<C> {
         &mut self,
         time: Time,
         direction: &[f64],
-        link: &mut Link<C>,
+        link: &mut Track<C>,
         sent: C::Symbol,
         received: C::Symbol,
     ) {
@@ -236,28 +236,28 @@ fn scale(direction: &[f64], scalar: f64, out: &mut [f64]) {
 
 /// One end of an edge: what each side knows of the other's `w`, as two vectors of length `dim`.
 #[derive(Clone, Debug)]
-pub struct Link<C> {
-    own: Track<C>,
-    peer: Track<C>,
+pub struct Track<C> {
+    own: Estimator<C>,
+    peer: Estimator<C>,
 }
 
 /// What one side's symbols have conveyed so far.
 #[derive(Clone, Debug)]
-struct Track<C> {
+struct Estimator<C> {
     codec: C,
     /// Equal at both ends of the edge, bit for bit.
     estimate: Vec<f64>,
 }
 
-impl<C: ScalarCodec + Clone> Link<C> {
+impl<C: ScalarCodec + Clone> Track<C> {
     /// A link that has carried nothing yet. Both ends start from the same `codec`.
-    pub fn new(dim: usize, codec: C) -> Link<C> {
-        let track = Track { codec, estimate: vec![0.0; dim] };
-        Link { own: track.clone(), peer: track }
+    pub fn new(dim: usize, codec: C) -> Track<C> {
+        let track = Estimator { codec, estimate: vec![0.0; dim] };
+        Track { own: track.clone(), peer: track }
     }
 }
 
-impl<C: ScalarCodec> Track<C> {
+impl<C: ScalarCodec> Estimator<C> {
     fn encode(&self, direction: &[f64], message: &[f64]) -> C::Symbol {
         let innovation = direction
             .iter()
@@ -323,7 +323,7 @@ mod tests {
         let run = RunId([1; 32]);
         let mut a = Node::new(&constants(), vec![1.0, -2.0, 0.5], Exact);
         let mut b = Node::new(&constants(), vec![0.0, 4.0, 2.5], Exact);
-        let (mut at_a, mut at_b) = (Link::new(3, Exact), Link::new(3, Exact));
+        let (mut at_a, mut at_b) = (Track::new(3, Exact), Track::new(3, Exact));
         let mut u = [0.0; 3];
         for k in 1..40u64 {
             let time = Time::from_millis(50 * k);

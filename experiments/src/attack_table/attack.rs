@@ -10,28 +10,28 @@ const FOE_FACTORS: [f64; 5] = [0.1, 0.5, 1.0, 2.0, 4.0];
 
 /// What faulty nodes do. With several faults, the worst one counts.
 #[derive(Clone, Debug)]
-pub(super) struct Attack {
+pub(super) struct NamedAttack {
     /// The name as given on the command line.
     pub(super) name: String,
     faults: Vec<Fault>,
 }
 
-impl Attack {
+impl NamedAttack {
     /// The faults to try; `None` if there are no faulty nodes.
-    pub(super) fn faults(attack: Option<&Attack>) -> Vec<Option<Fault>> {
+    pub(super) fn faults(attack: Option<&NamedAttack>) -> Vec<Option<Fault>> {
         attack.map_or(vec![None], |attack| attack.faults.iter().copied().map(Some).collect())
     }
 }
 
-impl FromStr for Attack {
+impl FromStr for NamedAttack {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Attack, String> {
+    fn from_str(text: &str) -> Result<NamedAttack, String> {
         let name = text.to_owned();
         let Some(kind) = text.strip_suffix(":search") else {
             let fault =
                 text.parse().map_err(|error: rumormill::fault::FaultError| error.to_string())?;
-            return Ok(Attack { name, faults: vec![fault] });
+            return Ok(NamedAttack { name, faults: vec![fault] });
         };
         let kind: FaultKind =
             kind.parse().map_err(|error: rumormill::names::UnknownName| error.to_string())?;
@@ -41,6 +41,6 @@ impl FromStr for Attack {
             _ => return Err(format!("{kind} has no factor to search for; alie and foe have")),
         };
         let fault = |factor| Fault { kind, factor: Some(factor) };
-        Ok(Attack { name, faults: factors.map(fault).to_vec() })
+        Ok(NamedAttack { name, faults: factors.map(fault).to_vec() })
     }
 }

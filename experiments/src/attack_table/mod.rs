@@ -14,18 +14,17 @@ mod table;
 
 use std::fs;
 use std::path::PathBuf;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use clap::Args;
+use rayon::prelude::*;
 use rumormill::data::source::DIGITS;
 use rumormill::fault::Fault;
 use rumormill::selection::Rule;
 
 use crate::sim::Usage;
 use crate::sim::scenario::{Auditors, Gradients};
-use attack::Attack;
+use attack::NamedAttack;
 use sockets::Sockets;
 use table::{Row, heat_map, table};
 
@@ -102,8 +101,8 @@ pub struct AttackTable {
 
 /// One combination of attack, rule, share of faulty nodes and seed.
 #[derive(Clone, Copy)]
-struct Cell<'a> {
-    attack: Option<&'a Attack>,
+struct AttackCell<'a> {
+    attack: Option<&'a NamedAttack>,
     rule: Rule,
     /// Share of faulty nodes, in percent.
     fraction: f64,
@@ -114,23 +113,24 @@ struct Cell<'a> {
 /// Runs cells of the table: the simulator, or real nodes over sockets.
 trait Field: Sync {
     /// The accuracy on held-out rows when the cell's honest nodes run alone: that of the worst node.
-    fn fault_free(&self, table: &AttackTable, cell: &Cell<'_>) -> Result<f64>;
+    fn fault_free(&self, table: &AttackTable, cell: &AttackCell<'_>) -> Result<f64>;
 
     /// Runs the cell, with faulty nodes if there is a fault.
     fn run(
         &self,
         table: &AttackTable,
-        cell: &Cell<'_>,
+        cell: &AttackCell<'_>,
         fault: Option<Fault>,
         fault_free: f64,
     ) -> Result<Row>;
 
     /// Refuses a cell that cannot run, before any cell runs.
-    fn check(&self, table: &AttackTable, cell: &Cell<'_>, fault: Option<Fault>) -> Result<()>;
+    fn check(&self, table: &AttackTable, cell: &AttackCell<'_>, fault: Option<Fault>)
+    -> Result<()>;
 }
 
 impl AttackTable {
-    fn cells<'a>(&self, attacks: &'a [Attack]) -> Vec<Cell<'a>> {
+    fn cells<'a>(&self, attacks: &'a [NamedAttack]) -> Vec<AttackCell<'a>> {
         let mut cells = Vec::new();
         for &fraction in &self.fractions {
             let faulty = (fraction / 100.0 * self.nodes as f64).round() as usize;
@@ -139,7 +139,7 @@ impl AttackTable {
                 if faulty == 0 { vec![None] } else { attacks.iter().map(Some).collect() };
             for &rule in &self.rules {
                 for &attack in &attacks {
-                    let of_seed = |seed| Cell { attack, rule, fraction, faulty, seed };
+                    let of_seed = |seed| AttackCell { attack, rule, fraction, faulty, seed };
                     cells.extend((1..=self.seeds).map(of_seed));
                 }
             }
@@ -148,9 +148,9 @@ impl AttackTable {
     }
 
     /// Runs all faults that the cell's attack tries. Returns the run that costs the honest nodes most.
-    fn worst(&self, field: &dyn Field, cell: &Cell<'_>, fault_free: f64) -> Result<Row> {
+    fn worst(&self, field: &dyn Field, cell: &AttackCell<'_>, fault_free: f64) -> Result<Row> {
         let mut worst: Option<Row> = None;
-        for fault in Attack::faults(cell.attack) {
+        for fault in NamedAttack::faults(cell.attack) {
             let row = field.run(self, cell, fault, fault_free)?;
             let is_worse =
                 |before: &Row| (row.identical, row.accuracy) < (before.identical, before.accuracy);
@@ -170,7 +170,7 @@ impl AttackTable {
             let problem = format!("--fractions: {fraction} is not between 0 and 50 percent");
             return Err(Usage(problem).into());
         }
-        let attacks: Vec<Attack> = self
+        let attacks: Vec<NamedAttack> = self
             .attacks
             .iter()
             .map(|text| text.parse())
@@ -183,13 +183,15 @@ impl AttackTable {
         let cells = self.cells(&attacks);
         // Finds all wrong input before any cell runs.
         for cell in &cells {
-            for fault in Attack::faults(cell.attack) {
+            for fault in NamedAttack::faults(cell.attack) {
                 field.check(self, cell, fault)?;
             }
         }
-        let references: Vec<Cell<'_>> = {
-            let mut all: Vec<Cell<'_>> =
-                cells.iter().map(|cell| Cell { attack: None, fraction: 0.0, ..*cell }).collect();
+        let references: Vec<AttackCell<'_>> = {
+            let mut all: Vec<AttackCell<'_>> = cells
+                .iter()
+                .map(|cell| AttackCell { attack: None, fraction: 0.0, ..*cell })
+                .collect();
             all.sort_by_key(|cell| (cell.rule.name(), cell.faulty, cell.seed));
             all.dedup_by_key(|cell| (cell.rule, cell.faulty, cell.seed));
             all
@@ -199,11 +201,11 @@ impl AttackTable {
         let fault_free =
             parallel(threads, &references, |reference| field.fault_free(self, reference))?;
         let rows = parallel(threads, &cells, |cell| {
-            let same = |of: &Cell<'_>| {
-                (of.rule, of.faulty, of.seed) == (cell.rule, cell.faulty, cell.seed)
+            let same = |other: &AttackCell<'_>| {
+                (other.rule, other.faulty, other.seed) == (cell.rule, cell.faulty, cell.seed)
             };
-            let at = references.iter().position(same).context("every cell has a reference")?;
-            let row = self.worst(&*field, cell, fault_free[at])?;
+            let index = references.iter().position(same).context("every cell has a reference")?;
+            let row = self.worst(&*field, cell, fault_free[index])?;
             eprintln!("{}", table::csv_line(&row));
             Ok(row)
         })?;
@@ -237,27 +239,8 @@ fn parallel<T: Sync, R: Send>(
     items: &[T],
     work: impl Fn(&T) -> Result<R> + Sync,
 ) -> Result<Vec<R>> {
-    let next = AtomicUsize::new(0);
-    let done: Mutex<Vec<Option<Result<R>>>> = Mutex::new(items.iter().map(|_| None).collect());
-    std::thread::scope(|scope| {
-        for _ in 0..threads.min(items.len()) {
-            scope.spawn(|| {
-                while let Some((at, item)) = {
-                    let at = next.fetch_add(1, Ordering::Relaxed);
-                    items.get(at).map(|item| (at, item))
-                } {
-                    let result = work(item);
-                    if let Ok(mut done) = done.lock() {
-                        done[at] = Some(result);
-                    }
-                }
-            });
-        }
-    });
-    let done = done.into_inner().map_err(|_| anyhow!("a worker failed"))?;
-    done.into_iter()
-        .map(|result| result.unwrap_or_else(|| Err(anyhow!("a worker failed"))))
-        .collect()
+    let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build()?;
+    pool.install(|| items.par_iter().with_max_len(1).map(&work).collect())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use rumormill::fault::Fault;
 
 use super::table::{Row, area_under_roc};
-use super::{AttackTable, Cell, Field, placement};
+use super::{AttackCell, AttackTable, Field, placement};
 use crate::sim::plan::Plan;
 use crate::sim::scenario::Scenario;
 use crate::sim::{Assessment, Usage, Verdict, simulate};
@@ -25,7 +25,7 @@ pub(super) fn name_of(choice: impl ValueEnum) -> String {
 }
 
 /// The scenario of a cell. `fault` is the text of its `[[fault]]` table.
-fn plan(table: &AttackTable, cell: &Cell<'_>, nodes: usize, fault: &str) -> Result<Plan> {
+fn plan(table: &AttackTable, cell: &AttackCell<'_>, nodes: usize, fault: &str) -> Result<Plan> {
     let mut text = format!(
         "nodes = {nodes}\nsample_s = {LOOK_S:?}\n[task]\ndata = {:?}\nmodel = {:?}\nshards = {:?}\n\
          [graph]\nfamily = {:?}\n[run]\nrounds = {}\ngradient = {:?}\nstep = {:?}\n\
@@ -54,7 +54,7 @@ fn plan(table: &AttackTable, cell: &Cell<'_>, nodes: usize, fault: &str) -> Resu
     Ok(Plan::new(scenario, Path::new("attack-table"))?)
 }
 
-fn with_faults(table: &AttackTable, cell: &Cell<'_>, fault: Option<Fault>) -> Result<Plan> {
+fn with_faults(table: &AttackTable, cell: &AttackCell<'_>, fault: Option<Fault>) -> Result<Plan> {
     let Some(Fault { kind, factor }) = fault else { return plan(table, cell, table.nodes, "") };
     let honest = plan(table, cell, table.nodes, "")?;
     let wrong = |problem: String| Usage(format!("attack-table: {problem}"));
@@ -73,45 +73,52 @@ fn with_faults(table: &AttackTable, cell: &Cell<'_>, fault: Option<Fault>) -> Re
 }
 
 impl Field for Simulator {
-    fn fault_free(&self, table: &AttackTable, cell: &Cell<'_>) -> Result<f64> {
+    fn fault_free(&self, table: &AttackTable, cell: &AttackCell<'_>) -> Result<f64> {
         let plan = plan(table, cell, table.nodes - cell.faulty, "")?;
         Ok(simulate(&plan, &[cell.seed])?[0].worst_accuracy())
     }
 
-    fn check(&self, table: &AttackTable, cell: &Cell<'_>, fault: Option<Fault>) -> Result<()> {
+    fn check(
+        &self,
+        table: &AttackTable,
+        cell: &AttackCell<'_>,
+        fault: Option<Fault>,
+    ) -> Result<()> {
         with_faults(table, cell, fault).map(drop)
     }
 
     fn run(
         &self,
         table: &AttackTable,
-        cell: &Cell<'_>,
+        cell: &AttackCell<'_>,
         fault: Option<Fault>,
         fault_free: f64,
     ) -> Result<Row> {
         let plan = with_faults(table, cell, fault)?;
         let outcome = simulate(&plan, &[cell.seed])?.pop().context("one seed has one outcome")?;
-        let is_faulty = |of: &&Assessment| plan.lies[of.node].is_some();
+        let is_faulty = |node: &&Assessment| plan.lies[node.node].is_some();
         let (faulty, honest): (Vec<&Assessment>, Vec<&Assessment>) =
             outcome.assessments.iter().partition(is_faulty);
-        let excluded =
-            |of: &[&Assessment]| of.iter().filter(|of| of.excluded_from.is_some()).count();
-        let trust = |of: &[&Assessment]| of.iter().filter_map(|of| of.trust).collect::<Vec<_>>();
-        let weights: Vec<f64> = faulty.iter().filter_map(|of| of.weight).collect();
-        let usual: Vec<f64> = honest.iter().filter_map(|of| of.weight).collect();
-        let mean = |of: &[f64]| of.iter().sum::<f64>() / of.len().max(1) as f64;
+        let excluded = |nodes: &[&Assessment]| {
+            nodes.iter().filter(|node| node.excluded_from.is_some()).count()
+        };
+        let trust =
+            |nodes: &[&Assessment]| nodes.iter().filter_map(|node| node.trust).collect::<Vec<_>>();
+        let weights: Vec<f64> = faulty.iter().filter_map(|node| node.weight).collect();
+        let usual: Vec<f64> = honest.iter().filter_map(|node| node.weight).collect();
+        let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len().max(1) as f64;
         Ok(Row {
             accuracy: outcome.worst_accuracy(),
             identical: matches!(outcome.verdict, Verdict::Agreed),
             excluded: excluded(&faulty),
             honest_excluded: excluded(&honest),
-            last_excluded_round: faulty.iter().filter_map(|of| of.excluded_from).max(),
-            honest_score: honest.iter().filter_map(|of| of.audit_score).reduce(f64::min),
-            faulty_score: faulty.iter().filter_map(|of| of.audit_score).reduce(f64::max),
+            last_excluded_round: faulty.iter().filter_map(|node| node.excluded_from).max(),
+            honest_score: honest.iter().filter_map(|node| node.audit_score).reduce(f64::min),
+            faulty_score: faulty.iter().filter_map(|node| node.audit_score).reduce(f64::max),
             selected: (mean(&usual) > 0.0 && !weights.is_empty())
                 .then(|| mean(&weights) / mean(&usual)),
             trust_auc: area_under_roc(&trust(&honest), &trust(&faulty)),
-            ..Row::of(cell, fault, fault_free)
+            ..Row::new(cell, fault, fault_free)
         })
     }
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::simulated::name_of;
 use super::table::Row;
-use super::{AttackTable, Cell, Field};
+use super::{AttackCell, AttackTable, Field};
 use crate::sim::Usage;
 use crate::sim::scenario::Auditors;
 
@@ -40,7 +40,7 @@ impl Sockets {
         Ok(Sockets { program })
     }
 
-    fn local(&self, table: &AttackTable, cell: &Cell<'_>, nodes: usize) -> Command {
+    fn local(&self, table: &AttackTable, cell: &AttackCell<'_>, nodes: usize) -> Command {
         let mut command = Command::new(&self.program);
         let rows: [(&str, String); 11] = [
             ("--nodes", nodes.to_string()),
@@ -86,11 +86,11 @@ fn worst_accuracy(result: &Value) -> Result<f64> {
 }
 
 impl Field for Sockets {
-    fn fault_free(&self, table: &AttackTable, cell: &Cell<'_>) -> Result<f64> {
+    fn fault_free(&self, table: &AttackTable, cell: &AttackCell<'_>) -> Result<f64> {
         worst_accuracy(&result(self.local(table, cell, table.nodes - cell.faulty))?)
     }
 
-    fn check(&self, _: &AttackTable, _: &Cell<'_>, _: Option<Fault>) -> Result<()> {
+    fn check(&self, _: &AttackTable, _: &AttackCell<'_>, _: Option<Fault>) -> Result<()> {
         // `rumormill local` checks all input before it starts a node.
         Ok(())
     }
@@ -98,7 +98,7 @@ impl Field for Sockets {
     fn run(
         &self,
         table: &AttackTable,
-        cell: &Cell<'_>,
+        cell: &AttackCell<'_>,
         fault: Option<Fault>,
         fault_free: f64,
     ) -> Result<Row> {
@@ -109,12 +109,14 @@ impl Field for Sockets {
         }
         let result = result(command)?;
         let faulty = result["faulty"].as_array().map_or(&[][..], Vec::as_slice);
-        let all = |key: &str| faulty.iter().filter_map(|of| of[key].as_f64()).collect::<Vec<_>>();
-        let mean =
-            |of: Vec<f64>| (!of.is_empty()).then(|| of.iter().sum::<f64>() / of.len() as f64);
+        let all =
+            |key: &str| faulty.iter().filter_map(|node| node[key].as_f64()).collect::<Vec<_>>();
+        let mean = |values: Vec<f64>| {
+            (!values.is_empty()).then(|| values.iter().sum::<f64>() / values.len() as f64)
+        };
         let honest = (table.nodes - cell.faulty) as f64;
         let honest_excluded = result["honest_excluded_fraction"].as_f64().unwrap_or(0.0) * honest;
-        let rounds = faulty.iter().filter_map(|of| of["excluded_from_round"].as_u64());
+        let rounds = faulty.iter().filter_map(|node| node["excluded_from_round"].as_u64());
         Ok(Row {
             accuracy: worst_accuracy(&result)?,
             identical: result["agreement"]["identical"].as_bool() == Some(true),
@@ -124,7 +126,7 @@ impl Field for Sockets {
             faulty_score: all("audit_score").into_iter().reduce(f64::max),
             selected: mean(all("selected_fraction")),
             // `local` does not print the trust and the audit scores of honest nodes.
-            ..Row::of(cell, fault, fault_free)
+            ..Row::new(cell, fault, fault_free)
         })
     }
 }

@@ -8,7 +8,7 @@ use rumormill::fault::Fault;
 use rumormill::selection::Rule;
 use serde::Serialize;
 
-use super::Cell;
+use super::AttackCell;
 
 /// The result of one run.
 #[derive(Clone, Debug, Serialize)]
@@ -42,7 +42,11 @@ pub(super) struct Row {
 
 impl Row {
     /// A row that names the cell and has no results yet.
-    pub(super) fn of(cell: &Cell<'_>, fault: Option<Fault>, fault_free_accuracy: f64) -> Row {
+    pub(super) fn new(
+        cell: &AttackCell<'_>,
+        fault: Option<Fault>,
+        fault_free_accuracy: f64,
+    ) -> Row {
         Row {
             attack: cell.attack.map_or("none".into(), |attack| attack.name.clone()),
             factor: fault.and_then(|fault| fault.factor),
@@ -135,13 +139,13 @@ fn lines(rows: &[Row]) -> Vec<Line<'_>> {
 }
 
 impl Line<'_> {
-    fn mean(&self, of: impl Fn(&Row) -> f64) -> f64 {
-        self.rows.iter().map(|row| of(row)).sum::<f64>() / self.rows.len() as f64
+    fn mean(&self, value: impl Fn(&Row) -> f64) -> f64 {
+        self.rows.iter().map(|row| value(row)).sum::<f64>() / self.rows.len() as f64
     }
 
     /// The mean over the rows that have the value.
-    fn mean_of(&self, of: impl Fn(&Row) -> Option<f64>) -> Option<f64> {
-        let values: Vec<f64> = self.rows.iter().filter_map(|row| of(row)).collect();
+    fn mean_of(&self, value: impl Fn(&Row) -> Option<f64>) -> Option<f64> {
+        let values: Vec<f64> = self.rows.iter().filter_map(|row| value(row)).collect();
         (!values.is_empty()).then(|| values.iter().sum::<f64>() / values.len() as f64)
     }
 
@@ -161,7 +165,7 @@ pub(super) fn table(rows: &[Row]) -> String {
          honest excluded  selected  trust AUC  identical\n",
     );
     for line in lines(rows) {
-        let sum = |of: fn(&Row) -> usize| line.rows.iter().map(|row| of(row)).sum::<usize>();
+        let sum = |count: fn(&Row) -> usize| line.rows.iter().map(|row| count(row)).sum::<usize>();
         let last = line.rows.iter().filter_map(|row| row.last_excluded_round).max();
         let _ = writeln!(
             text,
@@ -204,28 +208,28 @@ pub(super) fn heat_map(rows: &[Row]) -> Result<String> {
     let draw = |svg: &mut String| -> std::result::Result<(), Box<dyn std::error::Error>> {
         let root = SVGBackend::with_string(svg, size).into_drawing_area();
         root.fill(&WHITE)?;
-        let text = |at: (i32, i32), what: &str, size: i32| {
-            root.draw(&Text::new(what.to_owned(), at, ("sans-serif", size)))
+        let text = |position: (i32, i32), what: &str, size: i32| {
+            root.draw(&Text::new(what.to_owned(), position, ("sans-serif", size)))
         };
         text((8, 8), "Points of accuracy lost to the attack (worst honest node)", 15)?;
-        for (at, (rule, fraction)) in columns.iter().enumerate() {
-            let x = left as i32 + wide as i32 * at as i32 + 4;
+        for (index, (rule, fraction)) in columns.iter().enumerate() {
+            let x = left as i32 + wide as i32 * index as i32 + 4;
             text((x, 32), rule.name(), 11)?;
             text((x, 46), &format!("{fraction} %"), 12)?;
         }
         for (row, attack) in attacks.iter().enumerate() {
             let y = top as i32 + high as i32 * row as i32;
             text((8, y + 7), attack, 13)?;
-            for (at, column) in columns.iter().enumerate() {
-                let of = |line: &&Line<'_>| {
+            for (index, column) in columns.iter().enumerate() {
+                let is_cell = |line: &&Line<'_>| {
                     line.attack == *attack && (line.rule, line.fraction) == *column
                 };
-                let Some(line) = lines.iter().find(of) else { continue };
+                let Some(line) = lines.iter().find(is_cell) else { continue };
                 let lost = line.loss();
                 let shade = (lost / 20.0).clamp(0.0, 1.0);
                 let fade = |to: f64| (255.0 - shade * (255.0 - to)) as u8;
                 let color = RGBColor(fade(200.0), fade(60.0), fade(40.0));
-                let x = left as i32 + wide as i32 * at as i32;
+                let x = left as i32 + wide as i32 * index as i32;
                 let cell = [(x, y), (x + wide as i32 - 2, y + high as i32 - 2)];
                 root.draw(&Rectangle::new(cell, color.filled()))?;
                 text((x + 14, y + 7), &format!("{lost:.1}"), 13)?;

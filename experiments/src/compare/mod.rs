@@ -30,7 +30,7 @@ use cell::{Cell, LinkName, Method};
 use table::{Finished, HEADER};
 
 use crate::data::load;
-use crate::sim::plan::Loaded;
+use crate::sim::plan::Workload;
 
 /// Arguments of `compare`.
 #[derive(Args, Clone, Debug)]
@@ -100,20 +100,20 @@ pub fn run(args: &CompareArgs) -> Result<()> {
     let loaded = loaded(args)?;
     let cells = cells(args, &loaded.dataset);
     for (number, cell) in cells.iter().enumerate() {
-        if finished.iter().any(|of: &Finished| of.cell == *cell) {
+        if finished.iter().any(|result: &Finished| result.cell == *cell) {
             continue;
         }
         let began = Instant::now();
-        let mut of = cell.run(&loaded).with_context(|| cell.to_string())?;
-        of.wall_s = began.elapsed().as_secs_f64();
-        eprintln!("{}/{}: {of}", number + 1, cells.len());
+        let mut result = cell.run(&loaded).with_context(|| cell.to_string())?;
+        result.wall_s = began.elapsed().as_secs_f64();
+        eprintln!("{}/{}: {result}", number + 1, cells.len());
         if let Some(out) = &args.out {
             let path = out.join("table.csv");
             let file = fs::OpenOptions::new().append(true).open(&path);
-            let written = file.and_then(|mut file| writeln!(file, "{}", of.to_line()));
+            let written = file.and_then(|mut file| writeln!(file, "{}", result.to_line()));
             written.with_context(|| format!("cannot write {}", path.display()))?;
         }
-        finished.push(of);
+        finished.push(result);
     }
     let text = table::markdown(&finished);
     println!("{text}");
@@ -127,7 +127,7 @@ pub fn run(args: &CompareArgs) -> Result<()> {
 }
 
 /// The data and the model.
-fn loaded(args: &CompareArgs) -> Result<Loaded> {
+fn loaded(args: &CompareArgs) -> Result<Workload> {
     let is_classifier =
         matches!(&args.model, ModelSpec::Language(spec) if spec.task == LanguageTask::Classify);
     match (&args.model, &args.weights) {
@@ -144,7 +144,7 @@ fn loaded(args: &CompareArgs) -> Result<Loaded> {
     let most = if args.weights.is_some() { TEST_TEXTS_MAX } else { TEST_ROWS_MAX };
     thin(&mut dataset.test, most);
     let Some(weights) = &args.weights else {
-        return Ok(Loaded::new(args.model.clone(), dataset));
+        return Ok(Workload::new(args.model.clone(), dataset));
     };
     #[cfg(feature = "language")]
     let loaded = {
@@ -153,7 +153,7 @@ fn loaded(args: &CompareArgs) -> Result<Loaded> {
             let model = crate::language::model(&weights, &spec, Device::Cpu, &dataset);
             Ok(Arc::new(model.map_err(|error| error.to_string())?))
         };
-        Ok(Loaded { dataset: Arc::new(dataset), model: Arc::new(model) })
+        Ok(Workload { dataset: Arc::new(dataset), model: Arc::new(model) })
     };
     #[cfg(not(feature = "language"))]
     let loaded = Err(anyhow::anyhow!("{}: this program has no language models", weights.display()));

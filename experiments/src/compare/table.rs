@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
 use super::cell::{Cell, LinkName, Method};
-use crate::figure::{self, Curve, Row};
+use crate::figure::{self, Condition, Curve};
 
 /// A finished cell.
 #[derive(Clone, Debug, PartialEq)]
@@ -153,17 +153,17 @@ pub fn parse(text: &str) -> Result<Vec<Finished>> {
 /// Conditions with the best cell of every method, the most accurate first.
 fn groups(finished: &[Finished]) -> Vec<(String, Vec<&Finished>)> {
     let mut groups: Vec<(String, Vec<&Finished>)> = Vec::new();
-    for of in finished {
-        let title = title(&of.cell);
-        let at = groups.iter().position(|group| group.0 == title).unwrap_or_else(|| {
+    for result in finished {
+        let title = title(&result.cell);
+        let index = groups.iter().position(|group| group.0 == title).unwrap_or_else(|| {
             groups.push((title, Vec::new()));
             groups.len() - 1
         });
-        let best = &mut groups[at].1;
-        match best.iter_mut().find(|other| other.cell.method == of.cell.method) {
-            Some(other) if of.end()[2] > other.end()[2] => *other = of,
+        let best = &mut groups[index].1;
+        match best.iter_mut().find(|other| other.cell.method == result.cell.method) {
+            Some(other) if result.end()[2] > other.end()[2] => *other = result,
             Some(_) => {}
-            None => best.push(of),
+            None => best.push(result),
         }
     }
     for (_, best) in &mut groups {
@@ -208,23 +208,24 @@ pub fn markdown(finished: &[Finished]) -> String {
             "### {title}\n\n| method | accuracy, % | sent per node | time to {shown:.1} % | sent to {shown:.1} % | step |\n\
              |---|---|---|---|---|---|"
         );
-        for of in &best {
-            let [bytes, _, accuracy] = of.end();
-            let reached = of.reached(goal);
+        for result in &best {
+            let [bytes, _, accuracy] = result.end();
+            let reached = result.reached(goal);
             let time = reached.map_or("–".into(), |point| format!("{:.1} s", point[1]));
             let sent = reached.map_or("–".into(), |point| size(point[0]));
-            let step = of.step.map_or("its own".into(), |step| format!("{step:.1e}"));
-            let accuracy = match of.has_diverged() {
+            let step = result.step.map_or("its own".into(), |step| format!("{step:.1e}"));
+            let accuracy = match result.has_diverged() {
                 true => "diverged".to_owned(),
                 false => format!("{:.1}", 100.0 * accuracy),
             };
-            let (name, all) = (of.cell.method.title(), size(bytes));
+            let (name, all) = (result.cell.method.title(), size(bytes));
             let _ = writeln!(text, "| {name} | {accuracy} | {all} | {time} | {sent} | {step} |");
         }
         let least = |column: usize| {
-            let reached = best.iter().filter_map(|of| Some((of.reached(goal)?[column], of)));
+            let reached =
+                best.iter().filter_map(|result| Some((result.reached(goal)?[column], result)));
             let least = reached.min_by(|a, b| a.0.total_cmp(&b.0));
-            least.map_or("none", |(_, of)| of.cell.method.title())
+            least.map_or("none", |(_, result)| result.cell.method.title())
         };
         let _ = writeln!(
             text,
@@ -244,20 +245,21 @@ pub fn markdown(finished: &[Finished]) -> String {
 /// # Errors
 /// If the drawing library fails.
 pub fn figure(finished: &[Finished]) -> Result<String> {
-    let curve = |of: &&Finished| {
+    let curve = |result: &&Finished| {
         // Until the first update nothing has changed. These points would only stretch the axis.
-        let is_new = |point: &[f64; 3]| point[2] != of.points[0][2];
-        let begun = of.points.iter().position(is_new).unwrap_or(of.points.len().saturating_sub(1));
-        let points = of.points[begun..].iter();
+        let is_new = |point: &[f64; 3]| point[2] != result.points[0][2];
+        let begun =
+            result.points.iter().position(is_new).unwrap_or(result.points.len().saturating_sub(1));
+        let points = result.points[begun..].iter();
         Curve {
-            name: of.cell.method.title().into(),
-            tone: of.cell.method.tone(),
+            name: result.cell.method.title().into(),
+            tone: result.cell.method.tone(),
             points: points.map(|[bytes, time, value]| [*bytes, *time, 100.0 * value]).collect(),
         }
     };
-    let rows: Vec<Row> = groups(finished)
+    let rows: Vec<Condition> = groups(finished)
         .into_iter()
-        .map(|(title, best)| Row { title, curves: best.iter().map(curve).collect() })
+        .map(|(title, best)| Condition { title, curves: best.iter().map(curve).collect() })
         .collect();
     figure::draw(["sent per node (bytes)", "model time (s)"], "accuracy, %", &rows)
 }
@@ -265,8 +267,8 @@ pub fn figure(finished: &[Finished]) -> Result<String> {
 /// Seconds that the simulation took for each method, over all its cells.
 fn wall_times(finished: &[Finished]) -> BTreeMap<&'static str, f64> {
     let mut times = BTreeMap::new();
-    for of in finished {
-        *times.entry(of.cell.method.title()).or_default() += of.wall_s;
+    for result in finished {
+        *times.entry(result.cell.method.title()).or_default() += result.wall_s;
     }
     times
 }

@@ -31,7 +31,7 @@ fn a_second_start_skips_what_the_table_has() {
     // Three step sizes of FedAvg, and rumormill, which finds its own.
     let finished = table::parse(&csv).unwrap();
     assert_eq!(finished.len(), 4);
-    assert!(finished.iter().any(|of| of.end()[2] > 0.6), "{csv}");
+    assert!(finished.iter().any(|result| result.end()[2] > 0.6), "{csv}");
     run(&args(Some(out.clone()), true)).unwrap();
     assert_eq!(fs::read_to_string(out.join("table.csv")).unwrap(), csv);
     let refused = run(&args(Some(out.clone()), false)).unwrap_err().to_string();

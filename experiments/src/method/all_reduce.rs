@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use rumormill_rivals::peer::Output;
+use rumormill_rivals::peer::PeerOutput;
 
 use super::{Seat, add, read};
 
@@ -40,7 +40,7 @@ impl AllReduce {
     }
 
     /// Begins with this node's vector. Returns the mean if it is complete.
-    pub fn begin(&mut self, vector: Vec<f64>, out: &mut Vec<Output>) -> Option<Vec<f64>> {
+    pub fn begin(&mut self, vector: Vec<f64>, out: &mut Vec<PeerOutput>) -> Option<Vec<f64>> {
         self.vector = Some(vector);
         if self.steps() > 0 {
             self.send(0, out);
@@ -49,19 +49,19 @@ impl AllReduce {
     }
 
     /// Takes a part. Returns the mean if it is complete.
-    pub fn on_frame(&mut self, bytes: &[u8], out: &mut Vec<Output>) -> Option<Vec<f64>> {
+    pub fn on_frame(&mut self, bytes: &[u8], out: &mut Vec<PeerOutput>) -> Option<Vec<f64>> {
         let (number, part) = read(bytes);
         self.early.insert(number, part);
         self.advance(out)
     }
 
-    fn send(&self, step: u32, out: &mut Vec<Output>) {
+    fn send(&self, step: u32, out: &mut Vec<PeerOutput>) {
         let Some(vector) = &self.vector else { return };
         let (seat, range) = (&self.seat, self.part(self.seat.me, step));
         seat.send((seat.me + 1) % seat.count(), self.received, &vector[range], out);
     }
 
-    fn advance(&mut self, out: &mut Vec<Output>) -> Option<Vec<f64>> {
+    fn advance(&mut self, out: &mut Vec<PeerOutput>) -> Option<Vec<f64>> {
         let (steps, count) = (self.steps(), self.seat.count());
         self.vector.as_ref()?;
         for step in self.received.checked_rem(steps).unwrap_or(0)..steps {

@@ -5,10 +5,10 @@
 //! ```
 
 use rumormill::time::Time;
-use rumormill_rivals::peer::{Input, Output};
+use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
 use super::all_reduce::AllReduce;
-use super::{Member, Seat, add, ask};
+use super::{Rival, Seat, add, ask};
 
 /// Momentum factor β: the usual one.
 const MOMENTUM: f64 = 0.9;
@@ -31,12 +31,12 @@ impl DataParallel {
     }
 }
 
-impl Member for DataParallel {
-    fn handle(&mut self, input: Input, _: Time, out: &mut Vec<Output>) {
+impl Rival for DataParallel {
+    fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         let mean = match input {
-            Input::Wake => return ask(&self.x, out),
-            Input::Gradient(gradient) => self.mean.begin(gradient, out),
-            Input::Frame { bytes, .. } => self.mean.on_frame(&bytes, out),
+            PeerInput::Wake => return ask(&self.x, out),
+            PeerInput::Gradient(gradient) => self.mean.begin(gradient, out),
+            PeerInput::Frame { bytes, .. } => self.mean.on_frame(&bytes, out),
             _ => None,
         };
         if let Some(gradient) = mean {

@@ -10,9 +10,9 @@
 //! A slope is a forward difference. So P slopes cost P + 1 forward passes.
 
 use rumormill::time::Time;
-use rumormill_rivals::peer::{Input, Output};
+use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
-use super::{LOSS_PASSES, Member, Seat, add, ask, direction, read, slope};
+use super::{LOSS_PASSES, Rival, Seat, add, ask, direction, read, slope};
 
 /// Directions per round, P. The paper's tables have 5 and 10.
 const DIRECTIONS: u64 = 10;
@@ -46,7 +46,7 @@ impl DeComFl {
     }
 
     /// Ends a round at a node.
-    fn update(&mut self, slopes: &[f64], out: &mut Vec<Output>) {
+    fn update(&mut self, slopes: &[f64], out: &mut Vec<PeerOutput>) {
         for (u, slope) in self.directions().zip(slopes) {
             add(&mut self.x, -self.step * slope / DIRECTIONS as f64, &u);
         }
@@ -55,7 +55,7 @@ impl DeComFl {
     }
 
     /// Adds a node's slopes at the server. The last ones end the round.
-    fn collect(&mut self, slopes: &[f64], out: &mut Vec<Output>) {
+    fn collect(&mut self, slopes: &[f64], out: &mut Vec<PeerOutput>) {
         let (sum, count) = &mut self.arrived;
         add(sum, 1.0, slopes);
         *count += 1;
@@ -70,18 +70,18 @@ impl DeComFl {
     }
 }
 
-impl Member for DeComFl {
-    fn handle(&mut self, input: Input, _: Time, out: &mut Vec<Output>) {
+impl Rival for DeComFl {
+    fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
-            Input::Wake => ask(&self.x, out),
-            Input::Gradient(gradient) => {
+            PeerInput::Wake => ask(&self.x, out),
+            PeerInput::Gradient(gradient) => {
                 let slopes: Vec<f64> = self.directions().map(|u| slope(&gradient, &u)).collect();
                 match self.seat.is_server() {
                     true => self.collect(&slopes, out),
                     false => self.seat.send(0, self.round as u32, &slopes, out),
                 }
             }
-            Input::Frame { bytes, .. } => {
+            PeerInput::Frame { bytes, .. } => {
                 let (_, slopes) = read(&bytes);
                 match self.seat.is_server() {
                     true => self.collect(&slopes, out),

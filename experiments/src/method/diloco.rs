@@ -10,10 +10,10 @@
 //! The inner steps are SGD. (The paper has AdamW for language models.)
 
 use rumormill::time::Time;
-use rumormill_rivals::peer::{Input, Output};
+use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
 use super::all_reduce::AllReduce;
-use super::{LocalSteps, Member, Seat, add, ask};
+use super::{LocalSgd, Rival, Seat, add, ask};
 
 /// Inner steps H. The paper has 500 in runs of 88,000 steps; runs here have some hundred.
 const INNER: u32 = 20;
@@ -25,7 +25,7 @@ const OUTER: (f64, f64) = (0.7, 0.9);
 #[derive(Clone, Debug)]
 pub struct Diloco {
     mean: AllReduce,
-    local: LocalSteps,
+    local: LocalSgd,
     /// The parameters during inner steps.
     inner: Vec<f64>,
     /// θ, equal at all nodes.
@@ -39,7 +39,7 @@ impl Diloco {
     pub fn new(seat: Seat, x: Vec<f64>, step: f64) -> Diloco {
         Diloco {
             mean: AllReduce::new(seat),
-            local: LocalSteps::new(step, INNER),
+            local: LocalSgd::new(step, INNER),
             shared: x.clone(),
             velocity: vec![0.0; x.len()],
             inner: x,
@@ -48,18 +48,18 @@ impl Diloco {
     }
 }
 
-impl Member for Diloco {
-    fn handle(&mut self, input: Input, _: Time, out: &mut Vec<Output>) {
+impl Rival for Diloco {
+    fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         let mean = match input {
-            Input::Wake => return ask(&self.inner, out),
-            Input::Gradient(gradient) => {
+            PeerInput::Wake => return ask(&self.inner, out),
+            PeerInput::Gradient(gradient) => {
                 if !self.local.take(&mut self.inner, &gradient) {
                     return ask(&self.inner, out);
                 }
                 let moved = self.shared.iter().zip(&self.inner).map(|(shared, x)| shared - x);
                 self.mean.begin(moved.collect(), out)
             }
-            Input::Frame { bytes, .. } => self.mean.on_frame(&bytes, out),
+            PeerInput::Frame { bytes, .. } => self.mean.on_frame(&bytes, out),
             _ => None,
         };
         if let Some(moved) = mean {

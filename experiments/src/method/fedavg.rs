@@ -7,9 +7,9 @@
 //! ```
 
 use rumormill::time::Time;
-use rumormill_rivals::peer::{Input, Output};
+use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
-use super::{LocalSteps, Member, Seat, add, ask, read};
+use super::{LocalSgd, Rival, Seat, add, ask, read};
 
 /// Local steps per round. The paper's best settings have 10 to 1,200.
 const LOCAL: u32 = 20;
@@ -18,7 +18,7 @@ const LOCAL: u32 = 20;
 #[derive(Clone, Debug)]
 pub struct FedAvg {
     seat: Seat,
-    local: LocalSteps,
+    local: LocalSgd,
     /// The parameters during local steps.
     inner: Vec<f64>,
     /// The last model of the server.
@@ -32,12 +32,12 @@ impl FedAvg {
     /// A node at its start.
     pub fn new(seat: Seat, x: Vec<f64>, step: f64) -> FedAvg {
         let arrived = (vec![0.0; x.len()], 0);
-        let local = LocalSteps::new(step, LOCAL);
+        let local = LocalSgd::new(step, LOCAL);
         FedAvg { seat, local, shared: x.clone(), inner: x, arrived, round: 0 }
     }
 
     /// Begins a round at a node.
-    fn begin(&mut self, model: Vec<f64>, out: &mut Vec<Output>) {
+    fn begin(&mut self, model: Vec<f64>, out: &mut Vec<PeerOutput>) {
         self.inner.copy_from_slice(&model);
         self.shared = model;
         self.round += 1;
@@ -45,7 +45,7 @@ impl FedAvg {
     }
 
     /// Adds a model at the server. The last one ends the round.
-    fn collect(&mut self, model: &[f64], out: &mut Vec<Output>) {
+    fn collect(&mut self, model: &[f64], out: &mut Vec<PeerOutput>) {
         let (sum, count) = &mut self.arrived;
         add(sum, 1.0, model);
         *count += 1;
@@ -58,16 +58,16 @@ impl FedAvg {
     }
 }
 
-impl Member for FedAvg {
-    fn handle(&mut self, input: Input, _: Time, out: &mut Vec<Output>) {
+impl Rival for FedAvg {
+    fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
-            Input::Wake => ask(&self.inner, out),
-            Input::Gradient(gradient) => match self.local.take(&mut self.inner, &gradient) {
+            PeerInput::Wake => ask(&self.inner, out),
+            PeerInput::Gradient(gradient) => match self.local.take(&mut self.inner, &gradient) {
                 false => ask(&self.inner, out),
                 true if self.seat.is_server() => self.collect(&self.inner.clone(), out),
                 true => self.seat.send(0, 0, &self.inner, out),
             },
-            Input::Frame { bytes, .. } => {
+            PeerInput::Frame { bytes, .. } => {
                 let (_, model) = read(&bytes);
                 match self.seat.is_server() {
                     true => self.collect(&model, out),

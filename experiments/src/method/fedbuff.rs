@@ -8,9 +8,9 @@
 //! ```
 
 use rumormill::time::Time;
-use rumormill_rivals::peer::{Input, Output};
+use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
-use super::{LocalSteps, Member, Seat, Trip, add, ask, read};
+use super::{LocalSgd, Rival, Seat, Trip, add, ask, read};
 
 /// Local steps per change, as in [`fedavg`](super::fedavg).
 const LOCAL: u32 = 20;
@@ -36,7 +36,7 @@ impl FedBuff {
     /// A node at its start.
     pub fn new(seat: Seat, x: Vec<f64>, step: f64) -> FedBuff {
         let (model, buffer) = (x.clone(), (vec![0.0; x.len()], 0));
-        let trip = Trip::new(x, LocalSteps::new(step, LOCAL));
+        let trip = Trip::new(x, LocalSgd::new(step, LOCAL));
         FedBuff { seat, trip, model, version: 0, buffer }
     }
 
@@ -57,11 +57,11 @@ impl FedBuff {
     }
 }
 
-impl Member for FedBuff {
-    fn handle(&mut self, input: Input, _: Time, out: &mut Vec<Output>) {
+impl Rival for FedBuff {
+    fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
-            Input::Wake => ask(&self.trip.x, out),
-            Input::Gradient(gradient) => {
+            PeerInput::Wake => ask(&self.trip.x, out),
+            PeerInput::Gradient(gradient) => {
                 let Some((version, change)) = self.trip.take(&gradient, out) else { return };
                 if self.seat.is_server() {
                     self.collect(version, &change);
@@ -70,7 +70,7 @@ impl Member for FedBuff {
                     self.seat.send(0, version, &change, out);
                 }
             }
-            Input::Frame { from, bytes } => {
+            PeerInput::Frame { from, bytes } => {
                 let (version, vector) = read(&bytes);
                 if self.seat.is_server() {
                     self.collect(version, &vector);

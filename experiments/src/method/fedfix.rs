@@ -10,9 +10,9 @@
 //! All nodes have equally important data here. Changes that took more than [`INTERVALS_MAX`] intervals are dropped.
 
 use rumormill::time::Time;
-use rumormill_rivals::peer::{Input, Output};
+use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
-use super::{LocalSteps, Member, Seat, Trip, add, ask, read};
+use super::{LocalSgd, Rival, Seat, Trip, add, ask, read};
 
 /// Local steps per change, as in [`fedavg`](super::fedavg).
 const LOCAL: u32 = 20;
@@ -42,12 +42,12 @@ impl FedFix {
     /// A node at its start.
     pub fn new(seat: Seat, x: Vec<f64>, step: f64) -> FedFix {
         let model = x.clone();
-        let trip = Trip::new(x, LocalSteps::new(step, LOCAL));
+        let trip = Trip::new(x, LocalSgd::new(step, LOCAL));
         FedFix { seat, trip, model, version: 0, next: None, arrived: Vec::new() }
     }
 
     /// Averages the changes that arrived at the server in an interval. Sends the new model to the nodes that sent them.
-    fn average(&mut self, out: &mut Vec<Output>) {
+    fn average(&mut self, out: &mut Vec<PeerOutput>) {
         self.version += 1;
         let arrived = std::mem::take(&mut self.arrived);
         for (_, version, change) in &arrived {
@@ -65,10 +65,10 @@ impl FedFix {
     }
 }
 
-impl Member for FedFix {
-    fn handle(&mut self, input: Input, now: Time, out: &mut Vec<Output>) {
+impl Rival for FedFix {
+    fn handle(&mut self, input: PeerInput, now: Time, out: &mut Vec<PeerOutput>) {
         match input {
-            Input::Wake => match self.next {
+            PeerInput::Wake => match self.next {
                 Some(next) if now >= next => {
                     self.next = Some(next + INTERVAL);
                     self.average(out);
@@ -79,14 +79,14 @@ impl Member for FedFix {
                     ask(&self.trip.x, out);
                 }
             },
-            Input::Gradient(gradient) => {
+            PeerInput::Gradient(gradient) => {
                 let Some((version, change)) = self.trip.take(&gradient, out) else { return };
                 match self.seat.is_server() {
                     true => self.arrived.push((self.seat.me, version, change)),
                     false => self.seat.send(0, version, &change, out),
                 }
             }
-            Input::Frame { from, bytes } => {
+            PeerInput::Frame { from, bytes } => {
                 let (version, vector) = read(&bytes);
                 match self.seat.is_server() {
                     true => self.arrived.push((self.seat.number(from), version, vector)),

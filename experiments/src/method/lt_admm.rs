@@ -12,9 +12,9 @@
 use std::collections::BTreeMap;
 
 use rumormill::time::Time;
-use rumormill_rivals::peer::{Input, Output};
+use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
-use super::{LocalSteps, Member, Seat, add, ask, read};
+use super::{LocalSgd, Rival, Seat, add, ask, read};
 
 /// Local steps τ between two exchanges. The paper's experiments have 2 to 10.
 const LOCAL: u32 = 10;
@@ -23,7 +23,7 @@ const LOCAL: u32 = 10;
 #[derive(Clone, Debug)]
 pub struct LtAdmm {
     seat: Seat,
-    local: LocalSteps,
+    local: LocalSgd,
     /// φ
     x: Vec<f64>,
     /// `c (d x_i − Σ_j z_ij)` of this round.
@@ -42,7 +42,7 @@ impl LtAdmm {
     pub fn new(seat: Seat, x: Vec<f64>, step: f64) -> LtAdmm {
         LtAdmm {
             edges: seat.neighbors.iter().map(|&other| (other, x.clone())).collect(),
-            local: LocalSteps::new(step, LOCAL),
+            local: LocalSgd::new(step, LOCAL),
             pull: vec![0.0; x.len()],
             arrived: BTreeMap::new(),
             round: 0,
@@ -53,7 +53,7 @@ impl LtAdmm {
     }
 
     /// Ends the round if all neighbors' messages are here.
-    fn close(&mut self, out: &mut Vec<Output>) {
+    fn close(&mut self, out: &mut Vec<PeerOutput>) {
         let round = self.round;
         let here = |other: &usize| self.arrived.contains_key(&(round, *other));
         if !self.waits || !self.seat.neighbors.iter().all(here) {
@@ -73,11 +73,11 @@ impl LtAdmm {
     }
 }
 
-impl Member for LtAdmm {
-    fn handle(&mut self, input: Input, _: Time, out: &mut Vec<Output>) {
+impl Rival for LtAdmm {
+    fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
-            Input::Wake => ask(&self.x, out),
-            Input::Gradient(gradient) => {
+            PeerInput::Wake => ask(&self.x, out),
+            PeerInput::Gradient(gradient) => {
                 let is_last = self.local.take(&mut self.x, &gradient);
                 add(&mut self.x, -1.0, &self.pull);
                 if !is_last {
@@ -91,7 +91,7 @@ impl Member for LtAdmm {
                 self.waits = true;
                 self.close(out);
             }
-            Input::Frame { from, bytes } => {
+            PeerInput::Frame { from, bytes } => {
                 let (round, message) = read(&bytes);
                 self.arrived.insert((round, self.seat.number(from)), message);
                 self.close(out);

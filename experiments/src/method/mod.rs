@@ -1,6 +1,6 @@
 //! Methods that other tools use, one file each, behind one small trait.
 //!
-//! A [`Member`] is one node of a method as a value. It takes the same inputs and gives the same outputs as the daemon's
+//! A [`Rival`] is one node of a method as a value. It takes the same inputs and gives the same outputs as the daemon's
 //! [`Peer`], which is a member too. [`driver`](crate::driver) runs members over simulated links.
 //!
 //! - [`data_parallel`], [`diloco`]: all nodes average by a ring all-reduce ([`all_reduce`]).
@@ -22,14 +22,14 @@ pub mod seedflood;
 use rumormill::id::{NodeId, Origin, RunId};
 use rumormill::time::Time;
 use rumormill_rivals::onebyte::{self, Stream};
-use rumormill_rivals::peer::{Input, Output, Peer};
+use rumormill_rivals::peer::{Peer, PeerInput, PeerOutput};
 
 /// One node of a method.
-pub trait Member {
-    /// Takes an input and appends the outputs to `out`, in order. The first input is [`Input::Wake`].
-    fn handle(&mut self, input: Input, now: Time, out: &mut Vec<Output>);
+pub trait Rival {
+    /// Takes an input and appends the outputs to `out`, in order. The first input is [`PeerInput::Wake`].
+    fn handle(&mut self, input: PeerInput, now: Time, out: &mut Vec<PeerOutput>);
 
-    /// The time at which [`Input::Wake`] is due again.
+    /// The time at which [`PeerInput::Wake`] is due again.
     fn deadline(&self) -> Option<Time> {
         None
     }
@@ -42,7 +42,7 @@ pub trait Member {
         None
     }
 
-    /// Time of the work behind one [`Output::Gradient`], in forward passes of a quarter of a minibatch.
+    /// Time of the work behind one [`PeerOutput::Gradient`], in forward passes of a quarter of a minibatch.
     fn passes(&self) -> u64 {
         GRADIENT_PASSES
     }
@@ -54,8 +54,8 @@ const GRADIENT_PASSES: u64 = 12;
 /// A forward pass of a whole minibatch.
 const LOSS_PASSES: u64 = 4;
 
-impl Member for Peer {
-    fn handle(&mut self, input: Input, now: Time, out: &mut Vec<Output>) {
+impl Rival for Peer {
+    fn handle(&mut self, input: PeerInput, now: Time, out: &mut Vec<PeerOutput>) {
         Peer::handle(self, input, now, out);
     }
 
@@ -95,22 +95,22 @@ impl Seat {
     }
 
     /// Sends a tag and a vector: four bytes each for the tag and every number.
-    fn send(&self, to: usize, tag: u32, vector: &[f64], out: &mut Vec<Output>) {
+    fn send(&self, to: usize, tag: u32, vector: &[f64], out: &mut Vec<PeerOutput>) {
         let numbers = vector.iter().flat_map(|&number| (number as f32).to_le_bytes());
         let bytes = tag.to_le_bytes().into_iter().chain(numbers).collect();
-        out.push(Output::Send { to: self.members[to], bytes });
+        out.push(PeerOutput::Send { to: self.members[to], bytes });
     }
 
     /// Sends the same to all other nodes.
-    fn broadcast(&self, tag: u32, vector: &[f64], out: &mut Vec<Output>) {
+    fn broadcast(&self, tag: u32, vector: &[f64], out: &mut Vec<PeerOutput>) {
         (0..self.count())
             .filter(|&to| to != self.me)
             .for_each(|to| self.send(to, tag, vector, out));
     }
 
     /// The number of the node that sent a frame.
-    fn number(&self, of: NodeId) -> usize {
-        self.members.iter().position(|member| *member == of).expect("frames come from members")
+    fn number(&self, sender: NodeId) -> usize {
+        self.members.iter().position(|member| *member == sender).expect("frames come from members")
     }
 }
 
@@ -123,8 +123,8 @@ fn read(bytes: &[u8]) -> (u32, Vec<f64>) {
 }
 
 /// Asks for a gradient.
-fn ask(x: &[f64], out: &mut Vec<Output>) {
-    out.push(Output::Gradient { number: 0, x: x.to_vec() });
+fn ask(x: &[f64], out: &mut Vec<PeerOutput>) {
+    out.push(PeerOutput::Gradient { number: 0, x: x.to_vec() });
 }
 
 /// `x += factor · y`
@@ -133,8 +133,8 @@ fn add(x: &mut [f64], factor: f64, y: &[f64]) {
 }
 
 /// The random direction with this number, ±1 in each coordinate. All nodes can make it.
-fn direction(of: usize, number: u64, out: &mut [f64]) {
-    let stream = Stream::Gradient(Origin(of as u16));
+fn direction(origin: usize, number: u64, out: &mut [f64]) {
+    let stream = Stream::Gradient(Origin(origin as u16));
     onebyte::direction(RunId([0; 32]), stream, number, out);
 }
 
@@ -145,7 +145,7 @@ fn slope(gradient: &[f64], direction: &[f64]) -> f64 {
 
 /// SGD steps that a node takes alone, between two exchanges.
 #[derive(Clone, Debug)]
-pub struct LocalSteps {
+pub struct LocalSgd {
     /// Step size.
     pub step: f64,
     /// Number of steps.
@@ -153,10 +153,10 @@ pub struct LocalSteps {
     done: u32,
 }
 
-impl LocalSteps {
+impl LocalSgd {
     /// Steps of this size and number.
-    pub fn new(step: f64, count: u32) -> LocalSteps {
-        LocalSteps { step, count, done: 0 }
+    pub fn new(step: f64, count: u32) -> LocalSgd {
+        LocalSgd { step, count, done: 0 }
     }
 
     /// Takes a step. Returns whether it was the last one.
@@ -170,7 +170,7 @@ impl LocalSteps {
 /// Local steps from a version of a server's model. The server gets the change.
 #[derive(Clone, Debug)]
 struct Trip {
-    local: LocalSteps,
+    local: LocalSgd,
     /// The parameters during local steps.
     x: Vec<f64>,
     /// The model from which the steps began, and its version.
@@ -178,12 +178,12 @@ struct Trip {
 }
 
 impl Trip {
-    fn new(x: Vec<f64>, local: LocalSteps) -> Trip {
+    fn new(x: Vec<f64>, local: LocalSgd) -> Trip {
         Trip { local, base: (x.clone(), 0), x }
     }
 
     /// Begins steps from a version of the model.
-    fn begin(&mut self, version: u32, model: Vec<f64>, out: &mut Vec<Output>) {
+    fn begin(&mut self, version: u32, model: Vec<f64>, out: &mut Vec<PeerOutput>) {
         self.x.copy_from_slice(&model);
         self.base = (model, version);
         ask(&self.x, out);
@@ -191,7 +191,7 @@ impl Trip {
 
     /// Takes a step. After the last one, it returns the version and the change, which is the model before minus the
     /// model after.
-    fn take(&mut self, gradient: &[f64], out: &mut Vec<Output>) -> Option<(u32, Vec<f64>)> {
+    fn take(&mut self, gradient: &[f64], out: &mut Vec<PeerOutput>) -> Option<(u32, Vec<f64>)> {
         if !self.local.take(&mut self.x, gradient) {
             ask(&self.x, out);
             return None;

@@ -13,9 +13,9 @@
 use std::collections::BTreeSet;
 
 use rumormill::time::Time;
-use rumormill_rivals::peer::{Input, Output};
+use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
-use super::{LOSS_PASSES, Member, Seat, add, ask, direction, read, slope};
+use super::{LOSS_PASSES, Rival, Seat, add, ask, direction, read, slope};
 
 /// Slopes of a node that are remembered, so that none is applied twice. More are never under way.
 const REMEMBERED: u64 = 1024;
@@ -41,28 +41,28 @@ impl SeedFlood {
     }
 
     /// Applies a slope. Returns `false` if it was known.
-    fn apply(&mut self, of: usize, number: u64, slope: f64) -> bool {
-        if !self.seen.insert((of, number)) {
+    fn apply(&mut self, origin: usize, number: u64, slope: f64) -> bool {
+        if !self.seen.insert((origin, number)) {
             return false;
         }
-        self.seen.remove(&(of, number.wrapping_sub(REMEMBERED)));
-        direction(of, number, &mut self.direction);
+        self.seen.remove(&(origin, number.wrapping_sub(REMEMBERED)));
+        direction(origin, number, &mut self.direction);
         add(&mut self.x, -self.step / self.seat.count() as f64 * slope, &self.direction);
         true
     }
 
-    fn pass_on(&self, news: &[f64], but: usize, out: &mut Vec<Output>) {
+    fn pass_on(&self, news: &[f64], but: usize, out: &mut Vec<PeerOutput>) {
         for &to in self.seat.neighbors.iter().filter(|&&to| to != but && !news.is_empty()) {
             self.seat.send(to, 0, news, out);
         }
     }
 }
 
-impl Member for SeedFlood {
-    fn handle(&mut self, input: Input, _: Time, out: &mut Vec<Output>) {
+impl Rival for SeedFlood {
+    fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
-            Input::Wake => ask(&self.x, out),
-            Input::Gradient(gradient) => {
+            PeerInput::Wake => ask(&self.x, out),
+            PeerInput::Gradient(gradient) => {
                 let (me, number) = (self.seat.me, self.measured);
                 self.measured += 1;
                 direction(me, number, &mut self.direction);
@@ -72,13 +72,13 @@ impl Member for SeedFlood {
                 self.pass_on(&[me as f64, number as f64, slope], me, out);
                 ask(&self.x, out);
             }
-            Input::Frame { from, bytes } => {
+            PeerInput::Frame { from, bytes } => {
                 let (_, slopes) = read(&bytes);
                 // Numbers of nodes and directions are exact in f32 up to 2²⁴.
                 let (slopes, _) = slopes.as_chunks::<3>();
-                let news = slopes
-                    .iter()
-                    .filter(|[of, number, slope]| self.apply(*of as usize, *number as u64, *slope));
+                let news = slopes.iter().filter(|[origin, number, slope]| {
+                    self.apply(*origin as usize, *number as u64, *slope)
+                });
                 let news: Vec<f64> = news.flatten().copied().collect();
                 self.pass_on(&news, self.seat.number(from), out);
             }

@@ -8,7 +8,7 @@ use crate::link::LinkModel;
 use crate::simulation::Action;
 
 /// Makes a node of a method from its place, its start and its step size.
-type Make = fn(Seat, Vec<f64>, f64) -> Box<dyn Member>;
+type Make = fn(Seat, Vec<f64>, f64) -> Box<dyn Rival>;
 
 const METHODS: [(&str, Make, f64); 8] = [
     (
@@ -35,7 +35,7 @@ fn ran(make: Make, step: f64, seconds: u64) -> Driver {
     });
     let edges = (0..5).map(|a| (a, (a + 1) % 5)).collect();
     let mut driver = Driver::new(nodes.collect(), edges, LinkModel::default(), 1);
-    (0..5).for_each(|node| driver.at(Time::ZERO, Action::Start(node)));
+    (0..5).for_each(|node| driver.plan(Time::ZERO, Action::Start(node)));
     driver.run(Time::from_millis(1000 * seconds), &mut |node, x, _| {
         vec![x[0] - node as f64, x[1] - 1.0, x[2] - 1.0]
     });
@@ -59,7 +59,7 @@ fn every_method_finds_the_minimum_of_the_mean() {
 fn a_round_of_data_parallel_sgd_sends_two_vectors_less_two_parts() {
     let (_, make, step) = METHODS[0];
     let driver = ran(make, step, 1);
-    let rounds = driver.member(0).and_then(Member::round).expect("it has rounds");
+    let rounds = driver.member(0).and_then(Rival::round).expect("it has rounds");
     // Three numbers in five parts: 2·4 steps send 12 bytes per part set, and a tag per part.
     let exact = rounds as f64 * (2.0 * 4.0 * (12.0 + 5.0 * 4.0));
     let sent = driver.links.bytes as f64;
@@ -69,8 +69,8 @@ fn a_round_of_data_parallel_sgd_sends_two_vectors_less_two_parts() {
 #[test]
 fn the_first_step_of_every_synchronous_method_by_hand() {
     // All gradients at 0 are −(i, 1, 1), with the mean −(2, 1, 1).
-    let first = |at: usize, seconds: f64| {
-        let (_, make, _) = METHODS[at];
+    let first = |node: usize, seconds: f64| {
+        let (_, make, _) = METHODS[node];
         let mut driver = ran(make, 0.5, 0);
         driver.run(Time::from_secs_f64(seconds), &mut |node, x, _| {
             vec![x[0] - node as f64, x[1] - 1.0, x[2] - 1.0]

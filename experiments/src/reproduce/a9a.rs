@@ -16,16 +16,17 @@ use rumormill::data::source::{Content, DataFormat};
 use rumormill::objective::{ModelSpec, TableModel};
 use rumormill_rivals::acid;
 use rumormill_rivals::dadao::{Constants, Rates};
+use rumormill_rivals::model::Curvature;
 use rumormill_rivals::onebyte::TrackedLb8;
 use rumormill_topology::family::Family;
 
-use super::Report;
+use super::Claims;
 use crate::baseline;
 use crate::event::Clocks;
 use crate::graph::Graph;
-use crate::learning_curve::{LearningCurve, Plan, Point, follow};
+use crate::learning_curve::{CurvePoint, LearningCurve, Looks, follow};
 use crate::network::{Agents, Gossiper, OneByte, dense};
-use crate::problem::{Objective, Sharded};
+use crate::problem::{Problem, Sharded};
 
 const NODES: usize = 16;
 /// The penalty μ.
@@ -40,27 +41,27 @@ const TIME_MAX: f64 = 5000.0;
 const NUMBER: u64 = 8;
 
 /// The course of one algorithm.
-struct Entry {
+struct Contender {
     name: &'static str,
     /// Bytes of one exchange, both ways.
     exchange: u64,
     course: LearningCurve,
 }
 
-impl Entry {
-    fn bytes(&self, point: &Point) -> u64 {
+impl Contender {
+    fn bytes(&self, point: &CurvePoint) -> u64 {
         self.exchange * point.edges
     }
 
     fn describe(&self) -> String {
         let end = self.course.last();
         match self.course.reached(GOAL, |point| point.worst) {
-            Some(at) => format!(
+            Some(point) => format!(
                 "{} gradients, {} exchanges, {:.2} MB, time {:.0}",
-                at.gradients,
-                at.edges,
-                self.bytes(at) as f64 / 1e6,
-                at.time
+                point.gradients,
+                point.edges,
+                self.bytes(point) as f64 / 1e6,
+                point.time
             ),
             None => format!(
                 "not reached: {:.1e} at the worst node, {:.1e} at the mean after {} gradients and \
@@ -78,7 +79,7 @@ impl Entry {
 ///
 /// # Errors
 /// If the file cannot be read or its rows are not those of a9a.
-pub fn reproduce(data: &Path, seed: u64) -> Result<Report> {
+pub fn reproduce(data: &Path, seed: u64) -> Result<Claims> {
     let name = data.to_str().context("the file's name is not UTF-8")?;
     // All rows are training rows here, so any test set will do.
     let dataset = crate::data::load(name, Some(data), Some(DataFormat::Libsvm), Content::Classes)?;
@@ -87,18 +88,18 @@ pub fn reproduce(data: &Path, seed: u64) -> Result<Report> {
     let shards = Shards::Iid.split(&dataset.train.labels, NODES, seed)?;
     let model = TableModel::new(&ModelSpec::Logistic { l2: MU, bias: false }, dataset.into())?;
     let problem = Sharded::new(&model, shards, None, seed);
-    let (mu, smoothness) = problem.curvature().context("the logistic loss is convex")?;
-    let mut report = Report::default();
+    let curvature = problem.curvature().context("the logistic loss is convex")?;
+    let mut report = Claims::default();
     report.notes.push(format!(
         "{rows} rows, dimension {}, kappa {:.1}; figures to sub-optimality {GOAL:e} at the worst \
          node, looked at every 5 units of time or 1 %; event stream and deal {seed}",
         problem.dim(),
-        smoothness / mu,
+        curvature.smoothness / curvature.mu,
     ));
 
     let all: Vec<u32> = (0..rows as u32).collect();
     let mut scratch = vec![0.0; problem.dim()];
-    let optimum = baseline::minimizer(&problem, (mu, smoothness), 1e-13, 5000);
+    let optimum = baseline::minimizer(&problem, curvature, 1e-13, 5000);
     let least = problem.loss(&optimum, &all, &mut scratch);
     report.claim(
         "minimum of the global objective, all rows",
@@ -106,7 +107,7 @@ pub fn reproduce(data: &Path, seed: u64) -> Result<Report> {
         format!("{OPTIMUM:.14}"),
         (least - OPTIMUM).abs() < 1e-12,
     );
-    let entries = entries(&problem, (mu, smoothness), &optimum, seed, &mut |x| {
+    let entries = entries(&problem, curvature, &optimum, seed, &mut |x| {
         problem.loss(x, &all, &mut scratch) - least
     })?;
     claims(&entries, &mut report);
@@ -115,7 +116,7 @@ pub fn reproduce(data: &Path, seed: u64) -> Result<Report> {
     ];
     for entry in &entries {
         csv.extend(entry.course.points.iter().map(|point| {
-            let Point { time, gradients, edges, mean, worst } = point;
+            let CurvePoint { time, gradients, edges, mean, worst } = point;
             let bytes = entry.bytes(point);
             format!("{},{time},{gradients},{edges},{bytes},{mean:e},{worst:e}", entry.name)
         }));
@@ -126,12 +127,12 @@ pub fn reproduce(data: &Path, seed: u64) -> Result<Report> {
 
 fn entries(
     problem: &Sharded<'_>,
-    (mu, smoothness): (f64, f64),
+    Curvature { mu, smoothness }: Curvature,
     optimum: &[f64],
     seed: u64,
     loss: &mut dyn FnMut(&[f64]) -> f64,
-) -> Result<Vec<Entry>> {
-    let plan = Plan { goal: GOAL, time_max: TIME_MAX, every: 5.0, share: 0.01 };
+) -> Result<Vec<Contender>> {
+    let plan = Looks { goal: GOAL, time_max: TIME_MAX, every: 5.0, share: 0.01 };
     let start = vec![vec![0.0; problem.dim()]; NODES];
     let vectors = 2 * NUMBER * problem.dim() as u64;
     // On a ring uniform rates are optimal.
@@ -141,7 +142,7 @@ fn entries(
     let constants = |margin| Constants::new(mu, smoothness, Rates { chi: rated.chi(), margin });
     let mut entries = Vec::new();
     let mut add = |name, exchange, course| {
-        let entry = Entry { name, exchange, course };
+        let entry = Contender { name, exchange, course };
         eprintln!("{name}: {}", entry.describe());
         entries.push(entry);
     };
@@ -197,9 +198,9 @@ fn falling_step(mu: f64, smoothness: f64, time: f64) -> f64 {
     1.0 / smoothness.max(mu * time / 2.0)
 }
 
-fn claims(entries: &[Entry], report: &mut Report) {
-    let at = |entry: &Entry| entry.course.reached(GOAL, |point| point.worst).copied();
-    let bytes = |entry: &Entry| at(entry).map(|point| entry.bytes(&point));
+fn claims(entries: &[Contender], report: &mut Claims) {
+    let reached = |entry: &Contender| entry.course.reached(GOAL, |point| point.worst).copied();
+    let bytes = |entry: &Contender| reached(entry).map(|point| entry.bytes(&point));
     let dadao = &entries[0];
     for entry in entries {
         let mean = entry.course.reached(GOAL, |point| point.mean);
@@ -214,7 +215,7 @@ fn claims(entries: &[Entry], report: &mut Report) {
         format!("DADAO: reaches {GOAL:e} at the worst node"),
         dadao.describe(),
         "linear convergence (theorem)",
-        at(dadao).is_some(),
+        reached(dadao).is_some(),
     );
     let margin = &entries[1];
     let (full, half) = (bytes(dadao), bytes(margin));
@@ -223,7 +224,7 @@ fn claims(entries: &[Entry], report: &mut Report) {
         margin.describe(),
         "56 % and 110 % (least squares, cycle of 16)",
         matches!((full, half), (Some(full), Some(half)) if half as f64 <= 0.6 * full as f64)
-            && matches!((at(dadao), at(margin)), (Some(full), Some(half))
+            && matches!((reached(dadao), reached(margin)), (Some(full), Some(half))
                 if half.gradients as f64 <= 1.15 * full.gradients as f64),
         "the slower mixing costs more gradients here than on least squares",
     );
@@ -240,7 +241,7 @@ fn claims(entries: &[Entry], report: &mut Report) {
         );
     }
     if let Some(entry) = entries.iter().find(|entry| entry.name == ONE_BYTE) {
-        let (time, dense) = (at(entry).map(|p| p.time), at(dadao).map(|p| p.time));
+        let (time, dense) = (reached(entry).map(|p| p.time), reached(dadao).map(|p| p.time));
         report.explained(
             "one-byte DADAO: DADAO's time within 5 %, so an eighth of its bytes",
             entry.describe(),

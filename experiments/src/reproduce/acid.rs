@@ -15,8 +15,8 @@ use rumormill::time::Time;
 use rumormill_rivals::acid::{self, Constants};
 use rumormill_topology::family::Family;
 
-use super::{Report, mean, spread};
-use crate::event::{self, Clocks, Network};
+use super::{Claims, mean, spread};
+use crate::event::{self, Clocked, Clocks};
 use crate::graph::Graph;
 use crate::problem::normal;
 
@@ -50,7 +50,7 @@ struct Averaging {
     nodes: Vec<acid::Node>,
     scratch: Vec<f64>,
     rng: ChaCha8Rng,
-    training: Training,
+    training: AcidTraining,
     /// Each node's own minimizer.
     centers: Vec<Vec<f64>>,
     /// Each node's SGD momentum.
@@ -62,7 +62,7 @@ struct Averaging {
 
 /// SGD on `f_i(x) = |x − c_i|²/2` with noisy gradients. With all fields zero, nodes only average.
 #[derive(Clone, Copy, Default)]
-struct Training {
+struct AcidTraining {
     step: f64,
     /// Standard deviation of the nodes' minimizers c_i.
     heterogeneity: f64,
@@ -77,7 +77,7 @@ impl Averaging {
         graph: &Graph,
         constants: Constants,
         seed: u64,
-        training: Training,
+        training: AcidTraining,
         dim: usize,
     ) -> Averaging {
         let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0x5eed);
@@ -108,7 +108,7 @@ impl Averaging {
     }
 }
 
-impl Network for Averaging {
+impl Clocked for Averaging {
     fn on_gradient(&mut self, time: Time, node: usize) {
         self.advance(time);
         let Averaging { nodes, scratch, rng, training, centers, momentum, .. } = self;
@@ -157,8 +157,8 @@ impl Network for Averaging {
 }
 
 /// Checks all claims.
-pub fn reproduce(streams: u64) -> Report {
-    let mut report = Report::default();
+pub fn reproduce(streams: u64) -> Claims {
+    let mut report = Claims::default();
     report.notes.push(format!(
         "means over {} streams; a communication of an edge counts at both its ends; every node \
          averages once a unit of time with a neighbor chosen evenly",
@@ -213,7 +213,7 @@ struct Count {
 fn averaging(graph: &Graph, constants: Constants, streams: u64, unmixed: bool) -> Count {
     let counts: Vec<f64> = (0..streams)
         .map(|stream| {
-            let training = Training::default();
+            let training = AcidTraining::default();
             let mut network = Averaging::new(graph, constants, stream, training, DIM_AVERAGED);
             network.unmixed = unmixed;
             let goal = network.error() * 1e-6;
@@ -229,7 +229,7 @@ fn averaging(graph: &Graph, constants: Constants, streams: u64, unmixed: bool) -
 /// Checks the claim "On the ring graph, adding A2CiD2 has the same effect as doubling the communication rate".
 ///
 /// It compares the steady consensus error of training, for three sources of disagreement.
-fn ring(nodes: usize, streams: u64, report: &mut Report) {
+fn ring(nodes: usize, streams: u64, report: &mut Claims) {
     let step = 0.02;
     let cases = [
         ("nodes with minimizers of their own, exact gradients", 1.0, 0.0, 0.0),
@@ -239,7 +239,7 @@ fn ring(nodes: usize, streams: u64, report: &mut Report) {
     for (name, heterogeneity, noise, momentum) in cases {
         // Momentum multiplies the effective step by 1/(1 − momentum).
         let step = step * (1.0 - momentum);
-        let training = Training { step, heterogeneity, noise, momentum };
+        let training = AcidTraining { step, heterogeneity, noise, momentum };
         let plain = steady(nodes, 1.0, false, training, streams);
         let doubled = steady(nodes, 2.0, false, training, streams);
         let acid = steady(nodes, 1.0, true, training, streams);
@@ -263,7 +263,7 @@ fn ring(nodes: usize, streams: u64, report: &mut Report) {
 }
 
 /// The mean squared consensus error over the last three quarters of 2000 units of time.
-fn steady(nodes: usize, rate: f64, accelerate: bool, training: Training, streams: u64) -> f64 {
+fn steady(nodes: usize, rate: f64, accelerate: bool, training: AcidTraining, streams: u64) -> f64 {
     let graph = Graph::neighborly(Family::Ring, nodes, rate);
     let constants = if accelerate {
         Constants::new(graph.chi()).expect("a ring is connected")

@@ -14,14 +14,15 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
 use rumormill_rivals::dadao::{Constants, Rates};
+use rumormill_rivals::model::Curvature;
 use rumormill_rivals::onebyte::{Exact, ScalarCodec, TrackedLb8};
 use rumormill_topology::family::Family;
 
-use super::{Report, mean, spread_percent};
-use crate::event::{self, Clocks, End, Mark, Network, Outcome};
+use super::{Claims, mean, spread_percent};
+use crate::event::{self, Clocked, Clocks, Descent, Effort, Finish};
 use crate::graph::Graph;
 use crate::network::{Agents, OneByte, dense};
-use crate::problem::{LeastSquares, Objective};
+use crate::problem::{LeastSquares, Problem};
 
 /// Errors at which events are counted.
 const GOALS: [f64; 3] = [1e-3, 1e-6, 1e-9];
@@ -102,7 +103,7 @@ fn instances(path: Option<&Path>, notes: &mut Vec<String>) -> Result<Vec<Instanc
         return (0..3)
             .map(|seed| {
                 let (problem, start) = LeastSquares::generate(seed, 16, 2, 100);
-                let (mu, smoothness) = problem.curvature();
+                let Curvature { mu, smoothness } = problem.curvature();
                 instance(problem, mu, smoothness, start)
             })
             .collect();
@@ -142,7 +143,7 @@ fn instance(
 
 /// The settings of a run.
 #[derive(Clone)]
-struct Setup {
+struct RatedGraph {
     /// Probabilities of the edges.
     graph: Graph,
     /// `β~` is computed for the lowest rate times this margin.
@@ -151,9 +152,9 @@ struct Setup {
     rate: f64,
 }
 
-impl Setup {
-    fn uniform(family: Family) -> Setup {
-        Setup { graph: Graph::uniform(family, 16), margin: 1.0, rate: 1.0 }
+impl RatedGraph {
+    fn uniform(family: Family) -> RatedGraph {
+        RatedGraph { graph: Graph::uniform(family, 16), margin: 1.0, rate: 1.0 }
     }
 
     /// The graph with its running rates, and constants that are computed for the *lowest* rate times the margin.
@@ -165,7 +166,7 @@ impl Setup {
         Ok((self.graph.clone().scaled(least * self.rate), constants))
     }
 
-    fn dense(&self, instance: &Instance, stream: u64, goals: &[f64]) -> Result<Outcome> {
+    fn dense(&self, instance: &Instance, stream: u64, goals: &[f64]) -> Result<Descent> {
         let (graph, constants) = self.rated(instance)?;
         let Instance { problem, start, optimum, .. } = instance;
         let mut network = Agents::new(problem, &graph, dense(&constants, start), optimum);
@@ -179,7 +180,7 @@ impl Setup {
         stream: u64,
         goals: &[f64],
         codec: &C,
-    ) -> Result<Outcome> {
+    ) -> Result<Descent> {
         let (graph, constants) = self.rated(instance)?;
         let Instance { problem, start, optimum, .. } = instance;
         let faster = problem.dim() as f64;
@@ -192,8 +193,8 @@ impl Setup {
 }
 
 /// The mean mark at goal `k` over all runs; `None` if a run missed the goal.
-fn mean_mark(outcomes: &[Outcome], k: usize) -> Option<(f64, f64, f64)> {
-    let marks: Vec<Mark> =
+fn mean_mark(outcomes: &[Descent], k: usize) -> Option<(f64, f64, f64)> {
+    let marks: Vec<Effort> =
         outcomes.iter().map(|outcome| outcome.marks[k]).collect::<Option<_>>()?;
     Some((
         mean(marks.iter().map(|mark| mark.gradients as f64)),
@@ -214,8 +215,8 @@ fn within(ours: f64, reference: f64) -> bool {
 ///
 /// # Errors
 /// If the instances cannot be read.
-pub fn reproduce(path: Option<&Path>, streams: u64) -> Result<Report> {
-    let mut report = Report::default();
+pub fn reproduce(path: Option<&Path>, streams: u64) -> Result<Claims> {
+    let mut report = Claims::default();
     let instances = instances(path, &mut report.notes)?;
     report.notes.push(format!(
         "figures are gradients/communications, means over {} event streams of each instance; the \
@@ -239,10 +240,10 @@ fn counts(
     reference: &Reference,
     instances: &[Instance],
     streams: u64,
-    report: &mut Report,
+    report: &mut Claims,
     csv: &mut Vec<String>,
 ) -> Result<()> {
-    let setup = Setup::uniform(reference.family);
+    let setup = RatedGraph::uniform(reference.family);
     let name = reference.family;
     let mut all = Vec::new();
     for (index, instance) in instances.iter().enumerate() {
@@ -251,7 +252,7 @@ fn counts(
             .collect::<Result<Vec<_>>>()?;
         for (stream, outcome) in outcomes.iter().enumerate() {
             for (goal, mark) in GOALS.iter().zip(&outcome.marks) {
-                if let Some(Mark { gradients, edges, time }) = mark {
+                if let Some(Effort { gradients, edges, time }) = mark {
                     csv.push(format!(
                         "{name},{index},{stream},{goal:e},{gradients},{edges},{time}"
                     ));
@@ -260,7 +261,7 @@ fn counts(
         }
         all.push(outcomes);
     }
-    let compare = |report: &mut Report,
+    let compare = |report: &mut Claims,
                    claim: String,
                    ours: Option<(f64, f64)>,
                    theirs: (f64, f64)| {
@@ -293,7 +294,7 @@ fn counts(
 
 /// The mean mark over all instances and streams, for the single goal 1e-9.
 fn everywhere(
-    setup: &Setup,
+    setup: &RatedGraph,
     instances: &[Instance],
     streams: u64,
 ) -> Result<Option<(f64, f64, f64)>> {
@@ -306,14 +307,14 @@ fn everywhere(
     Ok(mean_mark(&outcomes, 0))
 }
 
-fn barbell(instances: &[Instance], streams: u64, report: &mut Report) -> Result<()> {
-    let uniform = everywhere(&Setup::uniform(Family::Barbell), instances, streams)?;
+fn barbell(instances: &[Instance], streams: u64, report: &mut Claims) -> Result<()> {
+    let uniform = everywhere(&RatedGraph::uniform(Family::Barbell), instances, streams)?;
     let uniform = uniform.map(|mark| (mark.0, mark.1));
     let good = uniform.is_some_and(|ours| within(ours.0, 4212.0) && within(ours.1, 32549.0));
     let claim = "barbell, uniform rates: to 1e-9, mean of instances, within 5 %";
     report.claim(claim, pair(uniform), "4212/32549", good);
 
-    let setup = Setup { graph: Graph::optimal(Family::Barbell, 16), margin: 1.0, rate: 1.0 };
+    let setup = RatedGraph { graph: Graph::optimal(Family::Barbell, 16), margin: 1.0, rate: 1.0 };
     let optimal = everywhere(&setup, instances, streams)?.map(|mark| (mark.0, mark.1));
     let good = optimal.is_some_and(|ours| ours.1 <= 9.1e3);
     let claim = "barbell, optimal rates: at most 9.1e3 communications to 1e-9";
@@ -321,28 +322,28 @@ fn barbell(instances: &[Instance], streams: u64, report: &mut Report) -> Result<
     Ok(())
 }
 
-fn margin(instances: &[Instance], streams: u64, report: &mut Report) -> Result<()> {
-    let setup = Setup { margin: 2.0, rate: 0.5, ..Setup::uniform(Family::Ring) };
+fn margin(instances: &[Instance], streams: u64, report: &mut Claims) -> Result<()> {
+    let setup = RatedGraph { margin: 2.0, rate: 0.5, ..RatedGraph::uniform(Family::Ring) };
     let ours = everywhere(&setup, &instances[..1], streams)?.map(|mark| (mark.0, mark.1));
     let good = ours.is_some_and(|ours| ours.0 <= 5.2e3 && ours.1 <= 6.5e3);
     let claim = "cycle, beta~ at 2R and half the rate: at most 5.2e3/6.5e3 to 1e-9, instance 0";
     report.claim(claim, pair(ours), "4988/6214", good);
 
-    let setup = Setup { rate: 0.5, ..Setup::uniform(Family::Ring) };
+    let setup = RatedGraph { rate: 0.5, ..RatedGraph::uniform(Family::Ring) };
     let outcome = setup.dense(&instances[0], 7, &[1e-9])?;
-    let good = outcome.end == End::Diverged;
+    let good = outcome.end == Finish::Diverged;
     let ours = format!("{:?} at time {:.0}", outcome.end, outcome.last.time);
     report.claim("cycle, beta~ at R and half the rate: diverges", ours, "diverges", good);
     Ok(())
 }
 
 /// Compares the accuracy. The reference program has `f32` constants and stalls at 1e-11 on some instances.
-fn accuracy(instances: &[Instance], report: &mut Report) -> Result<()> {
+fn accuracy(instances: &[Instance], report: &mut Claims) -> Result<()> {
     let goals = [1e-11, 1e-12, 1e-20];
     let worst: Option<f64> = instances
         .iter()
         .map(|instance| {
-            let outcome = Setup::uniform(Family::Ring).dense(instance, 3, &goals)?;
+            let outcome = RatedGraph::uniform(Family::Ring).dense(instance, 3, &goals)?;
             Ok(outcome.marks[2].map(|mark| mark.time))
         })
         .collect::<Result<Vec<_>>>()?
@@ -354,8 +355,8 @@ fn accuracy(instances: &[Instance], report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-fn one_byte(instances: &[Instance], streams: u64, report: &mut Report) -> Result<()> {
-    let setup = Setup::uniform(Family::Ring);
+fn one_byte(instances: &[Instance], streams: u64, report: &mut Claims) -> Result<()> {
+    let setup = RatedGraph::uniform(Family::Ring);
     let goals = [1e-9];
     let instance = &instances[0];
     let streams = 0..streams;
@@ -368,9 +369,9 @@ fn one_byte(instances: &[Instance], streams: u64, report: &mut Report) -> Result
     let bytes = streams
         .map(|s| setup.one_byte(instance, s, &goals, &TrackedLb8::new(6)))
         .collect::<Result<Vec<_>>>()?;
-    let time = |outcomes: &[Outcome]| mean_mark(outcomes, 0).map(|mark| mark.2);
+    let time = |outcomes: &[Descent]| mean_mark(outcomes, 0).map(|mark| mark.2);
     let dense_time = time(&dense);
-    let compare = |report: &mut Report, claim: &str, outcomes: &[Outcome], theirs: &str| {
+    let compare = |report: &mut Claims, claim: &str, outcomes: &[Descent], theirs: &str| {
         let good = matches!((dense_time, time(outcomes)), (Some(dense), Some(ours)) if within(ours, dense));
         let ours = mean_mark(outcomes, 0).map_or("not reached".into(), |mark| {
             format!("time {:.1}, {:.0}/{:.0}", mark.2, mark.0, mark.1)
@@ -391,8 +392,8 @@ fn one_byte(instances: &[Instance], streams: u64, report: &mut Report) -> Result
     Ok(())
 }
 
-fn speed(instance: &Instance, report: &mut Report) -> Result<()> {
-    let setup = Setup::uniform(Family::Ring);
+fn speed(instance: &Instance, report: &mut Claims) -> Result<()> {
+    let setup = RatedGraph::uniform(Family::Ring);
     let (graph, constants) = setup.rated(instance)?;
     let Instance { problem, start, optimum, .. } = instance;
     let mut network = Agents::new(problem, &graph, dense(&constants, start), optimum);
@@ -401,8 +402,8 @@ fn speed(instance: &Instance, report: &mut Report) -> Result<()> {
     let begin = Instant::now();
     for _ in 0..EVENTS {
         match clocks.next_event() {
-            (time, event::Event::Gradient(node)) => network.on_gradient(time, node),
-            (time, event::Event::Edge(edge)) => network.on_edge(time, edge),
+            (time, event::Firing::Gradient(node)) => network.on_gradient(time, node),
+            (time, event::Firing::Edge(edge)) => network.on_edge(time, edge),
         }
     }
     let rate = f64::from(EVENTS) / begin.elapsed().as_secs_f64();

@@ -24,13 +24,13 @@ pub enum What {
         instances: Option<PathBuf>,
         /// Options of every reproduction.
         #[command(flatten)]
-        options: Options,
+        options: StreamArgs,
     },
     /// A2CiD2: communications of pure averaging, and a ring compared with doubling the rate.
     Acid {
         /// Options of every reproduction.
         #[command(flatten)]
-        options: Options,
+        options: StreamArgs,
     },
     /// DADAO, A2CiD2, gossip, D-SGD and one-byte DADAO on a9a: logistic regression on a ring of 16.
     A9a {
@@ -90,7 +90,7 @@ pub enum What {
 
 /// Options of every reproduction.
 #[derive(Args, Clone, Debug)]
-pub struct Options {
+pub struct StreamArgs {
     /// Event streams per entry, 1 to 1000. Results are means over them [default: 100 for dadao, 10 for acid].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1000))]
     pub streams: Option<u64>,
@@ -140,7 +140,7 @@ fn all(
     out: Option<PathBuf>,
 ) -> Result<bool> {
     let folder = |name: &str| out.as_ref().map(|out| out.join(name));
-    let options = |name: &str| Options { streams: Some(streams), out: folder(name) };
+    let options = |name: &str| StreamArgs { streams: Some(streams), out: folder(name) };
     let mut list = vec![
         What::Dadao { instances, options: options("dadao") },
         What::Acid { options: options("acid") },
@@ -180,7 +180,7 @@ pub struct Claim {
 
 /// All claims of a reproduction, with the raw numbers.
 #[derive(Clone, Debug, Default)]
-pub struct Report {
+pub struct Claims {
     /// The conditions of the results: instances, streams, conventions.
     pub notes: Vec<String>,
     /// The claims, in the order in which they were checked.
@@ -189,7 +189,7 @@ pub struct Report {
     pub files: Vec<(&'static str, Vec<String>)>,
 }
 
-impl Report {
+impl Claims {
     fn claim(
         &mut self,
         claim: impl Into<String>,
@@ -242,7 +242,7 @@ impl fmt::Display for Claim {
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for Claims {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for note in &self.notes {
             writeln!(f, "note: {note}")?;

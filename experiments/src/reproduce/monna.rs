@@ -20,64 +20,64 @@ use rumormill_rivals::rule::VectorRule::{
 };
 use rumormill_topology::family::{Family, Parameters, generate};
 
-use super::{Report, mean, spread};
+use super::{Claims, mean, spread};
 use crate::attack::Attack;
-use crate::robust::{Fault, Outcome, Scheme, Setup, Task, run};
+use crate::robust::{Arena, Attacked, Defense, ImageTask, Threat, run};
 
-const SETUP: Setup =
-    Setup { nodes: 26, faulty: 5, batch: 25, beta: 0.99, step: 0.75, span: 50, hidden: &[100] };
+const SETUP: Arena =
+    Arena { nodes: 26, faulty: 5, batch: 25, beta: 0.99, step: 0.75, span: 50, hidden: &[100] };
 
-const ALIE: Fault = Fault::Searched(Attack::Alie);
-const FOE: Fault = Fault::Searched(Attack::Foe);
+const ALIE: Threat = Threat::Searched(Attack::Alie);
+const FOE: Threat = Threat::Searched(Attack::Foe);
 
 /// One row of the table: a fault, and the scheme that faces it.
-struct Row {
-    fault: Fault,
-    scheme: Scheme<'static>,
+struct Matchup {
+    fault: Threat,
+    scheme: Defense<'static>,
     /// Accuracy of the reference's node 0 in percent, for one seed, at steps 50, 100 and 150.
     reference: &'static [f64],
 }
 
-const ROWS: [Row; 11] = [
-    Row { fault: Fault::None, scheme: Scheme::Average, reference: &[87.40, 89.47, 90.23] },
-    Row { fault: FOE, scheme: Scheme::Monna, reference: &[86.45, 85.12, 82.44] },
-    Row { fault: FOE, scheme: Scheme::Selection, reference: &[] },
-    Row { fault: ALIE, scheme: Scheme::Monna, reference: &[85.94, 86.04] },
-    Row { fault: ALIE, scheme: Scheme::Selection, reference: &[] },
-    Row { fault: Fault::Adaptive(Attack::Foe), scheme: Scheme::Selection, reference: &[] },
-    Row { fault: Fault::Adaptive(Attack::Alie), scheme: Scheme::Selection, reference: &[] },
-    Row { fault: Fault::SignFlip, scheme: Scheme::Monna, reference: &[86.32, 86.44, 89.91] },
-    Row { fault: Fault::SignFlip, scheme: Scheme::Selection, reference: &[] },
-    Row { fault: Fault::LabelFlip, scheme: Scheme::Monna, reference: &[86.32, 86.44, 89.91] },
-    Row { fault: Fault::LabelFlip, scheme: Scheme::Selection, reference: &[] },
+const ROWS: [Matchup; 11] = [
+    Matchup { fault: Threat::None, scheme: Defense::Average, reference: &[87.40, 89.47, 90.23] },
+    Matchup { fault: FOE, scheme: Defense::Monna, reference: &[86.45, 85.12, 82.44] },
+    Matchup { fault: FOE, scheme: Defense::Selection, reference: &[] },
+    Matchup { fault: ALIE, scheme: Defense::Monna, reference: &[85.94, 86.04] },
+    Matchup { fault: ALIE, scheme: Defense::Selection, reference: &[] },
+    Matchup { fault: Threat::Adaptive(Attack::Foe), scheme: Defense::Selection, reference: &[] },
+    Matchup { fault: Threat::Adaptive(Attack::Alie), scheme: Defense::Selection, reference: &[] },
+    Matchup { fault: Threat::SignFlip, scheme: Defense::Monna, reference: &[86.32, 86.44, 89.91] },
+    Matchup { fault: Threat::SignFlip, scheme: Defense::Selection, reference: &[] },
+    Matchup { fault: Threat::LabelFlip, scheme: Defense::Monna, reference: &[86.32, 86.44, 89.91] },
+    Matchup { fault: Threat::LabelFlip, scheme: Defense::Selection, reference: &[] },
 ];
 
-impl Row {
+impl Matchup {
     fn name(&self) -> String {
         format!("{}, {}", scheme_name(self.scheme), fault_name(self.fault))
     }
 }
 
-fn scheme_name(scheme: Scheme<'_>) -> String {
+fn scheme_name(scheme: Defense<'_>) -> String {
     match scheme {
-        Scheme::Average => "average".into(),
-        Scheme::Monna => "MoNNA".into(),
-        Scheme::Selection => "selection".into(),
-        Scheme::Rule { rule, .. } => rule.name(),
+        Defense::Average => "average".into(),
+        Defense::Monna => "MoNNA".into(),
+        Defense::Selection => "selection".into(),
+        Defense::Rule { rule, .. } => rule.name(),
     }
 }
 
-fn fault_name(fault: Fault) -> &'static str {
+fn fault_name(fault: Threat) -> &'static str {
     match fault {
-        Fault::None => "no fault",
-        Fault::SignFlip => "sign flip",
-        Fault::LabelFlip => "label flip",
-        Fault::Searched(Attack::Alie) => "searched ALIE",
-        Fault::Searched(Attack::Foe) => "searched FOE",
-        Fault::Adaptive(Attack::Alie) => "adaptive ALIE",
-        Fault::Adaptive(Attack::Foe) => "adaptive FOE",
-        Fault::Fixed(Attack::Alie, _) => "ALIE",
-        Fault::Fixed(Attack::Foe, _) => "FOE",
+        Threat::None => "no fault",
+        Threat::SignFlip => "sign flip",
+        Threat::LabelFlip => "label flip",
+        Threat::Searched(Attack::Alie) => "searched ALIE",
+        Threat::Searched(Attack::Foe) => "searched FOE",
+        Threat::Adaptive(Attack::Alie) => "adaptive ALIE",
+        Threat::Adaptive(Attack::Foe) => "adaptive FOE",
+        Threat::Fixed(Attack::Alie, _) => "ALIE",
+        Threat::Fixed(Attack::Foe, _) => "FOE",
     }
 }
 
@@ -85,19 +85,19 @@ fn fault_name(fault: Fault) -> &'static str {
 ///
 /// # Errors
 /// If the data cannot be read or a run diverges.
-pub fn reproduce(data: &Path, seeds: Range<u64>, steps: usize) -> Result<Report> {
+pub fn reproduce(data: &Path, seeds: Range<u64>, steps: usize) -> Result<Claims> {
     let span = SETUP.span;
     ensure!(
         steps >= 150 && steps.is_multiple_of(span),
         "steps: at least 150, a multiple of {span}"
     );
     let task = task(data, SETUP)?;
-    let mut report = Report::default();
+    let mut report = Claims::default();
     report.notes.push(format!(
         "accuracy of node 0 in percent, mean of seeds {seeds:?}, {steps} steps; the reference is one \
          seed and stops at step 150; CPU seconds of one thread"
     ));
-    let mut outcomes: Vec<Vec<Outcome>> = ROWS.iter().map(|_| Vec::new()).collect();
+    let mut outcomes: Vec<Vec<Attacked>> = ROWS.iter().map(|_| Vec::new()).collect();
     let mut csv = vec!["scheme,fault,seed,step,accuracy,consensus_distance".to_string()];
     let mut ends =
         vec!["scheme,fault,seed,worst_honest,cpu_s_a_step_mixing_and_attack".to_string()];
@@ -120,30 +120,31 @@ pub fn reproduce(data: &Path, seeds: Range<u64>, steps: usize) -> Result<Report>
     }
     report.files.push(("accuracy.csv", csv));
     report.files.push(("ends.csv", ends));
-    let fault_free = at(&outcomes[0], steps / span - 1);
+    let fault_free = accuracy(&outcomes[0], steps / span - 1);
     for (row, outcomes) in ROWS.iter().zip(&outcomes) {
         claims(row, outcomes, fault_free, &mut report);
     }
     Ok(report)
 }
 
-fn task(data: &Path, setup: Setup) -> Result<Task> {
+fn task(data: &Path, setup: Arena) -> Result<ImageTask> {
     let name = data.to_str().context("the folder's name is not UTF-8")?;
-    Ok(Task::new(crate::data::load(name, None, None, Content::Classes)?, setup.hidden))
+    Ok(ImageTask::new(crate::data::load(name, None, None, Content::Classes)?, setup.hidden))
 }
 
 /// Mean accuracy over seeds after `k + 1` spans.
-fn at(outcomes: &[Outcome], k: usize) -> f64 {
+fn accuracy(outcomes: &[Attacked], k: usize) -> f64 {
     mean(outcomes.iter().map(|outcome| outcome.accuracy[k]))
 }
 
-fn claims(row: &Row, outcomes: &[Outcome], fault_free: f64, report: &mut Report) {
+fn claims(row: &Matchup, outcomes: &[Attacked], fault_free: f64, report: &mut Claims) {
     let spans = outcomes[0].accuracy.len();
-    let outcome: Vec<String> =
-        (0..spans).map(|k| format!("{}: {:.2}", (k + 1) * SETUP.span, at(outcomes, k))).collect();
-    let end = at(outcomes, spans - 1);
+    let outcome: Vec<String> = (0..spans)
+        .map(|k| format!("{}: {:.2}", (k + 1) * SETUP.span, accuracy(outcomes, k)))
+        .collect();
+    let end = accuracy(outcomes, spans - 1);
     let deviation = spread(outcomes.iter().map(|outcome| outcome.accuracy[spans - 1]));
-    let consensus = |outcome: &Outcome| outcome.consensus[spans - 1];
+    let consensus = |outcome: &Attacked| outcome.consensus[spans - 1];
     let seconds = mean(outcomes.iter().map(|outcome| outcome.seconds));
     report.notes.push(format!(
         "{}: {} (deviation between seeds {deviation:.2}); at the end worst honest node {:.2}, \
@@ -156,7 +157,7 @@ fn claims(row: &Row, outcomes: &[Outcome], fault_free: f64, report: &mut Report)
     if !row.reference.is_empty() {
         let theirs = row.reference.iter().enumerate();
         let below: Vec<String> = theirs
-            .map(|(k, theirs)| (k, theirs - at(outcomes, k)))
+            .map(|(k, theirs)| (k, theirs - accuracy(outcomes, k)))
             .filter(|(_, lack)| *lack > 1.5)
             .map(|(k, lack)| format!("{lack:.1} points below at step {}", (k + 1) * SETUP.span))
             .collect();
@@ -164,7 +165,7 @@ fn claims(row: &Row, outcomes: &[Outcome], fault_free: f64, report: &mut Report)
             |k: usize| row.reference.get(k).map_or("-".into(), |value| format!("{value:.2}"));
         report.explained(
             format!("{}: at or above the reference at steps 50, 100, 150, or within 1.5", row.name()),
-            format!("{:.2} {:.2} {:.2}", at(outcomes, 0), at(outcomes, 1), at(outcomes, 2)),
+            format!("{:.2} {:.2} {:.2}", accuracy(outcomes, 0), accuracy(outcomes, 1), accuracy(outcomes, 2)),
             [0, 1, 2].map(shown).join(" "),
             below.is_empty(),
             format!(
@@ -174,7 +175,7 @@ fn claims(row: &Row, outcomes: &[Outcome], fault_free: f64, report: &mut Report)
             ),
         );
     }
-    if row.fault != Fault::None {
+    if row.fault != Threat::None {
         let lack = fault_free - end;
         report.explained(
             format!("{}: within 1 point of fault-free at the end", row.name()),
@@ -187,20 +188,20 @@ fn claims(row: &Row, outcomes: &[Outcome], fault_free: f64, report: &mut Report)
             format!("{lack:.1} points are lost to the attack"),
         );
     }
-    if matches!(row.fault, Fault::Searched(_) | Fault::Adaptive(_)) {
-        let lowest = (1..spans).map(|k| at(outcomes, k)).fold(f64::INFINITY, f64::min);
+    if matches!(row.fault, Threat::Searched(_) | Threat::Adaptive(_)) {
+        let lowest = (1..spans).map(|k| accuracy(outcomes, k)).fold(f64::INFINITY, f64::min);
         report.explained(
             format!("{}: no decline from step 100 on", row.name()),
             format!(
                 "{:.2} at 100, {lowest:.2} at the lowest, {end:.2} at the end",
-                at(outcomes, 1)
+                accuracy(outcomes, 1)
             ),
             match row.fault {
                 FOE => "85.12 at 100, 82.44 at 150 (MoNNA)",
                 ALIE => "86.04 at 100 (MoNNA)",
                 _ => "none: searched against the selection itself",
             },
-            end >= at(outcomes, 1) && lowest >= at(outcomes, 1) - 0.5,
+            end >= accuracy(outcomes, 1) && lowest >= accuracy(outcomes, 1) - 0.5,
             "the attack still pulls",
         );
         report.explained(
@@ -214,7 +215,7 @@ fn claims(row: &Row, outcomes: &[Outcome], fault_free: f64, report: &mut Report)
 }
 
 /// The smaller network on which rival rules are compared.
-const RULES: Setup = Setup { hidden: &[32], ..SETUP };
+const RULES: Arena = Arena { hidden: &[32], ..SETUP };
 
 /// Steps of a run with a rival rule.
 const RULES_STEPS: usize = 100;
@@ -229,7 +230,7 @@ const DEGREE: usize = 8;
 ///
 /// # Errors
 /// If the data cannot be read or a run diverges.
-pub fn rules(data: &Path, seeds: Range<u64>) -> Result<Report> {
+pub fn rules(data: &Path, seeds: Range<u64>) -> Result<Claims> {
     let task = task(data, RULES)?;
     let parameters = Parameters { degree: Some(DEGREE), ..Parameters::default() };
     let graph = generate(Family::RandomRegular, RULES.nodes, parameters, 1)?;
@@ -248,13 +249,13 @@ pub fn rules(data: &Path, seeds: Range<u64>) -> Result<Report> {
     complete.extend([Krum { faulty, keep: honest }, clipping, Nna { faulty }]);
     complete.extend(mixed.iter().map(|rule| Nnm { faulty, rule }));
     let sparse = [Mean, Nna { faulty: local }, ClippedSum { faulty: local }];
-    let on_complete = complete.into_iter().map(|rule| Scheme::Rule { rule, graph: None });
-    let on_sparse = sparse.map(|rule| Scheme::Rule { rule, graph: Some(&neighbors) });
+    let on_complete = complete.into_iter().map(|rule| Defense::Rule { rule, graph: None });
+    let on_sparse = sparse.map(|rule| Defense::Rule { rule, graph: Some(&neighbors) });
     let schemes =
-        [Scheme::Monna, Scheme::Selection].into_iter().chain(on_complete).chain(on_sparse);
+        [Defense::Monna, Defense::Selection].into_iter().chain(on_complete).chain(on_sparse);
 
-    let faults = [Fault::SignFlip, Fault::Fixed(Attack::Alie, 1.5), FOE];
-    let mut report = Report::default();
+    let faults = [Threat::SignFlip, Threat::Fixed(Attack::Alie, 1.5), FOE];
+    let mut report = Claims::default();
     report.notes.push(format!(
         "784-32-10 perceptron, step {RULES_STEPS}, worst honest node, mean of seeds {seeds:?}; the \
          sparse graph is random regular of degree {DEGREE}, an honest node has at most {local} \
@@ -264,7 +265,7 @@ pub fn rules(data: &Path, seeds: Range<u64>) -> Result<Report> {
     let mut csv = vec!["rule,graph,fault,seed,step,node_0,worst_honest".to_string()];
     for scheme in schemes {
         let on = match scheme {
-            Scheme::Rule { graph: Some(_), .. } => "sparse",
+            Defense::Rule { graph: Some(_), .. } => "sparse",
             _ => "complete",
         };
         let name = scheme_name(scheme);

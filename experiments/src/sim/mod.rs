@@ -130,7 +130,7 @@ impl Verdict {
 
 /// The result of one seed's run.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct SeedRun {
     /// Its seed.
     pub seed: u64,
     /// How it ended.
@@ -161,7 +161,7 @@ pub struct Assessment {
     pub weight: Option<f64>,
 }
 
-impl Outcome {
+impl SeedRun {
     /// Accuracy of the worst honest node that is up at the end, in [0, 1].
     pub fn worst_accuracy(&self) -> f64 {
         self.last().accuracy_min
@@ -201,10 +201,10 @@ pub fn prepare(args: &SimArgs) -> Result<(Plan, Vec<u64>), Usage> {
 ///
 /// # Errors
 /// If the input is wrong in a way that [`prepare`] did not find.
-pub fn simulate(plan: &Plan, seeds: &[u64]) -> Result<Vec<Outcome>> {
+pub fn simulate(plan: &Plan, seeds: &[u64]) -> Result<Vec<SeedRun>> {
     let mut outcomes = Vec::with_capacity(seeds.len());
     for &seed in seeds {
-        let mut progress = Progress::new(seed);
+        let mut progress = Ticker::new(seed);
         let mut watch = |sample: &Sample| progress.show(sample);
         let outcome = match plan.scenario.algorithm {
             Algorithm::Rumormill => records::run(plan, seed, &mut watch)?,
@@ -239,15 +239,15 @@ pub fn run(args: &SimArgs) -> Result<bool> {
 }
 
 /// Logs progress on stderr now and then.
-struct Progress {
+struct Ticker {
     seed: u64,
     began: Instant,
     said: Instant,
 }
 
-impl Progress {
-    fn new(seed: u64) -> Progress {
-        Progress { seed, began: Instant::now(), said: Instant::now() }
+impl Ticker {
+    fn new(seed: u64) -> Ticker {
+        Ticker { seed, began: Instant::now(), said: Instant::now() }
     }
 
     fn show(&mut self, sample: &Sample) {
@@ -261,7 +261,7 @@ impl Progress {
         }
     }
 
-    fn end(&self, outcome: &Outcome) {
+    fn end(&self, outcome: &SeedRun) {
         let detail = outcome.verdict.detail();
         let detail = if detail.is_empty() { String::new() } else { format!(" ({detail})") };
         eprintln!(
@@ -299,12 +299,12 @@ fn mean_and_spread(values: &[f64]) -> Option<(f64, f64)> {
 }
 
 /// The finite values of a column at the end of the runs.
-fn finals(outcomes: &[Outcome], value: fn(&Sample) -> Option<f64>) -> Vec<f64> {
+fn finals(outcomes: &[SeedRun], value: fn(&Sample) -> Option<f64>) -> Vec<f64> {
     let values = outcomes.iter().filter_map(|outcome| value(outcome.last()));
     values.filter(|value| value.is_finite()).collect()
 }
 
-fn table(outcomes: &[Outcome]) -> String {
+fn table(outcomes: &[SeedRun]) -> String {
     let mut rows: Vec<Vec<String>> = Vec::new();
     let headings = RESULT.iter().map(|column| column.0.into());
     rows.push(["seed".into(), "verdict".into()].into_iter().chain(headings).collect());
@@ -326,7 +326,8 @@ fn table(outcomes: &[Outcome]) -> String {
         rows.push(first.into_iter().chain(cells).collect());
     }
     let columns = rows[0].len();
-    let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0);
+    let width =
+        |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..columns).map(width).collect();
     let mut text = String::new();
     for row in &rows {
@@ -334,13 +335,13 @@ fn table(outcomes: &[Outcome]) -> String {
         let _ = writeln!(text, "{}", cells.collect::<Vec<_>>().join("  "));
     }
     for outcome in outcomes.iter().filter(|outcome| !outcome.verdict.is_good()) {
-        let Outcome { seed, verdict, .. } = outcome;
+        let SeedRun { seed, verdict, .. } = outcome;
         let _ = writeln!(text, "seed {seed}: {}: {}", verdict.word(), verdict.detail());
     }
     text
 }
 
-fn to_json(plan: &Plan, outcomes: &[Outcome]) -> serde_json::Value {
+fn to_json(plan: &Plan, outcomes: &[SeedRun]) -> serde_json::Value {
     let finite = |value: Option<f64>| value.filter(|value| value.is_finite());
     let seeds = outcomes.iter().map(|outcome| {
         let mut object = serde_json::Map::new();
@@ -372,13 +373,13 @@ fn to_json(plan: &Plan, outcomes: &[Outcome]) -> serde_json::Value {
 }
 
 /// The trace of several runs as CSV.
-pub fn trace_csv(outcomes: &[Outcome]) -> String {
+pub fn trace_csv(outcomes: &[SeedRun]) -> String {
     let traces: Vec<_> =
         outcomes.iter().map(|outcome| (outcome.seed, outcome.samples.clone())).collect();
     trace::csv(&traces)
 }
 
-fn write(args: &SimArgs, out: &Path, plan: &Plan, outcomes: &[Outcome], table: &str) -> Result<()> {
+fn write(args: &SimArgs, out: &Path, plan: &Plan, outcomes: &[SeedRun], table: &str) -> Result<()> {
     let save = |name: &str, text: &str| {
         let path = out.join(name);
         fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))

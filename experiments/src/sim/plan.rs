@@ -58,21 +58,21 @@ pub type Build = dyn Fn(Arc<Dataset>) -> Result<Arc<dyn Objective>, String>;
 
 /// Data, and a model for them. Each plan gets its own model, because a language model gives its weights away once.
 #[derive(Clone)]
-pub struct Loaded {
+pub struct Workload {
     /// The data.
     pub dataset: Arc<Dataset>,
     /// Makes the model.
     pub model: Arc<Build>,
 }
 
-impl Loaded {
+impl Workload {
     /// A model that needs nothing but the data.
-    pub fn new(model: ModelSpec, dataset: Dataset) -> Loaded {
+    pub fn new(model: ModelSpec, dataset: Dataset) -> Workload {
         let model = move |dataset| -> Result<Arc<dyn Objective>, String> {
             let built = TableModel::new(&model, dataset);
             Ok(Arc::new(built.map_err(|error| format!("task.model: {error}"))?))
         };
-        Loaded { dataset: Arc::new(dataset), model: Arc::new(model) }
+        Workload { dataset: Arc::new(dataset), model: Arc::new(model) }
     }
 }
 
@@ -94,7 +94,7 @@ impl Plan {
         let load = || crate::data::load(&task.data, test, task.format, content);
         Plan::checked(scenario.clone(), path, &|| {
             let dataset = load().map_err(|error| format!("task.data: {error}"))?;
-            Ok(Loaded::new(task.model.clone(), dataset))
+            Ok(Workload::new(task.model.clone(), dataset))
         })
         .map_err(|problem| Usage(format!("{}: {problem}", path.display())))
     }
@@ -103,7 +103,7 @@ impl Plan {
     ///
     /// # Errors
     /// As [`Plan::new`].
-    pub fn on(loaded: &Loaded, scenario: Scenario, path: &Path) -> Result<Plan, Usage> {
+    pub fn on(loaded: &Workload, scenario: Scenario, path: &Path) -> Result<Plan, Usage> {
         Plan::checked(scenario, path, &|| Ok(loaded.clone()))
             .map_err(|problem| Usage(format!("{}: {problem}", path.display())))
     }
@@ -111,7 +111,7 @@ impl Plan {
     fn checked(
         scenario: Scenario,
         path: &Path,
-        load: &dyn Fn() -> Result<Loaded, String>,
+        load: &dyn Fn() -> Result<Workload, String>,
     ) -> Result<Plan, String> {
         let file = scenario.graph.file.as_deref().map(read_graph).transpose()?;
         let nodes = match (scenario.nodes, &file) {
@@ -141,7 +141,7 @@ impl Plan {
         }
         let lies = lies(&scenario, nodes)?;
         check_faulty(&scenario, nodes, &founders, &lies)?;
-        let Loaded { dataset, model } = load()?;
+        let Workload { dataset, model } = load()?;
         let objective = model(Arc::clone(&dataset))?;
         let flips = |lie: &Option<Lie>| lie.is_some_and(|lie| lie.kind == FaultKind::LabelFlip);
         let flipped = match lies.iter().any(flips) {
@@ -179,14 +179,14 @@ impl Plan {
             probability: graph.probability,
             radius: graph.radius,
         };
-        let made = match generate(family, self.nodes, parameters, graph.seed.unwrap_or(seed)) {
+        let graph = match generate(family, self.nodes, parameters, graph.seed.unwrap_or(seed)) {
             // There is no ring of one or two nodes, so a line is used.
             Err(_) if self.nodes <= 2 => {
                 generate(Family::Line, self.nodes, Parameters::default(), 0)
             }
-            made => made,
+            graph => graph,
         };
-        let topology = made.map_err(|error| format!("graph: {error}"))?;
+        let topology = graph.map_err(|error| format!("graph: {error}"))?;
         let edges = self.nodes * (self.nodes - 1) / 2;
         if self.scenario.algorithm == Algorithm::Monna && topology.edge_count() != edges {
             return Err("graph: monna needs the complete graph; leave graph.family out".into());
@@ -224,14 +224,16 @@ impl Plan {
         let founders = self.founders.iter().filter(|&&node| !silent(node));
         let mut actions: Vec<_> = founders.map(|&node| (Time::ZERO, Action::Start(node))).collect();
         for entry in self.scenario.churn.iter().filter(|entry| !silent(entry.node)) {
-            let (node, at) = (entry.node, Time::from_secs_f64(entry.at_s));
+            let (node, time) = (entry.node, Time::from_secs_f64(entry.at_s));
             let stop = Action::Crash { node, lost_tail: 0 };
             match entry.action {
-                ChurnAction::Crash => actions.push((at, stop)),
-                ChurnAction::Restart | ChurnAction::Join => actions.push((at, Action::Start(node))),
+                ChurnAction::Crash => actions.push((time, stop)),
+                ChurnAction::Restart | ChurnAction::Join => {
+                    actions.push((time, Action::Start(node)))
+                }
                 ChurnAction::Leave => {
-                    actions.push((at, Action::StopMeasuring(node)));
-                    actions.push((at + Time::from_secs_f64(LEAVING_S), stop));
+                    actions.push((time, Action::StopMeasuring(node)));
+                    actions.push((time + Time::from_secs_f64(LEAVING_S), stop));
                 }
             }
         }
@@ -461,7 +463,7 @@ fn lies(scenario: &Scenario, nodes: usize) -> Result<Vec<Option<Lie>>, String> {
         return Err(format!("fault: all {nodes} nodes are faulty; one at least must be honest"));
     }
     let mut place = 0..;
-    Ok(faults.into_iter().map(|fault| Some(Lie::of(fault?, place.next()?))).collect())
+    Ok(faults.into_iter().map(|fault| Some(Lie::for_fault(fault?, place.next()?))).collect())
 }
 
 fn check_faulty(

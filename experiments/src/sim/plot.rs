@@ -26,15 +26,15 @@ const ORANGE_LINE: RGBColor = RGBColor(214, 104, 24);
 const SOAK: &str = "seconds,node,rss_kib,open_files,threads,ledger_bytes,round,certified";
 
 /// Rows of a CSV by seed or node. Empty cells are `NaN`.
-struct Trace {
+struct PlotData {
     columns: Vec<String>,
     lines: BTreeMap<u64, Vec<Vec<f64>>>,
     /// The column that tells the lines apart: seed or node.
     each: &'static str,
 }
 
-impl Trace {
-    fn parse(csv: &str) -> Result<Trace> {
+impl PlotData {
+    fn parse(csv: &str) -> Result<PlotData> {
         let mut lines = csv.lines();
         let header = lines.next().context("the file is empty")?;
         let columns: Vec<String> = header.split(',').map(str::to_owned).collect();
@@ -55,7 +55,7 @@ impl Trace {
                 cells.len(),
                 columns.len()
             );
-            let of = cells[key]
+            let line_key = cells[key]
                 .parse()
                 .map_err(|_| anyhow!("line {number}: {:?} is no {}", cells[key], columns[key]))?;
             let row = cells.iter().map(|cell| match cell.parse::<f64>() {
@@ -63,10 +63,10 @@ impl Trace {
                 Err(_) if cell.is_empty() => Ok(f64::NAN),
                 Err(_) => bail!("line {number}: {cell:?} is no number"),
             });
-            by_key.entry(of).or_default().push(row.collect::<Result<_>>()?);
+            by_key.entry(line_key).or_default().push(row.collect::<Result<_>>()?);
         }
         ensure!(!by_key.is_empty(), "there are no rows");
-        Ok(Trace { columns, lines: by_key, each })
+        Ok(PlotData { columns, lines: by_key, each })
     }
 
     fn column(&self, name: &str) -> usize {
@@ -84,10 +84,10 @@ impl Trace {
 fn mean(lines: &[Vec<(f64, f64)>]) -> Vec<(f64, f64)> {
     let count = lines.len() as f64;
     let len = lines.iter().map(Vec::len).min().unwrap_or(0);
-    let at = |k: usize, part: fn(&(f64, f64)) -> f64| {
+    let mean_at = |k: usize, part: fn(&(f64, f64)) -> f64| {
         lines.iter().map(|line| part(&line[k])).sum::<f64>() / count
     };
-    (0..len).map(|k| (at(k, |point| point.0), at(k, |point| point.1))).collect()
+    (0..len).map(|k| (mean_at(k, |point| point.0), mean_at(k, |point| point.1))).collect()
 }
 
 /// One quantity in one color.
@@ -109,7 +109,7 @@ struct Panel<'a> {
 /// # Errors
 /// If the text is neither a trace nor a soak.
 pub fn figures(csv: &str) -> Result<Vec<(&'static str, String)>> {
-    let trace = Trace::parse(csv)?;
+    let trace = PlotData::parse(csv)?;
     let figure = |title: &str, log: bool, panels: &[Panel<'_>]| {
         let mut svg = String::new();
         let size = (PANEL.0 * panels.len() as u32, PANEL.1 + HEAD);
@@ -174,7 +174,7 @@ pub(crate) type Drawn = Result<(), Box<dyn std::error::Error>>;
 
 fn draw(
     root: &DrawingArea<SVGBackend<'_>, Shift>,
-    trace: &Trace,
+    trace: &PlotData,
     title: &str,
     log: bool,
     panels: &[Panel<'_>],
@@ -182,7 +182,7 @@ fn draw(
     root.fill(&WHITE)?;
     let (head, areas) = root.split_vertically(HEAD);
     head.draw(&Text::new(title.to_owned(), (16, 10), ("sans-serif", 19).into_font()))?;
-    legend(&head, (trace.lines.len(), trace.each), panels[0].series)?;
+    legend(&head, trace, panels[0].series)?;
     let areas = areas.split_evenly((1, panels.len()));
     for (area, &Panel { x, y, series }) in areas.iter().zip(panels) {
         let lines: Vec<Vec<Vec<(f64, f64)>>> = series
@@ -194,20 +194,16 @@ fn draw(
     Ok(())
 }
 
-fn legend(
-    head: &DrawingArea<SVGBackend<'_>, Shift>,
-    (count, each): (usize, &str),
-    series: &[Series],
-) -> Drawn {
+fn legend(head: &DrawingArea<SVGBackend<'_>, Shift>, trace: &PlotData, series: &[Series]) -> Drawn {
     let mut left = 16;
     for Series { name, color, .. } in series {
         head.draw(&PathElement::new(vec![(left, 46), (left + 24, 46)], color.stroke_width(3)))?;
         head.draw(&Text::new(*name, (left + 30, 39), ("sans-serif", 14).into_font()))?;
         left += 44 + 8 * name.len() as i32;
     }
-    let note = match count {
+    let note = match trace.lines.len() {
         1 => return Ok(()),
-        count => format!("{count} {each}: thin; thick: their mean"),
+        count => format!("{count} {}: thin; thick: their mean", trace.each),
     };
     head.draw(&Text::new(note, (left, 39), ("sans-serif", 14).into_font().color(&BLACK.mix(0.6))))?;
     Ok(())
@@ -234,7 +230,7 @@ fn draw_panel(
         let style = ("sans-serif", 14).into_font().color(&BLACK.mix(0.6));
         panel.draw(&Text::new("no finite values", (150, PANEL.1 as i32 / 2), style))?;
     }
-    let (low, high) = span(range, log);
+    let (low, high) = span(range.0, range.1, log);
     let right = points().fold(0.0, |most, (x, _)| f64::max(most, x)).max(1e-9);
     let mut chart = ChartBuilder::on(panel)
         .margin(8)
@@ -284,7 +280,7 @@ fn spans_decades(lines: &[Vec<Vec<(f64, f64)>>]) -> bool {
 }
 
 /// The span of an axis for values from `low` to `high`: whole decades, or from zero if `low` is near zero.
-fn span((low, high): (f64, f64), log: bool) -> (f64, f64) {
+fn span(low: f64, high: f64, log: bool) -> (f64, f64) {
     if low > high {
         return (0.0, 1.0);
     }

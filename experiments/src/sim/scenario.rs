@@ -46,9 +46,9 @@ pub struct Scenario {
     /// vector algorithms.
     pub sample_s: Option<f64>,
     /// The graph of neighbors.
-    pub graph: Graph,
+    pub graph: GraphKeys,
     /// How messages travel.
-    pub link: Link,
+    pub link: LinkKeys,
     /// Times at which some nodes are cut off from the others.
     pub partition: Vec<Partition>,
     /// How fast nodes compute.
@@ -58,13 +58,13 @@ pub struct Scenario {
     /// Nodes that crash, restart, join or leave.
     pub churn: Vec<Churn>,
     /// The data and the model.
-    pub task: Task,
+    pub task: TaskKeys,
     /// Settings of `rumormill`.
-    pub run: Run,
+    pub run: RunKeys,
     /// Settings of the vector algorithms.
-    pub vector: Vector,
+    pub vector: VectorKeys,
     /// Faulty nodes.
-    pub fault: Vec<Fault>,
+    pub fault: Vec<FaultKeys>,
 }
 
 /// The algorithm that the nodes run.
@@ -112,7 +112,7 @@ rumormill::named!(Algorithm, "algorithm");
 /// The neighbors of each node, and how often they exchange.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Graph {
+pub struct GraphKeys {
     /// A family of graphs: ring, complete, grid, …. Default: ring; complete for `monna`.
     #[serde(deserialize_with = "some_text")]
     pub family: Option<Family>,
@@ -139,7 +139,7 @@ pub struct Graph {
 /// `loss`, `duplication` and `reorder` are for `rumormill`. The other methods need links that deliver, as TCP does.
 #[derive(Clone, Debug, SmartDefault, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Link {
+pub struct LinkKeys {
     /// One-way delay in milliseconds. Default: uniform from 1 to 2.
     #[default(Latency::Uniform { min: 1.0, max: 2.0 })]
     pub latency_ms: Latency,
@@ -156,7 +156,7 @@ pub struct Link {
     pub upload_mbit: Option<f64>,
 }
 
-impl Link {
+impl LinkKeys {
     /// The properties of the simulated links.
     pub fn model(&self) -> LinkModel {
         let millis = |span: f64| Time::from_secs_f64(span / 1000.0);
@@ -165,7 +165,7 @@ impl Link {
             Latency::Uniform { min, max } => (millis(min), millis(max - min), 0.0),
             Latency::Lognormal { median, sigma } => (millis(median), Time::ZERO, sigma),
         };
-        let Link { loss, duplication, reorder, packet_loss, .. } = *self;
+        let LinkKeys { loss, duplication, reorder, packet_loss, .. } = *self;
         let upload = self.upload_mbit.map_or(f64::INFINITY, |mbit| mbit * 1e6 / 8.0);
         LinkModel { latency, jitter, sigma, loss, duplication, reorder, packet_loss, upload }
     }
@@ -263,7 +263,7 @@ pub enum ChurnAction {
 /// The data and the model.
 #[derive(Clone, Debug, SmartDefault, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Task {
+pub struct TaskKeys {
     /// `digits` (built in), a folder of MNIST-style idx files, a .csv file or a .libsvm file. A relative path starts at
     /// the scenario's folder.
     #[default("digits".into())]
@@ -291,7 +291,7 @@ pub struct Task {
 /// Settings of the record-set algorithm.
 #[derive(Clone, Debug, SmartDefault, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Run {
+pub struct RunKeys {
     /// Number of gradients that a node computes, rounded up to whole heights. With local steps, a round has several.
     #[default(200)]
     pub rounds: u64,
@@ -343,7 +343,7 @@ pub struct Run {
     pub block: Option<i64>,
 }
 
-impl Run {
+impl RunKeys {
     /// The manifest for members that take local steps, if they do.
     pub(crate) fn paced(
         &self,
@@ -370,7 +370,7 @@ impl Run {
 /// Settings of all algorithms except `rumormill`.
 #[derive(Clone, Debug, SmartDefault, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Vector {
+pub struct VectorKeys {
     /// Milliseconds per unit of time of `dadao`, `acid` and `gossip`. In one unit a node asks for one gradient (a
     /// Poisson clock of rate 1). A unit takes longer if gradients or exchanges do.
     #[default(1000.0)]
@@ -402,7 +402,7 @@ pub struct Vector {
 /// Faulty nodes and their fault.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Fault {
+pub struct FaultKeys {
     /// The numbers of the faulty nodes.
     #[serde(default)]
     pub nodes: Vec<usize>,
@@ -428,7 +428,7 @@ pub enum Gradients {
 
 impl Gradients {
     /// How a given node measures slopes.
-    pub fn of(self, node: usize) -> Gradient {
+    pub fn for_node(self, node: usize) -> Gradient {
         match self {
             Gradients::Probe => Gradient::Probe,
             Gradients::Mixed if node % 2 == 1 => Gradient::Probe,
@@ -492,7 +492,7 @@ impl Scenario {
         if let Some(probe_ms) = scenario.compute.probe_ms {
             scenario.compute.pass_ms = probe_ms / 2.0;
         }
-        let Run { probes_per_round, block, .. } = scenario.run;
+        let RunKeys { probes_per_round, block, .. } = scenario.run;
         for (key, value) in [
             ("run.probes_per_round", probes_per_round),
             ("run.block", block),

@@ -31,7 +31,7 @@ fn prepared(folder: &Path, text: &str) -> Result<(Plan, Vec<u64>), Usage> {
 }
 
 /// Runs a scenario on the small data set. `text` begins with top-level keys.
-fn ran(text: &str, task: &str) -> (Plan, Vec<Outcome>) {
+fn ran(text: &str, task: &str) -> (Plan, Vec<SeedRun>) {
     let folder = folder();
     let text = format!("{text}\n[task]\ndata = \"data.csv\"\nbatch = 8\n{task}\n");
     let (plan, seeds) = prepared(folder.path(), &text).unwrap_or_else(|error| panic!("{error}"));
@@ -82,7 +82,7 @@ fn the_same_seed_gives_the_same_bytes() {
 #[test]
 fn every_algorithm_learns() {
     let task = "model = \"softmax\"\nshards = \"iid\"";
-    let learns = |outcome: &Outcome, name: &str| {
+    let learns = |outcome: &SeedRun, name: &str| {
         assert!(outcome.verdict.is_good(), "{name}: {:?}", outcome.verdict);
         let (first, last) = (outcome.samples[0], outcome.last());
         assert!(last.loss < 0.9 * first.loss, "{name}: {first:?} {last:?}");
@@ -171,11 +171,14 @@ fn a_liar_is_suspected_before_it_is_excluded_and_nobody_else_is() {
                 [[fault]]\ncount = 2\nkind = \"sign-flip\"\n";
     let (plan, outcomes) = ran(text, "model = \"softmax\"");
     assert_eq!(outcomes[0].verdict, Verdict::Agreed);
-    for of in &outcomes[0].assessments {
-        if plan.lies[of.node].is_some() {
-            assert!(of.suspected_from.is_some() && of.suspected_from < of.excluded_from, "{of:?}");
+    for node in &outcomes[0].assessments {
+        if plan.lies[node.node].is_some() {
+            assert!(
+                node.suspected_from.is_some() && node.suspected_from < node.excluded_from,
+                "{node:?}"
+            );
         } else {
-            assert_eq!(of.excluded_from, None, "{of:?}");
+            assert_eq!(node.excluded_from, None, "{node:?}");
         }
     }
 }
@@ -342,12 +345,12 @@ fn spoiled_scenarios_are_read_or_refused() {
         let mut rng = KeyedRng::from_seed("rumormill test spoiled bytes", seed, 1);
         let mut bytes = whole.clone();
         for _ in 0..1 + rng.index(4) {
-            let at = rng.index(bytes.len().max(1) as u32) as usize;
+            let index = rng.index(bytes.len().max(1) as u32) as usize;
             match rng.index(4) {
-                0 if at < bytes.len() => bytes[at] ^= 1 << rng.index(8),
-                1 if at < bytes.len() => drop(bytes.remove(at)),
-                2 => bytes.insert(at.min(bytes.len()), b"0-9e.]=\""[rng.index(8) as usize]),
-                _ => bytes.truncate(at.max(bytes.len() / 2)),
+                0 if index < bytes.len() => bytes[index] ^= 1 << rng.index(8),
+                1 if index < bytes.len() => drop(bytes.remove(index)),
+                2 => bytes.insert(index.min(bytes.len()), b"0-9e.]=\""[rng.index(8) as usize]),
+                _ => bytes.truncate(index.max(bytes.len() / 2)),
             }
         }
         fs::write(&path, &bytes).unwrap();

@@ -78,19 +78,19 @@ pub fn csv(traces: &[(u64, Vec<Sample>)]) -> String {
 
 /// Results of the honest nodes that are up, gathered one by one.
 #[derive(Clone, Debug, Default)]
-pub struct Gathering {
+pub struct Sampler {
     /// Parameters of each.
     params: Vec<Vec<f64>>,
     /// Loss and accuracy of each.
     quality: Vec<(f64, f64)>,
 }
 
-impl Gathering {
+impl Sampler {
     /// Adds a node. `evaluate` computes loss and accuracy; it is skipped if an earlier node had exactly the same
     /// parameters.
     pub fn add(&mut self, params: Vec<f64>, evaluate: impl FnOnce(&[f32]) -> (f64, f64)) {
         let same = self.params.iter().position(|other| *other == params);
-        let quality = same.map(|at| self.quality[at]).unwrap_or_else(|| {
+        let quality = same.map(|index| self.quality[index]).unwrap_or_else(|| {
             let view: Vec<f32> = params.iter().map(|&value| value as f32).collect();
             evaluate(&view)
         });
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn equal_nodes_are_evaluated_once_and_distances_are_from_the_mean() {
-        let mut gathering = Gathering::default();
+        let mut gathering = Sampler::default();
         let mut evaluated = 0;
         for params in [vec![0.0, 0.0], vec![0.0, 0.0], vec![3.0, 0.0]] {
             gathering.add(params, |params| {

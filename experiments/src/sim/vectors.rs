@@ -1,4 +1,4 @@
-//! Runs a scenario of a vector algorithm or of another tool's method: [`Member`]s on simulated links, with the task's
+//! Runs a scenario of a vector algorithm or of another tool's method: [`Rival`]s on simulated links, with the task's
 //! gradients.
 //!
 //! Model time of the clocks counts in units of `vector.unit_ms`. In one unit a node asks for one gradient. A unit takes
@@ -19,14 +19,14 @@ use rumormill::sample::KeyedRng;
 use rumormill::time::Time;
 use rumormill_rivals::dadao::{self, Chi, Rates};
 use rumormill_rivals::model::VectorModel;
-use rumormill_rivals::peer::{self, Peer, Precision, Schedule, Settings};
+use rumormill_rivals::peer::{self, Peer, Precision, Settings, StepSchedule};
 use rumormill_rivals::{acid, monna};
 use rumormill_topology::{Topology, spectrum};
 
 use super::plan::Plan;
 use super::scenario::Algorithm;
-use super::trace::{Gathering, Sample};
-use super::{Outcome, Usage, Verdict};
+use super::trace::{Sample, Sampler};
+use super::{SeedRun, Usage, Verdict};
 use crate::driver::Driver;
 use crate::method::data_parallel::DataParallel;
 use crate::method::decomfl::DeComFl;
@@ -36,7 +36,7 @@ use crate::method::fedbuff::FedBuff;
 use crate::method::fedfix::FedFix;
 use crate::method::lt_admm::LtAdmm;
 use crate::method::seedflood::SeedFlood;
-use crate::method::{Member, Seat};
+use crate::method::{Rival, Seat};
 
 /// Units of time of a run whose scenario sets no time.
 const UNITS: f64 = 100.0;
@@ -51,7 +51,7 @@ const DIVERGED: f64 = 1e3;
 const ENDLESS: f64 = 1e9;
 
 /// Computes the gradients at every node, and the lies of faulty nodes.
-struct Gradients<'a> {
+struct Oracle<'a> {
     plan: &'a Plan,
     end_s: f64,
     /// The rows of every node.
@@ -65,11 +65,11 @@ struct Gradients<'a> {
     flipped: Option<VectorModel<'a>>,
 }
 
-impl<'a> Gradients<'a> {
-    fn new(plan: &'a Plan, seed: u64) -> Gradients<'a> {
+impl<'a> Oracle<'a> {
+    fn new(plan: &'a Plan, seed: u64) -> Oracle<'a> {
         let all: Arc<Vec<u32>> = Arc::new((0..plan.dataset.train.rows() as u32).collect());
         let rows = plan.rows(seed).into_iter();
-        Gradients {
+        Oracle {
             plan,
             end_s: end_s(plan),
             rows: rows.map(|rows| rows.unwrap_or_else(|| Arc::clone(&all))).collect(),
@@ -105,7 +105,7 @@ impl<'a> Gradients<'a> {
     }
 
     /// The gradient that a node uses: the true one, or a faulty node's lie.
-    fn told(&mut self, node: usize, x: &[f64], now: Time) -> Vec<f64> {
+    fn reported(&mut self, node: usize, x: &[f64], now: Time) -> Vec<f64> {
         let mut gradient = self.measure(node, x);
         let part = now.as_secs_f64() / self.end_s;
         if let Some(lie) = self.plan.lies[node] {
@@ -146,11 +146,11 @@ fn end_s(plan: &Plan) -> f64 {
 }
 
 /// All nodes of a seed's run, at the base model.
-fn members(plan: &Plan, seed: u64, topology: &Topology) -> Result<Vec<Box<dyn Member>>, String> {
+fn members(plan: &Plan, seed: u64, topology: &Topology) -> Result<Vec<Box<dyn Rival>>, String> {
     let x: Vec<f64> = plan.objective.base(seed).into_iter().map(f64::from).collect();
     let ids: Vec<NodeId> = (0..plan.nodes as u64).map(|node| Keys::simulated(node).id()).collect();
     let step = plan.scenario.vector.step;
-    let rival = |me: usize| -> Option<Box<dyn Member>> {
+    let rival = |me: usize| -> Option<Box<dyn Rival>> {
         let ends = topology.edges().iter();
         let neighbors = ends.filter_map(|edge| match me {
             _ if edge.a == me => Some(edge.b),
@@ -188,7 +188,7 @@ fn peers(
     topology: &Topology,
     ids: &[NodeId],
     x: &[f64],
-) -> Result<Vec<Box<dyn Member>>, String> {
+) -> Result<Vec<Box<dyn Rival>>, String> {
     let vector = &plan.scenario.vector;
     let parts = plan.probabilities(topology)?;
     let chi = chi(topology, &parts);
@@ -199,7 +199,7 @@ fn peers(
         (None, Algorithm::Dadao) => least.clone()? / vector.margin,
         (None, _) => plan.nodes as f64 / 2.0,
     };
-    let schedule = Schedule::Linear { step: vector.step };
+    let schedule = StepSchedule::Linear { step: vector.step };
     let algorithm = match plan.scenario.algorithm {
         Algorithm::Dadao => {
             let (mu, smoothness) = curvature(plan, seed)?;
@@ -224,7 +224,7 @@ fn peers(
             peer::Algorithm::Acid { constants, schedule, momentum: vector.momentum }
         }
     };
-    let member = |me: usize| -> Result<Box<dyn Member>, String> {
+    let member = |me: usize| -> Result<Box<dyn Rival>, String> {
         let mut edges = BTreeMap::new();
         for (edge, part) in topology.edges().iter().zip(&parts) {
             if edge.a == me || edge.b == me {
@@ -245,7 +245,7 @@ fn peers(
             clock_seed: blake3::derive_key("rumormill v1 simulated clock", &clock),
             start: x.to_vec(),
         });
-        peer.map(|peer| Box::new(peer) as Box<dyn Member>).map_err(|error| error.to_string())
+        peer.map(|peer| Box::new(peer) as Box<dyn Rival>).map_err(|error| error.to_string())
     };
     (0..plan.nodes).map(member).collect()
 }
@@ -259,20 +259,20 @@ fn chi(topology: &Topology, parts: &[f64]) -> Result<Chi, String> {
 
 /// μ and L over all nodes, including the penalty.
 fn curvature(plan: &Plan, seed: u64) -> Result<(f64, f64), String> {
-    let gradients = Gradients::new(plan, seed);
+    let gradients = Oracle::new(plan, seed);
     let Some(range) = gradients.model.curvature(&gradients.rows) else {
         let model = &plan.scenario.task.model;
         return Err(format!("task.model: {model} is not convex; dadao needs softmax or logistic"));
     };
     let mu = plan.scenario.vector.mu;
-    if range.0 + mu <= 0.0 {
+    if range.mu + mu <= 0.0 {
         return Err(format!(
             "vector.mu: dadao needs a strongly convex loss, and {} has no penalty on every \
              parameter; set mu above 0 (1e-3, say)",
             plan.scenario.task.model
         ));
     }
-    Ok((range.0 + mu, range.1 + mu))
+    Ok((range.mu + mu, range.smoothness + mu))
 }
 
 /// The network of a seed, with all planned actions.
@@ -287,7 +287,7 @@ fn network(plan: &Plan, seed: u64) -> Result<Driver, Usage> {
         });
     let edges = topology.edges().iter().map(|edge| (edge.a, edge.b)).collect();
     let mut driver = Driver::new(nodes.collect(), edges, plan.scenario.link.model(), seed);
-    plan.actions().into_iter().for_each(|(at, action)| driver.at(at, action));
+    plan.actions().into_iter().for_each(|(time, action)| driver.plan(time, action));
     Ok(driver)
 }
 
@@ -303,16 +303,16 @@ pub fn check(plan: &Plan, seed: u64) -> Result<(), Usage> {
 ///
 /// # Errors
 /// As [`check`].
-pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<Outcome> {
+pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<SeedRun> {
     let mut driver = network(plan, seed)?;
-    let mut gradients = Gradients::new(plan, seed);
+    let mut gradients = Oracle::new(plan, seed);
     let end_s = end_s(plan);
     let span_s = plan.scenario.sample_s.unwrap_or(end_s / SAMPLES);
     let mut samples: Vec<Sample> = Vec::new();
     let verdict = loop {
         let time_s = (samples.len() as f64 * span_s).min(end_s);
         let now = Time::from_secs_f64(time_s);
-        driver.run(now, &mut |node, x, now| gradients.told(node, x, now));
+        driver.run(now, &mut |node, x, now| gradients.reported(node, x, now));
         let sample = sample(&driver, time_s, &mut gradients);
         watch(&sample);
         samples.push(sample);
@@ -324,11 +324,11 @@ pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<Out
             break Verdict::Done;
         }
     };
-    Ok(Outcome { seed, verdict, samples, models: None, assessments: Vec::new() })
+    Ok(SeedRun { seed, verdict, samples, models: None, assessments: Vec::new() })
 }
 
-fn sample(driver: &Driver, time_s: f64, gradients: &mut Gradients<'_>) -> Sample {
-    let mut gathering = Gathering::default();
+fn sample(driver: &Driver, time_s: f64, gradients: &mut Oracle<'_>) -> Sample {
+    let mut gathering = Sampler::default();
     let up = gradients.honest.iter().filter_map(|&node| driver.member(node));
     for member in up.clone() {
         gathering.add(member.x().to_vec(), |params| {
@@ -336,7 +336,7 @@ fn sample(driver: &Driver, time_s: f64, gradients: &mut Gradients<'_>) -> Sample
             (evaluation.loss, evaluation.accuracy)
         });
     }
-    let rounds = up.filter_map(Member::round).min();
+    let rounds = up.filter_map(Rival::round).min();
     let (work, bytes) = (driver.gradients, driver.links.bytes);
     let mut sample = Sample { time_s, work, bytes, rounds, ..Sample::default() };
     gathering.finish(&mut sample);

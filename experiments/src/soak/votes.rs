@@ -47,11 +47,11 @@ const RUN_KEY: u64 = 1_000;
 const TICKET_KEY: u64 = 1_001;
 
 fn members(count: usize) -> Founders {
-    Founders::Members((0..count as u64).map(|at| Keys::simulated(at).id()).collect())
+    Founders::Members((0..count as u64).map(|node| Keys::simulated(node).id()).collect())
 }
 
 fn shuffled(n: usize, rng: &mut KeyedRng) -> Vec<usize> {
-    rng.permutation(n as u32).into_iter().map(|at| at as usize).collect()
+    rng.permutation(n as u32).into_iter().map(|node| node as usize).collect()
 }
 
 fn ms(rng: &mut KeyedRng, most: u32) -> Time {
@@ -72,7 +72,7 @@ pub(super) fn evenings(seed: u64) -> Result<(), String> {
     let evenings = 1 + rng.index(3);
     for evening in 1..=evenings {
         for node in shuffled(n, &mut rng) {
-            network.at(now, Action::Crash { node, lost_tail: 0 });
+            network.plan(now, Action::Crash { node, lost_tail: 0 });
             now = now + ms(&mut rng, 1_500);
         }
         now = now + Time::from_millis(10_000);
@@ -81,7 +81,7 @@ pub(super) fn evenings(seed: u64) -> Result<(), String> {
             _ => n,
         };
         for node in shuffled(n, &mut rng).into_iter().take(needed) {
-            network.at(now, Action::Start(node));
+            network.plan(now, Action::Start(node));
             now = now + ms(&mut rng, 3_000);
         }
         now = now + ms(&mut rng, 3_000);
@@ -102,16 +102,16 @@ pub(super) fn friends(seed: u64) -> Result<(), String> {
     let run = network.manifest.run_id();
     let guest = Guest::new(&run, &Keys::simulated(RUN_KEY), Keys::simulated(TICKET_KEY), 8);
     network.nodes.iter_mut().for_each(|node| node.config.guest = Some(guest.clone()));
-    network.at(Time::ZERO, Action::Start(0));
+    network.plan(Time::ZERO, Action::Start(0));
     let gone_for_good = if n <= 3 { n - 1 } else { 1 };
     let order: Vec<usize> = shuffled(n, &mut rng).into_iter().filter(|node| *node > 0).collect();
-    for (at, &node) in order.iter().enumerate() {
+    for (index, &node) in order.iter().enumerate() {
         let mut now = ms(&mut rng, 4_000);
-        network.at(now, Action::Start(node));
+        network.plan(now, Action::Start(node));
         now = now + Time::from_millis(500) + ms(&mut rng, 12_000);
-        network.at(now, Action::Crash { node, lost_tail: 0 });
-        if at >= gone_for_good {
-            network.at(now + ms(&mut rng, 60_000), Action::Start(node));
+        network.plan(now, Action::Crash { node, lost_tail: 0 });
+        if index >= gone_for_good {
+            network.plan(now + ms(&mut rng, 60_000), Action::Start(node));
         }
     }
     network.run(LIMIT);
@@ -132,14 +132,14 @@ pub(super) fn restored(seed: u64) -> Result<(), String> {
         let (first, second) = if friend_first { (1, 0) } else { (0, 1) };
         let lost_tail = 1 + rng.index(60) as usize;
         let lost = |node: usize| if node == 0 { lost_tail } else { 0 };
-        network.at(now, Action::Crash { node: first, lost_tail: lost(first) });
+        network.plan(now, Action::Crash { node: first, lost_tail: lost(first) });
         now = now + ms(&mut rng, 4_000);
-        network.at(now, Action::Crash { node: second, lost_tail: lost(second) });
+        network.plan(now, Action::Crash { node: second, lost_tail: lost(second) });
         now = now + ms(&mut rng, 4_000);
-        network.at(now, Action::Start(0));
+        network.plan(now, Action::Start(0));
         // The maker has waited for much longer than a node waits for neighbors.
         now = now + ms(&mut rng, 60_000);
-        network.at(now, Action::Start(1));
+        network.plan(now, Action::Start(1));
         now = now + ms(&mut rng, 6_000);
     }
     network.run(LIMIT);
@@ -157,14 +157,14 @@ pub(super) fn copies(seed: u64) -> Result<(), String> {
     network.start_all();
     let node = rng.index(n as u32) as usize;
     let mut now = Time::from_millis(300) + ms(&mut rng, 3_000);
-    network.at(now, Action::Copy(node));
+    network.plan(now, Action::Copy(node));
     for _ in 0..2 + rng.index(5) {
         now = now + ms(&mut rng, 3_000);
-        network.at(now, Action::Crash { node, lost_tail: 0 });
+        network.plan(now, Action::Crash { node, lost_tail: 0 });
         now = now + Time::from_millis(1) + ms(&mut rng, 2_000);
-        network.at(now, Action::UseCopy(node));
+        network.plan(now, Action::UseCopy(node));
         now = now + Time::from_millis(1);
-        network.at(now, Action::Start(node));
+        network.plan(now, Action::Start(node));
     }
     network.run(LIMIT);
     verdict(&network, 0, seed)

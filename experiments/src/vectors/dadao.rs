@@ -6,14 +6,15 @@ use anyhow::{Context, Result, bail};
 use rumormill::time::Time;
 use rumormill_rivals::acid;
 use rumormill_rivals::dadao::{self, Chi, Constants, Flow, Rates};
+use rumormill_rivals::model::Curvature;
 use rumormill_rivals::monna::distance;
 use rumormill_topology::family::Family;
 use serde::Deserialize;
 
-use super::{Check, SPECTRAL, STATE, Tally};
+use super::{Cases, Check, SPECTRAL, STATE};
 use crate::graph::Graph;
 use crate::network::{Agent, Gossiper};
-use crate::problem::{LeastSquares, Logistic, Objective};
+use crate::problem::{LeastSquares, Logistic, Problem};
 
 #[derive(Deserialize)]
 pub(super) struct DadaoFile {
@@ -53,11 +54,11 @@ struct ProblemEntry {
 
 #[derive(Deserialize)]
 struct DadaoLong {
-    checkpoints: Vec<Checkpoint>,
+    checkpoints: Vec<Waypoint>,
 }
 
 #[derive(Deserialize)]
-struct Checkpoint {
+struct Waypoint {
     events_done: usize,
     mean_dist2_to_x_star: f64,
     x: Vec<Vec<f64>>,
@@ -94,7 +95,7 @@ struct Numbers {
     rate: f64,
 }
 
-pub(super) fn dadao_file(file: &DadaoFile, tally: &mut Tally) -> Result<()> {
+pub(super) fn dadao_file(file: &DadaoFile, tally: &mut Cases) -> Result<()> {
     let linear = &file.linear_cycle4;
     linear.problem.check().context("linear_cycle4")?;
     let squares = LeastSquares::new(&linear.problem.A, &linear.problem.b);
@@ -158,7 +159,7 @@ fn numbers(
     theirs: &BTreeMap<String, f64>,
     ours: &[(&str, f64)],
     each_a_case: bool,
-    tally: &mut Tally,
+    tally: &mut Cases,
 ) -> Result<()> {
     for (name, theirs) in theirs {
         let Some((_, ours)) = ours.iter().find(|(known, _)| known == name) else {
@@ -192,9 +193,9 @@ fn run_constants(run: &DadaoRun) -> Result<(Constants, Vec<(&'static str, f64)>)
 
 fn dadao_run(
     run: &DadaoRun,
-    problem: &impl Objective,
-    (mu, smoothness): (f64, f64),
-    tally: &mut Tally,
+    problem: &impl Problem,
+    Curvature { mu, smoothness }: Curvature,
+    tally: &mut Cases,
 ) -> Result<()> {
     let (constants, graph_numbers) = run_constants(run)?;
     numbers(&run.constants, &named(&constants), true, tally)?;
@@ -265,28 +266,30 @@ fn start<T>(
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum EventKind {
     Gradient(usize),
     Edge(usize, usize),
 }
 
-fn parse(event: &(f64, String, usize, i64), nodes: usize) -> Result<(Time, Kind)> {
+fn parse(event: &(f64, String, usize, i64), nodes: usize) -> Result<(Time, EventKind)> {
     let (time, kind, i, j) = event;
     let time = Time::from_secs_f64(*time);
     let other = usize::try_from(*j).ok().filter(|&j| j < nodes && j != *i);
     match (kind.as_str(), other) {
         _ if *i >= nodes => bail!("event of node {i}, but there are {nodes}"),
-        ("grad", _) => Ok((time, Kind::Gradient(*i))),
-        ("edge", Some(j)) => Ok((time, Kind::Edge(*i, j))),
+        ("grad", _) => Ok((time, EventKind::Gradient(*i))),
+        ("edge", Some(j)) => Ok((time, EventKind::Edge(*i, j))),
         (kind, _) => bail!("unknown event {kind:?} of {i} and {j}"),
     }
 }
 
-fn happen(nodes: &mut [impl Agent], problem: &impl Objective, time: Time, kind: Kind) {
+fn happen(nodes: &mut [impl Agent], problem: &impl Problem, time: Time, kind: EventKind) {
     let scratch = &mut vec![0.0; problem.dim()];
     match kind {
-        Kind::Gradient(i) => nodes[i].step(time, scratch, |x, out| problem.gradient(i, x, out)),
-        Kind::Edge(i, j) => {
+        EventKind::Gradient(i) => {
+            nodes[i].step(time, scratch, |x, out| problem.gradient(i, x, out))
+        }
+        EventKind::Edge(i, j) => {
             let [a, b] = nodes.get_disjoint_mut([i, j]).expect("an edge joins two nodes");
             a.exchange(b, time, scratch);
         }
@@ -298,8 +301,8 @@ fn happen(nodes: &mut [impl Agent], problem: &impl Objective, time: Time, kind: 
 fn dadao_long(
     long: &DadaoLong,
     run: &DadaoRun,
-    problem: &impl Objective,
-    tally: &mut Tally,
+    problem: &impl Problem,
+    tally: &mut Cases,
 ) -> Result<()> {
     let (constants, _) = run_constants(run)?;
     let mut nodes = start(&run.x0, &run.problem, |x| dadao::Node::new(&constants, x))?;
@@ -313,9 +316,9 @@ fn dadao_long(
         while done < checkpoint.events_done {
             let turn = (done / 2) % n;
             let kind = if done.is_multiple_of(2) {
-                Kind::Gradient(turn)
+                EventKind::Gradient(turn)
             } else {
-                Kind::Edge(turn, (turn + 1) % n)
+                EventKind::Edge(turn, (turn + 1) % n)
             };
             done += 1;
             let time = Time::from_millis(125 * done as u64);
@@ -334,8 +337,8 @@ fn dadao_long(
 fn acid_run(
     run: &AcidRun,
     linear: &DadaoRun,
-    problem: &impl Objective,
-    tally: &mut Tally,
+    problem: &impl Problem,
+    tally: &mut Cases,
 ) -> Result<()> {
     let chi = Graph::neighborly(Family::Ring, linear.problem.n, 1.0).chi();
     let constants = acid::Constants::new(chi)?;
@@ -367,7 +370,7 @@ fn acid_run(
 
 fn acid_constants(
     entries: &BTreeMap<String, BTreeMap<String, f64>>,
-    tally: &mut Tally,
+    tally: &mut Cases,
 ) -> Result<()> {
     for (name, theirs) in entries {
         let parts: Vec<&str> = name.split('_').collect();
@@ -396,7 +399,7 @@ fn acid_constants(
     Ok(())
 }
 
-fn graph_entry(entry: &GraphEntry, tally: &mut Tally) -> Result<()> {
+fn graph_entry(entry: &GraphEntry, tally: &mut Cases) -> Result<()> {
     let edges = &entry.edges;
     let inside = edges.iter().all(|&(i, j)| i < entry.n && j < entry.n && i != j);
     if !inside || edges.is_empty() || entry.n > 512 {

@@ -5,7 +5,7 @@ use rumormill::lb8;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::Tally;
+use super::Cases;
 
 #[derive(Deserialize)]
 #[allow(non_snake_case, reason = "the file's names")]
@@ -34,7 +34,7 @@ struct Lb8Case {
     out_f32_bits: Option<String>,
 }
 
-pub(super) fn lb8_file(file: &Lb8File, tally: &mut Tally) -> Result<()> {
+pub(super) fn lb8_file(file: &Lb8File, tally: &mut Cases) -> Result<()> {
     let f32_bits = |value: f32| format!("{:08x}", value.to_bits());
     // The eight codes of one octave, from 1 on.
     let roots: Vec<f32> = (96..104).map(lb8::level).collect();

@@ -7,7 +7,7 @@ use rumormill_rivals::monna::{average, distance, nearest};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{AVERAGE, AVERAGE_F32, Tally};
+use super::{AVERAGE, AVERAGE_F32, Cases};
 use crate::attack::{self, Attack};
 
 #[derive(Deserialize)]
@@ -46,7 +46,7 @@ struct NnaAttacks {
     outputs: BTreeMap<String, Vec<f64>>,
 }
 
-pub(super) fn nna_file(file: &NnaFile, tally: &mut Tally) -> Result<()> {
+pub(super) fn nna_file(file: &NnaFile, tally: &mut Cases) -> Result<()> {
     for case in &file.cases {
         let list: Vec<&[f64]> = case.vectors.iter().map(Vec::as_slice).collect();
         let equal = list.iter().all(|vector| vector.len() == list[0].len());
@@ -99,7 +99,7 @@ pub(super) fn nna_file(file: &NnaFile, tally: &mut Tally) -> Result<()> {
     Ok(())
 }
 
-fn nna_attacks(attacks: &NnaAttacks, honest: &[&[f64]], tally: &mut Tally) -> Result<()> {
+fn nna_attacks(attacks: &NnaAttacks, honest: &[&[f64]], tally: &mut Cases) -> Result<()> {
     const FAULTY: usize = 2;
     let mean = attack::mean(honest);
     let little = Attack::Alie.search(honest, FAULTY, 16);

@@ -7,9 +7,9 @@ use rumormill::fault::{Fault, FaultKind};
 
 use crate::cli::directory::existing_directory;
 use crate::config::run_file::RunFile;
-use crate::console::usage;
+use crate::console::{report, usage};
 use crate::daemon::api::{Answer, MemberLine, Request};
-use crate::daemon::control::ask;
+use crate::daemon::control;
 use crate::daemon::course::Point;
 use crate::daemon::view::Measure;
 use crate::storage::file::newest;
@@ -69,17 +69,18 @@ pub(super) struct LeaveArgs {
     pub data_dir: Option<std::path::PathBuf>,
 }
 
+/// Sends a request to the node of a data directory. A refusal is an error.
+fn ask(directory: &Path, request: &Request) -> Result<Answer> {
+    control::ask(directory, request)?.accepted()
+}
+
 /// Runs `rumormill leave`.
 pub(super) fn leave(args: &LeaveArgs) -> Result<u8> {
     let directory = existing_directory(args.data_dir.as_deref())?;
-    let answer = ask(&directory, &Request::Leave { to: args.to.clone() })
-        .context("only a running node can give up its vote")?;
-    match answer {
-        Answer::Refused { reason } => anyhow::bail!("{reason}"),
-        _ => {
-            eprintln!("the node gives up its vote, and stops as soon as another member knows this")
-        }
-    }
+    control::ask(&directory, &Request::Leave { to: args.to.clone() })
+        .context("only a running node can give up its vote")?
+        .accepted()?;
+    eprintln!("the node gives up its vote, and stops as soon as another member knows this");
     Ok(0)
 }
 
@@ -96,17 +97,11 @@ pub(super) struct PeersArgs {
 
 /// Runs `rumormill peers`.
 pub(super) fn peers(args: &PeersArgs) -> Result<u8> {
-    let members = match ask(&existing_directory(args.data_dir.as_deref())?, &Request::Peers)? {
-        Answer::Peers { members } => members,
-        Answer::Refused { reason } => anyhow::bail!("{reason}"),
-        _ => anyhow::bail!("the node sent no list of members; it may have another version"),
+    let directory = existing_directory(args.data_dir.as_deref())?;
+    let Answer::Peers { members } = ask(&directory, &Request::Peers)? else {
+        anyhow::bail!("the node sent no list of members; it may have another version");
     };
-    let text = match args.json {
-        true => serde_json::to_string(&serde_json::json!({ "members": members }))? + "\n",
-        false => members_to_text(&members),
-    };
-    crate::console::print(&text)?;
-    Ok(0)
+    report(args.json, &serde_json::json!({ "members": members }), &members_to_text(&members))
 }
 
 fn members_to_text(members: &[MemberLine]) -> String {
@@ -137,18 +132,12 @@ fn members_to_text(members: &[MemberLine]) -> String {
 pub(super) fn fault(args: &FaultArgs) -> Result<u8> {
     let (request, directory) = match &args.command {
         FaultCommand::Set { kind, factor, data_dir } => {
-            let fault = match Fault::new(*kind, *factor) {
-                Ok(fault) => fault,
-                Err(error) => return Err(usage(error.to_string())),
-            };
+            let fault = Fault::new(*kind, *factor).map_err(|error| usage(error.to_string()))?;
             (Request::FaultSet { fault }, data_dir)
         }
         FaultCommand::Clear { data_dir } => (Request::FaultClear, data_dir),
     };
-    match ask(&existing_directory(directory.as_deref())?, &request)? {
-        Answer::Refused { reason } => anyhow::bail!("{reason}"),
-        _ => Ok(0),
-    }
+    ask(&existing_directory(directory.as_deref())?, &request).map(|_| 0)
 }
 
 /// Runs `rumormill status`.
@@ -157,20 +146,12 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8> {
     if args.check {
         return check(&directory);
     }
-    let status = match ask(&directory, &Request::Status) {
-        Ok(Answer::Status(status)) => status,
+    match control::ask(&directory, &Request::Status) {
+        Ok(Answer::Status(status)) => report(args.json, &status, &status.to_text()),
         Ok(Answer::Refused { reason }) => anyhow::bail!("{reason}"),
         Ok(_) => anyhow::bail!("the node sent no status; it may have another version"),
-        Err(error) => {
-            return last_status(&directory, args.json).with_context(|| format!("{error:#}"));
-        }
-    };
-    if args.json {
-        crate::console::print(&(serde_json::to_string(&status)? + "\n"))?;
-    } else {
-        crate::console::print(&status.to_text())?;
+        Err(error) => last_status(&directory, args.json).with_context(|| format!("{error:#}")),
     }
-    Ok(0)
 }
 
 /// Runs `rumormill status --check`.
@@ -209,22 +190,17 @@ fn last_status(directory: &Path, json: bool) -> Result<u8> {
     let rounds = if last.finished { last.step } else { file.run.rounds_total() };
     let of_rounds =
         if file.run.time_limit_ms > 0 { String::new() } else { format!(" of {rounds}") };
-    let text = match json {
-        true => {
-            let object = serde_json::json!({
-                "running": false, "round": last.step, "rounds": rounds,
-                "accuracy": last.accuracy, "loss": last.loss,
-            });
-            format!("{object}\n")
-        }
-        false => format!(
-            "{}: round {}{of_rounds}, {}\nno node runs with {}\n",
-            if last.step >= rounds { "finished" } else { "stopped" },
-            last.step,
-            Measure::of(&file.run.model).quality(last.accuracy, last.loss),
-            directory.display()
-        ),
-    };
-    crate::console::print(&text)?;
-    Ok(0)
+
+    let object = serde_json::json!({
+        "running": false, "round": last.step, "rounds": rounds,
+        "accuracy": last.accuracy, "loss": last.loss,
+    });
+    let text = format!(
+        "{}: round {}{of_rounds}, {}\nno node runs with {}\n",
+        if last.step >= rounds { "finished" } else { "stopped" },
+        last.step,
+        Measure::new(&file.run.model).quality(last.accuracy, last.loss),
+        directory.display()
+    );
+    report(json, &object, &text)
 }

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use rumormill_language::{ChatTemplate, Completion, Folder, Generator, Message, Sampling};
 
 use crate::config::language::look;
-use crate::console::{print, usage};
+use crate::console::{print, refuse_if, usage};
 
 /// Talk with a language model, or let it continue texts.
 ///
@@ -48,9 +48,7 @@ pub(super) fn run(args: &ChatArgs) -> Result<u8> {
     if !(args.temperature >= 0.0 && args.temperature.is_finite()) {
         return Err(usage("--temperature must be 0 or more"));
     }
-    if !(args.top_p > 0.0 && args.top_p <= 1.0) {
-        return Err(usage("--top-p must be above 0, and at most 1"));
-    }
+    refuse_if(!(args.top_p > 0.0 && args.top_p <= 1.0), "--top-p must be above 0, and at most 1")?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut sampling = Sampling {
         temperature: args.temperature,
@@ -160,7 +158,7 @@ impl Writer {
         }
         Ok(Writer {
             generator,
-            template: template.map(|template| template.at(now.as_secs() as i64)),
+            template: template.map(|template| template.with_time(now.as_secs() as i64)),
         })
     }
 

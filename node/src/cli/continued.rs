@@ -40,7 +40,8 @@ pub(super) fn run(args: &ContinueArgs) -> Result<u8> {
     if args.out.exists() {
         bail!("{} exists; --out names another one", args.out.display());
     }
-    let Replayed { file, prepared, id, state, protocol, .. } = Replayed::of(&args.data_dir, false)?;
+    let Replayed { file, prepared, id, state, protocol, .. } =
+        Replayed::read(&args.data_dir, false)?;
     let left = protocol.state().rounds(&file.run) - id.round;
     let steps = u64::from(file.run.local_steps);
     let asked = args.rounds.map(|gradients| gradients.div_ceil(steps));

@@ -73,8 +73,8 @@ pub(super) fn check_new_folder(folder: Option<&Path>) -> Result<()> {
     if folder.exists() {
         bail!("{} exists; name a new folder with --export", folder.display());
     }
-    let made = std::fs::create_dir_all(folder).and_then(|()| std::fs::remove_dir(folder));
-    made.with_context(|| format!("--export: cannot make {}", folder.display()))
+    let created = std::fs::create_dir_all(folder).and_then(|()| std::fs::remove_dir(folder));
+    created.with_context(|| format!("--export: cannot make {}", folder.display()))
 }
 
 /// If the run continues another one, keeps its base model for this node, and for nodes that join.

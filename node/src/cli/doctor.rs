@@ -23,7 +23,7 @@ use crate::net::{
 use crate::storage::file::write_atomically;
 use crate::storage::identity::{DirectoryLock, Identity};
 use crate::storage::port::{free_port, kept_port};
-use survey::Survey;
+use survey::Findings;
 
 /// The first of December 2026, in Unix time. A clock that shows an earlier time is wrong.
 const RELEASED: u64 = 1_796_083_200;
@@ -53,8 +53,8 @@ pub(super) struct DoctorArgs {
     #[arg(long, value_name = "ADDRESS", value_parser = address::parse)]
     pub peer: Vec<Multiaddr>,
     /// Compare with another machine, by the code in the last line of `rumormill doctor` there
-    #[arg(long, value_name = "CODE", value_parser = Survey::from_code)]
-    compare: Option<Survey>,
+    #[arg(long, value_name = "CODE", value_parser = Findings::from_code)]
+    compare: Option<Findings>,
 }
 
 /// What a check has found: what is fine, or what is wrong and the remedy.
@@ -86,12 +86,12 @@ pub(super) fn run(args: &DoctorArgs) -> Result<u8> {
         .as_ref()
         .or(file.as_ref().and_then(|file| file.as_ref().ok()))
         .map(|file| file.run.run_id().short());
-    let mut survey = Survey {
+    let mut survey = Findings {
         protocol: rumormill::manifest::PROTOCOL_VERSION,
         unix_s: unix_s(),
         run,
         running: port.is_none(),
-        ..Survey::default()
+        ..Findings::default()
     };
     tell("data", data(file))?;
     runtime()?.block_on(async {
@@ -146,8 +146,8 @@ fn disk(directory: &Path) -> Finding {
 
 #[cfg(unix)]
 fn free_space(directory: &Path) -> Option<u64> {
-    let of = rustix::fs::statvfs(directory).ok()?;
-    Some(of.f_bavail.saturating_mul(of.f_frsize))
+    let usage = rustix::fs::statvfs(directory).ok()?;
+    Some(usage.f_bavail.saturating_mul(usage.f_frsize))
 }
 
 #[cfg(not(unix))]
@@ -198,8 +198,8 @@ fn data(file: Option<Result<RunFile>>) -> Finding {
 }
 
 fn network(config: NetworkConfig) -> Result<Network, String> {
-    let made = Network::new(Identity::generate().to_keypair(), config);
-    made.map_err(|error| error.to_string())
+    let network = Network::new(Identity::generate().to_keypair(), config);
+    network.map_err(|error| error.to_string())
 }
 
 /// Whether two programs on this machine find each other by multicast, and which runs are on this network.
@@ -277,7 +277,7 @@ async fn reachability(
                     ));
                 }
                 NetworkEvent::DialFailed { address, reason, hint, .. } => {
-                    let address = address.map(|of| of.to_string()).unwrap_or_default();
+                    let address = address.map(|address| address.to_string()).unwrap_or_default();
                     problems.insert(format!("{address}: {reason} ({hint})"));
                 }
                 _ => {}

@@ -111,7 +111,10 @@ pub(super) fn with_whole_paths(inputs: &Inputs) -> Inputs {
     Inputs {
         data: whole(&inputs.data),
         test: inputs.test.as_ref().map(whole),
-        weights: inputs.weights.clone().map(|of| if is_hub(&of) { of } else { whole(&of) }),
+        weights: inputs
+            .weights
+            .clone()
+            .map(|weights| if is_hub(&weights) { weights } else { whole(&weights) }),
         ..inputs.clone()
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn invite(args: &InviteArgs) -> Result<u8> {
 /// The secret of a new ticket.
 pub(super) fn secret(run: &RunId, run_key: &Keys, uses: u16) -> TicketSecret {
     let random = random_bytes();
-    let seed = std::array::from_fn(|at| random[at]);
+    let seed = std::array::from_fn(|index| random[index]);
     TicketSecret::new(run, run_key, seed, uses)
 }
 

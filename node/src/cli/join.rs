@@ -8,7 +8,7 @@ use rumormill::manifest::{Admission, Manifest};
 use crate::cli::directory::directory_or_default;
 use crate::cli::options::Options;
 use crate::cli::runtime;
-use crate::cli::start::{self, Plan};
+use crate::cli::start::{self, Launch};
 use crate::cli::visit::{Joined, runs_nearby, visit};
 use crate::config::address;
 use crate::config::data_files;
@@ -34,14 +34,14 @@ pub(super) struct JoinArgs {
 }
 
 /// The run that the user has named.
-pub(super) struct Target {
+pub(super) struct Destination {
     ticket: Option<Ticket>,
     addresses: Vec<Multiaddr>,
 }
 
 impl JoinArgs {
     /// Reads the ticket or the address, if there is one.
-    pub(super) fn target(&self) -> Result<Option<Target>> {
+    pub(super) fn target(&self) -> Result<Option<Destination>> {
         // People paste the whole line, and tickets that were broken into several.
         let words = self.from.iter().flat_map(|text| text.split_whitespace());
         let from: String = words.filter(|word| !["rumormill", "join"].contains(word)).collect();
@@ -53,13 +53,13 @@ impl JoinArgs {
             Some(ticket) => ticket.addresses.clone(),
             None => vec![address::parse(&from).map_err(|problem| anyhow!("{problem}"))?],
         };
-        Ok(Some(Target { ticket, addresses }))
+        Ok(Some(Destination { ticket, addresses }))
     }
 }
 
 /// Runs the command.
 pub(super) fn run(args: &JoinArgs) -> Result<u8> {
-    let Some(Target { ticket, addresses }) = args.target()? else {
+    let Some(Destination { ticket, addresses }) = args.target()? else {
         if args.options.no_mdns {
             return Err(usage(
                 "name a ticket or an address; --no-mdns forbids searching the local network",
@@ -82,13 +82,13 @@ pub(super) fn run(args: &JoinArgs) -> Result<u8> {
 
 /// The run in the data directory, if this machine has joined before. Then no other node is needed. `expected` is the short
 /// run id in the ticket.
-fn kept(expected: Option<&str>, options: &Options) -> Result<Option<Plan>> {
+fn kept(expected: Option<&str>, options: &Options) -> Result<Option<Launch>> {
     if options.data_dir.is_none() && expected.is_none() {
         return Ok(None);
     }
     let directory =
         directory_or_default(options.data_dir.as_deref(), expected.unwrap_or_default())?;
-    if let Some(followed) = Plan::followed(&directory)? {
+    if let Some(followed) = Launch::followed(&directory)? {
         return Ok(Some(followed));
     }
     let path = directory.join("run.toml");
@@ -97,11 +97,11 @@ fn kept(expected: Option<&str>, options: &Options) -> Result<Option<Plan>> {
     }
     let file = RunFile::read(&path)?;
     let is_same = expected.is_none_or(|expected| file.run.run_id().short() == expected);
-    Ok(is_same.then(|| Plan::in_directory(file, directory)))
+    Ok(is_same.then(|| Launch::in_directory(file, directory)))
 }
 
 /// Fetches the run from a node.
-fn join(addresses: &[Multiaddr], expected: Option<&str>, args: &JoinArgs) -> Result<Plan> {
+fn join(addresses: &[Multiaddr], expected: Option<&str>, args: &JoinArgs) -> Result<Launch> {
     eprintln!("asking the node that invites about its run…");
     let has_data = args.inputs.has("data");
     let Joined { manifest, base, data } = runtime()?.block_on(visit(addresses, !has_data))?;
@@ -113,7 +113,7 @@ fn join(addresses: &[Multiaddr], expected: Option<&str>, args: &JoinArgs) -> Res
         );
     }
     let file = RunFile { run: manifest, node: NodeSettings::default(), faults: None };
-    let mut plan = Plan { base, ..Plan::new(file, None, &args.options)? };
+    let mut plan = Launch { base, ..Launch::new(file, None, &args.options)? };
     if let Some(data) = data {
         let folder = plan.directory.join("data");
         if data_files::unpack(&data, &folder, &mut plan.file.node.inputs)? {
@@ -179,5 +179,5 @@ fn list() -> Result<u8> {
 
 fn is_here(run: &Manifest) -> bool {
     let directory = directory_or_default(None, &run.run_id().short());
-    directory.is_ok_and(|of| of.join("run.toml").exists())
+    directory.is_ok_and(|directory| directory.join("run.toml").exists())
 }

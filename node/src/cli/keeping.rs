@@ -81,7 +81,7 @@ impl Keeper {
         });
         let Some(folder) = folder else { return exported };
         let run = &self.file.run;
-        let quality = Measure::of(&run.model).quality(test.accuracy, test.loss);
+        let quality = Measure::new(&run.model).quality(test.accuracy, test.loss);
         let about = About { data: run.data.clone(), model: run.model.clone(), quality, ended: 0 };
         if !self.is_kept() {
             return exported.and(folder.finish(about));

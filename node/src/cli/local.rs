@@ -34,7 +34,7 @@ use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
 use crate::daemon::course::CourseFiles;
 use crate::daemon::line::NodeLine;
-use crate::daemon::setup::{FinalModel, Neighbors, OnModel, Setup};
+use crate::daemon::setup::{FinalModel, OnModel, Peering, Setup};
 use crate::daemon::snapshot::Snapshot;
 use crate::daemon::view::Measure;
 use crate::net::{allow_oversized, network_limits};
@@ -123,7 +123,7 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     let lines = run(&faults, results.as_ref())?;
     prepared.works()?;
     let mut summary = Summary::new(args, &topology, started.elapsed().as_secs_f64(), lines);
-    summary.measure = Measure::of(&prepared.manifest.model);
+    summary.measure = Measure::new(&prepared.manifest.model);
     summary.slots_per_round = Some(prepared.manifest.slots_per_round);
     summary.rmse = prepared.dataset.target.map(|(scale, _)| summary.loss.mean.sqrt() / scale);
     (summary.baseline_accuracy, summary.loss.before) = (baseline, Some(before.loss));
@@ -301,13 +301,13 @@ async fn tasks(
         let is_first_honest = fault.is_none() && faults[..index].iter().all(Option::is_some);
         let config = Config {
             edge_shares: shares_of(topology, shares, index)
-                .map(|(at, share)| (ids[at], share))
+                .map(|(neighbor, share)| (ids[neighbor], share))
                 .collect(),
             ..config(args, gradients, index)
         };
         let identity = Identity::from_seed(*identity.seed());
         // The others are known once they listen.
-        let neighbors = Neighbors::Only(BTreeMap::new());
+        let neighbors = Peering::Only(BTreeMap::new());
         let setup = Setup {
             on_model: on_model.take_if(|_| is_first_honest),
             timeout: Some(Duration::from_secs_f64(args.timeout_s(prepared.expected_s(nodes)))),
@@ -332,13 +332,14 @@ async fn tasks(
     }
     for (index, daemon) in daemons.iter_mut().enumerate() {
         let neighbors = topology.neighbors(index).into_iter();
-        let neighbors = neighbors.map(|at| (ids[at], addresses[at].clone())).collect();
-        daemon.set_neighbors(Neighbors::Only(neighbors));
+        let neighbors =
+            neighbors.map(|neighbor| (ids[neighbor], addresses[neighbor].clone())).collect();
+        daemon.set_neighbors(Peering::Only(neighbors));
     }
     let honest = faults.iter().zip(&handles).filter(|(fault, _)| fault.is_none());
     let honest: Vec<Handle> = honest.map(|(_, handle)| handle.clone()).collect();
     // The first one measures the course.
-    let others = handles.iter().filter(|of| !of.progress.same_channel(&honest[0].progress));
+    let others = handles.iter().filter(|handle| !handle.progress.same_channel(&honest[0].progress));
     let all: Vec<Handle> = honest[..1].iter().chain(others).cloned().collect();
     let page = args.show.listen().await?;
     if let Some(page) = &page {
@@ -347,7 +348,7 @@ async fn tasks(
     let watcher = (!args.show.ui).then(|| AbortOnDrop::spawn(watch(honest.clone())));
     let lies = faults.iter().any(Option::is_some);
     let ender = lies.then(|| AbortOnDrop::spawn(end_together(honest, handles)));
-    let outcomes = run_nodes(daemons, all, (&args.show, page)).await?;
+    let outcomes = run_nodes(daemons, all, &args.show, page).await?;
     drop((watcher, ender));
     was_written.try_iter().collect::<Result<()>>()?;
     let lines = outcomes.into_iter().map(|outcome| outcome.snapshot.line).enumerate();

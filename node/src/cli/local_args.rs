@@ -18,7 +18,7 @@ use crate::config::fault::Role;
 use crate::config::gradient::GradientChoice;
 use crate::config::prepared::{Prepared, cores};
 use crate::config::run_args::RunArgs;
-use crate::console::usage;
+use crate::console::{refuse_if, usage};
 use crate::net::NetworkConfig;
 use crate::storage::identity::{Identity, peer_of};
 
@@ -190,14 +190,12 @@ pub(super) fn topology(args: &LocalArgs) -> Result<Topology> {
         }
         None => {
             let nodes = args.nodes.unwrap_or(if is_lean(args) { 2 } else { 8 });
-            if nodes == 0 {
-                return Err(usage("--nodes is 0, at least one node is needed"));
-            }
+            refuse_if(nodes == 0, "--nodes is 0, at least one node is needed")?;
             let family = family(args);
             match generate(family, nodes, Parameters::default(), args.run.seed) {
                 // There is no ring or grid of one or two nodes. A line is the small run that users mean.
                 Err(_) if nodes <= 2 => generate(Family::Line, nodes, Parameters::default(), 0)?,
-                made => made.with_context(|| format!("--family {family} --nodes {nodes}"))?,
+                graph => graph.with_context(|| format!("--family {family} --nodes {nodes}"))?,
             }
         }
     };
@@ -249,7 +247,8 @@ pub(super) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
     let clock = match (args.gradient_rate, gradient) {
         (Some(rate), _) => GradientClock::PerSecond(rate),
         (None, Gradient::Probe) if gradients.contains(&Gradient::Backprop) => {
-            let probers = gradients.iter().filter(|of| **of == Gradient::Probe).count() as f64;
+            let probers =
+                gradients.iter().filter(|gradient| **gradient == Gradient::Probe).count() as f64;
             GradientClock::Share((PROBERS_SHARE * cores() as f64 / probers).min(1.0))
         }
         _ => GradientClock::Auto,
@@ -300,8 +299,8 @@ pub(crate) fn gradients(
     if let Some(why) = why.filter(|_| !mixed) {
         eprintln!("{why}");
     }
-    let of = |node: usize| if mixed && node % 2 == 1 { Gradient::Probe } else { gradient };
-    Ok((0..nodes).map(of).collect())
+    let gradient_of = |node: usize| if mixed && node % 2 == 1 { Gradient::Probe } else { gradient };
+    Ok((0..nodes).map(gradient_of).collect())
 }
 
 /// The neighbors of a node, with the relative rates of the edges to them.

@@ -57,7 +57,8 @@ pub(super) fn run(args: &LookArgs) -> Result<u8> {
 /// Whether nearly every row has a label of its own that is no number.
 fn has_texts_as_labels(raw: &Raw) -> bool {
     let different: BTreeSet<&String> = raw.labels.iter().collect();
-    2 * different.len() > raw.labels.len() && different.iter().all(|of| of.parse::<f64>().is_err())
+    2 * different.len() > raw.labels.len()
+        && different.iter().all(|label| label.parse::<f64>().is_err())
 }
 
 /// The columns of a table, a line each. `apart` are the numbers of columns without features.
@@ -66,7 +67,7 @@ fn described(raw: &Raw, apart: &BTreeSet<usize>) -> String {
     let mut text = format!("{} rows\n", raw.values.rows());
     raw.notes.iter().for_each(|note| text += &format!("{note}\n"));
     if let Values::Numbers(values) = &raw.values {
-        let mut at = 0;
+        let mut first = 0;
         let count = if raw.head.kinds.is_empty() { values.ncols() } else { raw.head.kinds.len() };
         for column in 0..count.min(SHOWN) {
             let kind = raw.head.kinds.get(column).unwrap_or(&Kind::Number);
@@ -74,7 +75,7 @@ fn described(raw: &Raw, apart: &BTreeSet<usize>) -> String {
             let number = numbers.next().unwrap_or_default();
             let name = name.unwrap_or_else(|| format!("column {number}"));
             let range = || {
-                let known = values.column(at).into_iter().filter(|value| !value.is_nan());
+                let known = values.column(first).into_iter().filter(|value| !value.is_nan());
                 let range = known
                     .fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), &value| {
                         (low.min(value), high.max(value))
@@ -86,12 +87,12 @@ fn described(raw: &Raw, apart: &BTreeSet<usize>) -> String {
                 Kind::Date => format!("dates, as days since 1970 {}", range()),
                 Kind::Answer => "yes and no".into(),
                 Kind::Words(words) => {
-                    format!("words: {}", some(words.iter().map(|of| format!("{of:?}"))))
+                    format!("words: {}", some(words.iter().map(|word| format!("{word:?}"))))
                 }
                 Kind::Text => "texts, which are left out".into(),
             };
             text += &format!("{name:<20}  {holds}\n");
-            at += kind.features();
+            first += kind.features();
         }
         if count > SHOWN {
             text += &format!("and {} more columns\n", count - SHOWN);

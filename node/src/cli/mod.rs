@@ -252,9 +252,9 @@ fn mistake(rendered: &str) -> String {
             return format!("error: there is no {flag}; {hint} (see --help)");
         }
     }
-    let told = rendered.split("\nUsage:").next().unwrap_or(rendered);
-    let told = told.split("\nFor more information").next().unwrap_or(told);
-    one_line(told) + " (see --help)"
+    let message = rendered.split("\nUsage:").next().unwrap_or(rendered);
+    let message = message.split("\nFor more information").next().unwrap_or(message);
+    one_line(message) + " (see --help)"
 }
 
 /// Lines as one line. After a colon follows what it announces.

@@ -21,7 +21,7 @@ use serde_json::json;
 use crate::cli::directory::existing_directory;
 use crate::config::prepared::Prepared;
 use crate::config::run_file::RunFile;
-use crate::console::usage;
+use crate::console::{report, usage};
 use crate::daemon::api::{Answer, Request};
 use crate::daemon::classes::ClassReport;
 use crate::daemon::control;
@@ -49,7 +49,7 @@ pub(super) struct CheckpointArgs {
 
 /// Where a model comes from.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct Source {
+pub(super) struct ModelSource {
     /// The node's data directory (default: that of run.toml here, or the one that was used last)
     #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
@@ -71,7 +71,7 @@ pub(super) enum ExportFormat {
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ExportArgs {
     #[command(flatten)]
-    source: Source,
+    source: ModelSource,
     /// Format of the weights
     #[arg(long, value_enum, default_value = "safetensors")]
     format: ExportFormat,
@@ -84,7 +84,7 @@ pub(super) struct ExportArgs {
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct EvalArgs {
     #[command(flatten)]
-    source: Source,
+    source: ModelSource,
     /// Other data. If the run's data are a .csv or .libsvm file: such a file, of which all rows are used. Otherwise: a
     /// folder of idx files, of which the held-out rows are used
     #[arg(long)]
@@ -134,7 +134,7 @@ fn run_file(directory: &Path) -> Result<RunFile> {
 
 impl Replayed {
     /// Replays the log of a directory. Starts from the directory's checkpoint, unless `whole` is set.
-    pub(crate) fn of(directory: &Path, whole: bool) -> Result<Replayed> {
+    pub(crate) fn read(directory: &Path, whole: bool) -> Result<Replayed> {
         let directory = &newest(directory);
         let file = run_file(directory)?;
         let (run, frames) = (file.run.run_id(), file.run.frames());
@@ -154,7 +154,7 @@ impl Replayed {
             checkpoints.push(checkpoint::read(&first, run, base)?.beyond(base));
         }
         let mut waiting: Vec<Change> = Vec::new();
-        let mut moves = |of: ModelUpdate| match of {
+        let mut moves = |update: ModelUpdate| match update {
             ModelUpdate::Add(beyond) => state.add(&beyond),
             ModelUpdate::Apply(changes) => {
                 waiting.extend(changes);
@@ -187,7 +187,7 @@ fn apply(state: &mut State, frames: &Frames, changes: &[Change]) {
 }
 
 /// Loads the model for a command.
-fn model(source: &Source) -> Result<(RunFile, Prepared, CheckpointId, State)> {
+fn model(source: &ModelSource) -> Result<(RunFile, Prepared, CheckpointId, State)> {
     let directory = &existing_directory(source.data_dir.as_deref())?;
     if let Some(path) = &source.checkpoint {
         let file = run_file(&newest(directory))?;
@@ -196,7 +196,7 @@ fn model(source: &Source) -> Result<(RunFile, Prepared, CheckpointId, State)> {
             checkpoint::read(path, file.run.run_id(), &prepared.task.base)?;
         return Ok((file, prepared, id, state));
     }
-    let Replayed { file, prepared, id, state, protocol, .. } = Replayed::of(directory, false)?;
+    let Replayed { file, prepared, id, state, protocol, .. } = Replayed::read(directory, false)?;
     let round = protocol.state().best_round(&file.run).unwrap_or(id.round);
     Ok((file, prepared, CheckpointId { round, ..id }, state))
 }
@@ -224,23 +224,16 @@ pub(super) fn run_checkpoint(args: &CheckpointArgs) -> Result<u8> {
         Err(_) => {
             // The lock keeps a node from starting in the meantime. That node would remove unfinished files.
             let _lock = DirectoryLock::acquire(directory)?;
-            let Replayed { id, state, .. } = Replayed::of(directory, false)?;
+            let Replayed { id, state, .. } = Replayed::read(directory, false)?;
             checkpoint::write(target, &id, &state)?;
             (id.height, id.round)
         }
     };
-    let text = match args.json {
-        true => {
-            let object = json!({ "file": target, "height": height, "round": round });
-            format!("{object}\n")
-        }
-        false => format!(
-            "wrote {}: the model after {height} heights ({round} rounds)\n",
-            target.display()
-        ),
-    };
-    crate::console::print(&text)?;
-    Ok(0)
+
+    let object = json!({ "file": target, "height": height, "round": round });
+    let text =
+        format!("wrote {}: the model after {height} heights ({round} rounds)\n", target.display());
+    report(args.json, &object, &text)
 }
 
 /// Writes the model of a run into a new folder. A language model gets its tokenizer, too.
@@ -252,13 +245,8 @@ pub(super) fn export_folder(
     state: &State,
 ) -> Result<()> {
     if let ModelSpec::Language(spec) = file.run.model.parse()? {
-        return crate::config::language::export(
-            file.node.inputs.weights.as_deref(),
-            &spec,
-            dataset,
-            state,
-            folder,
-        );
+        let weights = file.node.inputs.weights.as_deref();
+        return crate::config::language::export(weights, &spec, dataset, state, folder);
     }
     let (run, model) = (file.run.run_id().to_string(), file.run.model.clone());
     export::write_folder(folder, &export::Provenance { run, round, model }, dataset, state)
@@ -274,15 +262,8 @@ pub(super) fn run_export(args: &ExportArgs) -> Result<u8> {
     let out = args.out.as_deref().unwrap_or(Path::new(usual));
     match (args.format, file.run.model.parse()?) {
         // With the names and files of the original folder.
-        (ExportFormat::Safetensors, ModelSpec::Language(spec)) => {
-            let dataset = &prepared.dataset;
-            crate::config::language::export(
-                file.node.inputs.weights.as_deref(),
-                &spec,
-                dataset,
-                &state,
-                out,
-            )?;
+        (ExportFormat::Safetensors, ModelSpec::Language(_)) => {
+            export_folder(out, &file, &prepared.dataset, id.round, &state)?;
         }
         (ExportFormat::Onnx, ModelSpec::Language(_) | ModelSpec::Program { .. }) => {
             let problem = "--format onnx: a language model, or that of a program, is exported as safetensors only";
@@ -343,37 +324,32 @@ pub(super) fn run_eval(args: &EvalArgs) -> Result<u8> {
     let confusion = ClassReport::new(&judged.class_names, &evaluation.confusion);
     let rmse = judged.target.map(|(scale, _)| evaluation.loss.sqrt() / scale);
     let Evaluation { loss, accuracy, count, .. } = evaluation;
-    let text = match args.json {
-        true => {
-            let mut object = json!({
-                "data": name, "rows": count, "loss": loss, "accuracy": accuracy,
-                "round": id.round, "state_hash": hex::encode(state.hash()),
-            });
-            if let Some(rmse) = rmse {
-                object["rmse"] = json!(rmse);
-            }
-            if let Some(confusion) = &confusion {
-                object["per_class"] = json!(confusion);
-            }
-            format!("{object}\n")
-        }
-        false => format!(
-            "{name}: {} over {count} rows, after {} rounds\n{}{}",
-            Measure::of(&file.run.model).quality(accuracy, loss),
-            id.round,
-            rmse.map(|rmse| format!("root mean square error: {rmse:.4}\n")).unwrap_or_default(),
-            confusion.map(|confusion| confusion.to_text()).unwrap_or_default(),
-        ),
-    };
-    crate::console::print(&text)?;
-    Ok(0)
+
+    let mut object = json!({
+        "data": name, "rows": count, "loss": loss, "accuracy": accuracy,
+        "round": id.round, "state_hash": hex::encode(state.hash()),
+    });
+    if let Some(rmse) = rmse {
+        object["rmse"] = json!(rmse);
+    }
+    if let Some(confusion) = &confusion {
+        object["per_class"] = json!(confusion);
+    }
+    let text = format!(
+        "{name}: {} over {count} rows, after {} rounds\n{}{}",
+        Measure::new(&file.run.model).quality(accuracy, loss),
+        id.round,
+        rmse.map(|rmse| format!("root mean square error: {rmse:.4}\n")).unwrap_or_default(),
+        confusion.map(|confusion| confusion.to_text()).unwrap_or_default(),
+    );
+    report(args.json, &object, &text)
 }
 
 /// Runs `rumormill verify`.
 pub(super) fn run_verify(args: &VerifyArgs) -> Result<u8> {
     let started = Instant::now();
     let directory = &newest(&existing_directory(args.data_dir.as_deref())?);
-    let replayed = Replayed::of(directory, true)?;
+    let replayed = Replayed::read(directory, true)?;
     let Replayed { file, prepared, id, state, entries, unfinished, protocol } = &replayed;
     check_own(directory, file.run.run_id())?;
     let kept = path_in(directory);
@@ -409,7 +385,7 @@ pub(super) fn run_verify(args: &VerifyArgs) -> Result<u8> {
             }
         } else if kept_stand.height >= protocol.deciding().built_on().0 {
             // The checkpoint is older than the last height. Replaying from it must lead to the same model.
-            let from_it = Replayed::of(directory, false)?;
+            let from_it = Replayed::read(directory, false)?;
             if from_it.state != *state {
                 bail!(
                     "{}: replayed from its height {}, the state has hash {}, but from the base \
@@ -423,44 +399,38 @@ pub(super) fn run_verify(args: &VerifyArgs) -> Result<u8> {
         }
     }
     let heights = protocol.state().heights(&file.run);
-    let text = match args.json {
-        true => {
-            let object = json!({
-                "run": id.run.to_string(), "entries": entries, "certified": id.height,
-                "heights": heights, "chain": id.chain.to_string(), "state_hash": hex::encode(state.hash()),
-                "from_height": protocol.deciding().built_on().0,
-                "checkpoint_height": checkpoint_height, "unfinished_bytes": unfinished,
-                "members": protocol.state().roster().len(), "seconds": started.elapsed().as_secs_f64(),
-            });
-            format!("{object}\n")
-        }
-        false => {
-            let checkpoint = match checkpoint_height {
-                Some(height) => format!("of height {height}, fits"),
-                None => "none".into(),
-            };
-            let dropped = match protocol.deciding().built_on().0 {
-                0 => String::new(),
-                height => format!(" (the history before height {height} was dropped)"),
-            };
-            let tail = match unfinished {
-                0 => String::new(),
-                bytes => format!(" ({bytes} bytes of an unfinished one follow)"),
-            };
-            format!(
-                "run        {}\nentries    {entries}{tail}\ncertified  {} of {heights} heights{dropped}\n\
-                 chain      {}\nstate      {}\ncheckpoint {checkpoint}\nVERIFIED in {:.1} s: every \
-                 signature, height and coefficient is right\n",
-                id.run,
-                id.height,
-                id.chain,
-                hex::encode(state.hash()),
-                started.elapsed().as_secs_f64()
-            )
-        }
+
+    let object = json!({
+        "run": id.run.to_string(), "entries": entries, "certified": id.height,
+        "heights": heights, "chain": id.chain.to_string(), "state_hash": hex::encode(state.hash()),
+        "from_height": protocol.deciding().built_on().0,
+        "checkpoint_height": checkpoint_height, "unfinished_bytes": unfinished,
+        "members": protocol.state().roster().len(), "seconds": started.elapsed().as_secs_f64(),
+    });
+
+    let checkpoint = match checkpoint_height {
+        Some(height) => format!("of height {height}, fits"),
+        None => "none".into(),
     };
-    crate::console::print(&text)?;
-    Ok(0)
+    let dropped = match protocol.deciding().built_on().0 {
+        0 => String::new(),
+        height => format!(" (the history before height {height} was dropped)"),
+    };
+    let tail = match unfinished {
+        0 => String::new(),
+        bytes => format!(" ({bytes} bytes of an unfinished one follow)"),
+    };
+    let text = format!(
+        "run        {}\nentries    {entries}{tail}\ncertified  {} of {heights} heights{dropped}\n\
+         chain      {}\nstate      {}\ncheckpoint {checkpoint}\nVERIFIED in {:.1} s: every \
+         signature, height and coefficient is right\n",
+        id.run,
+        id.height,
+        id.chain,
+        hex::encode(state.hash()),
+        started.elapsed().as_secs_f64()
+    );
+    report(args.json, &object, &text)
 }
 
 /// Checks that the node never signed two contradicting segments of one height.

@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 
 use crate::cli::directory::home;
 use crate::config::run_args::RunArgs;
-use crate::storage::models::{Kept, MODEL, kept, remove};
+use crate::storage::models::{KeptModel, MODEL, kept, remove};
 
 /// List the models of earlier runs, the newest first, or remove some. `rumormill predict --model NAME` uses one. The last
 /// 100 are kept, if they need less than 2 GB
@@ -38,8 +38,9 @@ pub(super) fn run(args: &ModelsArgs) -> Result<u8> {
     if models.is_empty() {
         eprintln!("there are no models yet; `rumormill local --data FILE` trains one");
     }
-    let width = models.iter().map(|of| of.name().chars().count()).max().unwrap_or(0);
-    let lines = models.iter().map(|of| format!("{:width$}  {}\n", of.name(), description(of)));
+    let width = models.iter().map(|entry| entry.name().chars().count()).max().unwrap_or(0);
+    let lines =
+        models.iter().map(|entry| format!("{:width$}  {}\n", entry.name(), description(entry)));
     crate::console::print(&lines.collect::<String>())?;
     Ok(0)
 }
@@ -50,8 +51,8 @@ pub(super) fn named(model: &Path) -> PathBuf {
     // A data folder may have the same name.
     let is_model =
         model.is_file() || [MODEL, "config.json"].iter().any(|name| model.join(name).is_file());
-    let found = kept.into_iter().find(|of| !is_model && Path::new(&of.name()) == model);
-    found.map_or(model.to_owned(), |of| of.path)
+    let found = kept.into_iter().find(|entry| !is_model && Path::new(&entry.name()) == model);
+    found.map_or(model.to_owned(), |entry| entry.path)
 }
 
 /// The same flags with the path of `--from`. An earlier language model becomes their `--weights`.
@@ -64,13 +65,13 @@ pub(super) fn with_earlier_model(args: &RunArgs) -> RunArgs {
 }
 
 /// A model's data, kind, quality and date.
-pub(super) fn description(of: &Kept) -> String {
-    let ended = OffsetDateTime::from_unix_timestamp(of.about.ended as i64);
+pub(super) fn description(entry: &KeptModel) -> String {
+    let ended = OffsetDateTime::from_unix_timestamp(entry.about.ended as i64);
     let date = ended.map(|time| {
         let (hour, minute, _) = time.to_hms();
         format!("{} {hour:02}:{minute:02} UTC", time.date())
     });
-    let about = [&of.about.model, &of.about.data, &of.about.quality];
+    let about = [&entry.about.model, &entry.about.data, &entry.about.quality];
     let parts = about.into_iter().cloned().chain(date.ok()).filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join(", ")
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 
 use crate::cli::options::Options;
-use crate::cli::start::{self, Plan};
+use crate::cli::start::{self, Launch};
 use crate::config::given::Given;
 use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
@@ -29,10 +29,10 @@ pub(super) struct NodeArgs {
 pub(super) fn run(args: &NodeArgs) -> Result<u8> {
     let NodeArgs { run, inputs, options } = args;
     // The directory of a node that has followed another run suffices.
-    let followed = options.data_dir.as_deref().map(Plan::followed).transpose()?.flatten();
+    let followed = options.data_dir.as_deref().map(Launch::followed).transpose()?.flatten();
     let mut plan = match followed {
         Some(followed) => followed,
-        None => Plan::new(RunFile::read(run)?, Some(run.clone()), options)?,
+        None => Launch::new(RunFile::read(run)?, Some(run.clone()), options)?,
     };
     inputs.put_into(&mut plan.file.node.inputs);
     start::run(plan, options, None)

@@ -21,10 +21,10 @@ use crate::config::address;
 use crate::config::cost::Limits;
 use crate::config::given::Given;
 use crate::config::node_settings::Participation;
-use crate::console::usage;
+use crate::console::refuse_if;
 use crate::daemon::api::Handle;
 use crate::daemon::page;
-use crate::daemon::setup::Neighbors;
+use crate::daemon::setup::Peering;
 use crate::net::{
     NetworkConfig, Reach, allow_oversized, network_limits, peer_of, port_of, reach, usable_here,
 };
@@ -67,9 +67,7 @@ impl ShowArgs {
         if !self.ui {
             return Ok(None);
         }
-        if !std::io::stdout().is_terminal() {
-            return Err(usage("--ui needs a terminal"));
-        }
+        refuse_if(!std::io::stdout().is_terminal(), "--ui needs a terminal")?;
         let runtime = tokio::runtime::Handle::current();
         let show = move || terminal::show_nodes(&runtime, &nodes);
         Ok(Some(tokio::task::spawn_blocking(show)))
@@ -203,9 +201,9 @@ pub(super) fn network_config(
     let mut relays = kept_relays(directory, &args.relay)?;
     relays.extend(part.relays.iter().cloned());
     // Nobody else reaches a node that listens only on its own machine.
-    let is_loopback_only = listen.iter().all(|of| reach(of) == Reach::Loopback)
+    let is_loopback_only = listen.iter().all(|address| reach(address) == Reach::Loopback)
         && relays.is_empty()
-        && peers.iter().all(|of| reach(of) != Reach::Relayed);
+        && peers.iter().all(|address| reach(address) != Reach::Relayed);
     let usual = if is_loopback_only { NetworkConfig::loopback() } else { NetworkConfig::default() };
     let ids = |address: &Multiaddr| -> Vec<PeerId> {
         let id = |part| match part {
@@ -256,9 +254,9 @@ pub(super) fn neighbors(
     args: &Options,
     part: &Participation,
     addresses: Vec<Multiaddr>,
-) -> Result<Neighbors> {
+) -> Result<Peering> {
     if !args.only_peers {
-        return Ok(Neighbors::Found { target: part.neighbors, addresses });
+        return Ok(Peering::Found { target: part.neighbors, addresses });
     }
     let mut neighbors: BTreeMap<NodeId, Vec<Multiaddr>> = BTreeMap::new();
     for address in addresses {
@@ -268,5 +266,5 @@ pub(super) fn neighbors(
         })?;
         neighbors.entry(node).or_default().push(address);
     }
-    Ok(Neighbors::Only(neighbors))
+    Ok(Peering::Only(neighbors))
 }

@@ -12,7 +12,7 @@ use rumormill::data::{Features, Values, csv};
 
 use crate::cli::directory::home;
 use crate::cli::models::{description, named};
-use crate::config::inputs::Answer;
+use crate::config::inputs::YesOrNo;
 use crate::config::language::look;
 use crate::daemon::classes::ClassReport;
 use crate::storage::exported::{Exported, Prediction};
@@ -37,7 +37,7 @@ pub(super) struct PredictArgs {
     data: String,
     /// Whether the first line of the file names the columns (default: the file decides)
     #[arg(long, value_name = "YES|NO")]
-    header: Option<Answer>,
+    header: Option<YesOrNo>,
     /// Columns to leave out, by name or by number from 1, separated by commas. Needed if the file does not name them
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     ignore_columns: Vec<String>,
@@ -164,7 +164,7 @@ fn predictions(
     look: Look<'_>,
 ) -> Result<(Vec<Prediction>, Vec<String>)> {
     let columns = Columns {
-        header: args.header.map(|answer| answer == Answer::Yes),
+        header: args.header.map(|answer| answer == YesOrNo::Yes),
         // The mean of the training rows, as the model knows it.
         missing: Missing::Mean,
         ignored: args.ignore_columns.clone(),
@@ -206,7 +206,7 @@ fn predictions(
         Values::Numbers(rows) => rows.rows().into_iter().map(|row| predict(row.to_vec())).collect(),
         Values::Bytes(rows) => {
             let numbers =
-                |row: ndarray::ArrayView1<'_, u8>| row.iter().map(|&of| of.into()).collect();
+                |row: ndarray::ArrayView1<'_, u8>| row.iter().map(|&byte| byte.into()).collect();
             rows.rows().into_iter().map(|row| predict(numbers(row))).collect()
         }
         Values::Texts(_) => bail!("{} has no numbers", args.data),

@@ -130,10 +130,10 @@ fn spawn(
                 command.args(["--colluder", &other.node_id().to_string()]);
             }
         }
-        for (at, share) in shares_of(topology, shares, index) {
-            let peer = identities[at].peer_id();
-            command.args(["--peer", &format!("{}/p2p/{peer}", addresses[at])]);
-            command.args(["--edge-share", &format!("{}={share}", identities[at].node_id())]);
+        for (neighbor, share) in shares_of(topology, shares, index) {
+            let peer = identities[neighbor].peer_id();
+            command.args(["--peer", &format!("{}/p2p/{peer}", addresses[neighbor])]);
+            command.args(["--edge-share", &format!("{}={share}", identities[neighbor].node_id())]);
         }
         children.0.push(command.spawn().context("cannot start a child process")?);
     }

@@ -23,7 +23,7 @@ pub(super) struct Spread {
 /// Whether the honest nodes hold the identical model. Every field is `None` for vector algorithms, because these agree
 /// only in the limit.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Agreement {
+pub(super) struct Sameness {
     /// All digests and state hashes are equal, and the end is certified everywhere.
     pub identical: Option<bool>,
     /// Digest chain after the last height, of the first honest node.
@@ -124,7 +124,7 @@ pub(super) struct Summary {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rmse: Option<f64>,
     /// Whether they agree.
-    pub agreement: Agreement,
+    pub agreement: Sameness,
     /// Vector algorithms: the largest distance of a node's parameters from the mean of all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consensus_distance: Option<f64>,
@@ -188,14 +188,15 @@ fn faulty_lines(nodes: &[NodeLine]) -> Vec<FaultyLine> {
         let share = if usual > 0.0 { weight(node.index) / usual } else { 0.0 };
         let index = node.index;
         let first = honest.first();
-        let excluded = first.and_then(|of| of.excluded.iter().find(|(at, _)| *at == index));
+        let excluded = first
+            .and_then(|observer| observer.excluded.iter().find(|(member, _)| *member == index));
         Some(FaultyLine {
             index,
             kind,
             factor,
             selected_fraction: share,
             trust: trust(index),
-            audit_score: first.and_then(|of| *of.audit_scores.get(index)?),
+            audit_score: first.and_then(|observer| *observer.audit_scores.get(index)?),
             excluded_from_round: excluded.map(|(_, round)| *round),
         })
     };
@@ -205,8 +206,10 @@ fn faulty_lines(nodes: &[NodeLine]) -> Vec<FaultyLine> {
 fn excluded_fraction(nodes: &[NodeLine]) -> f64 {
     let honest: Vec<&NodeLine> = nodes.iter().filter(|node| !node.faulty).collect();
     let Some(first) = honest.first() else { return 0.0 };
-    let excluded =
-        honest.iter().filter(|node| first.excluded.iter().any(|(at, _)| *at == node.index)).count();
+    let excluded = honest
+        .iter()
+        .filter(|node| first.excluded.iter().any(|(member, _)| *member == node.index))
+        .count();
     excluded as f64 / honest.len() as f64
 }
 
@@ -229,9 +232,9 @@ impl Summary {
         per_node: Vec<NodeLine>,
     ) -> Summary {
         let honest: Vec<&NodeLine> = per_node.iter().filter(|node| !node.faulty).collect();
-        let total = |of: fn(&NodeLine) -> u64| per_node.iter().map(of).sum::<u64>();
-        let mean = |of: fn(&NodeLine) -> f64| {
-            honest.iter().map(|node| of(node)).sum::<f64>() / honest.len() as f64
+        let total = |count: fn(&NodeLine) -> u64| per_node.iter().map(count).sum::<u64>();
+        let mean = |value: fn(&NodeLine) -> f64| {
+            honest.iter().map(|node| value(node)).sum::<f64>() / honest.len() as f64
         };
         let first = honest.first().expect("a run has an honest node");
         let RunLength { rounds, stopped_early, best_round } = first.length.unwrap_or_default();
@@ -255,9 +258,9 @@ impl Summary {
             seconds,
             probes: total(|node| node.probes),
             passes: first.passes.map(|_| Passes {
-                forward: total(|node| node.passes.map_or(0, |of| of.forward)),
-                backward: total(|node| node.passes.map_or(0, |of| of.backward)),
-                audits: total(|node| node.passes.map_or(0, |of| of.audits)),
+                forward: total(|node| node.passes.map_or(0, |passes| passes.forward)),
+                backward: total(|node| node.passes.map_or(0, |passes| passes.backward)),
+                audits: total(|node| node.passes.map_or(0, |passes| passes.audits)),
             }),
 
             step: first.step,
@@ -267,7 +270,7 @@ impl Summary {
                 max: accuracies().fold(f64::NEG_INFINITY, f64::max),
             },
             loss: Loss { mean: mean(|node| node.loss), before: None },
-            agreement: Agreement { identical, digest, state_hash },
+            agreement: Sameness { identical, digest, state_hash },
             wire: Wire {
                 payload_bytes_per_gradient: each(|node| node.accepted_bytes)
                     .filter(|_| is_record_set),
@@ -367,7 +370,7 @@ impl Summary {
                 "{:>width$}  …{:<13} {:<8} {:>8} {:>8} {:>9} {:>10} {:>10}  {}{}\n",
                 self.name(node.index),
                 peer,
-                node.gradient.map_or("exact".into(), |of| of.to_string()),
+                node.gradient.map_or("exact".into(), |gradient| gradient.to_string()),
                 self.measure.short(node.accuracy),
                 if self.measure == Measure::Reward { "-".into() } else { finite(node.loss) },
                 node.probes,

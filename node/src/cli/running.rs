@@ -13,7 +13,7 @@ use crate::cli::signal::{interrupt, signal};
 use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
 use crate::daemon::page;
-use crate::daemon::setup::Outcome;
+use crate::daemon::setup::NodeEnd;
 
 /// A task that is aborted when this value is dropped.
 pub(super) struct AbortOnDrop(AbortHandle);
@@ -36,8 +36,9 @@ impl Drop for AbortOnDrop {
 pub(super) async fn run_nodes(
     daemons: Vec<Daemon>,
     handles: Vec<Handle>,
-    (show, page): (&ShowArgs, Option<TcpListener>),
-) -> Result<Vec<Outcome>> {
+    show: &ShowArgs,
+    page: Option<TcpListener>,
+) -> Result<Vec<NodeEnd>> {
     let _page = page.map(|listener| {
         AbortOnDrop::spawn(page::serve(listener, handles.clone(), show.page.is_some()))
     });

@@ -14,7 +14,7 @@ use crate::cli::directory::kept_relays;
 use crate::cli::init::{InitArgs, create};
 use crate::cli::invite::{command, secret};
 use crate::cli::options::Options;
-use crate::cli::start::{self, Plan};
+use crate::cli::start::{self, Launch};
 use crate::config::data_files;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
@@ -59,9 +59,9 @@ pub(super) struct ShareArgs {
 pub(super) fn run(args: &ShareArgs) -> Result<u8> {
     let file = match args.run.exists() {
         true => existing(args)?,
-        false => made(args)?,
+        false => make_run(args)?,
     };
-    let mut plan = Plan::new(file, Some(args.run.clone()), &args.options)?;
+    let mut plan = Launch::new(file, Some(args.run.clone()), &args.options)?;
     plan.file.node.inputs.take_commands(&args.settings.inputs);
     let run = plan.file.run.run_id();
     let keys = run_key::find(&args.run, &plan.file.run)?;
@@ -92,7 +92,7 @@ pub(super) fn existing(args: &ShareArgs) -> Result<RunFile> {
     Ok(file)
 }
 
-fn made(args: &ShareArgs) -> Result<RunFile> {
+fn make_run(args: &ShareArgs) -> Result<RunFile> {
     let members = args.members.unwrap_or(2);
     let file = create(&InitArgs {
         out: args.run.clone(),

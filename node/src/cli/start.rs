@@ -29,7 +29,7 @@ use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
 use crate::daemon::course::CourseFiles;
 use crate::daemon::line::NodeLine;
-use crate::daemon::setup::{Checkpoints, Ending, Outcome, Setup};
+use crate::daemon::setup::{Checkpoints, Ending, NodeEnd, Setup};
 use crate::daemon::view::Measure;
 use crate::storage::checkpoint;
 use crate::storage::file::{newest, remove_parts};
@@ -40,7 +40,7 @@ use crate::storage::running::Registration;
 
 /// A node that is to be started.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
+pub(super) struct Launch {
     /// The run, and the node's settings.
     pub file: RunFile,
     /// Where the run file is, if the run's key may be next to it.
@@ -55,31 +55,35 @@ pub(super) struct Plan {
     pub shared_data: Option<Vec<u8>>,
 }
 
-impl Plan {
+impl Launch {
     /// A node of this run. If the node has followed another run, it continues there.
-    pub(super) fn new(file: RunFile, run_path: Option<PathBuf>, options: &Options) -> Result<Plan> {
+    pub(super) fn new(
+        file: RunFile,
+        run_path: Option<PathBuf>,
+        options: &Options,
+    ) -> Result<Launch> {
         let run = file.run.run_id().short();
         let directory = directory_or_default(options.data_dir.as_deref(), &run)?;
-        match Plan::followed(&directory)? {
+        match Launch::followed(&directory)? {
             Some(followed) => Ok(followed),
-            None => Ok(Plan { run_path, ..Plan::in_directory(file, directory) }),
+            None => Ok(Launch { run_path, ..Launch::in_directory(file, directory) }),
         }
     }
 
     /// The run that the node of a data directory has followed, if there is one.
-    pub(super) fn followed(directory: &Path) -> Result<Option<Plan>> {
+    pub(super) fn followed(directory: &Path) -> Result<Option<Launch>> {
         let newest = newest(directory);
         if newest == *directory {
             return Ok(None);
         }
         let file = RunFile::read(&newest.join("run.toml"))?;
-        Ok(Some(Plan::in_directory(file, newest)))
+        Ok(Some(Launch::in_directory(file, newest)))
     }
 
     /// A node of this run with this data directory.
-    pub(super) fn in_directory(file: RunFile, directory: PathBuf) -> Plan {
+    pub(super) fn in_directory(file: RunFile, directory: PathBuf) -> Launch {
         let (run_path, base, ticket, shared_data) = (None, None, None, None);
-        Plan { file, run_path, directory, base, ticket, shared_data }
+        Launch { file, run_path, directory, base, ticket, shared_data }
     }
 }
 
@@ -88,7 +92,7 @@ pub(super) type OnStarted = Box<dyn FnOnce(Handle) + Send>;
 
 /// Runs a node to its end, and then in the runs that it follows. Returns the exit code.
 pub(super) fn run(
-    mut plan: Plan,
+    mut plan: Launch,
     options: &Options,
     mut on_started: Option<OnStarted>,
 ) -> Result<u8> {
@@ -108,20 +112,20 @@ pub(super) fn run(
             return Ok(code);
         }
         // The node continues in the new run. A later start of the same command does so, too.
-        plan =
-            Plan::followed(&directory)?.context("the run that this node follows was not saved")?;
+        plan = Launch::followed(&directory)?
+            .context("the run that this node follows was not saved")?;
         plan.file.node.inputs.take_commands(&inputs);
     }
 }
 
 /// Runs a node to its end. Returns the exit code, or `None` if it continues in another run.
 async fn start(
-    plan: Plan,
+    plan: Launch,
     args: &Options,
     timeout: Option<Duration>,
     on_started: Option<OnStarted>,
 ) -> Result<Option<u8>> {
-    let Plan { mut file, run_path, directory, base, ticket, shared_data } = plan;
+    let Launch { mut file, run_path, directory, base, ticket, shared_data } = plan;
     check_new_folder(args.export.as_deref())?;
     let run = file.run.run_id();
     let _lock = DirectoryLock::acquire(&directory)?;
@@ -211,7 +215,7 @@ async fn start(
         .then(|| Lab { fault: file.faults, ..Lab::new(&prepared, colluders(args, &identity)) });
     let config = Config {
         gradient,
-        run_key: run_key.as_ref().map(|of| of.keys.clone()),
+        run_key: run_key.as_ref().map(|key| key.keys.clone()),
         founding,
         guest,
         catch_up: part.catch_up,
@@ -278,7 +282,7 @@ async fn start(
     if let Some(on_started) = on_started {
         on_started(handle.clone());
     }
-    let outcomes = run_nodes(vec![daemon], vec![handle], (&args.show, page)).await?;
+    let outcomes = run_nodes(vec![daemon], vec![handle], &args.show, page).await?;
     let outcome = outcomes.into_iter().next().context("one node has one outcome")?;
     if let Some(next) = &outcome.next {
         follow(&directory, file.node, next)?;
@@ -301,10 +305,10 @@ fn colluders(args: &Options, identity: &Identity) -> Vec<NodeId> {
     all
 }
 
-fn finish(args: &Options, model: &str, outcome: &Outcome) -> Result<u8> {
+fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
     let status = &outcome.snapshot.status;
     let line = NodeLine { index: args.index, ..outcome.snapshot.line.clone() };
-    let measure = Measure::of(model);
+    let measure = Measure::new(model);
     if args.json {
         crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;
     } else if outcome.ending == Ending::Certified {

@@ -67,31 +67,31 @@ pub(super) fn show_nodes(runtime: &Runtime, nodes: &[Handle]) -> Result<()> {
         runtime.block_on(page::view_of_all(nodes)).filter(|view| !view.is_finished)
     })?;
     match wish {
-        Wish::Stop => nodes.iter().for_each(Handle::stop),
-        Wish::Leave => eprintln!("the run goes on; Ctrl-C stops it"),
-        Wish::Stay => {}
+        KeyPress::Stop => nodes.iter().for_each(Handle::stop),
+        KeyPress::Leave => eprintln!("the run goes on; Ctrl-C stops it"),
+        KeyPress::Stay => {}
     }
     Ok(())
 }
 
 /// What somebody at the keyboard wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wish {
+enum KeyPress {
     Stay,
     Leave,
     Stop,
 }
 
 /// Shows views until there is none any more, or the user leaves.
-fn show(help: &str, mut look: impl FnMut() -> Option<View>) -> Result<Wish> {
+fn show(help: &str, mut look: impl FnMut() -> Option<View>) -> Result<KeyPress> {
     let mut terminal = ratatui::try_init().context("cannot use this terminal")?;
     let shown = loop {
-        let Some(view) = look() else { break Ok(Wish::Stay) };
+        let Some(view) = look() else { break Ok(KeyPress::Stay) };
         if let Err(error) = terminal.draw(|frame| draw(frame, &view, help)) {
             break Err(error.into());
         }
         match wish() {
-            Ok(Wish::Stay) => {}
+            Ok(KeyPress::Stay) => {}
             left => break left,
         }
     };
@@ -100,16 +100,16 @@ fn show(help: &str, mut look: impl FnMut() -> Option<View>) -> Result<Wish> {
 }
 
 /// Waits for a pause, or until the user presses a key.
-fn wish() -> Result<Wish> {
+fn wish() -> Result<KeyPress> {
     if !event::poll(PAUSE)? {
-        return Ok(Wish::Stay);
+        return Ok(KeyPress::Stay);
     }
-    let Event::Key(key) = event::read()? else { return Ok(Wish::Stay) };
+    let Event::Key(key) = event::read()? else { return Ok(KeyPress::Stay) };
     let is_control = key.modifiers.contains(KeyModifiers::CONTROL);
     Ok(match key.code {
-        KeyCode::Char('c') if is_control => Wish::Stop,
-        KeyCode::Char('q') | KeyCode::Esc => Wish::Leave,
-        _ => Wish::Stay,
+        KeyCode::Char('c') if is_control => KeyPress::Stop,
+        KeyCode::Char('q') | KeyCode::Esc => KeyPress::Leave,
+        _ => KeyPress::Stay,
     })
 }
 
@@ -137,7 +137,7 @@ fn draw(frame: &mut Frame<'_>, view: &View, help: &str) {
     frame.render_widget(gauge.gauge_style(Style::new().fg(Color::Blue)), progress);
     let halves = [Constraint::Percentage(50), Constraint::Percentage(50)];
     let [left, right] = Layout::horizontal(halves).areas(curves);
-    let panels = Measure::of(&view.model).panels().into_iter();
+    let panels = Measure::new(&view.model).panels().into_iter();
     for ((panel, area), color) in panels.zip([left, right]).zip([Color::Blue, Color::Green]) {
         curve(frame, area, panel, &view.points, color);
     }
@@ -165,9 +165,9 @@ fn draw(frame: &mut Frame<'_>, view: &View, help: &str) {
 
 fn curve(frame: &mut Frame<'_>, area: Rect, (title, value): Panel, points: &[Point], color: Color) {
     let line: Vec<(f64, f64)> = points.iter().map(|point| (point.seconds, value(point))).collect();
-    let range = |of: fn(&(f64, f64)) -> f64| {
-        let least = line.iter().map(of).fold(f64::INFINITY, f64::min);
-        let most = line.iter().map(of).fold(f64::NEG_INFINITY, f64::max);
+    let range = |coordinate: fn(&(f64, f64)) -> f64| {
+        let least = line.iter().map(coordinate).fold(f64::INFINITY, f64::min);
+        let most = line.iter().map(coordinate).fold(f64::NEG_INFINITY, f64::max);
         if least < most { [least, most] } else { [0.0, 1.0] }
     };
     let (x, y) = (range(|point| point.0), range(|point| point.1));

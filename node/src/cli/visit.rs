@@ -50,7 +50,7 @@ fn visitor(config: NetworkConfig) -> Result<Network> {
 }
 
 /// The files that are still to be fetched.
-enum Wanted {
+enum Download {
     Base(Fetch),
     Data(Fetch),
 }
@@ -66,7 +66,7 @@ pub(super) async fn visit(addresses: &[Multiaddr], needs_data: bool) -> Result<J
     let mut deadline = Instant::now() + ANSWER_WAIT;
     let mut problem = String::new();
     let mut joined: Option<Joined> = None;
-    let mut wanted: Vec<Wanted> = Vec::new();
+    let mut wanted: Vec<Download> = Vec::new();
     let (mut asked, mut attempts, mut news_at) = (None, 0, Instant::now() + NEWS);
     loop {
         let due = if asked.is_some() { news_at } else { deadline };
@@ -126,39 +126,43 @@ pub(super) async fn visit(addresses: &[Multiaddr], needs_data: bool) -> Result<J
             (Ok(Response::Manifest(manifest)), None) if joined.is_none() => {
                 manifest.check()?;
                 if manifest.data != DIGITS {
-                    wanted.push(Wanted::Data(Fetch::of_data()));
+                    wanted.push(Download::Data(Fetch::of_data()));
                 }
                 if manifest.continues.is_some() {
                     let fetch = Fetch::of_base(NodeId([0; 32]), BASE_PARAMETERS_MAX);
-                    wanted.push(Wanted::Base(fetch));
+                    wanted.push(Download::Base(fetch));
                 }
                 joined = Some(Joined { manifest: *manifest, base: None, data: None });
             }
             // This machine has the files already.
-            (Ok(Response::Checkpoint { total, .. }), Some(Wanted::Data(_)))
+            (Ok(Response::Checkpoint { total, .. }), Some(Download::Data(_)))
                 if !needs_data && total > SETTINGS_LEN_MAX => {}
-            (Ok(Response::Checkpoint { total, bytes }), Some(mut of)) => {
-                match of.fetch().take(total, &bytes) {
+            (Ok(Response::Checkpoint { total, bytes }), Some(mut download)) => {
+                match download.fetch().take(total, &bytes) {
                     None => bail!("the node does not send the files of its run"),
-                    Some(false) => wanted.push(of),
-                    Some(true) => match (&mut joined, of) {
-                        (Some(joined), Wanted::Base(file)) => joined.base = Some(file.into_file()),
-                        (Some(joined), Wanted::Data(file)) => joined.data = Some(file.into_file()),
+                    Some(false) => wanted.push(download),
+                    Some(true) => match (&mut joined, download) {
+                        (Some(joined), Download::Base(file)) => {
+                            joined.base = Some(file.into_file())
+                        }
+                        (Some(joined), Download::Data(file)) => {
+                            joined.data = Some(file.into_file())
+                        }
                         (None, _) => {}
                     },
                 }
             }
             // The node does not share its data.
-            (Ok(_), Some(Wanted::Data(_))) => {}
-            (Ok(_), Some(of @ Wanted::Base(_))) => {
+            (Ok(_), Some(Download::Data(_))) => {}
+            (Ok(_), Some(download @ Download::Base(_))) => {
                 problem = "the node does not have the base model of its run".into();
-                wanted.push(of);
+                wanted.push(download);
                 continue;
             }
             (Ok(_), None) => {}
-            (Err(error), of) => {
+            (Err(error), download) => {
                 problem = error.to_string();
-                wanted.extend(of);
+                wanted.extend(download);
                 continue;
             }
         }
@@ -177,20 +181,20 @@ pub(super) async fn visit(addresses: &[Multiaddr], needs_data: bool) -> Result<J
 }
 
 /// The next request of a visit.
-fn question(wanted: &[Wanted]) -> Vec<u8> {
-    wanted.last().map_or(Request::Manifest, Wanted::question).encode()
+fn question(wanted: &[Download]) -> Vec<u8> {
+    wanted.last().map_or(Request::Manifest, Download::question).encode()
 }
 
-impl Wanted {
+impl Download {
     fn fetch(&mut self) -> &mut Fetch {
         match self {
-            Wanted::Base(fetch) | Wanted::Data(fetch) => fetch,
+            Download::Base(fetch) | Download::Data(fetch) => fetch,
         }
     }
 
     fn question(&self) -> Request {
         match self {
-            Wanted::Base(fetch) | Wanted::Data(fetch) => fetch.question(),
+            Download::Base(fetch) | Download::Data(fetch) => fetch.question(),
         }
     }
 }
@@ -202,7 +206,7 @@ impl Wanted {
 pub(super) async fn runs_nearby() -> Result<Vec<(Manifest, Multiaddr)>> {
     let mut network = visitor(NetworkConfig { nat: false, ..NetworkConfig::default() })?;
     let deadline = Instant::now() + SEARCH_TIME;
-    let mut at: BTreeMap<PeerId, Multiaddr> = BTreeMap::new();
+    let mut peer_addresses: BTreeMap<PeerId, Multiaddr> = BTreeMap::new();
     let mut runs: Vec<(Manifest, Multiaddr)> = Vec::new();
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
@@ -210,19 +214,19 @@ pub(super) async fn runs_nearby() -> Result<Vec<(Manifest, Multiaddr)>> {
             return Ok(runs);
         };
         match event {
-            NetworkEvent::Discovered { peer, addresses } if at.len() < RUNS_MAX => {
+            NetworkEvent::Discovered { peer, addresses } if peer_addresses.len() < RUNS_MAX => {
                 network.dial_peer(peer, addresses);
             }
             NetworkEvent::Connected { peer, address } => {
-                at.insert(peer, address);
+                peer_addresses.insert(peer, address);
                 network.request(peer, Request::Manifest.encode());
             }
             NetworkEvent::Response { result: Ok(bytes), peer, .. } => {
-                if let (Ok(Response::Manifest(of)), Some(address)) =
-                    (Response::decode(&bytes), at.get(&peer))
-                    && runs.iter().all(|(known, _)| known.run_id() != of.run_id())
+                if let (Ok(Response::Manifest(manifest)), Some(address)) =
+                    (Response::decode(&bytes), peer_addresses.get(&peer))
+                    && runs.iter().all(|(known, _)| known.run_id() != manifest.run_id())
                 {
-                    runs.push((*of, crate::net::with_peer(address.clone(), peer)));
+                    runs.push((*manifest, crate::net::with_peer(address.clone(), peer)));
                 }
             }
             _ => {}

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::console::span;
-use crate::daemon::api::{Handle, Progress};
+use crate::daemon::api::{Handle, Pulse};
 use crate::daemon::snapshot::Snapshot;
 use crate::net::{Reach, reach};
 
@@ -16,7 +16,7 @@ const PAUSE_GROWTH: f64 = 1.02;
 /// Logs the progress, at first every few seconds. The node that has the run's key starts the run.
 pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
     let (mut before, mut explained, started) = (None, false, Instant::now());
-    let (mut finished, mut told) = (false, None);
+    let (mut finished, mut last_line) = (false, None);
     loop {
         tokio::time::sleep(Duration::from_secs(5)).await;
         let Some(Snapshot { status, view, gathering, fetching, other_runs, .. }) =
@@ -45,12 +45,12 @@ pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
             continue;
         }
         let (kind, age) = ((gathering, waits_for.is_some()), started.elapsed());
-        if told.is_some_and(|(was, then): (_, Duration)| {
+        if last_line.is_some_and(|(was, then): (_, Duration)| {
             was == kind && age < then.mul_f64(PAUSE_GROWTH)
         }) {
             continue;
         }
-        told = Some((kind, age));
+        last_line = Some((kind, age));
         match (gathering, waits_for) {
             (Some((present, needed)), _) if has_run_key => tracing::info!(
                 "the run starts when {needed} nodes are present; now there are {present}"
@@ -76,7 +76,7 @@ pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
 }
 
 /// The warning of a node that has found no peer for a while.
-fn no_peer_warning(progress: &Progress, other_runs: usize) -> String {
+fn no_peer_warning(progress: &Pulse, other_runs: usize) -> String {
     let mut text = String::from("no peer was found yet. ");
     if other_runs > 0 {
         text += "There are nodes of other runs here: every machine needs the same run.toml, or `rumormill join`. ";

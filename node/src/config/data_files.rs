@@ -61,7 +61,7 @@ pub fn pack(inputs: &Inputs) -> Result<Option<Vec<u8>>> {
     let files = if is_folder { idx_files(data)? } else { vec![data.to_owned()] };
     let test = inputs.test.as_ref().map(PathBuf::from);
     let sizes = files.iter().chain(&test).filter_map(|path| path.metadata().ok());
-    let size: u64 = sizes.map(|of| of.len()).sum();
+    let size: u64 = sizes.map(|file| file.len()).sum();
     if size > DATA_LEN_MAX as u64 - (1 << 20) {
         bail!(
             "--with-data: the data files have {} MB, but at most {} MB are sent; pass them on in another way",
@@ -148,7 +148,7 @@ pub fn unpack(bytes: &[u8], folder: &Path, inputs: &mut Inputs) -> Result<bool> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rumormill::data::kind::Mark;
+    use rumormill::data::kind::DecimalMark;
     use rumormill::data::source::DataFormat;
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn friends_with_the_file_read_it_in_the_same_way() {
         let columns = Inputs { label_column: Some("kind".into()), ..Inputs::default() };
-        let comma = Inputs { decimal: Some(Mark::Comma), ..columns.clone() };
+        let comma = Inputs { decimal: Some(DecimalMark::Comma), ..columns.clone() };
         for ours in [columns, comma] {
             let bytes = pack_settings(&ours).unwrap().expect("a column is named");
             let mut theirs = Inputs { data: "own.csv".into(), ..Inputs::default() };

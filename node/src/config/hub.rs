@@ -18,7 +18,7 @@ struct Name {
 
 impl Name {
     /// Reads a name on the hub; `None` for a path.
-    fn of(weights: &Path) -> Option<Result<Name, String>> {
+    fn parse(weights: &Path) -> Option<Result<Name, String>> {
         let name = weights.to_str()?.strip_prefix(SCHEME)?;
         let (model, revision) = name.split_once('@').unwrap_or((name, "main"));
         let part = |part: &str| {
@@ -39,12 +39,12 @@ impl Name {
 
 /// Whether this names a model on the hub, not a path.
 pub fn is_named(weights: &Path) -> bool {
-    Name::of(weights).is_some()
+    Name::parse(weights).is_some()
 }
 
 /// The name under which others know the weights: that on the hub, or else that of the folder or file.
 pub fn base_name(weights: &Path) -> String {
-    match Name::of(weights) {
+    match Name::parse(weights) {
         Some(Ok(name)) => name.model,
         _ => {
             let is_file = weights.extension().is_some_and(|end| end == "gguf" || end == "bin");
@@ -59,7 +59,7 @@ pub fn base_name(weights: &Path) -> String {
 /// # Errors
 /// The name is malformed, the build has no hub client, or the download fails.
 pub fn located(weights: &Path) -> Result<PathBuf> {
-    match Name::of(weights) {
+    match Name::parse(weights) {
         None => Ok(weights.to_path_buf()),
         Some(Err(problem)) => bail!(problem),
         Some(Ok(name)) => fetch(&name),
@@ -151,16 +151,16 @@ mod tests {
     use super::*;
 
     fn name(text: &str) -> Option<Result<Name, String>> {
-        Name::of(Path::new(text))
+        Name::parse(Path::new(text))
     }
 
     #[test]
     fn names_and_paths_are_told_apart() {
-        let of = |model: &str, revision: &str| {
+        let named = |model: &str, revision: &str| {
             Some(Ok(Name { model: model.into(), revision: revision.into() }))
         };
-        assert_eq!(name("hub:owner/model-1.5"), of("owner/model-1.5", "main"));
-        assert_eq!(name("hub:owner/model@v2"), of("owner/model", "v2"));
+        assert_eq!(name("hub:owner/model-1.5"), named("owner/model-1.5", "main"));
+        assert_eq!(name("hub:owner/model@v2"), named("owner/model", "v2"));
         assert_eq!(name("models/hub"), None);
         for wrong in ["hub:", "hub:model", "hub:a/b/c", "hub:../x", "hub:a/b@", "hub:a/b c"] {
             let said = name(wrong).unwrap().unwrap_err();

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use rumormill::data::cells::{Columns, Missing};
-use rumormill::data::kind::Mark;
+use rumormill::data::kind::DecimalMark;
 use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource};
 use rumormill::objective::ModelSpec;
 use rumormill::objective::device::Device;
@@ -18,14 +18,14 @@ use crate::program::Program;
 /// An answer to a question about a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Answer {
+pub enum YesOrNo {
     /// It is so.
     Yes,
     /// It is not so.
     No,
 }
 
-rumormill::named!(Answer, "answer");
+rumormill::named!(YesOrNo, "answer");
 
 /// What a node learns from, and how it reads that: flags of all commands that train, and keys of `[node]` in `run.toml`.
 #[derive(Clone, Debug, SmartDefault, PartialEq, clap::Args, Serialize, Deserialize)]
@@ -85,7 +85,7 @@ pub struct Inputs {
     /// Whether the first line of the data file names the columns: yes or no (default: the file decides)
     #[arg(long, value_name = "YES|NO")]
     #[serde(with = "text", skip_serializing_if = "Option::is_none")]
-    pub header: Option<Answer>,
+    pub header: Option<YesOrNo>,
     /// What becomes of missing numbers: error (default), drop (leaves out the row), mean (takes the column's mean)
     #[arg(long, value_name = "WAY")]
     #[serde(with = "text", skip_serializing_if = "Option::is_none")]
@@ -93,7 +93,7 @@ pub struct Inputs {
     /// What separates the decimals of numbers: point (1,234.5) or comma (1.234,5) (default: the file decides)
     #[arg(long, value_name = "MARK")]
     #[serde(with = "text", skip_serializing_if = "Option::is_none")]
-    pub decimal: Option<Mark>,
+    pub decimal: Option<DecimalMark>,
     /// Columns to leave out, by name or by number from 1, separated by commas
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -144,7 +144,7 @@ impl Inputs {
             columns: Columns {
                 text: self.text_column.clone(),
                 label: self.label_column.clone(),
-                header: self.header.map(|answer| answer == Answer::Yes),
+                header: self.header.map(|answer| answer == YesOrNo::Yes),
                 missing: self.missing.unwrap_or_default(),
                 ignored: self.ignore_columns.clone(),
                 decimal: self.decimal,

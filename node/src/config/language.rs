@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use crate::config::inputs::{Inputs, LANGUAGE};
 #[cfg(feature = "language")]
-use crate::config::scorer::{Absent, Program, reward};
+use crate::config::scorer::{Absent, RewardProgram, reward};
 use crate::console::usage;
 
 /// Opens what is at a path of this machine.
@@ -145,7 +145,7 @@ pub fn objective(
         // Commands that only look at a run need no scorer. A node has checked that it has one.
         (Reward::Command { .. }, None) => Some(Arc::new(Absent)),
         (Reward::Command { hash, text }, Some(command)) => {
-            let program = Program::new(command, hash, text)?;
+            let program = RewardProgram::new(command, hash, text)?;
             if let Features::Text(rows) = &dataset.train.features
                 && let Some(Ok(row)) = rows.first().map(|row| Example::from_row(row))
             {

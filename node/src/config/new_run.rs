@@ -222,7 +222,7 @@ impl RunArgs {
     }
 
     /// How members take local steps. `None` if a setting is about single steps, as those of older programs were. Learning
-    /// from rewards was not measured with local steps yet, so it has single steps by default.
+    /// from rewards has single steps by default (`experiments/results/2026-12-21-local-steps`).
     fn local_steps(&self, parameters: usize, length: &Length) -> Option<LocalSteps> {
         let is_single = self.inputs.reward.is_some()
             || (self.step != StepChoice::Auto && self.inputs.program.is_none())

@@ -141,7 +141,9 @@ fn help<T: Args>() -> impl Iterator<Item = (String, String)> {
     let command = T::augment_args_for_update(clap::Command::new(""));
     let help: Vec<_> = command
         .get_arguments()
-        .map(|of| (of.get_id().to_string(), of.get_help().map(|help| help.to_string())))
+        .map(|argument| {
+            (argument.get_id().to_string(), argument.get_help().map(|help| help.to_string()))
+        })
         .collect();
     let sentence = |help: String| if help.ends_with('…') { help } else { help + "." };
     help.into_iter().map(move |(key, help)| (key, sentence(help.unwrap_or_default())))

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow, bail};
 use rumormill::data::Dataset;
 use rumormill::data::cells::Columns;
-use rumormill::data::kind::Mark;
+use rumormill::data::kind::DecimalMark;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::{DataFormat, DataSource};
 use rumormill::fault::Fault;
@@ -210,7 +210,7 @@ impl RunFile {
             return Ok(loaded?);
         }
         // Older programs took a point for a decimal one where this program asks.
-        let columns = Columns { decimal: Some(Mark::Point), ..source.columns.clone() };
+        let columns = Columns { decimal: Some(DecimalMark::Point), ..source.columns.clone() };
         Ok(DataSource { columns, ..source }.load(&look).or(loaded)?)
     }
 
@@ -303,7 +303,7 @@ mod tests {
     use rumormill::fault::FaultKind;
     use rumormill::objective::device::Device;
 
-    use crate::config::inputs::{Answer, Inputs};
+    use crate::config::inputs::{Inputs, YesOrNo};
 
     #[test]
     fn a_rendered_file_reads_back_and_every_key_has_a_comment() {
@@ -313,7 +313,7 @@ mod tests {
                 inputs: Inputs {
                     device: Some(Device::Cuda(1)),
                     base: Some("base.safetensors".into()),
-                    header: Some(Answer::No),
+                    header: Some(YesOrNo::No),
                     missing: Some(Missing::Drop),
                     ignore_columns: vec!["id".into()],
                     ..Inputs::default()

@@ -29,14 +29,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 const LINE_LEN_MAX: u64 = 1024;
 
 /// A program that scores. It is started when it is first needed, and again after a failure.
-pub struct Program {
+pub struct RewardProgram {
     command: String,
     batch_time: Duration,
-    state: Mutex<State>,
+    state: Mutex<ScorerState>,
 }
 
 #[derive(Default)]
-struct State {
+struct ScorerState {
     running: Option<Process>,
     /// Failures since the last success.
     failures: u32,
@@ -61,7 +61,7 @@ pub fn check(run: &Manifest, command: &str) -> Result<()> {
     match run.model.parse()? {
         ModelSpec::Language(LanguageSpec {
             reward: Some(Reward::Command { hash, text }), ..
-        }) => Program::new(command, &hash, &text).map(|_| ()),
+        }) => RewardProgram::new(command, &hash, &text).map(|_| ()),
         _ => Ok(()),
     }
 }
@@ -99,12 +99,12 @@ fn hash(words: &[String]) -> String {
     hasher.finalize().to_hex()[..16].to_owned()
 }
 
-impl Program {
+impl RewardProgram {
     /// The program of this node's user for a run that was made with a program of this hash and text.
     ///
     /// # Errors
     /// There is no command, or it is another program.
-    pub fn new(command: &str, hash_of_run: &str, text: &str) -> Result<Program> {
+    pub fn new(command: &str, hash_of_run: &str, text: &str) -> Result<RewardProgram> {
         if command.is_empty() {
             bail!(
                 "this run scores answers with a program, which every member starts itself. The run's author uses `{text}`: \
@@ -120,7 +120,7 @@ impl Program {
             );
         }
         let state = Mutex::default();
-        Ok(Program { command: command.to_owned(), batch_time: BATCH_TIME, state })
+        Ok(RewardProgram { command: command.to_owned(), batch_time: BATCH_TIME, state })
     }
 
     /// Lets the program score one answer, so that a program that does not work is noticed before the run.
@@ -138,18 +138,18 @@ impl Program {
         })
     }
 
-    fn ask(&self, state: &mut State, answers: &[Answer<'_>]) -> Result<Vec<f64>, String> {
+    fn ask(&self, state: &mut ScorerState, answers: &[Answer<'_>]) -> Result<Vec<f64>, String> {
         let process = match &mut state.running {
             Some(process) => process,
             none => none.insert(Process::start(&self.command, LINE_LEN_MAX)?),
         };
         process.send(answers.iter().map(|answer| format!("{}\n", answer.to_json())).collect())?;
         let deadline = Instant::now() + self.batch_time;
-        let score = |at: usize| {
+        let score = |index: usize| {
             let left = deadline.saturating_duration_since(Instant::now());
             let line = process.line(left)?.ok_or_else(|| {
                 format!(
-                    "has scored {at} of {} answers after {} s",
+                    "has scored {index} of {} answers after {} s",
                     answers.len(),
                     self.batch_time.as_secs()
                 )
@@ -161,7 +161,7 @@ impl Program {
     }
 }
 
-impl Scorer for Program {
+impl Scorer for RewardProgram {
     fn score(&self, answers: &[Answer<'_>]) -> Option<Vec<f64>> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.not_before.is_some_and(|time| Instant::now() < time) {
@@ -179,7 +179,7 @@ impl Scorer for Program {
                     self.command,
                     pause.as_secs()
                 );
-                *state = State {
+                *state = ScorerState {
                     running: None,
                     failures: state.failures + 1,
                     not_before: Some(Instant::now() + pause),
@@ -194,13 +194,13 @@ impl Scorer for Program {
 mod tests {
     use super::*;
 
-    fn program(command: &str) -> Program {
+    fn program(command: &str) -> RewardProgram {
         let Reward::Command { hash, text } = reward(command).unwrap() else { panic!("a command") };
-        let program = Program::new(command, &hash, &text).unwrap();
-        Program { batch_time: Duration::from_millis(300), ..program }
+        let program = RewardProgram::new(command, &hash, &text).unwrap();
+        RewardProgram { batch_time: Duration::from_millis(300), ..program }
     }
 
-    fn score(program: &Program, count: usize) -> Option<Vec<f64>> {
+    fn score(program: &RewardProgram, count: usize) -> Option<Vec<f64>> {
         let row = Example { text: "a".into(), ..Example::default() };
         program.score(&vec![Answer { row: &row, completion: "b" }; count])
     }
@@ -246,21 +246,23 @@ mod tests {
 
     #[test]
     fn only_the_run_s_program_is_accepted() {
-        let error = Program::new("", "0", "python3 score.py").err().unwrap().to_string();
+        let error = RewardProgram::new("", "0", "python3 score.py").err().unwrap().to_string();
         assert!(error.contains("python3 score.py") && error.contains("--reward"), "{error}");
-        assert!(Program::new("cat other", "0", "cat").err().unwrap().to_string().contains("hash"));
+        assert!(
+            RewardProgram::new("cat other", "0", "cat").err().unwrap().to_string().contains("hash")
+        );
         let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str, text: &str| {
+        let script = |name: &str, text: &str| {
             let path = folder.path().join(name);
             std::fs::write(&path, text).unwrap();
             reward(&format!("python3 {}", path.display())).unwrap()
         };
-        let hash = |of: Reward| match of {
+        let hash = |reward: Reward| match reward {
             Reward::Command { hash, .. } => hash,
             other => panic!("{other}"),
         };
-        assert_eq!(hash(at("a.py", "print(1)")), hash(at("b.py", "print(1)")));
-        assert_ne!(hash(at("a.py", "print(1)")), hash(at("b.py", "print(2)")));
+        assert_eq!(hash(script("a.py", "print(1)")), hash(script("b.py", "print(1)")));
+        assert_ne!(hash(script("a.py", "print(1)")), hash(script("b.py", "print(2)")));
         assert_eq!(reward("length:5").unwrap(), Reward::Length(5));
     }
 }

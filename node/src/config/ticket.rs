@@ -72,13 +72,13 @@ impl Ticket {
         addresses: &[Multiaddr],
         secret: Option<TicketSecret>,
     ) -> Ticket {
-        let is_first = |at: &usize| {
-            addresses[..*at].iter().all(|before| reach(before) != reach(&addresses[*at]))
+        let is_first = |index: &usize| {
+            addresses[..*index].iter().all(|before| reach(before) != reach(&addresses[*index]))
         };
         let (first, rest): (Vec<usize>, Vec<usize>) = (0..addresses.len()).partition(is_first);
         let best = first.into_iter().chain(rest).take(ADDRESSES_MAX);
-        let addresses = best.map(|at| with_peer(addresses[at].clone(), inviter)).collect();
-        let run = std::array::from_fn(|at| run.0[at]);
+        let addresses = best.map(|index| with_peer(addresses[index].clone(), inviter)).collect();
+        let run = std::array::from_fn(|index| run.0[index]);
         Ticket { run, inviter, addresses, secret }
     }
 
@@ -103,7 +103,7 @@ impl Ticket {
             self.run,
             self.inviter.to_bytes(),
             self.addresses.iter().map(address).collect(),
-            self.secret.map(|of| (of.seed, of.uses, of.signature)),
+            self.secret.map(|secret| (secret.seed, secret.uses, secret.signature)),
         );
         let text = bs58::encode(codec::encode(&content)).with_check_version(VERSION);
         format!("{PREFIX}{}", text.into_string())
@@ -126,7 +126,8 @@ impl Ticket {
         let content = codec::decode::<Encoded, LEN_MAX>(content).context(malformed)?;
         let (run, inviter, addresses, secret) = content;
         let inviter = PeerId::from_bytes(&inviter).context(malformed)?;
-        let address = |bytes: Vec<u8>| Multiaddr::try_from(bytes).map(|of| with_peer(of, inviter));
+        let address =
+            |bytes: Vec<u8>| Multiaddr::try_from(bytes).map(|address| with_peer(address, inviter));
         let addresses = addresses.into_iter().take(ADDRESSES_MAX).map(address);
         let addresses: Result<Vec<Multiaddr>, _> = addresses.collect();
         Ok(Ticket {
@@ -154,7 +155,7 @@ mod tests {
         let all: Vec<Multiaddr> = all.map(|address| address.parse().unwrap()).collect();
         let secret = TicketSecret::new(&run, &run_key, [3; 16], 5);
         let ticket = Ticket::new(&run, inviter, &all, Some(secret));
-        let kept = [0, 2, 3, 1].map(|at: usize| with_peer(all[at].clone(), inviter));
+        let kept = [0, 2, 3, 1].map(|index: usize| with_peer(all[index].clone(), inviter));
         assert_eq!((&*ticket.run(), &ticket.addresses[..]), ("070707070707", &kept[..]));
         let text = ticket.to_text();
         assert!(text.len() < 400 && Ticket::is_named(&text), "{text}");

@@ -56,7 +56,7 @@ impl AddressBook {
         {
             return;
         }
-        let before = known.and_then(|at| self.peers.remove(at));
+        let before = known.and_then(|index| self.peers.remove(index));
         self.changed |= before.is_none_or(|(_, before)| before != addresses);
         match is_member {
             true => self.peers.push_front((peer, addresses)),
@@ -67,8 +67,8 @@ impl AddressBook {
 
     /// Notes that a node is not there now. Others are tried before it.
     pub(super) fn put_last(&mut self, peer: PeerId) {
-        if let Some(at) = self.peers.iter().position(|(known, _)| *known == peer) {
-            let entry = self.peers.remove(at);
+        if let Some(index) = self.peers.iter().position(|(known, _)| *known == peer) {
+            let entry = self.peers.remove(index);
             self.peers.extend(entry);
         }
     }

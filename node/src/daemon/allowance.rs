@@ -72,7 +72,7 @@ impl Writes {
 
 /// What a node has used. It is the file `usage.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Usage {
+struct Consumed {
     traffic: Traffic,
     writes: Writes,
 }
@@ -81,9 +81,9 @@ struct Usage {
 pub(super) struct Allowance {
     limits: Limits,
     file: Option<PathBuf>,
-    usage: Usage,
+    usage: Consumed,
     /// The usage in the file, and when it was saved.
-    saved: (Usage, Instant),
+    saved: (Consumed, Instant),
     /// The network's count of sent bytes at the last look, and when that was.
     checked: Option<(u64, Instant)>,
     follows: bool,
@@ -96,7 +96,7 @@ impl Allowance {
         let file = directory.map(|directory| directory.join("usage.json"));
         let usage =
             file.as_ref().and_then(|file| serde_json::from_slice(&std::fs::read(file).ok()?).ok());
-        let mut usage: Usage = usage.unwrap_or_default();
+        let mut usage: Consumed = usage.unwrap_or_default();
         usage.writes.counted.0 = written();
         let saved = (usage.clone(), Instant::now());
         Allowance { limits, file, usage, saved, checked: None, follows: false, certified: 0 }
@@ -136,7 +136,7 @@ impl Daemon {
             self.count_traffic(false);
             self.follow_if_due()?;
         }
-        let Allowance { limits, follows, usage: Usage { writes, .. }, certified, .. } =
+        let Allowance { limits, follows, usage: Consumed { writes, .. }, certified, .. } =
             &mut self.allowance;
         if std::mem::replace(certified, self.protocol.certified()) == self.protocol.certified()
             || self.protocol.is_finished()
@@ -179,7 +179,8 @@ impl Daemon {
     }
 
     fn follow_if_due(&mut self) -> Result<(), DaemonError> {
-        let Allowance { limits, usage: Usage { traffic, .. }, follows, .. } = &mut self.allowance;
+        let Allowance { limits, usage: Consumed { traffic, .. }, follows, .. } =
+            &mut self.allowance;
         let Some(limit) = limits.sent_per_month else { return Ok(()) };
         let is_used_up = traffic.bytes_sent as f64 >= limit;
         match (std::mem::replace(follows, is_used_up), is_used_up) {

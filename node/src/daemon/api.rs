@@ -12,7 +12,7 @@ use crate::net::LinkStatus;
 
 /// What other tasks wait for. It is cheap, and stays readable while the node ends.
 #[derive(Clone, Debug, Default)]
-pub struct Progress {
+pub struct Pulse {
     /// Rounds closed.
     pub round: u64,
 
@@ -29,9 +29,9 @@ pub struct Progress {
 #[derive(Clone)]
 pub struct Handle {
     pub(super) stop: mpsc::Sender<()>,
-    pub(super) commands: mpsc::Sender<Command>,
+    pub(super) commands: mpsc::Sender<Call>,
     /// The node's progress.
-    pub progress: watch::Receiver<Progress>,
+    pub progress: watch::Receiver<Pulse>,
 }
 
 impl Handle {
@@ -44,14 +44,14 @@ impl Handle {
     /// The run, as the node sees it; `None` if the node has ended.
     pub async fn snapshot(&self) -> Option<Snapshot> {
         let (reply, snapshot) = oneshot::channel();
-        self.commands.send(Command::Snapshot(reply)).await.ok()?;
+        self.commands.send(Call::Snapshot(reply)).await.ok()?;
         snapshot.await.ok()
     }
 
     /// Sends a request to the node; `None` if the node has ended.
     pub async fn ask(&self, request: Request) -> Option<Answer> {
         let (reply, answer) = oneshot::channel();
-        self.commands.send(Command::Ask(request, reply)).await.ok()?;
+        self.commands.send(Call::Ask(request, reply)).await.ok()?;
         answer.await.ok()
     }
 }
@@ -111,6 +111,13 @@ pub enum Answer {
         /// One line per member, by roster position.
         members: Vec<MemberLine>,
     },
+}
+
+impl Answer {
+    /// The answer, or the reason of a refusal as an error.
+    pub(crate) fn accepted(self) -> anyhow::Result<Answer> {
+        if let Answer::Refused { reason } = self { anyhow::bail!(reason) } else { Ok(self) }
+    }
 }
 
 /// What a node knows about a member of the run.
@@ -198,7 +205,7 @@ pub struct Status {
 }
 
 /// A request on its way to the node's loop, with the place for its answer.
-pub(super) enum Command {
+pub(super) enum Call {
     Ask(Request, oneshot::Sender<Answer>),
     Snapshot(oneshot::Sender<Snapshot>),
 }
@@ -237,8 +244,8 @@ impl Status {
         if self.resting {
             text += "rests     between two heights, to keep --writes-per-day, or because all members only follow\n";
         }
-        for (at, address) in self.addresses.iter().enumerate() {
-            text += &format!("{:<9} {address}\n", if at == 0 { "address" } else { "" });
+        for (index, address) in self.addresses.iter().enumerate() {
+            text += &format!("{:<9} {address}\n", if index == 0 { "address" } else { "" });
         }
         let lies = match self.tolerated {
             0 => "no lying voter is tolerated".into(),

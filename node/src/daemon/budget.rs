@@ -24,14 +24,14 @@ pub fn cost_of_frame(len: usize, signatures: u64) -> usize {
 
 /// How fast a budget refills, and how much is in a full one.
 #[derive(Clone, Copy, Debug)]
-struct Allowance {
+struct Ration {
     per_second: f64,
     most: f64,
 }
 
 /// A stranger may join, and needs the history for that.
-const STRANGER: Allowance = Allowance { per_second: 4e6, most: 16e6 };
-const MEMBER: Allowance = Allowance { per_second: 64e6, most: 256e6 };
+const STRANGER: Ration = Ration { per_second: 4e6, most: 16e6 };
+const MEMBER: Ration = Ration { per_second: 64e6, most: 256e6 };
 
 /// The budgets of all peers.
 #[derive(Debug, Default)]
@@ -40,14 +40,14 @@ pub struct Budget {
 }
 
 impl Budget {
-    fn allowance(is_member: bool) -> Allowance {
+    fn allowance(is_member: bool) -> Ration {
         if is_member { MEMBER } else { STRANGER }
     }
 
     /// Bytes that a peer has used and that have not been refilled since.
-    fn debt(&self, peer: &NodeId, of: Allowance, now: Instant) -> f64 {
-        let debt = |(spent, at): &(f64, Instant)| {
-            (spent - of.per_second * now.duration_since(*at).as_secs_f64()).max(0.0)
+    fn debt(&self, peer: &NodeId, allowance: Ration, now: Instant) -> f64 {
+        let debt = |(spent, since): &(f64, Instant)| {
+            (spent - allowance.per_second * now.duration_since(*since).as_secs_f64()).max(0.0)
         };
         self.spent.get(peer).map_or(0.0, debt)
     }
@@ -56,8 +56,8 @@ impl Budget {
     pub fn spend(&mut self, peer: NodeId, is_member: bool, bytes: usize, now: Instant) {
         let debt = self.debt(&peer, Budget::allowance(is_member), now) + bytes as f64;
         if self.spent.len() >= PEERS_MAX && !self.spent.contains_key(&peer) {
-            self.spent.retain(|_, (spent, at)| {
-                *spent > STRANGER.per_second * now.duration_since(*at).as_secs_f64()
+            self.spent.retain(|_, (spent, since)| {
+                *spent > STRANGER.per_second * now.duration_since(*since).as_secs_f64()
             });
         }
         if self.spent.len() < PEERS_MAX || self.spent.contains_key(&peer) {
@@ -67,15 +67,15 @@ impl Budget {
 
     /// How long a peer has to wait for its next answer.
     pub fn wait(&self, peer: &NodeId, is_member: bool, now: Instant) -> Duration {
-        let of = Budget::allowance(is_member);
-        let beyond = self.debt(peer, of, now) - of.most;
-        Duration::from_secs_f64((beyond / of.per_second).max(0.0))
+        let allowance = Budget::allowance(is_member);
+        let beyond = self.debt(peer, allowance, now) - allowance.most;
+        Duration::from_secs_f64((beyond / allowance.per_second).max(0.0))
     }
 
     /// Whether a peer has cost twice as much as it may.
     pub fn is_overdrawn(&self, peer: &NodeId, is_member: bool, now: Instant) -> bool {
-        let of = Budget::allowance(is_member);
-        self.debt(peer, of, now) > 2.0 * of.most
+        let allowance = Budget::allowance(is_member);
+        self.debt(peer, allowance, now) > 2.0 * allowance.most
     }
 }
 
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn who_asks_much_waits_and_who_asks_on_is_overdrawn() {
         let (mut budget, start) = (Budget::default(), Instant::now());
-        let [stranger, member] = [1, 2].map(|of| NodeId([of; 32]));
+        let [stranger, member] = [1, 2].map(|byte| NodeId([byte; 32]));
         for _ in 0..20 {
             budget.spend(stranger, false, 1_000_000, start);
             budget.spend(member, true, 1_000_000, start);
@@ -104,10 +104,10 @@ mod tests {
     #[test]
     fn many_peers_do_not_outgrow_the_memory() {
         let (mut budget, start) = (Budget::default(), Instant::now());
-        for at in 0..2 * PEERS_MAX as u64 {
+        for number in 0..2 * PEERS_MAX as u64 {
             let mut id = [0; 32];
-            id[..8].copy_from_slice(&at.to_le_bytes());
-            budget.spend(NodeId(id), false, 10, start + Duration::from_millis(at));
+            id[..8].copy_from_slice(&number.to_le_bytes());
+            budget.spend(NodeId(id), false, 10, start + Duration::from_millis(number));
         }
         assert!(budget.spent.len() <= PEERS_MAX);
     }

@@ -104,10 +104,10 @@ impl Course {
     /// Keeps a point. Old ones become fewer.
     fn add(&mut self, point: Point) {
         if self.points.len() >= POINTS_MAX {
-            let mut at = 0;
+            let mut index = 0;
             self.points.retain(|_| {
-                at += 1;
-                at % 2 == 1
+                index += 1;
+                index % 2 == 1
             });
         }
         self.points.push(point);
@@ -147,7 +147,7 @@ impl Daemon {
         let Some(course) = self.course.as_ref().filter(|course| course.points.len() > 1) else {
             return;
         };
-        let measure = Measure::of(&self.protocol.manifest().model);
+        let measure = Measure::new(&self.protocol.manifest().model);
         if let Some(file) = &course.files.metrics
             && let Err(error) =
                 curve::draw(&file.with_file_name("curve.svg"), &course.points, measure)

@@ -20,7 +20,7 @@ pub(super) fn draw(path: &Path, points: &[Point], measure: Measure) -> Result<()
     let end = points.last().map_or(1.0, |last| last.seconds).max(1e-3);
     let colors = [RGBColor(43, 125, 233), RGBColor(23, 138, 76)];
     for ((panel, (title, value)), color) in panels.iter().zip(measure.panels()).zip(colors) {
-        let finite = || points.iter().map(value).filter(|of| of.abs() < 1e300);
+        let finite = || points.iter().map(value).filter(|value| value.abs() < 1e300);
         let (least, most) = match title == measure.name() {
             true => (0.0, 1.0),
             false => (finite().fold(0.0, f64::min), finite().fold(0.0, f64::max)),

@@ -8,9 +8,9 @@ use tracing::warn;
 
 use crate::daemon::Daemon;
 use crate::daemon::address_book::AddressBook;
-use crate::daemon::evaluator::{Keep, Quality, Report};
+use crate::daemon::evaluator::{Keep, ModelReport, Quality};
 use crate::daemon::line::NodeLine;
-use crate::daemon::setup::{DaemonError, Ending, FinalModel, Outcome, RunLength};
+use crate::daemon::setup::{DaemonError, Ending, FinalModel, NodeEnd, RunLength};
 
 /// Maximum time for closing the network.
 const CLOSE_WAIT: Duration = Duration::from_secs(3);
@@ -43,7 +43,7 @@ impl Daemon {
     }
 
     /// Asks for the report on the best certified model. The node must not train after this.
-    fn final_report(&mut self) -> oneshot::Receiver<Report> {
+    fn final_report(&mut self) -> oneshot::Receiver<ModelReport> {
         let (protocol, manifest) = (&self.protocol, self.protocol.manifest());
         let best = protocol.state().stopping(manifest).earlier_best();
         let round = best.map_or(protocol.certified(), |best| best.heights)
@@ -58,7 +58,7 @@ impl Daemon {
         self.work.evaluator.report(keep)
     }
 
-    pub(super) async fn finish(mut self, ending: Ending) -> Result<Outcome, DaemonError> {
+    pub(super) async fn finish(mut self, ending: Ending) -> Result<NodeEnd, DaemonError> {
         // The peers must still get the last messages.
         while !self.outbox.is_empty() {
             let done = self.disk.next().await;
@@ -107,6 +107,6 @@ impl Daemon {
             ..snapshot.line
         };
         let has_met_peers = counters.frames_in > 0;
-        Ok(Outcome { ending, snapshot, has_met_peers, next: self.models.next })
+        Ok(NodeEnd { ending, snapshot, has_met_peers, next: self.models.next })
     }
 }

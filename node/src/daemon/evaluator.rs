@@ -40,7 +40,7 @@ pub enum Measured {
 
 /// A report on the present model.
 #[derive(Clone, Debug)]
-pub struct Report {
+pub struct ModelReport {
     /// BLAKE3 of layout and parameters.
     pub state_hash: [u8; 32],
     /// Quality on the held-out rows.
@@ -63,7 +63,7 @@ pub struct Quality {
 /// Gets the model of a report, and its quality on the held-out rows.
 pub type Keep = Box<dyn FnOnce(&State, &Evaluation) + Send>;
 
-enum Command {
+enum EvaluatorJob {
     Apply(Vec<Change>),
     Measure(Walk),
     Trail(Trail),
@@ -72,7 +72,7 @@ enum Command {
     Validate(Vec<Change>),
     Rows(Arc<Vec<u32>>),
     Deceive(Option<Box<ValueAttack>>),
-    Report(oneshot::Sender<Report>, Option<Keep>),
+    Report(oneshot::Sender<ModelReport>, Option<Keep>),
     Quality(oneshot::Sender<Quality>),
     Add(Box<State>),
     Replace(Box<State>),
@@ -81,7 +81,7 @@ enum Command {
 
 /// A handle to the evaluator's thread. Dropping it ends the thread.
 pub struct Evaluator {
-    commands: Option<SyncSender<Command>>,
+    commands: Option<SyncSender<EvaluatorJob>>,
     thread: Option<JoinHandle<()>>,
     objective: Arc<dyn Objective>,
 }
@@ -99,7 +99,7 @@ impl Evaluator {
                     let learner = Learner::new(task, &manifest);
                     let finds_step = manifest.step_auto;
                     let value_attack = None;
-                    Worker { learner, value_attack, finds_step }.work(&inbox, &results);
+                    EvaluatorThread { learner, value_attack, finds_step }.work(&inbox, &results);
                 });
             })
             .expect("the system can start a thread");
@@ -108,73 +108,73 @@ impl Evaluator {
 
     /// Changes coefficients.
     pub fn apply(&self, changes: Vec<Change>) {
-        self.send(Command::Apply(changes));
+        self.send(EvaluatorJob::Apply(changes));
     }
 
     /// Asks for the slopes of a walk.
     pub fn measure(&self, walk: Walk) {
-        self.send(Command::Measure(walk));
+        self.send(EvaluatorJob::Measure(walk));
     }
 
     /// Moves the trailing model.
     pub fn trail(&self, trail: Trail) {
-        self.send(Command::Trail(trail));
+        self.send(EvaluatorJob::Trail(trail));
     }
 
     /// Asks for the slopes of a walk at the trailing model. They are true even if the node lies.
     pub fn repeat(&self, walk: Walk) {
-        self.send(Command::Repeat(walk));
+        self.send(EvaluatorJob::Repeat(walk));
     }
 
     /// Asks for the model's distance from the base model.
     pub fn distance(&self) {
-        self.send(Command::Distance);
+        self.send(EvaluatorJob::Distance);
     }
 
     /// Asks for the validation loss after the changes in `taken_back`.
     pub fn validate(&self, taken_back: Vec<Change>) {
-        self.send(Command::Validate(taken_back));
+        self.send(EvaluatorJob::Validate(taken_back));
     }
 
     /// From now on, minibatches are drawn from these rows.
     pub fn set_rows(&self, rows: Arc<Vec<u32>>) {
-        self.send(Command::Rows(rows));
+        self.send(EvaluatorJob::Rows(rows));
     }
 
     /// From now on, lies about the node's own slopes. With `None`, tells the truth again.
     pub fn deceive(&self, value_attack: Option<ValueAttack>) {
-        self.send(Command::Deceive(value_attack.map(Box::new)));
+        self.send(EvaluatorJob::Deceive(value_attack.map(Box::new)));
     }
 
     /// Asks for a report on the model, after everything that was sent so far.
-    pub fn report(&self, keep: Option<Keep>) -> oneshot::Receiver<Report> {
+    pub fn report(&self, keep: Option<Keep>) -> oneshot::Receiver<ModelReport> {
         let (reply, report) = oneshot::channel();
-        self.send(Command::Report(reply, keep));
+        self.send(EvaluatorJob::Report(reply, keep));
         report
     }
 
     /// Asks how good the model is, after everything that was sent so far.
     pub fn quality(&self) -> oneshot::Receiver<Quality> {
         let (reply, quality) = oneshot::channel();
-        self.send(Command::Quality(reply));
+        self.send(EvaluatorJob::Quality(reply));
         quality
     }
 
     /// Adds the difference between a checkpoint's model and the base model. The difference does not include changes
     /// that are applied separately, before or after this call.
     pub fn add(&self, beyond: State) {
-        self.send(Command::Add(Box::new(beyond)));
+        self.send(EvaluatorJob::Add(Box::new(beyond)));
     }
 
     /// Replaces the model.
     pub fn replace(&self, state: State) {
-        self.send(Command::Replace(Box::new(state)));
+        self.send(EvaluatorJob::Replace(Box::new(state)));
     }
 
     /// Shows the model after everything that was sent so far. The changes in `taken_back` are applied first, and undone
     /// afterwards.
     pub fn show(&self, taken_back: Vec<Change>, look: impl FnOnce(&State) + Send + 'static) {
-        self.send(Command::Show(taken_back, Box::new(look)));
+        self.send(EvaluatorJob::Show(taken_back, Box::new(look)));
     }
 
     /// Whether its objective can compute nothing any more. The thread still holds the model then.
@@ -193,7 +193,7 @@ impl Evaluator {
 
     /// Sends a command. The queue is far longer than the protocol needs. If it is full all the same, the sender waits,
     /// because computing is then the bottleneck.
-    fn send(&self, command: Command) {
+    fn send(&self, command: EvaluatorJob) {
         let Some(commands) = &self.commands else { return };
         if let Err(TrySendError::Full(command)) = commands.try_send(command) {
             // The thread never waits for the sender's loop: its results fit their channel.
@@ -231,7 +231,7 @@ fn within(_: usize, work: impl FnOnce()) {
     work();
 }
 
-struct Worker {
+struct EvaluatorThread {
     learner: Learner,
     /// How the node lies about its slopes, if it does.
     value_attack: Option<Box<ValueAttack>>,
@@ -242,16 +242,16 @@ struct Worker {
 /// The user is told once that steps are too long, and not by every node of the process.
 static SHORTENED: Once = Once::new();
 
-impl Worker {
-    fn work(mut self, inbox: &Receiver<Command>, results: &mpsc::Sender<Measured>) {
+impl EvaluatorThread {
+    fn work(mut self, inbox: &Receiver<EvaluatorJob>, results: &mpsc::Sender<Measured>) {
         let mut next = None;
         while let Some(command) = next.take().or_else(|| inbox.recv().ok()) {
             let learner = &mut self.learner;
             let measured = match command {
-                Command::Apply(mut changes) => {
+                EvaluatorJob::Apply(mut changes) => {
                     while next.is_none() && changes.len() < CHANGES_MAX {
                         match inbox.try_recv() {
-                            Ok(Command::Apply(more)) => changes.extend(more),
+                            Ok(EvaluatorJob::Apply(more)) => changes.extend(more),
                             Ok(other) => next = Some(other),
                             Err(_) => break,
                         }
@@ -259,7 +259,7 @@ impl Worker {
                     learner.apply(&changes);
                     continue;
                 }
-                Command::Measure(walk) => {
+                EvaluatorJob::Measure(walk) => {
                     let slopes = match &mut self.value_attack {
                         None => learner.measure(&walk),
                         Some(lie) => lie.measure(learner, &walk),
@@ -274,25 +274,27 @@ impl Worker {
                     }
                     Measured::Slopes(walk, slopes)
                 }
-                Command::Repeat(walk) => {
+                EvaluatorJob::Repeat(walk) => {
                     let slopes = learner.repeat(&walk);
                     Measured::Slopes(walk, slopes)
                 }
-                Command::Distance => Measured::Distance(learner.distance()),
-                Command::Validate(taken_back) => Measured::Validated(learner.validate(&taken_back)),
-                Command::Trail(trail) => {
+                EvaluatorJob::Distance => Measured::Distance(learner.distance()),
+                EvaluatorJob::Validate(taken_back) => {
+                    Measured::Validated(learner.validate(&taken_back))
+                }
+                EvaluatorJob::Trail(trail) => {
                     learner.trail(&trail);
                     continue;
                 }
-                Command::Rows(rows) => {
+                EvaluatorJob::Rows(rows) => {
                     learner.set_rows(rows);
                     continue;
                 }
-                Command::Deceive(value_attack) => {
+                EvaluatorJob::Deceive(value_attack) => {
                     self.value_attack = value_attack;
                     continue;
                 }
-                Command::Report(reply, keep) => {
+                EvaluatorJob::Report(reply, keep) => {
                     let report = self.report();
                     let (objective, state) = (self.learner.objective(), self.learner.state());
                     if let Some(keep) = keep {
@@ -302,7 +304,7 @@ impl Worker {
                     let _ = reply.send(report);
                     continue;
                 }
-                Command::Quality(reply) => {
+                EvaluatorJob::Quality(reply) => {
                     learner.waited();
                     let started = Instant::now();
                     let (train_loss, test) = (learner.train_loss(), learner.quality(Split::Glance));
@@ -310,15 +312,15 @@ impl Worker {
                     let _ = reply.send(Quality { train_loss, test, took });
                     continue;
                 }
-                Command::Add(beyond) => {
+                EvaluatorJob::Add(beyond) => {
                     learner.add(&beyond);
                     continue;
                 }
-                Command::Replace(state) => {
+                EvaluatorJob::Replace(state) => {
                     learner.replace(*state);
                     continue;
                 }
-                Command::Show(changes, look) => {
+                EvaluatorJob::Show(changes, look) => {
                     learner.show(&changes, look);
                     continue;
                 }
@@ -329,13 +331,13 @@ impl Worker {
         }
     }
 
-    fn report(&mut self) -> Report {
+    fn report(&mut self) -> ModelReport {
         // Training is over, so another thread leaves this evaluator's pool and uses all cores.
         let test =
             std::thread::scope(|scope| scope.spawn(|| self.learner.quality(Split::Test)).join());
         let test = test.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         let state = self.learner.state();
-        Report { state_hash: state.hash(), test, out_of_range: self.learner.is_out_of_range() }
+        ModelReport { state_hash: state.hash(), test, out_of_range: self.learner.is_out_of_range() }
     }
 }
 
@@ -357,8 +359,8 @@ mod tests {
         let task = Task { objective, rows: None, population, base, threads: 1 };
         let (mut evaluator, mut results) = Evaluator::start(task, &Manifest::template());
         let (gradient, slots) = (Gradient::Backprop, [Slot(3)].into());
-        let of = NodeId([2; 32]);
-        let walk = Walk { round: Round(9), slots, of, rows: gradient, gradient, path: None };
+        let owner = NodeId([2; 32]);
+        let walk = Walk { round: Round(9), slots, owner, rows: gradient, gradient, path: None };
         evaluator.measure(walk.clone());
         assert!(results.blocking_recv().is_none());
         // The thread has ended; nothing takes this.

@@ -320,7 +320,7 @@ mod tests {
         let (first, rest) = (vec![1; STRETCH], [2, 3]);
         let total = STRETCH as u64 + 2;
         let mut whole = fetch();
-        let offset = |of: &Fetch| match of.question() {
+        let offset = |fetch: &Fetch| match fetch.question() {
             Request::Checkpoint { part, offset, .. } => (part, offset),
             _ => unreachable!(),
         };

@@ -16,7 +16,7 @@ use tracing::warn;
 use crate::config::fault::Lab;
 use crate::daemon::Daemon;
 use crate::daemon::api::Answer;
-use crate::daemon::setup::Neighbors;
+use crate::daemon::setup::Peering;
 use crate::daemon::socket_attack::SocketAttack;
 
 /// How long a slow reader lets its neighbors wait for the next frame.
@@ -78,7 +78,7 @@ impl Daemon {
         let rng = |context| KeyedRng::from_seed(context, manifest.seed, place as u64);
         let value_attack = match fault.kind.is_value() {
             true => {
-                let liar = Liar::new(Lie::of(fault, place), rng("rumormill v1 lies"));
+                let liar = Liar::new(Lie::for_fault(fault, place), rng("rumormill v1 lies"));
                 Some(self.value_attack(lab, liar)?)
             }
             false => None,
@@ -97,8 +97,8 @@ impl Daemon {
 
     pub(super) fn besiege(&mut self) {
         let targets: Vec<Multiaddr> = match &self.peers.neighbors {
-            Neighbors::Only(neighbors) => neighbors.values().flatten().cloned().collect(),
-            Neighbors::Found { addresses, .. } => addresses.clone(),
+            Peering::Only(neighbors) => neighbors.values().flatten().cloned().collect(),
+            Peering::Found { addresses, .. } => addresses.clone(),
         };
         let kind = self.faults.fault.map(|fault| fault.kind);
         let manifest = self.protocol.manifest();

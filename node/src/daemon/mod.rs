@@ -1,7 +1,7 @@
 //! A node: one loop around a [`Protocol`] value.
 //!
-//! The loop has one arm per source of events: network, evaluator, disk, time and commands. Each arm makes one call into
-//! the protocol. One function carries out the protocol's outputs.
+//! The loop has one arm per source of events: network, evaluator, disk, time and commands.
+//! One function carries out the protocol's outputs.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, error, info, warn};
 
 use crate::daemon::allowance::Allowance;
-use crate::daemon::api::{Handle, Progress};
+use crate::daemon::api::{Handle, Pulse};
 use crate::daemon::course::Course;
-use crate::daemon::evaluator::{Evaluator, Measured, Report};
+use crate::daemon::evaluator::{Evaluator, Measured, ModelReport};
 use crate::daemon::fetch::{Begun, Fetch, FetchError};
 use crate::daemon::misbehave::Faults;
 use crate::daemon::models::{MODELS_MAX, Models, Named};
 use crate::daemon::peers::{Peers, Pending};
-use crate::daemon::presence::Presence;
-use crate::daemon::setup::{DaemonError, Ending, OnModel, Outcome, Setup};
+use crate::daemon::presence::Attendance;
+use crate::daemon::setup::{DaemonError, Ending, NodeEnd, OnModel, Setup};
 use crate::daemon::speed::Speed;
 use crate::daemon::status::{Tracker, name_of};
 use crate::net::{Network, ResponseToken};
-use crate::storage::disk::{Disk, Done, Full, Outbox, Parcel};
+use crate::storage::disk::{Disk, Done, Full, HeldFrames, Parcel};
 use crate::storage::identity::{node_of, peer_of};
 use crate::storage::log::StoreError;
 use crate::storage::resume::{ModelUpdate, resume};
@@ -85,12 +85,12 @@ pub struct Daemon {
     /// The node's key. A protocol that begins anew needs it again, and so do injected faults.
     keys: Keys,
     network: Network,
-    disk: Disk<Found>,
-    outbox: Outbox,
+    disk: Disk<DiskResult>,
+    outbox: HeldFrames,
     start_file: Option<PathBuf>,
-    work: Work,
+    work: Computing,
     peers: Peers,
-    presence: Presence,
+    presence: Attendance,
     /// A random number of this process. Neighbors tell by it whether two machines use one key.
     process: u64,
     models: Models,
@@ -103,7 +103,7 @@ pub struct Daemon {
 }
 
 /// The evaluator, and how this node measures.
-pub(super) struct Work {
+pub(super) struct Computing {
     evaluator: Evaluator,
     measured: mpsc::Receiver<Measured>,
     /// How this node measures.
@@ -112,7 +112,7 @@ pub(super) struct Work {
     labels: Arc<Vec<u16>>,
     on_model: Option<OnModel>,
     /// The report on the final model, once it was asked for.
-    report: Option<oneshot::Receiver<Report>>,
+    report: Option<oneshot::Receiver<ModelReport>>,
 }
 
 /// When the node ends.
@@ -127,7 +127,7 @@ pub(super) struct Life {
 }
 
 /// Results of the tasks on the log's thread.
-pub(super) enum Found {
+pub(super) enum DiskResult {
     /// The answer to a peer's request.
     Answer { peer: PeerId, token: ResponseToken, response: Response },
     /// The earlier heights that belong to a foundation after `certified` heights.
@@ -153,7 +153,7 @@ impl Daemon {
         let gradient = config.gradient;
         let layout = setup.task.base.layout().clone();
         let config = Config { parameters: layout.dim() as u64, ..config };
-        let (named, told) = mpsc::channel(MODELS_MAX);
+        let (named, names) = mpsc::channel(MODELS_MAX);
         let (evaluator, measured) = Evaluator::start(setup.task, manifest);
         let restored = setup.entries.len();
         let resumed = Instant::now();
@@ -164,7 +164,7 @@ impl Daemon {
             &config,
             &setup.entries,
             setup.going_on_from,
-            &mut |of| match of {
+            &mut |update| match update {
                 ModelUpdate::Add(beyond) => {
                     model_from = "checkpoint";
                     evaluator.add(beyond);
@@ -189,7 +189,7 @@ impl Daemon {
         let process = u64::from_le_bytes(*process);
         let (stop_sender, stop) = mpsc::channel(1);
         let (command_sender, commands) = mpsc::channel(COMMANDS_MAX);
-        let (progress, watcher) = watch::channel(Progress::default());
+        let (progress, watcher) = watch::channel(Pulse::default());
         let fault = setup.lab.as_ref().and_then(|lab| lab.fault);
         let now = Instant::now();
 
@@ -202,7 +202,7 @@ impl Daemon {
                 fetch: None,
                 following: None,
                 next: None,
-                told,
+                names,
                 named,
                 named_then: 0,
                 retain_heights: setup.retain_heights,
@@ -214,9 +214,9 @@ impl Daemon {
             keys,
             network,
             disk: Disk::new(setup.store),
-            outbox: Outbox::default(),
+            outbox: HeldFrames::default(),
             start_file: setup.start_file,
-            work: Work {
+            work: Computing {
                 evaluator,
                 measured,
                 gradient,
@@ -228,7 +228,7 @@ impl Daemon {
             course: setup.follows_course.then(|| Course::new(setup.course_files, setup.dataset)),
             peers: Peers::new(setup.neighbors, setup.directory.as_deref()),
             allowance: Allowance::new(setup.limits, setup.directory.as_deref()),
-            presence: Presence::default(),
+            presence: Attendance::default(),
             process,
             tracker: Tracker {
                 progress,
@@ -240,7 +240,7 @@ impl Daemon {
                 weighed: 0,
                 told_catching_up: None,
                 addresses: Vec::new(),
-                addresses_file: setup.directory.map(|of| of.join("addresses")),
+                addresses_file: setup.directory.map(|directory| directory.join("addresses")),
             },
             faults: Faults {
                 lab: setup.lab,
@@ -292,7 +292,7 @@ impl Daemon {
     ///
     /// # Errors
     /// The log cannot be written. Then the node stops, because it could forget what it signs.
-    pub async fn run(mut self) -> Result<Outcome, DaemonError> {
+    pub async fn run(mut self) -> Result<NodeEnd, DaemonError> {
         self.life.started = Instant::now();
         // A node that is started again after the end need not wait for others.
         let was_finished = self.protocol.is_finished();
@@ -352,7 +352,7 @@ impl Daemon {
                     None => return Err(DaemonError::Compute(self.work.evaluator.failure())),
                 },
                 done = self.disk.next() => self.on_disk(done)?,
-                Some(Named { certified, chain, digest }) = self.models.told.recv() => {
+                Some(Named { certified, chain, digest }) = self.models.names.recv() => {
                     self.protocol.tell_model(certified, chain, digest);
                 }
                 () = tokio::time::sleep(sleep) => self.feed(Input::Wake)?,
@@ -393,7 +393,7 @@ impl Daemon {
         Duration::from_nanos(due.0).min(Duration::from_millis(500))
     }
 
-    fn on_disk(&mut self, done: Done<Found>) -> Result<(), DaemonError> {
+    fn on_disk(&mut self, done: Done<DiskResult>) -> Result<(), DaemonError> {
         match done {
             Done::Written(entries) => {
                 self.disk.note_written(entries);
@@ -403,12 +403,16 @@ impl Daemon {
                     }
                 }
             }
-            Done::Failed(error) | Done::Found(Found::Failed(error)) => return Err(error.into()),
-            Done::Found(Found::Answer { peer, token, response }) => {
+            Done::Failed(error) | Done::Found(DiskResult::Failed(error)) => {
+                return Err(error.into());
+            }
+            Done::Found(DiskResult::Answer { peer, token, response }) => {
                 self.answer(peer, token, response);
             }
-            Done::Found(Found::Past { certified, heights }) => self.name_model(certified, heights),
-            Done::Found(Found::Fetched { from, result }) => match result {
+            Done::Found(DiskResult::Past { certified, heights }) => {
+                self.name_model(certified, heights)
+            }
+            Done::Found(DiskResult::Fetched { from, result }) => match result {
                 Ok(begun) => self.begin(begun)?,
                 Err(error) => {
                     warn!("{}: {error:#}", name_of(&from));
@@ -606,8 +610,8 @@ impl Daemon {
                 let peer = peer_of(*from).map(|peer| peer.to_string()).unwrap_or_default();
                 // Each answer brings a part. The user is told now and then.
                 let now = Instant::now();
-                if self.tracker.told_catching_up.is_none_or(|told| {
-                    now - told > CATCH_UP_NEWS.max((now - self.life.started) / 10)
+                if self.tracker.told_catching_up.is_none_or(|last| {
+                    now - last > CATCH_UP_NEWS.max((now - self.life.started) / 10)
                 }) {
                     self.tracker.told_catching_up = Some(now);
                     info!(certified, target, from = peer, "catching up");

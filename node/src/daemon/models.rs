@@ -19,7 +19,7 @@ use tracing::{debug, error, info, warn};
 use crate::daemon::fetch::{self, Begun, Fetch};
 use crate::daemon::setup::{Checkpoints, DaemonError, Next};
 use crate::daemon::status::name_of;
-use crate::daemon::{Daemon, Found};
+use crate::daemon::{Daemon, DiskResult};
 use crate::net::RequestId;
 use crate::storage::checkpoint::CheckpointId;
 use crate::storage::identity::peer_of;
@@ -49,7 +49,7 @@ pub(super) struct Models {
     pub(super) following: Option<(Manifest, Fetch)>,
     pub(super) next: Option<Arc<Next>>,
     /// Digests of models after certified heights, from the evaluator.
-    pub(super) told: mpsc::Receiver<Named>,
+    pub(super) names: mpsc::Receiver<Named>,
     pub(super) named: mpsc::Sender<Named>,
     /// Certified heights of the last model that was due for a signature.
     pub(super) named_then: u64,
@@ -61,7 +61,11 @@ pub(super) struct Models {
 
 impl Daemon {
     pub(super) fn checkpoint_if_due(&mut self) {
-        let Some(every) = self.models.checkpoints.as_ref().and_then(|of| of.every) else { return };
+        let Some(every) =
+            self.models.checkpoints.as_ref().and_then(|checkpoints| checkpoints.every)
+        else {
+            return;
+        };
         let certified = self.protocol.certified();
         let every = every.max(self.allowance.checkpoint_pause(4 * self.models.layout.dim()));
         if self.models.checkpoint_at.elapsed() < every || certified == self.models.certified_then {
@@ -145,7 +149,7 @@ impl Daemon {
         }
         let (run, layout) = (self.protocol.rules().id, self.models.layout.clone());
         self.disk.run(move |_| {
-            Some(Found::Fetched { from, result: fetch.finish(&directory, run, &layout) })
+            Some(DiskResult::Fetched { from, result: fetch.finish(&directory, run, &layout) })
         });
         Ok(())
     }
@@ -170,7 +174,7 @@ impl Daemon {
         let kept = self.models.checkpoints.clone();
         self.disk.run(move |store| {
             if let Err(error) = store.begin(&entry) {
-                return Some(Found::Failed(error));
+                return Some(DiskResult::Failed(error));
             }
             if let Some(Checkpoints { path, directory, .. }) = kept {
                 fetch::forget_bases(&directory, certified);
@@ -198,7 +202,7 @@ impl Daemon {
         self.models.named_then = certified;
         let past = certified.saturating_sub(self.protocol.rules().looked_back())..certified;
         self.disk.run(move |store| {
-            Some(Found::Past { certified: Height(certified), heights: store.heights(past)? })
+            Some(DiskResult::Past { certified: Height(certified), heights: store.heights(past)? })
         });
     }
 
@@ -253,8 +257,8 @@ impl Daemon {
             if fetched.iter().any(|model| *model < settled) { fetch::BEHIND_MAX } else { 0 };
         let height = Height(settled);
         let base = self.models.checkpoints.as_ref().filter(|_| drops);
-        let base = base.and_then(|of| {
-            Some((of.directory.clone(), self.protocol.deciding().chain_after(height)?))
+        let base = base.and_then(|checkpoints| {
+            Some((checkpoints.directory.clone(), self.protocol.deciding().chain_after(height)?))
         });
         let handovers = self.protocol.deciding().handovers(height);
         self.disk.run(move |store| {

@@ -12,9 +12,9 @@ use tracing::{debug, error, info, warn};
 
 use crate::daemon::address_book::AddressBook;
 use crate::daemon::budget::{self, Budget};
-use crate::daemon::setup::{DaemonError, Neighbors};
+use crate::daemon::setup::{DaemonError, Peering};
 use crate::daemon::status::name_of;
-use crate::daemon::{Daemon, Found, fetch};
+use crate::daemon::{Daemon, DiskResult, fetch};
 use crate::net::{DownReason, NetworkEvent, RequestId, ResponseToken, reservation_hint};
 use crate::storage::file::write_atomically;
 use crate::storage::identity::{node_of, peer_of};
@@ -50,7 +50,7 @@ pub(super) struct Pending {
 
 /// What the node knows of its peers.
 pub(super) struct Peers {
-    pub(super) neighbors: Neighbors,
+    pub(super) neighbors: Peering,
     /// Requests of the protocol that are not answered yet.
     pub(super) requests: BTreeMap<RequestId, Pending>,
     /// libp2p names of the connected neighbors.
@@ -84,7 +84,7 @@ impl Peers {
         })
     }
 
-    pub(super) fn new(neighbors: Neighbors, directory: Option<&Path>) -> Peers {
+    pub(super) fn new(neighbors: Peering, directory: Option<&Path>) -> Peers {
         Peers {
             book: directory.map(AddressBook::read),
             seek_at: Instant::now(),
@@ -105,7 +105,7 @@ impl Peers {
 
 impl Daemon {
     /// Sets the node's neighbors, if their addresses became known only after its start.
-    pub fn set_neighbors(&mut self, neighbors: Neighbors) {
+    pub fn set_neighbors(&mut self, neighbors: Peering) {
         self.peers.neighbors = neighbors;
         self.seek();
         self.besiege();
@@ -113,14 +113,14 @@ impl Daemon {
 
     pub(super) fn seek(&mut self) {
         match &self.peers.neighbors {
-            Neighbors::Only(neighbors) => {
+            Peering::Only(neighbors) => {
                 for (node, addresses) in neighbors {
                     if let Some(peer) = peer_of(*node) {
                         self.network.want(peer, addresses.clone());
                     }
                 }
             }
-            Neighbors::Found { addresses, .. } => {
+            Peering::Found { addresses, .. } => {
                 for address in addresses {
                     self.network.want_address(address.clone());
                 }
@@ -148,7 +148,7 @@ impl Daemon {
     /// Looks for peers at their last addresses, while the node has too few.
     pub(super) fn seek_again(&mut self) {
         let Some(book) = &self.peers.book else { return };
-        let Neighbors::Found { target, .. } = self.peers.neighbors else { return };
+        let Peering::Found { target, .. } = self.peers.neighbors else { return };
         if Instant::now() < self.peers.seek_at {
             return;
         }
@@ -284,13 +284,13 @@ impl Daemon {
     fn neighbor(&self, peer: PeerId) -> Option<NodeId> {
         let node = node_of(peer)?;
         match &self.peers.neighbors {
-            Neighbors::Only(neighbors) => neighbors.contains_key(&node).then_some(node),
-            Neighbors::Found { .. } => Some(node),
+            Peering::Only(neighbors) => neighbors.contains_key(&node).then_some(node),
+            Peering::Found { .. } => Some(node),
         }
     }
 
     fn on_discovered(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
-        let Neighbors::Found { target, .. } = self.peers.neighbors else { return };
+        let Peering::Found { target, .. } = self.peers.neighbors else { return };
         let is_other = node_of(peer).is_some_and(|node| self.peers.other_runs.contains(&node));
         let is_other = is_other || self.peers.foreign.contains(&peer);
         if is_other || self.network.is_banned(peer) || self.peers.sought.contains(&peer) {
@@ -353,7 +353,7 @@ impl Daemon {
             .peers
             .refused
             .iter()
-            .filter(|(_, at)| **at <= now)
+            .filter(|(_, due)| **due <= now)
             .map(|(node, _)| *node)
             .collect();
         for node in due {
@@ -425,7 +425,7 @@ impl Daemon {
 
     pub(super) fn serve_postponed(&mut self) {
         let now = Instant::now();
-        let due = self.peers.postponed.iter().filter(|(_, (at, ..))| *at <= now);
+        let due = self.peers.postponed.iter().filter(|(_, (due, ..))| *due <= now);
         let due: Vec<PeerId> = due.map(|(peer, _)| *peer).collect();
         for peer in due {
             if let Some((_, bytes, token)) = self.peers.postponed.remove(&peer) {
@@ -452,7 +452,7 @@ impl Daemon {
                         first if from < first => Response::HistoryFrom(first),
                         _ => Response::History(store.history(from, HISTORY_BYTES)),
                     };
-                    Some(Found::Answer { peer, token, response })
+                    Some(DiskResult::Answer { peer, token, response })
                 });
             }
             Ok(Request::Checkpoint { certified, part, offset }) => {
@@ -461,14 +461,19 @@ impl Daemon {
                     self.protocol.certified(),
                     Instant::now(),
                 );
-                let directory = self.models.checkpoints.as_ref().map(|of| of.directory.clone());
+                let directory = self
+                    .models
+                    .checkpoints
+                    .as_ref()
+                    .map(|checkpoints| checkpoints.directory.clone());
                 return self.disk.run(move |_| {
-                    let path = directory.map(|of| fetch::path_of(&of, Height(certified), part));
+                    let path = directory
+                        .map(|directory| fetch::path_of(&directory, Height(certified), part));
                     let read = path.and_then(|path| fetch::stretch(&path, offset).ok());
                     let response = read.map_or(Response::Nothing, |(total, bytes)| {
                         Response::Checkpoint { total, bytes }
                     });
-                    Some(Found::Answer { peer, token, response })
+                    Some(DiskResult::Answer { peer, token, response })
                 });
             }
             Err(error) => {

@@ -30,7 +30,7 @@ const PROCESSES_MAX: usize = 16;
 
 /// What this node knows of the presence of others.
 #[derive(Default)]
-pub(super) struct Presence {
+pub(super) struct Attendance {
     /// Members whose links were lost, since when, and whether the user was told.
     away: BTreeMap<NodeId, (Instant, bool)>,
     processes: BTreeMap<NodeId, Processes>,
@@ -42,7 +42,7 @@ pub(super) struct Presence {
     has_warned: bool,
 }
 
-impl Presence {
+impl Attendance {
     /// Whether the user was not told yet that a member contradicted itself. It is told once.
     pub(super) fn is_first_conviction(&mut self, node: NodeId) -> bool {
         self.convicted.insert(node)
@@ -71,7 +71,7 @@ impl Processes {
             }
             self.earlier.insert(std::mem::replace(&mut self.last, process));
         }
-        self.contested.is_some_and(|at| now - at < TWINS)
+        self.contested.is_some_and(|since| now - since < TWINS)
     }
 }
 

@@ -28,7 +28,7 @@ use crate::storage::resume::ResumeError;
 
 /// The neighbors of a node.
 #[derive(Clone, Debug)]
-pub enum Neighbors {
+pub enum Peering {
     /// Only the neighbors in a graph.
     Only(BTreeMap<NodeId, Vec<Multiaddr>>),
     /// Any peers that the node finds, up to a number of connections.
@@ -95,7 +95,7 @@ pub struct Setup {
     /// The network's settings.
     pub network: NetworkConfig,
     /// The node's neighbors.
-    pub neighbors: Neighbors,
+    pub neighbors: Peering,
     /// What to train on.
     pub task: Task,
     /// The data set, for the names of its classes and the unit of its targets.
@@ -145,7 +145,7 @@ impl Setup {
         identity: Identity,
         config: Config,
         network: NetworkConfig,
-        neighbors: Neighbors,
+        neighbors: Peering,
     ) -> Setup {
         let labels = Arc::new(prepared.labels());
         Setup {
@@ -239,7 +239,7 @@ pub enum Ending {
 
 /// The result of a node.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct NodeEnd {
     /// How it ended.
     pub ending: Ending,
     /// The run at the end. Its last line is complete.

@@ -52,11 +52,12 @@ impl SocketAttack {
 
 fn network() -> Option<Network> {
     let config = NetworkConfig { listen: Vec::new(), ..NetworkConfig::loopback() };
-    let made = Network::new(Identity::generate().to_keypair(), network_limits(config));
-    made.inspect_err(
-        |error| tracing::warn!(%error, "cannot open the sockets of an injected attack"),
-    )
-    .ok()
+    let network = Network::new(Identity::generate().to_keypair(), network_limits(config));
+    network
+        .inspect_err(
+            |error| tracing::warn!(%error, "cannot open the sockets of an injected attack"),
+        )
+        .ok()
 }
 
 /// Connects again and again, each time with a new identity.

@@ -9,17 +9,17 @@ use tokio::sync::{mpsc, watch};
 use tracing::info;
 
 use crate::daemon::Daemon;
-use crate::daemon::api::{Answer, Command, Progress, Request as Question};
+use crate::daemon::api::{Answer, Call, Pulse, Request as Question};
 use crate::net::reach;
 use crate::storage::identity::peer_of;
 
 /// The numbers behind progress and status.
 pub(super) struct Tracker {
-    pub(super) progress: watch::Sender<Progress>,
+    pub(super) progress: watch::Sender<Pulse>,
     pub(super) progressed: Instant,
     /// When a round was closed last.
     pub(super) moved: Instant,
-    pub(super) commands: mpsc::Receiver<Command>,
+    pub(super) commands: mpsc::Receiver<Call>,
     /// Sums of the members' weights and trust over the rounds closed here, and the number of these rounds.
     pub(super) weights: Vec<f64>,
     pub(super) trust: Vec<f64>,
@@ -53,7 +53,7 @@ impl Daemon {
             self.life.speed.note(self.protocol.stats().running.as_secs_f64(), done);
         }
         self.tell_addresses();
-        let progress = Progress {
+        let progress = Pulse {
             round: self.protocol.training().round().0,
 
             slots: self.protocol.stats().slots,
@@ -70,7 +70,8 @@ impl Daemon {
         if addresses == self.tracker.addresses {
             return;
         }
-        for address in addresses.iter().filter(|of| !self.tracker.addresses.contains(of)) {
+        for address in addresses.iter().filter(|address| !self.tracker.addresses.contains(address))
+        {
             info!("listening on {address} ({})", reach(address));
         }
         if let Some(path) = self.tracker.addresses_file.clone() {
@@ -80,11 +81,11 @@ impl Daemon {
         self.tracker.addresses = addresses;
     }
 
-    pub(super) fn on_command(&mut self, command: Command) {
+    pub(super) fn on_command(&mut self, command: Call) {
         let (request, reply) = match command {
-            Command::Ask(request, reply) => (request, reply),
+            Call::Ask(request, reply) => (request, reply),
             // The client may be gone.
-            Command::Snapshot(reply) => return drop(reply.send(self.snapshot())),
+            Call::Snapshot(reply) => return drop(reply.send(self.snapshot())),
         };
         let answer = match request {
             Question::Status => Answer::Status(Box::new(self.snapshot().status)),
@@ -121,7 +122,7 @@ impl Daemon {
     pub(super) fn differing(&self) -> Vec<PeerId> {
         let state = self.protocol.state();
         let counts = |node: &NodeId| {
-            state.roster().origin(node).is_some_and(|of| state.voters().is_candidate(of))
+            state.roster().origin(node).is_some_and(|origin| state.voters().is_candidate(origin))
         };
         let members = self.protocol.neighbors().differences().filter(|(node, _)| counts(node));
         let members: Vec<PeerId> = members.filter_map(|(node, _)| peer_of(node)).collect();

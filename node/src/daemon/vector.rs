@@ -1,8 +1,8 @@
 //! Runs a node of a vector algorithm: one loop around a [`Peer`] value, and a thread for gradients.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use libp2p::{Multiaddr, PeerId};
@@ -11,8 +11,9 @@ use rumormill::objective::Scratch;
 use rumormill::objective::TableModel;
 use rumormill::sample::KeyedRng;
 use rumormill::time::Time;
-use rumormill_rivals::peer::{Event, Input, Output, Peer, Stats};
+use rumormill_rivals::peer::{Peer, PeerEvent, PeerInput, PeerOutput, PeerStats};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tracing::{debug, error, warn};
 
 use crate::daemon::line::NodeLine;
@@ -33,7 +34,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 
 /// The objective of a node.
 #[derive(Clone)]
-pub(crate) struct Work {
+pub(crate) struct NodeLoss {
     pub(crate) objective: Arc<TableModel>,
     /// Rows of the training table. The objective is their mean loss.
     pub(crate) rows: Arc<Vec<u32>>,
@@ -45,7 +46,7 @@ pub(crate) struct Work {
     pub(crate) index: usize,
 }
 
-impl Work {
+impl NodeLoss {
     /// Computes this node's gradient with the number `number` at `x`.
     pub(crate) fn gradient(&self, number: u64, x: &[f64], scratch: &mut Scratch) -> Vec<f64> {
         let mut out = vec![0.0; x.len()];
@@ -68,44 +69,18 @@ impl Work {
     }
 }
 
-/// A handle to the thread that computes gradients, one at a time. Dropping it ends the thread.
-struct Worker {
-    requests: SyncSender<(u64, Vec<f64>)>,
-}
-
-impl Worker {
-    fn start(work: Work) -> (Worker, mpsc::Receiver<Vec<f64>>) {
-        // A node has at most one gradient under way.
-        let (requests, inbox): (_, Receiver<(u64, Vec<f64>)>) = sync_channel(1);
-        let (results, outbox) = mpsc::channel(1);
-        std::thread::Builder::new()
-            .name("gradient".into())
-            .spawn(move || {
-                let mut scratch = Scratch::default();
-                while let Ok((number, x)) = inbox.recv() {
-                    let gradient = work.gradient(number, &x, &mut scratch);
-                    if results.blocking_send(gradient).is_err() {
-                        return;
-                    }
-                }
-            })
-            .expect("the system can start a thread");
-        (Worker { requests }, outbox)
-    }
-}
-
 /// The progress of a node.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct VectorProgress {
     /// Units of time, or rounds for `monna`.
     pub(crate) time: f64,
-    pub(crate) stats: Stats,
+    pub(crate) stats: PeerStats,
     /// The parameters, if the node shows them; otherwise empty.
     pub(crate) x: Vec<f64>,
 }
 
 /// The final state of a node. Its line lacks the quality of the model.
-pub(crate) struct Outcome {
+pub(crate) struct VectorEnd {
     pub(crate) x: Vec<f64>,
     pub(crate) exchanges: u64,
     pub(crate) line: NodeLine,
@@ -114,8 +89,10 @@ pub(crate) struct Outcome {
 pub(crate) struct VectorDaemon {
     peer: Peer,
     network: Network,
-    worker: Worker,
-    gradients: mpsc::Receiver<Vec<f64>>,
+    work: NodeLoss,
+    /// The gradient that is under way. It takes the scratch, and brings it back.
+    gradient: JoinSet<(Vec<f64>, Scratch)>,
+    scratch: Scratch,
     neighbors: BTreeMap<NodeId, Vec<Multiaddr>>,
     links: BTreeMap<NodeId, PeerId>,
     /// Whether all neighbors were connected at the same time at least once.
@@ -124,7 +101,7 @@ pub(crate) struct VectorDaemon {
     started: Instant,
     timeout: Duration,
     stop: mpsc::Receiver<()>,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<VectorProgress>,
     progressed: Instant,
     /// Whether progress updates include the parameters.
     shows_x: bool,
@@ -135,19 +112,21 @@ impl VectorDaemon {
         peer: Peer,
         identity: &Identity,
         network: NetworkConfig,
-        work: Work,
+        work: NodeLoss,
         timeout: Duration,
         shows_x: bool,
-    ) -> Result<(VectorDaemon, mpsc::Sender<()>, watch::Receiver<Progress>), NetworkError> {
+    ) -> Result<(VectorDaemon, mpsc::Sender<()>, watch::Receiver<VectorProgress>), NetworkError>
+    {
         let network = Network::new(identity.to_keypair(), network)?;
-        let (worker, gradients) = Worker::start(work);
+
         let (stop_sender, stop) = mpsc::channel(1);
-        let (progress, watcher) = watch::channel(Progress::default());
+        let (progress, watcher) = watch::channel(VectorProgress::default());
         let daemon = VectorDaemon {
             peer,
             network,
-            worker,
-            gradients,
+            work,
+            gradient: JoinSet::new(),
+            scratch: Scratch::default(),
             neighbors: BTreeMap::new(),
             links: BTreeMap::new(),
             met_all: false,
@@ -187,9 +166,9 @@ impl VectorDaemon {
     }
 
     /// Runs the node to its end.
-    pub(crate) async fn run(mut self) -> Outcome {
+    pub(crate) async fn run(mut self) -> VectorEnd {
         self.started = Instant::now();
-        self.feed(Input::Wake);
+        self.feed(PeerInput::Wake);
         let missing = loop {
             if self.peer.is_done(self.now()) {
                 break String::new();
@@ -203,8 +182,11 @@ impl VectorDaemon {
             let sleep = Duration::from_nanos(due.0).min(Duration::from_millis(500));
             tokio::select! {
                 event = self.network.next_event() => self.on_network(event),
-                Some(gradient) = self.gradients.recv() => self.feed(Input::Gradient(gradient)),
-                () = tokio::time::sleep(sleep) => self.feed(Input::Wake),
+                Some(Ok((gradient, scratch))) = self.gradient.join_next() => {
+                    self.scratch = scratch;
+                    self.feed(PeerInput::Gradient(gradient));
+                }
+                () = tokio::time::sleep(sleep) => self.feed(PeerInput::Wake),
                 _ = self.stop.recv() => break "the rest: it was stopped".into(),
             }
         };
@@ -225,7 +207,7 @@ impl VectorDaemon {
             edges: self.peer.edges().into_iter().map(Into::into).collect(),
             ..NodeLine::default()
         };
-        Outcome { x: self.peer.x().to_vec(), exchanges: stats.exchanges, line }
+        VectorEnd { x: self.peer.x().to_vec(), exchanges: stats.exchanges, line }
     }
 
     fn report_progress(&mut self) {
@@ -235,11 +217,11 @@ impl VectorDaemon {
         self.progressed = Instant::now();
         let x = if self.shows_x { self.peer.x().to_vec() } else { Vec::new() };
         let time = self.peer.time();
-        self.progress.send_replace(Progress { time, stats: self.peer.stats(), x });
+        self.progress.send_replace(VectorProgress { time, stats: self.peer.stats(), x });
     }
 
     /// Passes an event to the algorithm, and carries out its outputs.
-    fn feed(&mut self, input: Input) {
+    fn feed(&mut self, input: PeerInput) {
         let mut inputs = vec![input];
         while let Some(input) = inputs.pop() {
             let mut outputs = Vec::new();
@@ -247,18 +229,19 @@ impl VectorDaemon {
             self.peer.handle(input, now, &mut outputs);
             for output in outputs {
                 match output {
-                    Output::Send { to, bytes } => {
+                    PeerOutput::Send { to, bytes } => {
                         let sent = self.links.get(&to).map(|peer| self.network.send(*peer, bytes));
                         if !matches!(sent, Some(Ok(()))) {
-                            inputs.push(Input::NotSent(to));
+                            inputs.push(PeerInput::NotSent(to));
                         }
                     }
-                    Output::Gradient { number, x } => {
-                        // Only one gradient is under way at a time, so the queue has room.
-                        let _ = self.worker.requests.try_send((number, x));
+                    PeerOutput::Gradient { number, x } => {
+                        let (work, mut scratch) = (self.work.clone(), take(&mut self.scratch));
+                        let compute = move || (work.gradient(number, &x, &mut scratch), scratch);
+                        self.gradient.spawn_blocking(compute);
                     }
-                    Output::Misbehaved { peer, offence } => self.on_offence(peer, &offence),
-                    Output::Event(event) => on_event(&event),
+                    PeerOutput::Misbehaved { peer, offence } => self.on_offence(peer, &offence),
+                    PeerOutput::Event(event) => on_event(&event),
                 }
             }
         }
@@ -285,19 +268,19 @@ impl VectorDaemon {
                 if let Some(node) = node {
                     self.links.insert(node, peer);
                     self.met_all |= self.links.len() == self.neighbors.len();
-                    self.feed(Input::Connected(node));
+                    self.feed(PeerInput::Connected(node));
                 }
             }
             NetworkEvent::Disconnected { peer, reason } => {
                 debug!(%peer, %reason, "disconnected");
                 if let Some(node) = node_of(peer) {
                     self.links.remove(&node);
-                    self.feed(Input::Disconnected(node));
+                    self.feed(PeerInput::Disconnected(node));
                 }
             }
             NetworkEvent::Frame { peer, bytes } => {
                 if let Some(from) = node_of(peer) {
-                    self.feed(Input::Frame { from, bytes });
+                    self.feed(PeerInput::Frame { from, bytes });
                 }
             }
             NetworkEvent::BadPeer { peer, reason } => {
@@ -321,15 +304,15 @@ impl VectorDaemon {
     }
 }
 
-fn on_event(event: &Event) {
+fn on_event(event: &PeerEvent) {
     match event {
-        Event::Started { neighbors } => debug!(neighbors, "started"),
-        Event::RateLow { ratio } => warn!(
+        PeerEvent::Started { neighbors } => debug!(neighbors, "started"),
+        PeerEvent::RateLow { ratio } => warn!(
             "edges fire at {:.0} % of the rate that DADAO's constants assume: compute or links are \
              behind; give more time with --unit-ms, or a larger --margin",
             100.0 * ratio
         ),
-        Event::Diverged => warn!("the parameters are no longer finite: the run has diverged"),
-        Event::Finished => debug!("finished"),
+        PeerEvent::Diverged => warn!("the parameters are no longer finite: the run has diverged"),
+        PeerEvent::Finished => debug!("finished"),
     }
 }

@@ -175,7 +175,7 @@ impl View {
     /// The last measurement, for one line of text.
     pub(crate) fn quality(&self) -> Option<String> {
         let last = self.points.last()?;
-        Some(Measure::of(&self.model).quality(last.accuracy, last.loss))
+        Some(Measure::new(&self.model).quality(last.accuracy, last.loss))
     }
 }
 
@@ -200,7 +200,7 @@ pub(crate) type Panel = (&'static str, fn(&Point) -> f64);
 
 impl Measure {
     /// That of a model, as the manifest names it.
-    pub(crate) fn of(model: &str) -> Measure {
+    pub(crate) fn new(model: &str) -> Measure {
         match () {
             () if model.starts_with("regression") => Measure::Determination,
             () if model.starts_with("language:") && model.contains(";reward=") => Measure::Reward,
@@ -272,10 +272,10 @@ mod tests {
     #[test]
     fn runs_by_reward_show_rewards_and_no_loss() {
         let point = Point { train_loss: -0.5, loss: -0.75, accuracy: 0.75, ..Point::default() };
-        let measure = Measure::of("language:chat;reward=exact;answer=24");
+        let measure = Measure::new("language:chat;reward=exact;answer=24");
         assert_eq!(measure.panels().map(|(_, value)| value(&point)), [0.5, 0.75]);
         assert_eq!(measure.quality(point.accuracy, point.loss), "reward 0.7500");
-        let others = Measure::of("mlp:32");
+        let others = Measure::new("mlp:32");
         assert_eq!(others.panels().map(|(_, value)| value(&point)), [-0.75, 0.75]);
         assert_eq!(others.quality(0.5, 0.25), "accuracy 50.00 %, loss 0.2500");
     }

@@ -65,7 +65,8 @@ fn is_private(ip: IpAddr) -> bool {
 /// Leaves out `/ip6/::` on machines without IPv6.
 pub fn usable_here(listen: Vec<Multiaddr>) -> Vec<Multiaddr> {
     let has_ipv6 = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
-    let is_usable = |of: &Multiaddr| has_ipv6 || ip_of(of) != Some(Ipv6Addr::UNSPECIFIED.into());
+    let is_usable =
+        |address: &Multiaddr| has_ipv6 || ip_of(address) != Some(Ipv6Addr::UNSPECIFIED.into());
     listen.into_iter().filter(is_usable).collect()
 }
 
@@ -172,10 +173,10 @@ pub(super) fn advertised(
     mut confirmed: Vec<Multiaddr>,
     mut listening: Vec<Multiaddr>,
 ) -> Vec<Multiaddr> {
-    let is_tcp = |of: &Multiaddr| of.iter().any(|part| matches!(part, Protocol::Tcp(_)));
-    let rank = |of: &Multiaddr| {
-        let relay = relay_of(of).map(|(_, at)| reach(&at));
-        (reach(of), relay, ip_of(of).is_some_and(|ip| ip.is_ipv6()), !is_tcp(of))
+    let is_tcp = |address: &Multiaddr| address.iter().any(|part| matches!(part, Protocol::Tcp(_)));
+    let rank = |address: &Multiaddr| {
+        let relay = relay_of(address).map(|(_, relay_address)| reach(&relay_address));
+        (reach(address), relay, ip_of(address).is_some_and(|ip| ip.is_ipv6()), !is_tcp(address))
     };
     confirmed.sort_by_cached_key(Multiaddr::to_string);
     listening.sort_by_cached_key(Multiaddr::to_string);
@@ -184,12 +185,12 @@ pub(super) fn advertised(
     addresses.sort_by_key(rank);
     let mut kept: Vec<Multiaddr> = Vec::new();
     for address in addresses {
-        let is_alone = kept.iter().all(|of| reach(of) == Reach::Loopback);
+        let is_alone = kept.iter().all(|address| reach(address) == Reach::Loopback);
         let is_known = match relay_of(&address) {
             Some((relay, _)) => kept.iter().filter_map(relay_of).any(|(known, _)| known == relay),
-            None => kept.iter().any(|of| {
-                let is_same_host = !is_relayed(of) && ip_of(of) == ip_of(&address);
-                *of == address || (is_same_host && !is_tcp(&address))
+            None => kept.iter().any(|other| {
+                let is_same_host = !is_relayed(other) && ip_of(other) == ip_of(&address);
+                *other == address || (is_same_host && !is_tcp(&address))
             }),
         };
         if is_dialable(&address) && !is_known && (is_alone || reach(&address) != Reach::Loopback) {

@@ -35,13 +35,15 @@ pub(super) fn describe(error: &DialError) -> (Option<Multiaddr>, String, &'stati
             "its identity is new or the address is another node's: correct the id after /p2p/",
         ),
         DialError::Denied { cause } => (None, cause_of_denial(cause), denial_hint(cause)),
-        DialError::Transport(failures) => match failures.iter().min_by_key(|of| reach(&of.0)) {
-            Some((address, failure)) => {
-                let (reason, hint) = describe_transport(address, failure);
-                (Some(address.clone()), reason, hint)
+        DialError::Transport(failures) => {
+            match failures.iter().min_by_key(|failure| reach(&failure.0)) {
+                Some((address, failure)) => {
+                    let (reason, hint) = describe_transport(address, failure);
+                    (Some(address.clone()), reason, hint)
+                }
+                None => (None, "no address could be dialed".into(), "check the addresses"),
             }
-            None => (None, "no address could be dialed".into(), "check the addresses"),
-        },
+        }
     }
 }
 

@@ -22,7 +22,7 @@ use super::event::{
 };
 use super::exchange::SendError;
 use super::failure;
-use super::redial::{Redial, Source, Target};
+use super::redial::{AddressSource, DialTarget, Redial};
 use super::relays::Relays;
 use super::transport::{self, ByteCounts};
 
@@ -37,7 +37,7 @@ pub struct Network {
     events: VecDeque<NetworkEvent>,
     redial: Redial,
     /// The targets of the dials under way. At most `max_pending`.
-    dials: BTreeMap<ConnectionId, Option<Target>>,
+    dials: BTreeMap<ConnectionId, Option<DialTarget>>,
     /// The time when each ban ends. At most [`BANS_MAX`].
     bans: BTreeMap<PeerId, Instant>,
     /// Requests under way. At most `requests_max` per peer.
@@ -189,21 +189,21 @@ impl Network {
     ///
     /// The peer should want this node, too. Then one of them dials first.
     pub fn want(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
-        self.want_peer(peer, addresses, Source::Search);
+        self.want_peer(peer, addresses, AddressSource::Search);
     }
 
     /// As [`want`](Self::want), for a peer that was met before this node was restarted.
     pub fn want_again(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
-        self.want_peer(peer, addresses, Source::Past);
+        self.want_peer(peer, addresses, AddressSource::Past);
     }
 
-    fn want_peer(&mut self, peer: PeerId, addresses: Vec<Multiaddr>, source: Source) {
+    fn want_peer(&mut self, peer: PeerId, addresses: Vec<Multiaddr>, source: AddressSource) {
         if peer == *self.swarm.local_peer_id() {
             return;
         }
         self.swarm.behaviour_mut().limits.bypass_peer_id(&peer);
         let now = Instant::now();
-        let is_new = self.redial.want(Target::Peer(peer), addresses, source, now);
+        let is_new = self.redial.want(DialTarget::Peer(peer), addresses, source, now);
         if is_new && self.swarm.is_connected(&peer) {
             self.redial.on_connected(peer, now);
         }
@@ -214,12 +214,12 @@ impl Network {
     pub fn want_address(&mut self, address: Multiaddr) {
         let address = with_local_name_resolved(address);
         match peer_of(&address) {
-            Some(peer) => self.want_peer(peer, vec![address], Source::User),
+            Some(peer) => self.want_peer(peer, vec![address], AddressSource::User),
             None => {
                 self.redial.want(
-                    Target::Address(address),
+                    DialTarget::Address(address),
                     Vec::new(),
-                    Source::User,
+                    AddressSource::User,
                     Instant::now(),
                 );
             }
@@ -245,7 +245,7 @@ impl Network {
         if self.redial.is_named(peer) {
             return;
         }
-        self.redial.unwant(&Target::Peer(peer));
+        self.redial.unwant(&DialTarget::Peer(peer));
         self.swarm.behaviour_mut().limits.remove_peer_id(&peer);
     }
 
@@ -339,7 +339,10 @@ impl Network {
 
     /// The last round trip to a peer, as measured by a ping.
     pub fn round_trip(&self, peer: PeerId) -> Option<Duration> {
-        self.connections.values().filter(|of| of.peer == peer).find_map(|of| of.round_trip)
+        self.connections
+            .values()
+            .filter(|connection| connection.peer == peer)
+            .find_map(|connection| connection.round_trip)
     }
 
     /// The link to a peer, if there is one.
@@ -427,14 +430,14 @@ impl Network {
         }
         while let Some((target, addresses)) = self.redial.take_due(now) {
             let options = match &target {
-                Target::Peer(peer) => match self.bans.get(peer) {
+                DialTarget::Peer(peer) => match self.bans.get(peer) {
                     Some(until) => {
                         self.redial.postpone(&target, *until - now, now);
                         continue;
                     }
                     None => self.peer_options(*peer, addresses),
                 },
-                Target::Address(address) => self.address_options(address.clone()),
+                DialTarget::Address(address) => self.address_options(address.clone()),
             };
             let peer = options.get_peer_id();
             self.start_dial(options, peer, Some(target));
@@ -468,7 +471,7 @@ impl Network {
         if self.config.nat { options.build() } else { options.allocate_new_port().build() }
     }
 
-    fn start_dial(&mut self, options: DialOpts, peer: Option<PeerId>, target: Option<Target>) {
+    fn start_dial(&mut self, options: DialOpts, peer: Option<PeerId>, target: Option<DialTarget>) {
         let connection = options.connection_id();
         match self.swarm.dial(options) {
             Ok(()) => {
@@ -478,7 +481,12 @@ impl Network {
         }
     }
 
-    fn on_dial_failed(&mut self, peer: Option<PeerId>, target: Option<Target>, error: &DialError) {
+    fn on_dial_failed(
+        &mut self,
+        peer: Option<PeerId>,
+        target: Option<DialTarget>,
+        error: &DialError,
+    ) {
         let now = Instant::now();
         if let DialError::DialPeerConditionFalse(_) = error {
             // The peer is connected, or another dial is under way. Check again soon.
@@ -488,11 +496,11 @@ impl Network {
             return;
         }
         // Lists of peers are often shared, so they also have this node's own address.
-        if let Some(Target::Address(address)) = &target
+        if let Some(DialTarget::Address(address)) = &target
             && matches!(error, DialError::LocalPeerId { .. } | DialError::NoAddresses)
             && self.is_own(address)
         {
-            self.redial.unwant(&Target::Address(address.clone()));
+            self.redial.unwant(&DialTarget::Address(address.clone()));
             return;
         }
         self.dials_failed += 1;
@@ -504,7 +512,8 @@ impl Network {
             return;
         }
         let (address, reason, hint) = failure::describe(error);
-        if let (DialError::LocalPeerId { .. }, Some(target @ Target::Address(_))) = (error, &target)
+        if let (DialError::LocalPeerId { .. }, Some(target @ DialTarget::Address(_))) =
+            (error, &target)
         {
             // Another attempt would reach this node again.
             self.redial.unwant(target);
@@ -517,8 +526,8 @@ impl Network {
             return;
         }
         let address = address.or(match target {
-            Some(Target::Address(address)) => Some(address),
-            Some(Target::Peer(_)) | None => None,
+            Some(DialTarget::Address(address)) => Some(address),
+            Some(DialTarget::Peer(_)) | None => None,
         });
         self.events.push_back(NetworkEvent::DialFailed { peer, address, reason, hint, retry_in });
     }

@@ -17,7 +17,7 @@ use super::address::without_peer;
 
 /// The target of a dial.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Target {
+pub(super) enum DialTarget {
     /// A peer by its id.
     Peer(PeerId),
     /// An address. When a peer answers there, that peer becomes the target.
@@ -26,7 +26,7 @@ pub(super) enum Target {
 
 /// How a target became known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum AddressSource {
     /// The user has named it.
     User,
     /// It was found, and probably finds this node, too.
@@ -40,7 +40,7 @@ pub(super) enum Source {
 pub(super) struct Redial {
     local: PeerId,
     pause_max: Duration,
-    wanted: BTreeMap<Target, Wanted>,
+    wanted: BTreeMap<DialTarget, Wanted>,
 }
 
 #[derive(Debug)]
@@ -56,11 +56,11 @@ struct Wanted {
     met: bool,
     /// Whether the user has named it. Then it is never given up.
     is_named: bool,
-    state: State,
+    state: DialState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum DialState {
     Waiting { until: Instant },
     Dialing,
     Connected { since: Instant },
@@ -84,13 +84,15 @@ impl Redial {
     /// Adds a target, or more addresses to a known target. Returns whether the target is new.
     pub(super) fn want(
         &mut self,
-        target: Target,
+        target: DialTarget,
         addresses: Vec<Multiaddr>,
-        source: Source,
+        source: AddressSource,
         now: Instant,
     ) -> bool {
         let wait = match target {
-            Target::Peer(peer) if source == Source::Search && peer < self.local => PATIENCE,
+            DialTarget::Peer(peer) if source == AddressSource::Search && peer < self.local => {
+                PATIENCE
+            }
             _ => Duration::ZERO,
         };
         let mut is_new = false;
@@ -100,12 +102,12 @@ impl Redial {
                 addresses: Vec::new(),
                 wrong: Vec::new(),
                 attempts: 0,
-                met: source == Source::Past,
+                met: source == AddressSource::Past,
                 is_named: false,
-                state: State::Waiting { until: now + wait },
+                state: DialState::Waiting { until: now + wait },
             }
         });
-        wanted.is_named |= source == Source::User;
+        wanted.is_named |= source == AddressSource::User;
         for address in addresses.into_iter().map(without_peer) {
             if !wanted.wrong.contains(&address) {
                 wanted.addresses.retain(|known| *known != address);
@@ -119,39 +121,39 @@ impl Redial {
 
     /// Whether a connection with the peer is wanted.
     pub(super) fn wants(&self, peer: PeerId) -> bool {
-        self.wanted.contains_key(&Target::Peer(peer))
+        self.wanted.contains_key(&DialTarget::Peer(peer))
     }
 
     /// Leaves out an address where another peer answered, until the right one was reached. Returns whether there are
     /// other addresses. These are tried at once.
     pub(super) fn drop_address(
         &mut self,
-        target: &Target,
+        target: &DialTarget,
         wrong: &Multiaddr,
         now: Instant,
     ) -> bool {
         let Some(wanted) = self.wanted.get_mut(target) else { return false };
         let wrong = without_peer(wrong.clone());
         let is_known = wanted.addresses.contains(&wrong);
-        if !is_known || wanted.addresses.len() == 1 || wanted.state != State::Dialing {
+        if !is_known || wanted.addresses.len() == 1 || wanted.state != DialState::Dialing {
             return false;
         }
         wanted.addresses.retain(|known| *known != wrong);
         if wanted.wrong.len() < ADDRESSES_MAX {
             wanted.wrong.push(wrong);
         }
-        wanted.state = State::Waiting { until: now };
+        wanted.state = DialState::Waiting { until: now };
         true
     }
 
     /// Gives up a target.
-    pub(super) fn unwant(&mut self, target: &Target) {
+    pub(super) fn unwant(&mut self, target: &DialTarget) {
         self.wanted.remove(target);
     }
 
     /// Whether the user has named the peer.
     pub(super) fn is_named(&self, peer: PeerId) -> bool {
-        self.wanted.get(&Target::Peer(peer)).is_some_and(|wanted| wanted.is_named)
+        self.wanted.get(&DialTarget::Peer(peer)).is_some_and(|wanted| wanted.is_named)
     }
 
     /// The time of the next dial.
@@ -159,65 +161,64 @@ impl Redial {
         self.wanted
             .values()
             .filter_map(|wanted| match wanted.state {
-                State::Waiting { until } => Some(until),
-                State::Dialing | State::Connected { .. } => None,
+                DialState::Waiting { until } => Some(until),
+                DialState::Dialing | DialState::Connected { .. } => None,
             })
             .min()
     }
 
     /// Takes one target that is due. The caller dials it and reports the result.
-    pub(super) fn take_due(&mut self, now: Instant) -> Option<(Target, Vec<Multiaddr>)> {
-        let (target, wanted) = self
-            .wanted
-            .iter_mut()
-            .find(|(_, wanted)| matches!(wanted.state, State::Waiting { until } if until <= now))?;
-        wanted.state = State::Dialing;
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<(DialTarget, Vec<Multiaddr>)> {
+        let (target, wanted) = self.wanted.iter_mut().find(
+            |(_, wanted)| matches!(wanted.state, DialState::Waiting { until } if until <= now),
+        )?;
+        wanted.state = DialState::Dialing;
         Some((target.clone(), wanted.addresses.clone()))
     }
 
     /// Records a failed dial. Returns the pause before the next attempt, if the target is still wanted.
-    pub(super) fn on_failed(&mut self, target: &Target, now: Instant) -> Option<Duration> {
+    pub(super) fn on_failed(&mut self, target: &DialTarget, now: Instant) -> Option<Duration> {
         let (local, pause_max) = (self.local, self.pause_max);
         let wanted = self.wanted.get_mut(target)?;
-        if let State::Connected { .. } = wanted.state {
+        if let DialState::Connected { .. } = wanted.state {
             return None;
         }
         wanted.attempts = wanted.attempts.saturating_add(1);
         let pause_max =
             if wanted.is_named && wanted.met { pause_max.min(NAMED_PAUSE_MAX) } else { pause_max };
         let pause = pause(local, target, wanted.attempts, pause_max);
-        wanted.state = State::Waiting { until: now + pause };
+        wanted.state = DialState::Waiting { until: now + pause };
         Some(pause)
     }
 
     /// Tries all lost peers again soon, because there is a new way to them.
     pub(super) fn hurry(&mut self, now: Instant) {
         for wanted in self.wanted.values_mut() {
-            if let State::Waiting { until } = &mut wanted.state {
+            if let DialState::Waiting { until } = &mut wanted.state {
                 (*until, wanted.attempts) = ((now + PATIENCE).min(*until), 0);
             }
         }
     }
 
     /// Tries again after `pause`, without counting a failure.
-    pub(super) fn postpone(&mut self, target: &Target, pause: Duration, now: Instant) {
+    pub(super) fn postpone(&mut self, target: &DialTarget, pause: Duration, now: Instant) {
         if let Some(wanted) = self.wanted.get_mut(target)
-            && !matches!(wanted.state, State::Connected { .. })
+            && !matches!(wanted.state, DialState::Connected { .. })
         {
-            wanted.state = State::Waiting { until: now + pause };
+            wanted.state = DialState::Waiting { until: now + pause };
         }
     }
 
     /// Records that a peer answered at a wanted address. From now on that peer is wanted there.
     pub(super) fn on_answered(&mut self, address: &Multiaddr, peer: PeerId, now: Instant) {
-        if self.wanted.remove(&Target::Address(address.clone())).is_some() {
-            self.want(Target::Peer(peer), vec![address.clone()], Source::User, now);
+        if self.wanted.remove(&DialTarget::Address(address.clone())).is_some() {
+            self.want(DialTarget::Peer(peer), vec![address.clone()], AddressSource::User, now);
         }
     }
 
     pub(super) fn on_connected(&mut self, peer: PeerId, now: Instant) {
-        if let Some(wanted) = self.wanted.get_mut(&Target::Peer(peer)) {
-            wanted.state = State::Connected { since: now };
+        if let Some(wanted) = self.wanted.get_mut(&DialTarget::Peer(peer)) {
+            wanted.state = DialState::Connected { since: now };
             wanted.met = true;
             wanted.wrong.clear();
         }
@@ -230,9 +231,9 @@ impl Redial {
 
     pub(super) fn on_disconnected(&mut self, peer: PeerId, now: Instant) {
         let (local, pause_max) = (self.local, self.pause_max);
-        let target = Target::Peer(peer);
+        let target = DialTarget::Peer(peer);
         let Some(wanted) = self.wanted.get_mut(&target) else { return };
-        let State::Connected { since } = wanted.state else { return };
+        let DialState::Connected { since } = wanted.state else { return };
         wanted.attempts = if now.duration_since(since) >= LASTING {
             1
         } else {
@@ -242,11 +243,11 @@ impl Redial {
         if peer < local {
             pause += PATIENCE;
         }
-        wanted.state = State::Waiting { until: now + pause };
+        wanted.state = DialState::Waiting { until: now + pause };
     }
 }
 
-fn pause(local: PeerId, target: &Target, attempts: u32, pause_max: Duration) -> Duration {
+fn pause(local: PeerId, target: &DialTarget, attempts: u32, pause_max: Duration) -> Duration {
     let doubled = PAUSE_MIN * 2u32.saturating_pow(attempts.saturating_sub(1).min(16));
     let mut hasher = DefaultHasher::new();
     (local, target, attempts).hash(&mut hasher);
@@ -271,8 +272,8 @@ mod tests {
     #[test]
     fn pauses_double_to_their_bound() {
         let (mut redial, now) = redial();
-        let target = Target::Address(address());
-        redial.want(target.clone(), Vec::new(), Source::User, now);
+        let target = DialTarget::Address(address());
+        redial.want(target.clone(), Vec::new(), AddressSource::User, now);
         let pauses: Vec<Duration> =
             (0..12).map(|_| redial.on_failed(&target, now).expect("wanted")).collect();
         assert!(pauses[0] >= PAUSE_MIN.mul_f64(0.75) && pauses[0] <= PAUSE_MIN.mul_f64(1.25));
@@ -284,7 +285,7 @@ mod tests {
     #[test]
     fn a_target_is_dialed_once_at_a_time() {
         let (mut redial, now) = redial();
-        redial.want(Target::Address(address()), Vec::new(), Source::User, now);
+        redial.want(DialTarget::Address(address()), Vec::new(), AddressSource::User, now);
         assert!(redial.take_due(now).is_some());
         assert!(redial.take_due(now + MAX).is_none());
         assert_eq!(redial.next_due(), None);
@@ -294,7 +295,7 @@ mod tests {
     fn an_address_becomes_the_peer_that_answered() {
         let (mut redial, now) = redial();
         let peer = PeerId::random();
-        redial.want(Target::Address(address()), Vec::new(), Source::User, now);
+        redial.want(DialTarget::Address(address()), Vec::new(), AddressSource::User, now);
         redial.take_due(now).unwrap();
         redial.on_answered(&address(), peer, now);
         assert!(redial.awaits_somebody());
@@ -303,7 +304,7 @@ mod tests {
         assert!(!redial.awaits_somebody());
         redial.on_disconnected(peer, now + LASTING);
         let (target, addresses) = redial.take_due(now + LASTING + 2 * MAX).expect("wanted again");
-        assert_eq!((target, addresses), (Target::Peer(peer), vec![address()]));
+        assert_eq!((target, addresses), (DialTarget::Peer(peer), vec![address()]));
         assert!(!redial.awaits_somebody(), "it was met before");
     }
 
@@ -311,7 +312,7 @@ mod tests {
     fn short_connections_do_not_reset_the_pause() {
         let (mut redial, mut now) = redial();
         let peer = PeerId::random();
-        redial.want(Target::Peer(peer), vec![address()], Source::User, now);
+        redial.want(DialTarget::Peer(peer), vec![address()], AddressSource::User, now);
         let mut last = Duration::ZERO;
         for _ in 0..6 {
             redial.on_connected(peer, now);
@@ -326,10 +327,10 @@ mod tests {
     #[test]
     fn addresses_are_bounded() {
         let (mut redial, now) = redial();
-        let target = Target::Peer(PeerId::random());
+        let target = DialTarget::Peer(PeerId::random());
         for port in 1..100 {
             let address = format!("/ip4/127.0.0.1/tcp/{port}").parse().unwrap();
-            redial.want(target.clone(), vec![address], Source::User, now);
+            redial.want(target.clone(), vec![address], AddressSource::User, now);
         }
         assert_eq!(redial.wanted[&target].addresses.len(), ADDRESSES_MAX);
     }
@@ -338,16 +339,16 @@ mod tests {
     fn an_address_where_another_peer_answers_does_not_hide_the_right_one() {
         let (mut redial, now) = redial();
         let (peer, wrong) = (PeerId::random(), "/ip4/172.17.0.1/tcp/4001".parse().unwrap());
-        let target = Target::Peer(peer);
-        redial.want(target.clone(), vec![address(), wrong], Source::User, now);
+        let target = DialTarget::Peer(peer);
+        redial.want(target.clone(), vec![address(), wrong], AddressSource::User, now);
         let wrong = redial.take_due(now).unwrap().1.pop().unwrap();
         assert!(redial.drop_address(&target, &wrong, now));
         // The peer announces it again.
-        redial.want(target.clone(), vec![wrong.clone()], Source::User, now);
+        redial.want(target.clone(), vec![wrong.clone()], AddressSource::User, now);
         assert_eq!(redial.take_due(now), Some((target.clone(), vec![address()])));
         assert!(!redial.drop_address(&target, &address(), now), "it is the only one");
         redial.on_connected(peer, now);
-        redial.want(target.clone(), vec![wrong], Source::User, now);
+        redial.want(target.clone(), vec![wrong], AddressSource::User, now);
         assert_eq!(redial.wanted[&target].addresses.len(), 2);
     }
 }

@@ -21,7 +21,7 @@ const ADDRESSES_MAX: usize = 8;
 
 #[derive(NetworkBehaviour)]
 #[behaviour(prelude = "libp2p::swarm::derive_prelude")]
-struct Behaviour {
+struct RelayBehaviour {
     limits: connection_limits::Behaviour,
     relay: relay::Behaviour,
     identify: identify::Behaviour,
@@ -31,7 +31,7 @@ struct Behaviour {
 
 /// A relay. One task owns it and calls [`next_event`](Self::next_event).
 pub struct RelayServer {
-    swarm: Swarm<Behaviour>,
+    swarm: Swarm<RelayBehaviour>,
     is_loopback_only: bool,
 }
 
@@ -75,7 +75,7 @@ impl RelayServer {
             .with_agent_version(AGENT_VERSION.into())
             .with_push_listen_addr_updates(true)
             .with_cache_size(0);
-        let behaviour = Behaviour {
+        let behaviour = RelayBehaviour {
             limits: connection_limits(peers, 4 * config.max_pending),
             relay,
             identify: identify::Behaviour::new(identify),
@@ -107,7 +107,7 @@ impl RelayServer {
         let addresses = self.swarm.external_addresses().cloned().collect();
         advertised(addresses, Vec::new())
             .into_iter()
-            .map(|of| with_peer(of, self.peer_id()))
+            .map(|address| with_peer(address, self.peer_id()))
             .collect()
     }
 
@@ -134,7 +134,7 @@ impl RelayServer {
                     }
                     return RelayEvent::Listening(address);
                 }
-                SwarmEvent::Behaviour(BehaviourEvent::Relay(event)) => match event {
+                SwarmEvent::Behaviour(RelayBehaviourEvent::Relay(event)) => match event {
                     relay::Event::ReservationReqAccepted { src_peer_id, renewed: false } => {
                         return RelayEvent::ReservationAccepted(src_peer_id);
                     }

@@ -34,7 +34,7 @@ const CIRCUIT_BYTES: u64 = 1 << 30;
 /// relay carries a whole training run if punching fails.
 pub(super) fn limits(reservations: usize) -> relay::Config {
     const MINUTE: Duration = Duration::from_secs(60);
-    let rate = |of: u32| of.try_into().expect("not 0");
+    let rate = |count: u32| count.try_into().expect("not 0");
     let config = relay::Config {
         max_reservations: reservations,
         max_reservations_per_peer: 4,
@@ -131,8 +131,9 @@ impl Relays {
     /// A relay to ask now, and the address to listen on.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<(PeerId, Multiaddr)> {
         let (peer, relay) = self.free().find(|(_, relay)| relay.ask_at <= now)?;
-        let at = relay.address.clone().with(Protocol::P2p(*peer)).with(Protocol::P2pCircuit);
-        Some((*peer, at))
+        let relay_address =
+            relay.address.clone().with(Protocol::P2p(*peer)).with(Protocol::P2pCircuit);
+        Some((*peer, relay_address))
     }
 
     /// Notes that a relay was asked.
@@ -178,10 +179,10 @@ mod tests {
     #[test]
     fn a_node_asks_two_relays_only_if_it_must_and_waits_after_a_refusal() {
         let now = Instant::now();
-        let at: Multiaddr = "/ip4/198.51.100.7/tcp/7117".parse().unwrap();
+        let relay_address: Multiaddr = "/ip4/198.51.100.7/tcp/7117".parse().unwrap();
         let mut relays = Relays::new();
         for _ in 0..2 * KNOWN_MAX {
-            relays.offer(PeerId::random(), at.clone(), now);
+            relays.offer(PeerId::random(), relay_address.clone(), now);
         }
         assert_eq!((relays.known.len(), relays.next_due()), (KNOWN_MAX, None));
         relays.need();
@@ -202,7 +203,7 @@ mod tests {
         assert_eq!(relays.take_due(now), None);
         let named = PeerId::random();
         relays.name(named);
-        relays.offer(named, at, now);
+        relays.offer(named, relay_address, now);
         assert_eq!(relays.take_due(now).expect("it is asked").0, named);
         assert!((0..=ADDRESSES_MAX).any(|_| relays.on_address(places[1])), "it names too many");
     }

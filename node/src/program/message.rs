@@ -19,7 +19,7 @@ const ROWS_MAX: u32 = 1 << 28;
 /// What a node asks.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(tag = "ask", rename_all = "lowercase")]
-pub(super) enum Question<'a> {
+pub(super) enum Query<'a> {
     Describe { protocol: u32, file: &'a Path },
     Gradient { rows: &'a [u32], seed: u32 },
     Loss { rows: &'a [u32], seed: u32 },
@@ -93,7 +93,7 @@ impl Description {
 
 /// A program's answer about some rows.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
-pub(super) struct Answer {
+pub(super) struct Reply {
     /// `None` stands for a number that is not finite.
     pub(super) loss: Option<f64>,
     pub(super) score: Option<f64>,

@@ -9,8 +9,8 @@ use rumormill::objective::{Evaluation, Objective, Scratch, Split};
 use rumormill::params::{End, State, TensorSpec};
 
 use super::Session;
-use super::message::{Answer, Question};
-use super::session::Parameters;
+use super::message::{Query, Reply};
+use super::session::ModelPoint;
 
 /// Minibatches of held-out rows that are evaluated while the model trains.
 const GLANCE_BATCHES: usize = 4;
@@ -26,7 +26,7 @@ pub struct ProgramObjective {
     /// Maximum number of rows in a question.
     batch: usize,
     /// The last evaluations, by the hash of model and rows. All nodes of a process ask for the same ones.
-    known: Mutex<VecDeque<(blake3::Hash, Answer)>>,
+    known: Mutex<VecDeque<(blake3::Hash, Reply)>>,
 }
 
 impl ProgramObjective {
@@ -44,7 +44,7 @@ impl ProgramObjective {
         self.failure().map_or(Ok(()), |failure| Err(anyhow!(failure)))
     }
 
-    fn ask(&self, question: Question<'_>, parameters: Parameters<'_>, out: &mut [f32]) -> Answer {
+    fn ask(&self, question: Query<'_>, parameters: ModelPoint<'_>, out: &mut [f32]) -> Reply {
         self.session
             .as_ref()
             .map(|session| session.ask(question, parameters, out))
@@ -52,30 +52,30 @@ impl ProgramObjective {
     }
 
     /// The means over any number of rows.
-    fn mean(&self, parameters: Parameters<'_>, rows: &[u32]) -> Answer {
-        let mut mean = Answer { loss: Some(0.0), score: Some(0.0) };
+    fn mean(&self, parameters: ModelPoint<'_>, rows: &[u32]) -> Reply {
+        let mut mean = Reply { loss: Some(0.0), score: Some(0.0) };
         // The parts are equally long, because some layers refuse a single row.
         let parts = rows.len().div_ceil(self.batch);
         for part in 0..parts {
             let part = &rows[part * rows.len() / parts..(part + 1) * rows.len() / parts];
-            let Answer { loss, score } =
-                self.ask(Question::Evaluate { rows: part }, parameters, &mut []);
+            let Reply { loss, score } =
+                self.ask(Query::Evaluate { rows: part }, parameters, &mut []);
             let add = |sum: Option<f64>, value: Option<f64>| {
                 Some(sum? + value? * part.len() as f64 / rows.len() as f64)
             };
-            mean = Answer { loss: add(mean.loss, loss), score: add(mean.score, score) };
+            mean = Reply { loss: add(mean.loss, loss), score: add(mean.score, score) };
         }
         mean
     }
 
     /// The same at a state. Other nodes wait for the result, and do not ask for it, too.
-    pub(super) fn mean_at(&self, state: &State, rows: &[u32]) -> Answer {
+    pub(super) fn mean_at(&self, state: &State, rows: &[u32]) -> Reply {
         let key = blake3::keyed_hash(&state.hash(), bytemuck::cast_slice(rows));
         let mut known = self.known.lock();
         if let Some((_, answer)) = known.iter().find(|(other, _)| *other == key) {
             return *answer;
         }
-        let answer = self.mean(Parameters { state, end: None }, rows);
+        let answer = self.mean(ModelPoint { state, end: None }, rows);
         known.push_front((key, answer));
         known.truncate(KNOWN_MAX);
         answer
@@ -112,19 +112,19 @@ impl Objective for ProgramObjective {
         batch: &[u32],
         _: &mut Scratch,
     ) -> Vec<f64> {
-        let question = || Question::Loss { rows: batch, seed: seed(batch) };
-        let loss = |&end| self.ask(question(), Parameters { state, end }, &mut []).loss;
+        let question = || Query::Loss { rows: batch, seed: seed(batch) };
+        let loss = |&end| self.ask(question(), ModelPoint { state, end }, &mut []).loss;
         ends.iter().map(|end| loss(end).unwrap_or(f64::NAN)).collect()
     }
 
     fn slopes(&self, state: &State, batch: &[u32], out: &mut [f32], _: &mut Scratch) -> f64 {
-        let question = Question::Gradient { rows: batch, seed: seed(batch) };
-        self.ask(question, Parameters { state, end: None }, out).loss.unwrap_or(f64::NAN)
+        let question = Query::Gradient { rows: batch, seed: seed(batch) };
+        self.ask(question, ModelPoint { state, end: None }, out).loss.unwrap_or(f64::NAN)
     }
 
     fn quality(&self, state: &State, split: Split, _: &mut Scratch) -> Evaluation {
         let rows = self.rows(split);
-        let Answer { loss, score } = self.mean_at(state, &rows);
+        let Reply { loss, score } = self.mean_at(state, &rows);
         let (loss, count) = (loss.unwrap_or(f64::NAN), rows.len());
         // Without a score, the negative loss stands for it.
         Evaluation { loss, accuracy: score.unwrap_or(-loss), count, ..Evaluation::default() }
@@ -154,6 +154,6 @@ impl Objective for ProgramObjective {
     }
 
     fn finish(&self, state: &State) {
-        self.ask(Question::Finish, Parameters { state, end: None }, &mut []);
+        self.ask(Query::Finish, ModelPoint { state, end: None }, &mut []);
     }
 }

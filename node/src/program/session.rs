@@ -9,7 +9,7 @@ use parking_lot::FairMutex;
 use rumormill::params::{End, State, TensorSpec};
 use tracing::warn;
 
-use super::message::{self, Answer, Description, LINE_LEN_MAX, Question};
+use super::message::{self, Description, LINE_LEN_MAX, Query, Reply};
 use super::process::Process;
 
 /// The command that stands for the program which has started this one.
@@ -28,13 +28,13 @@ pub struct Session {
     /// Its model and data.
     pub description: Description,
     /// With an ordinary lock, some nodes would wait much longer than others, and rounds would close without them.
-    link: FairMutex<Option<Link>>,
+    link: FairMutex<Option<Pipe>>,
     failure: OnceLock<String>,
 }
 
 /// The parameters of a question.
 #[derive(Clone, Copy)]
-pub(super) struct Parameters<'a> {
+pub(super) struct ModelPoint<'a> {
     pub(super) state: &'a State,
     pub(super) end: Option<End<'a>>,
 }
@@ -42,7 +42,7 @@ pub(super) struct Parameters<'a> {
 impl Session {
     pub(super) fn start(command: &str, timeout: Duration) -> Result<Session, String> {
         let (link, description) =
-            Link::open(command, timeout).map_err(|problem| about(command, &problem))?;
+            Pipe::open(command, timeout).map_err(|problem| about(command, &problem))?;
         Ok(Session {
             command: command.into(),
             timeout,
@@ -65,10 +65,10 @@ impl Session {
     /// Asks the program. The file's numbers after its answer are read into `out`. After a failure, the answer has no loss.
     pub(super) fn ask(
         &self,
-        question: Question<'_>,
-        parameters: Parameters<'_>,
+        question: Query<'_>,
+        parameters: ModelPoint<'_>,
         out: &mut [f32],
-    ) -> Answer {
+    ) -> Reply {
         let mut held = self.link.lock();
         let mut restarts = 0;
         while let Some(mut link) = held.take() {
@@ -91,14 +91,14 @@ impl Session {
             // The new process may need the memory of the old one.
             drop(link);
             restarts += 1;
-            match Link::open(&self.command, self.timeout) {
+            match Pipe::open(&self.command, self.timeout) {
                 Ok((link, description)) if description == self.description => *held = Some(link),
                 Ok(_) => self.fail("has another model or other rows after its new start"),
                 Err(problem) => self.fail(&problem),
             }
         }
         out.fill(f32::NAN);
-        Answer::default()
+        Reply::default()
     }
 
     fn fail(&self, problem: &str) {
@@ -127,7 +127,7 @@ fn about(command: &str, problem: &str) -> String {
 }
 
 /// One process of the program, and its file.
-struct Link {
+struct Pipe {
     process: Process,
     file: File,
     /// Whether it has answered a question of the training.
@@ -137,17 +137,17 @@ struct Link {
 /// Number of values that are written at a time. They stay in a core's cache.
 const PIECE: usize = 1 << 15;
 
-impl Link {
-    fn open(command: &str, timeout: Duration) -> Result<(Link, Description), String> {
+impl Pipe {
+    fn open(command: &str, timeout: Duration) -> Result<(Pipe, Description), String> {
         let process = match command {
             PARENT => Process::parent(LINE_LEN_MAX)?,
             _ => Process::start(command, LINE_LEN_MAX)?,
         };
         // The name is removed as soon as the program has opened the file. So no `kill -9` leaves the file behind.
         let (file, path) = new_file().map_err(|error| file_problem(&error))?.into_parts();
-        let link = Link { process, file, has_trained: false };
+        let link = Pipe { process, file, has_trained: false };
         let description = Description::parse(
-            &link.exchange(Question::Describe { protocol: 1, file: &path }, timeout)?,
+            &link.exchange(Query::Describe { protocol: 1, file: &path }, timeout)?,
         )?;
         let expected = 4 * description.tensors().iter().map(TensorSpec::len).sum::<usize>() as u64;
         match link.file.metadata().map_err(|error| file_problem(&error))?.len() {
@@ -160,19 +160,19 @@ impl Link {
 
     fn ask(
         &mut self,
-        question: Question<'_>,
-        parameters: Parameters<'_>,
+        question: Query<'_>,
+        parameters: ModelPoint<'_>,
         out: &mut [f32],
         timeout: Duration,
-    ) -> Result<Answer, String> {
+    ) -> Result<Reply, String> {
         self.write(parameters).map_err(|error| file_problem(&error))?;
         let answer = message::parse(&self.exchange(question, timeout)?)?;
         self.read(out).map_err(|error| file_problem(&error))?;
-        self.has_trained |= matches!(question, Question::Gradient { .. } | Question::Loss { .. });
+        self.has_trained |= matches!(question, Query::Gradient { .. } | Query::Loss { .. });
         Ok(answer)
     }
 
-    fn exchange(&self, question: Question<'_>, timeout: Duration) -> Result<String, String> {
+    fn exchange(&self, question: Query<'_>, timeout: Duration) -> Result<String, String> {
         self.process.send(
             serde_json::to_string(&question)
                 .map_err(|error| format!("cannot be asked: {error}"))?
@@ -197,9 +197,9 @@ impl Link {
         })
     }
 
-    fn write(&mut self, parameters: Parameters<'_>) -> io::Result<()> {
+    fn write(&mut self, parameters: ModelPoint<'_>) -> io::Result<()> {
         self.file.rewind()?;
-        let Parameters { state, end } = parameters;
+        let ModelPoint { state, end } = parameters;
         let mut piece = vec![0.0; PIECE];
         for (index, tensor) in state.layout().tensors().iter().enumerate() {
             for first in (0..tensor.len).step_by(PIECE) {

@@ -233,16 +233,16 @@ mod tests {
         write(&path, &id(), &base()).unwrap();
         let bytes = std::fs::read(&path).unwrap();
         let whole = decode(Cursor::new(&bytes), RunId([7; 32]), base().layout()).unwrap();
-        for at in 0..bytes.len() {
+        for index in 0..bytes.len() {
             let mut flipped = bytes.clone();
-            flipped[at] ^= 0x10;
+            flipped[index] ^= 0x10;
             // What does not matter (the order of keys, padding) may change; the model may not.
             if let Ok(read) = decode(Cursor::new(&flipped), RunId([7; 32]), base().layout()) {
-                assert_eq!(read.state, whole.state, "byte {at}");
+                assert_eq!(read.state, whole.state, "byte {index}");
             }
             assert!(
-                decode(Cursor::new(&bytes[..at]), RunId([7; 32]), base().layout()).is_err(),
-                "cut at {at}"
+                decode(Cursor::new(&bytes[..index]), RunId([7; 32]), base().layout()).is_err(),
+                "cut at {index}"
             );
         }
     }

@@ -1,6 +1,6 @@
 //! The log's own thread. Because of it, the node's loop never waits for the disk.
 //!
-//! Entries are appended in order. Everything that follows from them waits in the [`Outbox`] until they are written.
+//! Entries are appended in order. Everything that follows from them waits in the [`HeldFrames`] until they are written.
 //! Tasks that read the log for peers, or shorten it, run on the same thread between two entries.
 
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ const WAITING_MAX: usize = 64 << 20;
 
 type Task<T> = Box<dyn FnOnce(&mut Store) -> Option<T> + Send>;
 
-enum Job<T> {
+enum DiskJob<T> {
     Append(Box<Entry>),
     Run(Task<T>),
 }
@@ -36,17 +36,17 @@ pub enum Done<T> {
 
 /// A handle to the log. `T` is the type of the tasks' results.
 pub struct Disk<T> {
-    place: Place<T>,
+    place: Runner<T>,
     appended: u64,
     written: u64,
     results: mpsc::UnboundedSender<Done<T>>,
     found: mpsc::UnboundedReceiver<Done<T>>,
 }
 
-enum Place<T> {
+enum Runner<T> {
     /// A log in memory needs no thread.
     Here(Box<Store>),
-    There(Sender<Job<T>>, JoinHandle<()>),
+    There(Sender<DiskJob<T>>, JoinHandle<()>),
 }
 
 impl<T: Send + 'static> Disk<T> {
@@ -54,7 +54,7 @@ impl<T: Send + 'static> Disk<T> {
     pub fn new(store: Store) -> Disk<T> {
         let (results, found) = mpsc::unbounded_channel();
         let place = if store.is_in_memory() {
-            Place::Here(Box::new(store))
+            Runner::Here(Box::new(store))
         } else {
             let (jobs, inbox) = channel();
             let results = results.clone();
@@ -62,7 +62,7 @@ impl<T: Send + 'static> Disk<T> {
                 .name("log".into())
                 .spawn(move || work(store, &inbox, &results))
                 .expect("the system can start a thread");
-            Place::There(jobs, thread)
+            Runner::There(jobs, thread)
         };
         Disk { place, appended: 0, written: 0, results, found }
     }
@@ -71,24 +71,24 @@ impl<T: Send + 'static> Disk<T> {
     pub fn append(&mut self, entry: Entry) {
         self.appended += 1;
         match &mut self.place {
-            Place::Here(store) => {
+            Runner::Here(store) => {
                 store.append(&entry);
                 self.written = self.appended;
             }
             // If the thread has ended, it has already said why.
-            Place::There(jobs, _) => drop(jobs.send(Job::Append(Box::new(entry)))),
+            Runner::There(jobs, _) => drop(jobs.send(DiskJob::Append(Box::new(entry)))),
         }
     }
 
     /// Runs a task after all entries that were appended so far.
     pub fn run(&mut self, task: impl FnOnce(&mut Store) -> Option<T> + Send + 'static) {
         match &mut self.place {
-            Place::Here(store) => {
+            Runner::Here(store) => {
                 if let Some(found) = task(store) {
                     let _ = self.results.send(Done::Found(found));
                 }
             }
-            Place::There(jobs, _) => drop(jobs.send(Job::Run(Box::new(task)))),
+            Runner::There(jobs, _) => drop(jobs.send(DiskJob::Run(Box::new(task)))),
         }
     }
 
@@ -109,7 +109,7 @@ impl<T: Send + 'static> Disk<T> {
     pub async fn close(self) -> Result<(), StoreError> {
         let Disk { place, results, mut found, .. } = self;
         drop(results);
-        if let Place::There(jobs, thread) = place {
+        if let Runner::There(jobs, thread) = place {
             drop(jobs);
             while let Some(done) = found.recv().await {
                 if let Done::Failed(error) = done {
@@ -124,15 +124,19 @@ impl<T: Send + 'static> Disk<T> {
 }
 
 /// The thread's loop. Entries that wait together are written together, and the disk confirms them together.
-fn work<T>(mut store: Store, jobs: &Receiver<Job<T>>, results: &mpsc::UnboundedSender<Done<T>>) {
+fn work<T>(
+    mut store: Store,
+    jobs: &Receiver<DiskJob<T>>,
+    results: &mpsc::UnboundedSender<Done<T>>,
+) {
     let (mut appended, mut next) = (0, None);
     while let Some(job) = next.take().or_else(|| jobs.recv().ok()) {
         let done = match job {
-            Job::Append(entry) => {
+            DiskJob::Append(entry) => {
                 store.append(&entry);
                 appended += 1;
                 while let Ok(job) = jobs.try_recv() {
-                    let Job::Append(entry) = job else {
+                    let DiskJob::Append(entry) = job else {
                         next = Some(job);
                         break;
                     };
@@ -144,7 +148,7 @@ fn work<T>(mut store: Store, jobs: &Receiver<Job<T>>, results: &mpsc::UnboundedS
                     Err(error) => Done::Failed(error),
                 }
             }
-            Job::Run(task) => match task(&mut store) {
+            DiskJob::Run(task) => match task(&mut store) {
                 Some(found) => Done::Found(found),
                 None => continue,
             },
@@ -170,13 +174,13 @@ pub struct Full;
 
 /// The messages that are to leave this node, in order.
 #[derive(Default)]
-pub struct Outbox {
+pub struct HeldFrames {
     /// Each with the number of entries that must be written first.
     waiting: VecDeque<(u64, NodeId, Parcel)>,
     bytes: usize,
 }
 
-impl Outbox {
+impl HeldFrames {
     /// Takes a message to a node. Returns it if it may leave at once.
     ///
     /// # Errors
@@ -241,7 +245,7 @@ mod tests {
         let run = RunId([3; 32]);
         let (store, _) = Store::open(folder.path(), run, Sync::Always).unwrap();
         let mut disk: Disk<u64> = Disk::new(store);
-        let (mut outbox, to) = (Outbox::default(), NodeId([1; 32]));
+        let (mut outbox, to) = (HeldFrames::default(), NodeId([1; 32]));
         let frame = || Parcel::Frame(vec![1]);
         assert!(outbox.push(&disk, to, frame()).is_ok_and(|free| free.is_some()));
         for height in 0..3 {
@@ -277,7 +281,7 @@ mod tests {
     async fn a_log_in_memory_is_written_at_once() {
         let mut disk: Disk<u64> = Disk::new(Store::memory());
         disk.append(said(0));
-        let mut outbox = Outbox::default();
+        let mut outbox = HeldFrames::default();
         let frame = Parcel::Frame(vec![1]);
         assert!(outbox.push(&disk, NodeId([1; 32]), frame).is_ok_and(|free| free.is_some()));
     }

@@ -161,7 +161,7 @@ pub(super) fn as_in_pytorch<T: Clone>(
     tensors: &[Tensor],
     all: &[T],
 ) -> Result<Vec<(String, ArrayD<T>)>> {
-    let channels = tensors.iter().find(|tensor| tensor.name == "conv1.bias").map(|of| of.len);
+    let channels = tensors.iter().find(|tensor| tensor.name == "conv1.bias").map(|bias| bias.len);
     let laid_out = |tensor: &Tensor| {
         let values = all[tensor.offset..][..tensor.len].to_vec();
         let values = ArrayD::from_shape_vec(IxDyn(&tensor.shape), values)?;
@@ -216,8 +216,8 @@ mod tests {
                 |(name, values): &(String, ArrayD<f32>)| (name.clone(), values.shape().to_vec());
             tensors.iter().map(shape).collect::<Vec<_>>()
         };
-        let expected = |of: &[(&str, &[usize])]| -> Vec<(String, Vec<usize>)> {
-            of.iter().map(|(name, shape)| ((*name).to_owned(), shape.to_vec())).collect()
+        let expected = |shapes: &[(&str, &[usize])]| -> Vec<(String, Vec<usize>)> {
+            shapes.iter().map(|(name, shape)| ((*name).to_owned(), shape.to_vec())).collect()
         };
         let layer = [("0.weight", &[10, 256][..]), ("0.bias", &[10])];
         assert_eq!(shapes("softmax"), expected(&layer));

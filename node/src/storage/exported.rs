@@ -112,7 +112,7 @@ impl Exported {
             Some([_, _, side, _]) => image_side(&layers, *side)?.pow(2),
             _ => bail!("it has no layers"),
         };
-        let fits = |of: &[f64]| of.len() == 1 || of.len() == features;
+        let fits = |numbers: &[f64]| numbers.len() == 1 || numbers.len() == features;
         ensure!(
             fits(&scale) && fits(&offset),
             "it has {} scales for {features} features",
@@ -163,16 +163,16 @@ impl Exported {
     /// # Errors
     /// The layers do not fit together.
     pub fn predict_row(&self, row: &[f64]) -> Result<Prediction> {
-        let of = |list: &[f64], at: usize| list[if list.len() == 1 { 0 } else { at }];
-        let scaled = row.iter().enumerate().map(|(at, &value)| match value {
+        let entry = |list: &[f64], column: usize| list[if list.len() == 1 { 0 } else { column }];
+        let scaled = row.iter().enumerate().map(|(index, &value)| match value {
             // A missing number is the mean of its column.
             value if value.is_nan() => 0.0,
-            value => (value * of(&self.scale, at) + of(&self.offset, at)) as f32,
+            value => (value * entry(&self.scale, index) + entry(&self.offset, index)) as f32,
         });
         let mut values: Array1<f32> = scaled.collect();
         let mut image: Option<Array3<f32>> = None;
         let last = self.layers.len() - 1;
-        for (at, (weight, bias)) in self.layers.iter().enumerate() {
+        for (index, (weight, bias)) in self.layers.iter().enumerate() {
             if weight.ndim() == 4 {
                 let side = values.len().isqrt();
                 let input = match image.take() {
@@ -192,7 +192,7 @@ impl Exported {
             let weight = weight.view().into_dimensionality::<Ix2>()?;
             ensure!(weight.ncols() == values.len(), "the layers do not fit together");
             values = weight.dot(&values) + bias;
-            if at < last {
+            if index < last {
                 values.mapv_inplace(|value| value.max(0.0));
             }
         }
@@ -261,11 +261,12 @@ fn convolve(
         "the layers do not fit together"
     );
     let side = height - kernel + 1;
-    let patches = Array2::from_shape_fn((side * side, inputs * kernel * kernel), |(place, of)| {
-        let (y, x) = (place / side, place % side);
-        let (channel, at) = (of / (kernel * kernel), of % (kernel * kernel));
-        input[[channel, y + at / kernel, x + at % kernel]]
-    });
+    let patches =
+        Array2::from_shape_fn((side * side, inputs * kernel * kernel), |(place, cell)| {
+            let (y, x) = (place / side, place % side);
+            let (channel, pixel) = (cell / (kernel * kernel), cell % (kernel * kernel));
+            input[[channel, y + pixel / kernel, x + pixel % kernel]]
+        });
     let weight = weight.to_shape((outputs, inputs * kernel * kernel))?;
     let values = weight.dot(&patches.t()) + bias.view().insert_axis(Axis(1));
     let values = values.into_shape_with_order((outputs, side, side))?;

@@ -126,7 +126,7 @@ pub enum StoreError {
 
 /// The log of a node, on disk or in memory.
 pub struct Store {
-    place: Place,
+    place: Medium,
     /// Empty for a log in memory.
     path: PathBuf,
     /// Entries that were appended, but not yet handed to the system.
@@ -147,7 +147,7 @@ pub struct Store {
     compacted: u64,
 }
 
-enum Place {
+enum Medium {
     Memory(Vec<u8>),
     Disk(File),
 }
@@ -156,7 +156,7 @@ impl Store {
     /// A log in memory. It is lost when the process ends.
     pub fn memory() -> Store {
         Store {
-            place: Place::Memory(Vec::new()),
+            place: Medium::Memory(Vec::new()),
             path: PathBuf::new(),
             buffer: Vec::new(),
             urgent: false,
@@ -193,7 +193,7 @@ impl Store {
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes).map_err(|source| io("read", source))?;
         let header = [&MAGIC[..], &run.0].concat();
-        let (place, prelude) = (Place::Disk(file), HEADER_LEN as u64);
+        let (place, prelude) = (Medium::Disk(file), HEADER_LEN as u64);
         let mut store = Store { place, path, sync, prelude, ..Store::memory() };
         if bytes.len() < header.len() && header.starts_with(&bytes) {
             store.truncate(0)?;
@@ -202,7 +202,7 @@ impl Store {
             store.flush()?;
             return Ok((store, Vec::new()));
         }
-        let Parsed { entries, end } = parse(&store.path, &bytes, run)?;
+        let ParsedLog { entries, end } = parse(&store.path, &bytes, run)?;
         if end < bytes.len() {
             // A crash cut this entry short. The node has sent nothing that follows from it.
             tracing::warn!(bytes = bytes.len() - end, "dropped an unfinished entry of the log");
@@ -216,7 +216,7 @@ impl Store {
     }
 
     fn truncate(&mut self, len: u64) -> Result<(), StoreError> {
-        let Place::Disk(file) = &mut self.place else { return Ok(()) };
+        let Medium::Disk(file) = &mut self.place else { return Ok(()) };
         let shortened = file.set_len(len).and_then(|()| file.seek(SeekFrom::Start(len)));
         shortened.map(drop).map_err(|source| self.io("shorten", source))
     }
@@ -263,8 +263,8 @@ impl Store {
             return Ok(());
         }
         match &mut self.place {
-            Place::Memory(bytes) => bytes.extend(&self.buffer),
-            Place::Disk(file) => {
+            Medium::Memory(bytes) => bytes.extend(&self.buffer),
+            Medium::Disk(file) => {
                 let written = file
                     .write_all(&self.buffer)
                     .and_then(|()| if self.urgent { file.sync_data() } else { Ok(()) });
@@ -280,7 +280,7 @@ impl Store {
 
     /// Whether the log is only in memory.
     pub fn is_in_memory(&self) -> bool {
-        matches!(self.place, Place::Memory(_))
+        matches!(self.place, Medium::Memory(_))
     }
 
     /// Reads these certified heights; `None` if the log lacks one of them.
@@ -293,11 +293,11 @@ impl Store {
             None => Vec::new(),
         };
         let height = |height: u64| match height.checked_sub(self.first) {
-            Some(at) => {
-                let (offset, len) = self.index.get(at as usize).copied()?;
+            Some(index) => {
+                let (offset, len) = self.index.get(index as usize).copied()?;
                 self.certified_at(offset, len).ok()
             }
-            None => of_foundation.iter().find(|of| of.height == height).cloned(),
+            None => of_foundation.iter().find(|certified| certified.height == height).cloned(),
         };
         heights.map(height).collect()
     }
@@ -346,7 +346,7 @@ impl Store {
         if settled >= certified {
             return Ok(());
         }
-        let from = foundation.as_ref().map_or(self.first, |(of, _)| of.certified());
+        let from = foundation.as_ref().map_or(self.first, |(foundation, _)| foundation.certified());
         let head_len = if foundation.is_some() { self.header_len() } else { self.prelude as usize };
         let mut head = self.read(0, head_len).map_err(|source| self.io("read", source))?;
         let mut place_of_foundation = self.foundation;
@@ -365,10 +365,10 @@ impl Store {
             (offset, len)
         });
         let index: Vec<(u64, usize)> = heights.collect();
-        let mut at = self.header_len() as u64;
-        while at < self.len {
-            let (entry, len) = self.entry_at(at)?;
-            let offset = at + ENTRY_HEADER_LEN as u64;
+        let mut start = self.header_len() as u64;
+        while start < self.len {
+            let (entry, len) = self.entry_at(start)?;
+            let offset = start + ENTRY_HEADER_LEN as u64;
             if let Entry::Own { height, .. }
             | Entry::Backed { height, .. }
             | Entry::Said { height, .. }
@@ -377,7 +377,7 @@ impl Store {
             {
                 kept.push((offset, len));
             }
-            at = offset + len as u64;
+            start = offset + len as u64;
         }
         self.rewrite(&head, &kept)?;
         (self.first, self.prelude, self.index) = (from, head.len() as u64, index);
@@ -387,16 +387,17 @@ impl Store {
     }
 
     /// Reads the entry that begins at byte `at`. Returns it with the length of its payload.
-    fn entry_at(&mut self, at: u64) -> Result<(Entry, usize), StoreError> {
-        let header = self.read(at, ENTRY_HEADER_LEN).map_err(|source| self.io("read", source))?;
+    fn entry_at(&mut self, start: u64) -> Result<(Entry, usize), StoreError> {
+        let header =
+            self.read(start, ENTRY_HEADER_LEN).map_err(|source| self.io("read", source))?;
         let len = word(&header, 0) as usize;
         let whole = ENTRY_HEADER_LEN as u64 + len as u64;
-        if word(&header, 0) != !word(&header, 4) || self.len - at < whole {
-            return Err(damaged(&self.path, at, "its length is not plausible".into()));
+        if word(&header, 0) != !word(&header, 4) || self.len - start < whole {
+            return Err(damaged(&self.path, start, "its length is not plausible".into()));
         }
-        let payload = self.read(at + ENTRY_HEADER_LEN as u64, len);
+        let payload = self.read(start + ENTRY_HEADER_LEN as u64, len);
         let entry = entry_of(&header, &payload.map_err(|source| self.io("read", source))?);
-        Ok((entry.map_err(|problem| damaged(&self.path, at, problem))?, len))
+        Ok((entry.map_err(|problem| damaged(&self.path, start, problem))?, len))
     }
 
     fn header_len(&self) -> usize {
@@ -418,7 +419,7 @@ impl Store {
             for place in kept {
                 bytes.extend(entry(self, place).map_err(|source| self.io("read", source))?);
             }
-            self.place = Place::Memory(bytes);
+            self.place = Medium::Memory(bytes);
             self.len = head.len() as u64 + len;
             return Ok(());
         }
@@ -446,7 +447,7 @@ impl Store {
         if let Some(folder) = path.parent().and_then(|folder| File::open(folder).ok()) {
             let _ = folder.sync_all();
         }
-        self.place = Place::Disk(file);
+        self.place = Medium::Disk(file);
         self.len = head.len() as u64 + len;
         count_written(self.len);
         Ok(())
@@ -499,8 +500,8 @@ impl Store {
             return Ok(self.buffer[start..start + len].to_vec());
         }
         match &mut self.place {
-            Place::Memory(bytes) => Ok(bytes[start..start + len].to_vec()),
-            Place::Disk(file) => {
+            Medium::Memory(bytes) => Ok(bytes[start..start + len].to_vec()),
+            Medium::Disk(file) => {
                 let mut bytes = vec![0; len];
                 file.seek(SeekFrom::Start(offset))?;
                 file.read_exact(&mut bytes)?;
@@ -521,7 +522,7 @@ fn push_entry(bytes: &mut Vec<u8>, payload: &[u8]) {
 }
 
 /// The entries of a log.
-struct Parsed {
+struct ParsedLog {
     /// Each entry, and the length of its payload.
     entries: Vec<(Logged, usize)>,
     /// The byte after the last whole entry.
@@ -533,29 +534,29 @@ fn damaged(path: &Path, offset: u64, problem: String) -> StoreError {
 }
 
 /// Reads the bytes of a run's log.
-fn parse(path: &Path, bytes: &[u8], run: RunId) -> Result<Parsed, StoreError> {
+fn parse(path: &Path, bytes: &[u8], run: RunId) -> Result<ParsedLog, StoreError> {
     let found = bytes.strip_prefix(&MAGIC).and_then(|rest| rest.first_chunk());
     let found = RunId(*found.ok_or_else(|| unknown(path.into(), bytes))?);
     if found != run {
         return Err(StoreError::Run { path: path.into(), found, expected: run });
     }
-    let (mut entries, mut at) = (Vec::new(), HEADER_LEN);
-    while at < bytes.len() {
-        let rest = &bytes[at..];
+    let (mut entries, mut start) = (Vec::new(), HEADER_LEN);
+    while start < bytes.len() {
+        let rest = &bytes[start..];
         // After a power failure, some file systems leave zeros instead of the last data.
         if rest.iter().all(|&byte| byte == 0) {
             break;
         }
         if rest.len() >= 8 && word(rest, 0) != !word(rest, 4) {
-            return Err(damaged(path, at as u64, "its length is not plausible".into()));
+            return Err(damaged(path, start as u64, "its length is not plausible".into()));
         }
         let Some(payload) = frame(rest) else { break };
         let entry = entry_of(&rest[..ENTRY_HEADER_LEN], payload)
-            .map_err(|problem| damaged(path, at as u64, problem))?;
-        entries.push((Logged { offset: at as u64, entry }, payload.len()));
-        at += ENTRY_HEADER_LEN + payload.len();
+            .map_err(|problem| damaged(path, start as u64, problem))?;
+        entries.push((Logged { offset: start as u64, entry }, payload.len()));
+        start += ENTRY_HEADER_LEN + payload.len();
     }
-    Ok(Parsed { entries, end: at })
+    Ok(ParsedLog { entries, end: start })
 }
 
 /// Reads the log of a run without changing it. A node may be writing to it at the same time.
@@ -568,7 +569,7 @@ pub fn read(directory: &Path, run: RunId) -> Result<(Vec<Logged>, u64), StoreErr
     let path = directory.join(LOG_NAME);
     let io = |source| StoreError::Io { action: "read", path: path.clone(), source };
     let bytes = std::fs::read(&path).map_err(io)?;
-    let Parsed { entries, end } = parse(&path, &bytes, run)?;
+    let ParsedLog { entries, end } = parse(&path, &bytes, run)?;
     let entries = entries.into_iter().map(|(logged, _)| logged).collect();
     Ok((entries, (bytes.len() - end) as u64))
 }
@@ -634,8 +635,8 @@ fn frame(bytes: &[u8]) -> Option<&[u8]> {
     bytes.get(ENTRY_HEADER_LEN..ENTRY_HEADER_LEN.checked_add(len)?)
 }
 
-fn word(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+fn word(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
 }
 
 #[cfg(test)]
@@ -705,11 +706,12 @@ mod tests {
             assert_eq!(heights(&mut store).len(), 21);
         }
         let (mut store, entries) = Store::open(directory.path(), RUN, Sync::Votes).unwrap();
-        let of = |wanted: fn(&Entry) -> bool| entries.iter().filter(|l| wanted(&l.entry)).count();
-        assert_eq!(of(|entry| matches!(entry, Entry::Founded(_))), 1);
-        assert_eq!(of(|entry| matches!(entry, Entry::Certified(_))), 21);
+        let count =
+            |wanted: fn(&Entry) -> bool| entries.iter().filter(|l| wanted(&l.entry)).count();
+        assert_eq!(count(|entry| matches!(entry, Entry::Founded(_))), 1);
+        assert_eq!(count(|entry| matches!(entry, Entry::Certified(_))), 21);
         // The entries of heights 10 to 20, each once.
-        assert_eq!(of(|entry| matches!(entry, Entry::Own { .. })), 11);
+        assert_eq!(count(|entry| matches!(entry, Entry::Own { .. })), 11);
         assert_eq!(heights(&mut store).len(), 21);
         assert!(!directory.path().join("ledger.log.next").exists());
     }
@@ -785,17 +787,17 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(LOG_NAME);
         let (whole, _) = small_log(&path);
-        for at in 0..whole.len() {
+        for index in 0..whole.len() {
             let mut flipped = whole.clone();
-            flipped[at] ^= 1 << (at % 8);
+            flipped[index] ^= 1 << (index % 8);
             std::fs::write(&path, &flipped).unwrap();
             let error = Store::open(directory.path(), RUN, Sync::Votes).map(|_| ()).unwrap_err();
-            match (at, &error) {
+            match (index, &error) {
                 (0..14, StoreError::Format { .. })
                 | (14..16, StoreError::Version { .. })
                 | (16..48, StoreError::Run { .. }) => {}
-                (48.., StoreError::Damaged { offset, .. }) => assert!(*offset <= at as u64),
-                _ => panic!("byte {at}: {error}"),
+                (48.., StoreError::Damaged { offset, .. }) => assert!(*offset <= index as u64),
+                _ => panic!("byte {index}: {error}"),
             }
             assert!(error.to_string().contains(LOG_NAME), "{error}");
             assert_eq!(std::fs::read(&path).unwrap(), flipped);
@@ -850,8 +852,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(LOG_NAME);
         let (mut damaged, entries) = small_log(&path);
-        let at = damaged.len() - 1;
-        damaged[at] ^= 1;
+        let index = damaged.len() - 1;
+        damaged[index] ^= 1;
         for number in 1..3 {
             std::fs::write(&path, &damaged).unwrap();
             let offset = match Store::open(directory.path(), RUN, Sync::Votes).map(|_| ()) {

@@ -80,7 +80,7 @@ impl RunFolder {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                     name = format!("{stem}-{number}");
                 }
-                made => break made.with_context(|| all.display().to_string())?,
+                created => break created.with_context(|| all.display().to_string())?,
             }
         }
         let path = all.join(name);
@@ -119,7 +119,7 @@ impl RunFolder {
 
 /// A run that has ended.
 #[derive(Clone, Debug)]
-pub struct Kept {
+pub struct KeptModel {
     /// Its folder.
     pub path: PathBuf,
     /// What it has made.
@@ -128,7 +128,7 @@ pub struct Kept {
     pub bytes: u64,
 }
 
-impl Kept {
+impl KeptModel {
     /// The name of its model.
     pub fn name(&self) -> String {
         name_of(&self.path)
@@ -136,7 +136,7 @@ impl Kept {
 }
 
 /// The runs that have ended and kept a model, the newest first.
-pub fn kept(home: &Path) -> Vec<Kept> {
+pub fn kept(home: &Path) -> Vec<KeptModel> {
     adopt(home, &home.join("models"));
     let all = ended(&home.join("models"));
     all.into_iter().filter(|run| run.path.join(MODEL).is_file()).collect()
@@ -164,25 +164,25 @@ fn name_of(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-fn ended(all: &Path) -> Vec<Kept> {
+fn ended(all: &Path) -> Vec<KeptModel> {
     let folders = std::fs::read_dir(all).into_iter().flatten().flatten();
     let about = |path: &Path| serde_json::from_slice(&std::fs::read(path.join(ABOUT)).ok()?).ok();
     let run = |path: PathBuf| {
         let files = std::fs::read_dir(&path).into_iter().flatten().flatten();
         let bytes = files.filter_map(|file| Some(file.metadata().ok()?.len())).sum();
-        Some(Kept { about: about(&path)?, bytes, path })
+        Some(KeptModel { about: about(&path)?, bytes, path })
     };
-    let mut runs: Vec<Kept> = folders.filter_map(|folder| run(folder.path())).collect();
+    let mut runs: Vec<KeptModel> = folders.filter_map(|folder| run(folder.path())).collect();
     // Several runs may end within a second.
     let written =
-        |run: &Kept| run.path.join(ABOUT).metadata().and_then(|file| file.modified()).ok();
+        |run: &KeptModel| run.path.join(ABOUT).metadata().and_then(|file| file.modified()).ok();
     runs.sort_by_cached_key(|run| std::cmp::Reverse((run.about.ended, written(run), run.name())));
     runs
 }
 
 /// Removes folders of runs that were killed, and the oldest runs beyond the limits.
 fn remove_old(all: &Path) {
-    let folders = std::fs::read_dir(all).into_iter().flatten().flatten().map(|of| of.path());
+    let folders = std::fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
     let is_dead = |path: &PathBuf| {
         let has = |name| path.join(name).exists();
         // Without a lock, people have made it.
@@ -204,12 +204,12 @@ fn remove_old(all: &Path) {
 /// Takes over the folder of the last run of an older program.
 fn adopt(home: &Path, all: &Path) {
     let local = home.join("local");
-    let is_own = local.symlink_metadata().is_ok_and(|of| of.is_dir());
+    let is_own = local.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
     // Its program may still run.
     if !is_own || DirectoryLock::acquire(&local).is_err() {
         return;
     }
-    let changed = local.join(MODEL).metadata().and_then(|of| of.modified()).ok();
+    let changed = local.join(MODEL).metadata().and_then(|metadata| metadata.modified()).ok();
     let ended = changed.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
     let about = About { data: "unknown".into(), ended: ended.as_secs(), ..About::default() };
     let name = |number| match number {
@@ -228,7 +228,7 @@ fn adopt(home: &Path, all: &Path) {
 fn link(folder: &Path, link: &Path) {
     #[cfg(unix)]
     {
-        if link.symlink_metadata().is_ok_and(|of| of.is_symlink()) {
+        if link.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink()) {
             let _ = std::fs::remove_file(link);
         }
         let _ = std::os::unix::fs::symlink(folder, link);
@@ -284,7 +284,7 @@ mod tests {
         assert_eq!(kept(home.path()).len(), 1);
         ended_run(home.path(), "table.csv");
         assert_eq!(
-            kept(home.path()).iter().map(Kept::name).collect::<Vec<_>>(),
+            kept(home.path()).iter().map(KeptModel::name).collect::<Vec<_>>(),
             ["table", "earlier"]
         );
         #[cfg(unix)]

@@ -14,17 +14,17 @@ use prost::Message;
 use rumormill::data::{Dataset, Features};
 
 #[derive(Clone, PartialEq, Message)]
-struct Model {
+struct ModelProto {
     #[prost(int64, tag = "1")]
     ir_version: i64,
     #[prost(string, tag = "2")]
     producer: String,
     #[prost(message, optional, tag = "7")]
-    graph: Option<Graph>,
+    graph: Option<GraphProto>,
     #[prost(message, repeated, tag = "8")]
     operators: Vec<Operators>,
     #[prost(message, repeated, tag = "14")]
-    metadata: Vec<Named>,
+    metadata: Vec<Property>,
 }
 
 /// A version of the set of operators.
@@ -35,7 +35,7 @@ struct Operators {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Named {
+struct Property {
     #[prost(string, tag = "1")]
     key: String,
     #[prost(string, tag = "2")]
@@ -43,21 +43,21 @@ struct Named {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Graph {
+struct GraphProto {
     #[prost(message, repeated, tag = "1")]
-    nodes: Vec<Node>,
+    nodes: Vec<NodeProto>,
     #[prost(string, tag = "2")]
     name: String,
     #[prost(message, repeated, tag = "5")]
     constants: Vec<Constant>,
     #[prost(message, repeated, tag = "11")]
-    inputs: Vec<Value>,
+    inputs: Vec<ValueInfo>,
     #[prost(message, repeated, tag = "12")]
-    outputs: Vec<Value>,
+    outputs: Vec<ValueInfo>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Node {
+struct NodeProto {
     #[prost(string, repeated, tag = "1")]
     inputs: Vec<String>,
     #[prost(string, repeated, tag = "2")]
@@ -99,15 +99,15 @@ const DOUBLE: i32 = 11;
 const INT64: i32 = 7;
 
 #[derive(Clone, PartialEq, Message)]
-struct Value {
+struct ValueInfo {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(message, optional, tag = "2")]
-    kind: Option<Kind>,
+    kind: Option<TypeProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Kind {
+struct TypeProto {
     #[prost(message, optional, tag = "1")]
     tensor: Option<TensorKind>,
 }
@@ -117,11 +117,11 @@ struct TensorKind {
     #[prost(int32, tag = "1")]
     element: i32,
     #[prost(message, optional, tag = "2")]
-    shape: Option<Shape>,
+    shape: Option<ShapeProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Shape {
+struct ShapeProto {
     #[prost(message, repeated, tag = "1")]
     sides: Vec<Side>,
 }
@@ -136,15 +136,15 @@ struct Side {
 }
 
 /// A matrix with any number of rows.
-fn matrix(name: &str, columns: usize, element: i32) -> Value {
+fn matrix(name: &str, columns: usize, element: i32) -> ValueInfo {
     let rows = Side { size: None, name: Some("N".into()) };
     let columns = Side { size: Some(columns as i64), name: None };
-    let shape = Some(Shape { sides: vec![rows, columns] });
+    let shape = Some(ShapeProto { sides: vec![rows, columns] });
     let tensor = Some(TensorKind { element, shape });
-    Value { name: name.into(), kind: Some(Kind { tensor }) }
+    ValueInfo { name: name.into(), kind: Some(TypeProto { tensor }) }
 }
 
-impl Graph {
+impl GraphProto {
     /// Adds a node that works on the output of the one before it, and on constants.
     fn push(&mut self, operator: &str, constants: &[&str], attributes: Vec<Attribute>) {
         let before = match self.nodes.last() {
@@ -154,7 +154,7 @@ impl Graph {
         let inputs = [before].into_iter().chain(constants.iter().map(|&name| name.into()));
         let output = format!("value{}", self.nodes.len());
         let (inputs, outputs) = (inputs.collect(), vec![output]);
-        self.nodes.push(Node { inputs, outputs, operator: operator.into(), attributes });
+        self.nodes.push(NodeProto { inputs, outputs, operator: operator.into(), attributes });
     }
 
     fn keep(&mut self, name: &str, values: &ArrayD<f32>) {
@@ -176,12 +176,12 @@ impl Graph {
                 self.keep_row("offset", [f64::from(*offset)].into_iter());
             }
             _ if is_wide(dataset) => {
-                self.keep_wide("scale", dataset.columns.iter().map(|of| of.0));
-                self.keep_wide("offset", dataset.columns.iter().map(|of| of.1));
+                self.keep_wide("scale", dataset.columns.iter().map(|column| column.0));
+                self.keep_wide("offset", dataset.columns.iter().map(|column| column.1));
             }
             _ => {
-                self.keep_row("scale", dataset.columns.iter().map(|of| of.0));
-                self.keep_row("offset", dataset.columns.iter().map(|of| of.1));
+                self.keep_row("scale", dataset.columns.iter().map(|column| column.0));
+                self.keep_row("offset", dataset.columns.iter().map(|column| column.1));
             }
         }
         self.push("Mul", &["scale"], Vec::new());
@@ -221,15 +221,15 @@ pub(super) fn encode(
     has_probabilities: bool,
     metadata: impl Iterator<Item = (String, String)>,
 ) -> Vec<u8> {
-    let mut graph = Graph { name: "rumormill".into(), ..Graph::default() };
+    let mut graph = GraphProto { name: "rumormill".into(), ..GraphProto::default() };
     let element = if is_wide(dataset) { DOUBLE } else { FLOAT };
     graph.inputs.push(matrix("rows", dataset.features, element));
     graph.scale_rows(dataset);
     let weights: Vec<_> = tensors.iter().filter(|(name, _)| name.ends_with(".weight")).collect();
     // Logistic regression has one output, for the second class. With a first output of zero, it is a softmax.
     let is_logistic =
-        dataset.target.is_none() && weights.last().is_some_and(|of| of.1.shape()[0] == 1);
-    for (at, (name, values)) in weights.iter().enumerate() {
+        dataset.target.is_none() && weights.last().is_some_and(|last| last.1.shape()[0] == 1);
+    for (index, (name, values)) in weights.iter().enumerate() {
         let bias = name.replace("weight", "bias");
         let after_zero = |values: &ArrayD<f32>| {
             let zeros = ArrayD::zeros(values.raw_dim());
@@ -239,12 +239,12 @@ pub(super) fn encode(
             |values: &ArrayD<f32>| if is_logistic { after_zero(values) } else { values.clone() };
         let mut constants = vec![name.as_str()];
         graph.keep(name, &kept(values));
-        if let Some((name, values)) = tensors.iter().find(|(of, _)| *of == bias) {
+        if let Some((name, values)) = tensors.iter().find(|(other, _)| *other == bias) {
             graph.keep(name, &kept(values));
             constants.push(name);
         }
         if values.ndim() == 4 {
-            if at == 0 {
+            if index == 0 {
                 let side = dataset.features.isqrt() as i64;
                 let bytes = [-1, 1, side, side].map(i64::to_le_bytes).concat();
                 let name = "image".into();
@@ -255,12 +255,12 @@ pub(super) fn encode(
             let halves = [numbers("kernel_shape", &[2, 2]), numbers("strides", &[2, 2])];
             graph.push("MaxPool", &[], halves.to_vec());
         } else {
-            if at > 0 && weights[at - 1].1.ndim() == 4 {
+            if index > 0 && weights[index - 1].1.ndim() == 4 {
                 graph.push("Flatten", &[], Vec::new());
             }
             graph.push("Gemm", &constants, vec![number("transB", 1)]);
         }
-        if at + 1 < weights.len() {
+        if index + 1 < weights.len() {
             graph.push("Relu", &[], Vec::new());
         }
     }
@@ -282,12 +282,12 @@ pub(super) fn encode(
     let last = graph.nodes.last_mut().expect("rows are scaled");
     last.outputs = vec![output.name.clone()];
     graph.outputs.push(output);
-    let model = Model {
+    let model = ModelProto {
         ir_version: 7,
         producer: "rumormill".into(),
         graph: Some(graph),
         operators: vec![Operators { version: 13 }],
-        metadata: metadata.map(|(key, value)| Named { key, value }).collect(),
+        metadata: metadata.map(|(key, value)| Property { key, value }).collect(),
     };
     model.encode_to_vec()
 }

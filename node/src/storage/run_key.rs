@@ -45,7 +45,7 @@ pub fn write(run: &Path, key: &Identity) -> Result<()> {
                 .with_context(|| format!("cannot remove {}", old.display()))?;
         }
     }
-    Ok(key.save_as(&path_of(run))?)
+    key.save_as(&path_of(run))
 }
 
 /// Reads the key next to a run file, if it belongs to that run.

@@ -78,19 +78,19 @@ fn kind(head: &Head, column: usize) -> &Kind {
 
 /// How a feature of the earlier model follows from those of the data set, both before they are scaled.
 #[derive(Clone, Copy)]
-enum Input {
+enum InputColumn {
     Same(usize),
     /// One minus this feature: the first of two words.
     Opposite(usize),
     Constant(f64),
 }
 
-fn inputs(earlier: &Exported, dataset: &Dataset) -> Result<Vec<Input>> {
+fn inputs(earlier: &Exported, dataset: &Dataset) -> Result<Vec<InputColumn>> {
     let (ours, theirs) = (&dataset.head, &earlier.head);
     if (&ours.names, &ours.kinds, dataset.features)
         == (&theirs.names, &theirs.kinds, earlier.features)
     {
-        return Ok((0..dataset.features).map(Input::Same).collect());
+        return Ok((0..dataset.features).map(InputColumn::Same).collect());
     }
     ensure!(
         !theirs.names.is_empty(),
@@ -109,14 +109,14 @@ fn inputs(earlier: &Exported, dataset: &Dataset) -> Result<Vec<Input>> {
             (was @ Kind::Words(known), is @ Kind::Words(words)) => {
                 let skipped = words.len() - is.features();
                 let input = |word: &String| match words.iter().position(|other| other == word) {
-                    None => Input::Constant(0.0),
-                    Some(_) if words.len() == 1 => Input::Constant(1.0),
-                    Some(index) if index < skipped => Input::Opposite(first),
-                    Some(index) => Input::Same(first + index - skipped),
+                    None => InputColumn::Constant(0.0),
+                    Some(_) if words.len() == 1 => InputColumn::Constant(1.0),
+                    Some(index) if index < skipped => InputColumn::Opposite(first),
+                    Some(index) => InputColumn::Same(first + index - skipped),
                 };
                 inputs.extend(known[known.len() - was.features()..].iter().map(input));
             }
-            (was, is) if was == is => inputs.push(Input::Same(first)),
+            (was, is) if was == is => inputs.push(InputColumn::Same(first)),
             _ => bail!(
                 "column {name:?} holds another kind of values than for the earlier model; `rumormill look` shows it"
             ),
@@ -130,7 +130,7 @@ fn inputs(earlier: &Exported, dataset: &Dataset) -> Result<Vec<Input>> {
 fn first_layer(
     earlier: &Exported,
     dataset: &Dataset,
-    inputs: &[Input],
+    inputs: &[InputColumn],
     weight: ArrayView2<'_, f32>,
     bias: &Array1<f32>,
 ) -> Layer {
@@ -140,9 +140,9 @@ fn first_layer(
         let [scale, offset] =
             [&earlier.scale, &earlier.offset].map(|list| list[feature.min(list.len() - 1)]);
         let (place, scale, offset) = match *input {
-            Input::Same(place) => (place, scale, offset),
-            Input::Opposite(place) => (place, -scale, offset + scale),
-            Input::Constant(value) => {
+            InputColumn::Same(place) => (place, scale, offset),
+            InputColumn::Opposite(place) => (place, -scale, offset + scale),
+            InputColumn::Constant(value) => {
                 new_bias.scaled_add((scale * value + offset) as f32, &column);
                 continue;
             }
@@ -247,8 +247,8 @@ mod tests {
             let again = State::from_base(objective.tensors(), base).unwrap();
             let again = Exported::raw(&origin, &second, &again).unwrap();
             for row in [[1.0, 25.0], [30.0, 80.0]] {
-                let [a, b] =
-                    [&earlier, &again].map(|of| format!("{:.3?}", of.predict_row(&row).unwrap()));
+                let [a, b] = [&earlier, &again]
+                    .map(|model| format!("{:.3?}", model.predict_row(&row).unwrap()));
                 assert_eq!(a, b, "{model}");
             }
             assert!(

@@ -62,13 +62,13 @@ pub(super) fn attention_unit(head: usize, heads: usize) -> Result<Arc<Unit>> {
 
 /// A matrix in memory order: the range of its values, the number of rows, and their length.
 struct Matrix {
-    at: Range<usize>,
+    range: Range<usize>,
     rows: usize,
     width: usize,
 }
 
 impl Matrix {
-    fn of(layout: &Layout) -> Result<Matrix> {
+    fn new(layout: &Layout) -> Result<Matrix> {
         let (Some((from, to)), Some(&width)) = (layout.contiguous_offsets(), layout.dims().last())
         else {
             bail!("a contiguous matrix was expected")
@@ -77,19 +77,19 @@ impl Matrix {
         if u32::try_from(rows.max(width)).is_err() {
             bail!("a matrix of {rows} rows of {width} values is too large for a launch")
         }
-        Ok(Matrix { at: from..to, rows, width })
+        Ok(Matrix { range: from..to, rows, width })
     }
 
     fn read<'a>(&self, storage: &'a CudaStorage) -> Result<CudaView<'a, f32>> {
-        Ok(storage.as_cuda_slice::<f32>()?.slice(self.at.clone()))
+        Ok(storage.as_cuda_slice::<f32>()?.slice(self.range.clone()))
     }
 
     fn change<'a>(&self, storage: &'a mut CudaStorage) -> Result<CudaViewMut<'a, f32>> {
-        Ok(storage.as_cuda_slice_mut::<f32>()?.slice_mut(self.at.clone()))
+        Ok(storage.as_cuda_slice_mut::<f32>()?.slice_mut(self.range.clone()))
     }
 
     fn is_empty(&self) -> bool {
-        self.at.is_empty()
+        self.range.is_empty()
     }
 
     /// One block of threads per row.
@@ -111,36 +111,14 @@ fn require(holds: bool, what: &str) -> Result<()> {
 /// Storage and layout of another operand.
 type Beside<'a> = (&'a CudaStorage, &'a Layout);
 
-/// `x + bias`.
-pub(crate) fn add_bias(
-    (x, x_layout): (&mut CudaStorage, &Layout),
-    (bias, bias_layout): Beside<'_>,
-) -> Result<()> {
-    row_by_row((x, x_layout), "add_bias", (bias, bias_layout), None)
-}
-
-/// `x + other`.
-pub(crate) fn add(x: (&mut CudaStorage, &Layout), other: Beside<'_>) -> Result<()> {
-    value_by_value(x, "add", other)
-}
-
-/// `gelu(x) · other`.
-pub(crate) fn gelu_times(x: (&mut CudaStorage, &Layout), other: Beside<'_>) -> Result<()> {
-    value_by_value(x, "gelu_times", other)
-}
-
-/// `silu(x) · other`.
-pub(crate) fn silu_times(x: (&mut CudaStorage, &Layout), other: Beside<'_>) -> Result<()> {
-    value_by_value(x, "silu_times", other)
-}
-
-fn value_by_value(
+/// Runs a kernel on each value and the value of another matrix.
+pub(crate) fn value_by_value(
     (x, x_layout): (&mut CudaStorage, &Layout),
     kernel: &str,
     (other, other_layout): Beside<'_>,
 ) -> Result<()> {
-    let (matrix, of_other) = (Matrix::of(x_layout)?, Matrix::of(other_layout)?);
-    require(matrix.at.len() == of_other.at.len(), "two matrices of one size were expected")?;
+    let (matrix, of_other) = (Matrix::new(x_layout)?, Matrix::new(other_layout)?);
+    require(matrix.range.len() == of_other.range.len(), "two matrices of one size were expected")?;
     if matrix.is_empty() {
         return Ok(());
     }
@@ -164,14 +142,15 @@ pub(crate) fn bias_activation(
     row_by_row(x, "bias_activation", bias, Some(number))
 }
 
-fn row_by_row(
+/// Runs a kernel on each row and a bias. `last` is its last argument, if it has one more.
+pub(crate) fn row_by_row(
     (x, x_layout): (&mut CudaStorage, &Layout),
     kernel: &str,
     (bias, bias_layout): Beside<'_>,
     last: Option<u32>,
 ) -> Result<()> {
-    let (matrix, of_bias) = (Matrix::of(x_layout)?, Matrix::of(bias_layout)?);
-    require(matrix.width == of_bias.at.len(), "a bias as long as a row was expected")?;
+    let (matrix, of_bias) = (Matrix::new(x_layout)?, Matrix::new(bias_layout)?);
+    require(matrix.width == of_bias.range.len(), "a bias as long as a row was expected")?;
     if matrix.is_empty() {
         return Ok(());
     }
@@ -192,9 +171,9 @@ pub(crate) fn add_bias_and(
     (bias, bias_layout): Beside<'_>,
     (other, other_layout): Beside<'_>,
 ) -> Result<()> {
-    let matrix = Matrix::of(x_layout)?;
-    let (of_bias, of_other) = (Matrix::of(bias_layout)?, Matrix::of(other_layout)?);
-    let fit = matrix.width == of_bias.at.len() && matrix.at.len() == of_other.at.len();
+    let matrix = Matrix::new(x_layout)?;
+    let (of_bias, of_other) = (Matrix::new(bias_layout)?, Matrix::new(other_layout)?);
+    let fit = matrix.width == of_bias.range.len() && matrix.range.len() == of_other.range.len();
     require(fit, "a bias as long as a row and two matrices of one size were expected")?;
     if matrix.is_empty() {
         return Ok(());
@@ -213,9 +192,9 @@ pub(crate) fn layer_norm(
     (bias, bias_layout): Beside<'_>,
     epsilon: f32,
 ) -> Result<()> {
-    let matrix = Matrix::of(x_layout)?;
-    let (of_weight, of_bias) = (Matrix::of(weight_layout)?, Matrix::of(bias_layout)?);
-    let fit = matrix.width == of_weight.at.len() && matrix.width == of_bias.at.len();
+    let matrix = Matrix::new(x_layout)?;
+    let (of_weight, of_bias) = (Matrix::new(weight_layout)?, Matrix::new(bias_layout)?);
+    let fit = matrix.width == of_weight.range.len() && matrix.width == of_bias.range.len();
     require(fit, "a weight and a bias as long as a row were expected")?;
     if matrix.is_empty() {
         return Ok(());
@@ -239,10 +218,10 @@ pub(crate) fn rms_norm(
     (weight, weight_layout): Beside<'_>,
     epsilon: f32,
 ) -> Result<CudaStorage> {
-    let (matrix, of_weight) = (Matrix::of(x_layout)?, Matrix::of(weight_layout)?);
-    require(matrix.width == of_weight.at.len(), "a weight as long as a row was expected")?;
+    let (matrix, of_weight) = (Matrix::new(x_layout)?, Matrix::new(weight_layout)?);
+    require(matrix.width == of_weight.range.len(), "a weight as long as a row was expected")?;
     let device = x.device();
-    let mut out = room(device, matrix.at.len())?;
+    let mut out = room(device, matrix.range.len())?;
     if !matrix.is_empty() {
         let (rows, width) = (matrix.rows as u32, matrix.width as u32);
         let (x, weight, grid) = (matrix.read(x)?, of_weight.read(weight)?, by_warp(matrix.rows)?);
@@ -271,7 +250,7 @@ pub(crate) fn rotate(
     positions: &Tensor,
     [cosines, sines]: [&Tensor; 2],
 ) -> Result<()> {
-    let matrix = Matrix::of(x_layout)?;
+    let matrix = Matrix::new(x_layout)?;
     let half = head / 2;
     let fit = positions.elem_count() == matrix.rows
         && cosines.shape() == sines.shape()
@@ -285,12 +264,12 @@ pub(crate) fn rotate(
     let (device, grid) = (x.device().clone(), matrix.by_block()?);
     let (width, half) = (matrix.width as u32, half as u32);
     let mut x = matrix.change(x)?;
-    with(positions, |positions, at| {
-        let positions = positions.as_cuda_slice::<u32>()?.slice(at);
-        with(cosines, |cosines, at| {
-            let cosines = cosines.as_cuda_slice::<f32>()?.slice(at);
-            with(sines, |sines, at| {
-                let sines = sines.as_cuda_slice::<f32>()?.slice(at);
+    with(positions, |positions, part| {
+        let positions = positions.as_cuda_slice::<u32>()?.slice(part);
+        with(cosines, |cosines, part| {
+            let cosines = cosines.as_cuda_slice::<f32>()?.slice(part);
+            with(sines, |sines, part| {
+                let sines = sines.as_cuda_slice::<f32>()?.slice(part);
                 launch!(
                     &device, &*UNIT, "rotate", grid, &mut x, &positions, &cosines, &sines, &width,
                     &half,
@@ -325,14 +304,14 @@ pub(crate) fn tiles(offsets: &[usize], head: usize) -> Vec<u32> {
     tiles
 }
 
-/// Attention within each sequence of these [`tiles`], with the settings of [`super::super::op::Attention`].
+/// Attention within each sequence of these [`tiles`], with the settings of [`super::super::op::AttentionOp`].
 pub(crate) fn attention(
     [q, k, v]: [Beside<'_>; 3],
     tiles: &Tensor,
     head: usize,
     reach: Reach,
 ) -> Result<CudaStorage> {
-    let [of_q, of_k, of_v] = [Matrix::of(q.1)?, Matrix::of(k.1)?, Matrix::of(v.1)?];
+    let [of_q, of_k, of_v] = [Matrix::new(q.1)?, Matrix::new(k.1)?, Matrix::new(v.1)?];
     let (heads, key_heads) = (of_q.width / head, of_k.width / head);
     let fit = of_q.rows == of_k.rows
         && of_k.rows == of_v.rows
@@ -344,10 +323,10 @@ pub(crate) fn attention(
         && tiles.elem_count().is_multiple_of(3);
     require(fit, "queries, keys and values of as many tokens and whole heads were expected")?;
     // The kernel reads four values at once.
-    let aligned = [&of_q, &of_k, &of_v].iter().all(|matrix| matrix.at.start.is_multiple_of(4));
+    let aligned = [&of_q, &of_k, &of_v].iter().all(|matrix| matrix.range.start.is_multiple_of(4));
     require(aligned, "matrices that begin at a multiple of four values were expected")?;
     let device = q.0.device();
-    let mut out = room(device, of_q.at.len())?;
+    let mut out = room(device, of_q.range.len())?;
     let blocks = tiles.elem_count() / 3;
     require(of_q.is_empty() || blocks > 0, "tiles of all tokens were expected")?;
     if !of_q.is_empty() {
@@ -362,8 +341,8 @@ pub(crate) fn attention(
         // No sequence is this long, so the limit changes nothing.
         let [before, after] = [reach.before, reach.after].map(|count| count.min(1 << 30) as u32);
         let (q, k, v) = (of_q.read(q.0)?, of_k.read(k.0)?, of_v.read(v.0)?);
-        with(tiles, |tiles, at| {
-            let tiles = tiles.as_cuda_slice::<u32>()?.slice(at);
+        with(tiles, |tiles, part| {
+            let tiles = tiles.as_cuda_slice::<u32>()?.slice(part);
             launch!(
                 device,
                 &*unit,
@@ -389,7 +368,7 @@ pub(crate) fn attention(
 /// For every row, the negative logarithm of the target's probability, and 1 if the target is the most likely class,
 /// else 0. If the target is outside the row, the loss is NaN.
 pub(crate) fn cross_entropy((logits, layout): Beside<'_>, targets: &[u32]) -> Result<CudaStorage> {
-    let matrix = Matrix::of(layout)?;
+    let matrix = Matrix::new(layout)?;
     require(matrix.rows == targets.len(), "as many targets as rows were expected")?;
     let device = logits.device();
     let mut out = room(device, 2 * matrix.rows)?;
@@ -404,7 +383,7 @@ pub(crate) fn cross_entropy((logits, layout): Beside<'_>, targets: &[u32]) -> Re
 
 /// One mean for each of these ranges of rows, scaled to length √width.
 pub(crate) fn pool((x, layout): Beside<'_>, rows: &[Range<usize>]) -> Result<CudaStorage> {
-    let matrix = Matrix::of(layout)?;
+    let matrix = Matrix::new(layout)?;
     let fit = rows.iter().all(|rows| rows.start <= rows.end && rows.end <= matrix.rows);
     require(fit, "rows that are there were expected")?;
     let device = x.device();
@@ -449,9 +428,9 @@ mod tests {
             work(device).and_then(|tensor| tensor.flatten_all()?.to_vec1::<f32>()).unwrap()
         });
         assert_eq!(here.len(), there.len(), "{what}");
-        for (at, (here, there)) in here.iter().zip(&there).enumerate() {
+        for (index, (here, there)) in here.iter().zip(&there).enumerate() {
             let far = (here - there).abs();
-            assert!(far <= 4e-6 * (1.0 + here.abs()), "{what} {at}: {here} {there}");
+            assert!(far <= 4e-6 * (1.0 + here.abs()), "{what} {index}: {here} {there}");
         }
     }
 
@@ -505,7 +484,7 @@ mod tests {
             [(4, 4, 4), (32, 12, 12), (64, 8, 2), (80, 4, 4), (128, 4, 1), (66, 2, 1), (256, 2, 2)]
         {
             let half = head / 2;
-            let angles: Vec<f32> = (0..200 * half).map(|at| at as f32 * 0.37).collect();
+            let angles: Vec<f32> = (0..200 * half).map(|index| index as f32 * 0.37).collect();
             let work = |on: &Device, reach: Reach| {
                 let batch = Batch::new(head, &sequences, on)?;
                 let [cos, sin] = [f32::cos, f32::sin]

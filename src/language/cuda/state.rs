@@ -15,7 +15,7 @@ use candle_core::{CudaDevice, CudaStorage, Layout, Result, bail};
 use super::{Unit, blocks, launch};
 use rumormill::direction::{BLOCK_PARAMETERS, Page};
 use rumormill::lb8::pow2_f64;
-use rumormill::params::{End, Layout as Tensors, Mark, State, Table, Update, units_of};
+use rumormill::params::{End, Layout as Tensors, Mark, State, Update, UpdateTable, units_of};
 
 /// `THREADS` in the kernels.
 const THREADS: u32 = 256;
@@ -63,7 +63,7 @@ pub(crate) struct StateCopy {
     device: CudaDevice,
     values: CudaSlice<i32>,
     parts: CudaSlice<Part>,
-    /// All units of the tensors, as [`Table`] needs them.
+    /// All units of the tensors, as [`UpdateTable`] needs them.
     units: Vec<i32>,
     /// End of the last tensor in a view.
     view_len: usize,
@@ -133,14 +133,14 @@ impl StateCopy {
         self.mark = Mark::default();
         if self.tensors.dim() > 0 {
             for update in updates {
-                self.add(&Table::new(update, state.layout(), &self.units))?;
+                self.add(&UpdateTable::new(update, state.layout(), &self.units))?;
             }
         }
         self.mark = state.mark();
         Ok(())
     }
 
-    fn add(&mut self, table: &Table) -> Result<()> {
+    fn add(&mut self, table: &UpdateTable) -> Result<()> {
         let changes = table.changes.iter().flat_map(|changes| changes.iter().copied());
         let changes = self.device.clone_htod(&changes.collect::<Vec<i32>>())?;
         let (grid, count, key) = (self.grid()?, self.parts.len() as u32, words_of(&table.page));
@@ -239,8 +239,10 @@ mod tests {
         let mut rng = KeyedRng::from_seed("rumormill v1 test", 9, 0);
         let sizes = [1, 511, 512, 513, 7, 0, 20, 8192, 8197, 100_003];
         let scales = [1e-3, 0.1, 100.0, 1.0, 10.0, 1.0, 1e-2, 1e6, 1e-2, 0.5];
-        let specs =
-            sizes.iter().enumerate().map(|(at, &len)| TensorSpec::new(at.to_string(), &[len]));
+        let specs = sizes
+            .iter()
+            .enumerate()
+            .map(|(index, &len)| TensorSpec::new(index.to_string(), &[len]));
         let all = sizes.iter().zip(scales);
         let base: Vec<f32> = all.flat_map(|(&len, scale)| vec![scale; len]).collect();
         let state = State::from_base(specs.collect(), base).unwrap();

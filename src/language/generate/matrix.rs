@@ -54,8 +54,8 @@ fn turned(values: Vec<f32>, columns: usize) -> Vec<f32> {
     }
     let height = values.len() / columns;
     let mut out = vec![0.0; values.len()];
-    for (at, row) in values.chunks_exact(columns).enumerate() {
-        row.iter().enumerate().for_each(|(column, value)| out[column * height + at] = *value);
+    for (index, row) in values.chunks_exact(columns).enumerate() {
+        row.iter().enumerate().for_each(|(column, value)| out[column * height + index] = *value);
     }
     out
 }
@@ -135,8 +135,8 @@ impl Matrix {
         let product = |(words, out): (&[u32], &mut [f32])| {
             let half = self.half;
             match self.short {
-                true => dispatch(Product::<true> { words, x, half, out }),
-                false => dispatch(Product::<false> { words, x, half, out }),
+                true => dispatch(RowProduct::<true> { words, x, half, out }),
+                false => dispatch(RowProduct::<false> { words, x, half, out }),
             }
         };
         if self.words.len() * rows <= 2 * WORDS {
@@ -160,7 +160,7 @@ fn dispatch<Op: WithSimd>(operation: Op) -> Op::Output {
 }
 
 /// A product with some outputs' weights.
-struct Product<'a, const SHORT: bool> {
+struct RowProduct<'a, const SHORT: bool> {
     words: &'a [u32],
     /// Rows of two halves.
     x: &'a [f32],
@@ -168,7 +168,7 @@ struct Product<'a, const SHORT: bool> {
     out: &'a mut [f32],
 }
 
-impl<const SHORT: bool> WithSimd for Product<'_, SHORT> {
+impl<const SHORT: bool> WithSimd for RowProduct<'_, SHORT> {
     type Output = ();
 
     #[inline(always)]
@@ -199,20 +199,20 @@ fn outputs<S: Simd, const SHORT: bool, const N: usize>(
 ) {
     let rows = out.len() / N;
     let row = |row: usize| &x[row * 2 * half..][..2 * half];
-    let mut at = 0;
-    while at < rows {
-        if at + 2 <= rows {
-            let sums = sums::<S, SHORT, N, 2>(simd, words, [row(at), row(at + 1)], half);
+    let mut first = 0;
+    while first < rows {
+        if first + 2 <= rows {
+            let sums = sums::<S, SHORT, N, 2>(simd, words, [row(first), row(first + 1)], half);
             for (out, sums) in out.chunks_exact_mut(rows).zip(sums) {
-                out[at..at + 2].copy_from_slice(&sums);
+                out[first..first + 2].copy_from_slice(&sums);
             }
-            at += 2;
+            first += 2;
         } else {
-            let sums = sums::<S, SHORT, N, 1>(simd, words, [row(at)], half);
+            let sums = sums::<S, SHORT, N, 1>(simd, words, [row(first)], half);
             for (out, [sum]) in out.chunks_exact_mut(rows).zip(sums) {
-                out[at] = sum;
+                out[first] = sum;
             }
-            at += 1;
+            first += 1;
         }
     }
 }
@@ -238,19 +238,19 @@ fn sums<S: Simd, const SHORT: bool, const N: usize, const M: usize>(
     };
     let (shift, mask) = (simd.splat_u32s(16), simd.splat_u32s(HIGH));
     let mut sums = [[simd.splat_f32s(0.0); M]; N];
-    for at in 0..steps {
+    for step in 0..steps {
         for n in 0..N {
             let (a, b) = match SHORT {
                 true => {
-                    let word = low[n][at];
+                    let word = low[n][step];
                     (simd.wrapping_dyn_shl_u32s(word, shift), simd.and_u32s(word, mask))
                 }
-                false => (low[n][at], high[n][at]),
+                false => (low[n][step], high[n][step]),
             };
             let (a, b) = (simd.transmute_f32s_u32s(a), simd.transmute_f32s_u32s(b));
             for m in 0..M {
-                sums[n][m] = simd.mul_add_e_f32s(a, first[m][at], sums[n][m]);
-                sums[n][m] = simd.mul_add_e_f32s(b, second[m][at], sums[n][m]);
+                sums[n][m] = simd.mul_add_e_f32s(a, first[m][step], sums[n][m]);
+                sums[n][m] = simd.mul_add_e_f32s(b, second[m][step], sums[n][m]);
             }
         }
     }

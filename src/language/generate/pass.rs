@@ -173,7 +173,7 @@ fn attend(
         let shared = index % key_heads * head;
         let range = from + shared..position * width + shared + head;
         let [keys, values] = &cache[text];
-        kernel::attend(q, [&keys[range.clone()], &values[range]], (width, head), out);
+        kernel::attend(q, [&keys[range.clone()], &values[range]], width, head, out);
     };
     let mut out = vec![0.0; q.len()];
     let tokens: usize = rows.iter().map(|&(_, position)| position.min(reach.before) + 1).sum();

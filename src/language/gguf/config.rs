@@ -142,7 +142,7 @@ pub(crate) fn config_json(gguf: &Gguf, factors: Option<&[f32]>) -> Result<String
     if ends.len() > 1 {
         object.insert("eos_token_id".into(), json!(ends));
     }
-    if let Some(scaling) = scaling(gguf, architecture, factors, (theta, head))? {
+    if let Some(scaling) = scaling(gguf, architecture, factors, theta, head)? {
         object.insert("rope_scaling".into(), scaling);
     }
     Ok(format!("{config:#}\n"))
@@ -160,7 +160,8 @@ fn scaling(
     gguf: &Gguf,
     architecture: &str,
     factors: Option<&[f32]>,
-    (theta, head): (f64, u64),
+    theta: f64,
+    head: u64,
 ) -> Result<Option<Value>, String> {
     let key = |key: &str| format!("{architecture}.rope.scaling.{key}");
     let Some(factors) = factors else {

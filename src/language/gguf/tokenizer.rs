@@ -175,8 +175,8 @@ fn sentence_pieces(
     for id in normal().filter(|id| tokens[*id].len() <= MERGED_LEN_MAX) {
         let cuts = tokens[id].char_indices().skip(1);
         let mut own: Vec<(usize, usize)> = cuts
-            .filter_map(|(at, _)| {
-                let (left, right) = tokens[id].split_at(at);
+            .filter_map(|(cut, _)| {
+                let (left, right) = tokens[id].split_at(cut);
                 Some((*ids.get(left)?, *ids.get(right)?))
             })
             .collect();

@@ -192,12 +192,12 @@ pub(crate) fn softmax(p: &[f32], dp: &mut [f32], width: usize, scale: f32) {
 /// minus `share` at the target.
 #[multiversion(targets("x86_64+avx2+fma", "aarch64+neon"))]
 pub(crate) fn cross_entropy(logits: &mut [f32], target: usize, share: f32) -> f64 {
-    let at = logits[target];
+    let target_logit = logits[target];
     let [top, sum] = exponentials_of_row(logits);
     let scale = share / sum;
     logits.iter_mut().for_each(|value| *value *= scale);
     logits[target] -= share;
-    f64::from(sum).ln() + f64::from(top) - f64::from(at)
+    f64::from(sum).ln() + f64::from(top) - f64::from(target_logit)
 }
 
 /// Replaces every row of logits by `e^(x − largest)`. Returns the largest logit and the sum of each row.
@@ -249,15 +249,15 @@ mod tests {
         let x: Vec<f64> = x.iter().map(|x| f64::from(*x)).collect();
         let loss =
             |x: &[f64]| -> f64 { f(x).iter().zip(dy).map(|(y, dy)| y * f64::from(*dy)).sum() };
-        for (at, slope) in dx.iter().enumerate() {
+        for (index, slope) in dx.iter().enumerate() {
             let shifted = |by: f64| {
                 let mut x = x.clone();
-                x[at] += by;
+                x[index] += by;
                 loss(&x)
             };
             let expected = (shifted(1e-5) - shifted(-1e-5)) / 2e-5;
             let far = (f64::from(*slope) - expected).abs();
-            assert!(far < 3e-6 * (1.0 + expected.abs()), "{what} {at}: {slope}, not {expected}");
+            assert!(far < 3e-6 * (1.0 + expected.abs()), "{what} {index}: {slope}, not {expected}");
         }
     }
 
@@ -384,7 +384,8 @@ mod tests {
         let mut dx = vec![0.0; 21];
         pool(&x, &dv, &mut dx);
         check("pool", &x, &dx, &dv, |x| {
-            let sum: Vec<f64> = (0..7).map(|at| x.iter().skip(at).step_by(7).sum()).collect();
+            let sum: Vec<f64> =
+                (0..7).map(|column| x.iter().skip(column).step_by(7).sum()).collect();
             let length = sum.iter().map(|x| x * x).sum::<f64>().sqrt();
             sum.into_iter().map(|x| 7f64.sqrt() * x / length).collect()
         });

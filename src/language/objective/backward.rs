@@ -51,7 +51,7 @@ enum Lowest {
 }
 
 /// A forward pass with the values that its backward pass needs.
-pub(super) struct Run {
+pub(super) struct TracedPasses {
     /// The passes after the last layer.
     pub(super) passes: Vec<Pass>,
     /// The halves from the lowest trained one on, with the values that were kept of each pass.
@@ -127,7 +127,7 @@ impl Passes<'_> {
     }
 
     /// A forward pass through all layers.
-    pub(super) fn run(&self, rows: &Rows<'_>) -> Result<Run> {
+    pub(super) fn run(&self, rows: &Rows<'_>) -> Result<TracedPasses> {
         let config = &self.core.config;
         let mut passes = self.enter(rows)?;
         let first = if rows.are_kept() { self.core.depth } else { 0 };
@@ -155,7 +155,7 @@ impl Passes<'_> {
             (passes, kept) = given.into_iter().unzip();
             halves.push((half, kept));
         }
-        Ok(Run { passes, halves })
+        Ok(TracedPasses { passes, halves })
     }
 
     /// The backward pass through all trained layers. `slopes` holds the slopes of the last layer's outputs, one tensor
@@ -163,7 +163,7 @@ impl Passes<'_> {
     pub(super) fn back(
         &self,
         rows: &Rows<'_>,
-        run: Run,
+        run: TracedPasses,
         mut slopes: Vec<Tensor>,
         gradient: &mut Gradient<'_>,
     ) -> Result<()> {

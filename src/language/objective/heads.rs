@@ -85,7 +85,8 @@ impl<'a> Passes<'a> {
         let first = self.texts.train.sequences.len() + self.texts.test.sequences.len();
         rows.sequences.extend(core.prototypes.iter().map(|sequence| &**sequence));
         let cached = core.depth > 0;
-        rows.entries.extend((0..core.prototypes.len()).map(|at| cached.then_some(first + at)));
+        rows.entries
+            .extend((0..core.prototypes.len()).map(|index| cached.then_some(first + index)));
         rows
     }
 
@@ -157,7 +158,7 @@ impl<'a> Passes<'a> {
         let losses = self.gather(passes, |pass @ Pass { end, batch, .. }| {
             let model = &self.view.ends[*end].model;
             let output = model.output().part(0..vocabulary)?.t()?;
-            let targets = Targets::of(batch);
+            let targets = Targets::new(batch);
             let mut losses = Vec::with_capacity(targets.tokens.len());
             for (places, tokens) in targets.places.chunks(chunk).zip(targets.tokens.chunks(chunk)) {
                 let logits = model.finish(&pass.select(places)?)?.matmul(&output)?;
@@ -181,7 +182,7 @@ impl<'a> Passes<'a> {
         let mut sums = vec![Sum::default(); self.source.ends.len()];
         for ref pass @ Pass { end, ref batch, .. } in self.states(rows)? {
             let model = &self.view.ends[end].model;
-            let Targets { places, tokens, weights } = Targets::of(batch);
+            let Targets { places, tokens, weights } = Targets::new(batch);
             let pieces = places.chunks(chunk).zip(tokens.chunks(chunk)).zip(weights.chunks(chunk));
             for ((places, tokens), weights) in pieces {
                 let x = model.finish(&pass.select(places)?)?;
@@ -228,14 +229,14 @@ struct Targets {
 
 impl Targets {
     /// All tokens whose weight is not zero, except the first of each sequence.
-    fn of(batch: &Batch) -> Targets {
-        let weight = |at: usize| batch.weights.get(at).copied().unwrap_or(1.0);
+    fn new(batch: &Batch) -> Targets {
+        let weight = |place: usize| batch.weights.get(place).copied().unwrap_or(1.0);
         let all = batch.offsets.windows(2).flat_map(|pair| pair[0] + 1..pair[1]);
-        let places: Vec<usize> = all.filter(|&at| weight(at) != 0.0).collect();
+        let places: Vec<usize> = all.filter(|&place| weight(place) != 0.0).collect();
         Targets {
-            places: places.iter().map(|at| *at as u32 - 1).collect(),
-            tokens: places.iter().map(|at| Some(batch.ids[*at])).collect(),
-            weights: places.iter().map(|at| weight(*at)).collect(),
+            places: places.iter().map(|place| *place as u32 - 1).collect(),
+            tokens: places.iter().map(|place| Some(batch.ids[*place])).collect(),
+            weights: places.iter().map(|place| weight(*place)).collect(),
         }
     }
 }

@@ -119,7 +119,7 @@ impl<'a> Passes<'a> {
             weights: rows
                 .iter()
                 .filter_map(|row| tokens.weights.get(*row as usize))
-                .map(|of| &**of)
+                .map(|weights| &**weights)
                 .collect(),
             divisor: tokens.divisor,
         }
@@ -143,9 +143,9 @@ impl<'a> Passes<'a> {
         let mut tables: Vec<Vec<model::TableRows>> =
             self.source.ends.iter().map(|_| Vec::new()).collect();
         let numbers = self.view.ends[0].model.embedding().rows_of(&rows.sequences);
-        for (at, numbers) in numbers.into_iter().enumerate() {
+        for (index, numbers) in numbers.into_iter().enumerate() {
             let rows =
-                self.view.rows(&self.source, |model| model.embedding().tables()[at], numbers)?;
+                self.view.rows(&self.source, |model| model.embedding().tables()[index], numbers)?;
             tables.iter_mut().zip(rows).for_each(|(tables, rows)| tables.push(rows));
         }
         Ok(tables)
@@ -250,24 +250,25 @@ impl<'a> Passes<'a> {
     ) -> Result<Vec<Box<[f32]>>> {
         let cache = &self.texts.cache;
         let known = |entry: &Option<usize>| entry.and_then(|entry| cache.get(entry));
-        let missing: Vec<usize> =
-            (0..rows.entries.len()).filter(|&at| known(&rows.entries[at]).is_none()).collect();
+        let missing: Vec<usize> = (0..rows.entries.len())
+            .filter(|&index| known(&rows.entries[index]).is_none())
+            .collect();
         let mut computed = Vec::new();
         if !missing.is_empty() {
             computed = compute(&Rows {
-                sequences: missing.iter().map(|&at| rows.sequences[at]).collect(),
+                sequences: missing.iter().map(|&index| rows.sequences[index]).collect(),
                 entries: vec![None; missing.len()],
                 ..Rows::default()
             })?;
-            for (&at, values) in missing.iter().zip(&computed) {
-                if let Some(entry) = rows.entries[at] {
+            for (&index, values) in missing.iter().zip(&computed) {
+                if let Some(entry) = rows.entries[index] {
                     cache.insert(entry, values);
                 }
             }
         }
         let mut computed = missing.into_iter().zip(computed).peekable();
-        let pieces = rows.entries.iter().enumerate().map(|(at, entry)| {
-            match computed.next_if(|(missing, _)| *missing == at) {
+        let pieces = rows.entries.iter().enumerate().map(|(index, entry)| {
+            match computed.next_if(|(missing, _)| *missing == index) {
                 Some((_, values)) => values,
                 None => known(entry).expect("either known or computed").into(),
             }

@@ -38,15 +38,15 @@ pub(crate) fn change<const N: usize, T>(
     with_all(others, |others| {
         let mut given = None;
         let change = |x: &mut [f32]| given = Some(change(x, others));
-        x.inplace_op1(&Change(Cell::new(Some(change))))?;
+        x.inplace_op1(&ChangeOp(Cell::new(Some(change))))?;
         Ok(given.expect("it ran"))
     })?
 }
 
 /// A function that runs once on the values of a tensor.
-struct Change<F>(Cell<Option<F>>);
+struct ChangeOp<F>(Cell<Option<F>>);
 
-impl<F: FnOnce(&mut [f32])> InplaceOp1 for Change<F> {
+impl<F: FnOnce(&mut [f32])> InplaceOp1 for ChangeOp<F> {
     fn name(&self) -> &'static str {
         "change"
     }
@@ -105,9 +105,9 @@ pub(crate) fn rotate_back(
     batch: &Batch,
     angles: &Angles,
 ) -> Result<Tensor> {
-    let shape = (dy.dim(1)?, head);
+    let width = dy.dim(1)?;
     let angles = [&angles.cos[..], &angles.sin];
-    change(&dy, [], |dy, []| kernel::rotate(dy, shape, &batch.positions, angles, true))?;
+    change(&dy, [], |dy, []| kernel::rotate(dy, width, head, &batch.positions, angles, true))?;
     Ok(dy)
 }
 
@@ -163,9 +163,9 @@ fn sequence_back(
     let shared = width / k.dim().1;
     let scale = 1.0 / (head as f32).sqrt();
     let [mut p, mut ds] = [(); 2].map(|()| vec![0.0; len * len]);
-    for at in 0..width / head {
-        let columns = |at: usize| Slice::from(at * head..(at + 1) * head);
-        let (own, other) = (columns(at), columns(at / shared));
+    for number in 0..width / head {
+        let columns = |number: usize| Slice::from(number * head..(number + 1) * head);
+        let (own, other) = (columns(number), columns(number / shared));
         let (q, dy) = (q.slice_axis(Axis(1), own), dy.slice_axis(Axis(1), own));
         let (k, v) = (k.slice_axis(Axis(1), other), v.slice_axis(Axis(1), other));
         product(&q, &k.t(), &mut p);

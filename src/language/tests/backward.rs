@@ -11,16 +11,16 @@ use crate::objective::backward::TRACES;
 fn attention64(q: &[f64], k: &[f64], v: &[f64], offsets: &[usize], window: usize) -> Vec<f64> {
     let mut out = vec![0.0; q.len()];
     for pair in offsets.windows(2) {
-        for (token, at) in (pair[0]..pair[1]).flat_map(|token| [(token, 0), (token, 4)]) {
+        for (token, column) in (pair[0]..pair[1]).flat_map(|token| [(token, 0), (token, 4)]) {
             let seen = pair[0].max((token + 1).saturating_sub(window))..token + 1;
             let score = |other: usize| -> f64 {
-                let products = (0..4).map(|i| q[token * 8 + at + i] * k[other * 4 + i]);
+                let products = (0..4).map(|i| q[token * 8 + column + i] * k[other * 4 + i]);
                 (products.sum::<f64>() / 2.0).exp()
             };
             let sum: f64 = seen.clone().map(score).sum();
             for other in seen {
                 for i in 0..4 {
-                    out[token * 8 + at + i] += score(other) / sum * v[other * 4 + i];
+                    out[token * 8 + column + i] += score(other) / sum * v[other * 4 + i];
                 }
             }
         }
@@ -47,14 +47,17 @@ fn attention_has_the_slopes_of_its_definition() {
     };
     for (input, slopes) in slopes.iter().enumerate() {
         let slopes = op::with(slopes, <[f32]>::to_vec).unwrap();
-        for (at, slope) in slopes.into_iter().enumerate() {
+        for (index, slope) in slopes.into_iter().enumerate() {
             let shifted = |by: f64| {
                 let mut wide = wide.clone();
-                wide[input][at] += by;
+                wide[input][index] += by;
                 loss(&wide)
             };
             let expected = (shifted(1e-5) - shifted(-1e-5)) / 2e-5;
-            assert!((f64::from(slope) - expected).abs() < 1e-5, "{input} {at}: {slope} {expected}");
+            assert!(
+                (f64::from(slope) - expected).abs() < 1e-5,
+                "{input} {index}: {slope} {expected}"
+            );
         }
     }
 }
@@ -78,10 +81,10 @@ fn difference(
     scratch: &mut Scratch,
 ) -> f64 {
     let mut between = |step: f32| {
-        let at = |step: f32| -> Vec<f32> {
+        let shifted = |step: f32| -> Vec<f32> {
             params.iter().zip(direction).map(|(x, d)| x + step * d).collect()
         };
-        let (plus, minus) = model.loss_pair(&at(step), &at(-step), batch, scratch);
+        let (plus, minus) = model.loss_pair(&shifted(step), &shifted(-step), batch, scratch);
         plus - minus
     };
     (8.0 * between(far) - between(2.0 * far)) / (12.0 * f64::from(far))

@@ -56,7 +56,7 @@ fn a_model_without_a_template_gets_the_one_of_its_training() {
     let folder = read(&folder_files("llama", "model."), "m").unwrap();
     let text = plain_template(&folder).unwrap().expect("it has none");
     let template = ChatTemplate::new(&text, "", "</s>").unwrap();
-    let way = Conversations::of(&folder, 99).unwrap();
+    let way = Conversations::load(&folder, 99).unwrap();
     assert!(way.template.is_none());
     let end = if way.end.is_some() { "</s>" } else { "" };
     let trained: Vec<String> = (way.pieces(&talk()).unwrap().into_iter())
@@ -82,13 +82,13 @@ fn loss(files: &Files, spec: &str, data: &Dataset) -> f64 {
 #[test]
 fn only_the_tokens_of_answers_count() {
     let files = folder_files("llama", "model.");
-    let of = |text: &str| loss(&files, "causal", &dataset(&format!("{text}\ta\n{text}\tb\n")));
-    let expected = (5.0 * of("a good film it was") - 3.0 * of("a good film")) / 2.0;
+    let loss_of = |text: &str| loss(&files, "causal", &dataset(&format!("{text}\ta\n{text}\tb\n")));
+    let expected = (5.0 * loss_of("a good film it was") - 3.0 * loss_of("a good film")) / 2.0;
     let asked = talks(r#"{"prompt": "a good film", "completion": "it was"}"#);
     let found = loss(&files, "chat", &asked);
     assert!((found - expected).abs() < ROUNDING, "{found}, not {expected}");
     let whole = loss(&files, "chat", &talks(r#"{"text": "a good film it was"}"#));
-    assert!((whole - of("a good film it was")).abs() < ROUNDING);
+    assert!((whole - loss_of("a good film it was")).abs() < ROUNDING);
 }
 
 #[test]
@@ -120,10 +120,10 @@ fn a_backward_pass_has_the_slopes_of_weighted_losses() {
     };
     let norm: f32 = gradient.iter().map(|slope| slope * slope).sum::<f32>().sqrt();
     let step = 1e-2 / norm;
-    let at = |sign: f32| -> Vec<f32> {
+    let shifted = |sign: f32| -> Vec<f32> {
         params.iter().zip(&gradient).map(|(p, g)| p + sign * step * g).collect()
     };
-    let (plus, minus) = model.loss_pair(&at(1.0), &at(-1.0), &batch, &mut scratch);
+    let (plus, minus) = model.loss_pair(&shifted(1.0), &shifted(-1.0), &batch, &mut scratch);
     let slope = (plus - minus) / f64::from(2.0 * step * norm);
     assert!((slope / f64::from(norm) - 1.0).abs() < 1e-2, "{slope} {norm}");
 }

@@ -87,8 +87,8 @@ fn wrong_folders_are_refused_with_what_is_wrong_and_what_helps() {
             Some(bytes) => files.insert(PathBuf::from("m").join(name), bytes.to_vec()),
             None => files.remove(&PathBuf::from("m").join(name)),
         };
-        let made = joined(&files, &format!("classify;{WORDS}"), &dataset(ROWS));
-        made.map(|_| ()).unwrap_err().to_string()
+        let loaded = joined(&files, &format!("classify;{WORDS}"), &dataset(ROWS));
+        loaded.map(|_| ()).unwrap_err().to_string()
     };
     let mut missing = weights(&config("bert"), "");
     let named = missing.remove(7).0;

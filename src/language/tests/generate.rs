@@ -117,14 +117,14 @@ fn a_completion_ends_where_it_should() {
     let mut files = folder_files("llama", "model.");
     let plain = generator(&files);
     let run = |generator: &Generator, sampling: &Sampling| {
-        let (mut told, mut count) = (String::new(), 0);
+        let (mut shown, mut count) = (String::new(), 0);
         let completions = generator.generate(&prompts()[..1], sampling, |piece| {
-            told.push_str(piece.text);
+            shown.push_str(piece.text);
             count += 1;
             if count == 9 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         let completion = completions.unwrap().remove(0);
-        assert!(completion.text.starts_with(&told) && completion.tokens.len() == count);
+        assert!(completion.text.starts_with(&shown) && completion.tokens.len() == count);
         completion
     };
     let all = run(&plain, &at_most(12));

@@ -207,8 +207,8 @@ fn a_damaged_file_is_refused_or_read_but_never_a_panic() {
         let from = if round % 4 == 0 { header - 1600 } else { 0 };
         let to = if round % 4 == 1 { 1400 } else { header };
         for _ in 0..=round % 3 {
-            let at = from + rng.index((to - from) as u32) as usize;
-            bytes[at] = rng.next_u32() as u8;
+            let offset = from + rng.index((to - from) as u32) as usize;
+            bytes[offset] = rng.next_u32() as u8;
         }
         refused += usize::from(check(&bytes).is_err());
     }
@@ -236,12 +236,12 @@ fn a_file_that_is_not_supported_says_what_helps() {
     }
     let mut bytes = LLAMA.to_vec();
     let name = b"blk.0.attn_k.weight";
-    let at = bytes.windows(name.len()).position(|own| own == name).unwrap() + name.len();
+    let offset = bytes.windows(name.len()).position(|own| own == name).unwrap() + name.len();
     // Behind the name come the number of extents, two extents, and the type.
-    bytes[at + 20] = 23;
+    bytes[offset + 20] = 23;
     let error = read(&file(&bytes), "m").err().unwrap().to_string();
     assert!(error.contains("blk.0.attn_k.weight has number type 23") && error.contains("Q4_K"));
-    assert_eq!(gguf_type(&bytes[..at]), None);
+    assert_eq!(gguf_type(&bytes[..offset]), None);
 }
 
 /// The type of the first tensor, if the header can be read.

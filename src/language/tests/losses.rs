@@ -19,6 +19,11 @@ fn a_sliding_window_hides_what_is_far_back() {
     assert_ne!(outputs_of(&model, &state, 3), outputs_of(&wide.0, &wide.1, 3));
 }
 
+/// A state rounds the parameters that it is made from. The two ends of a probe differ by 1e-3.
+fn are_near(a: (f64, f64), b: (f64, f64)) -> bool {
+    (a.0 - b.0).abs().max((a.1 - b.1).abs()) < 1e-5
+}
+
 #[test]
 fn a_probe_is_the_losses_at_the_ends_and_the_same_every_time() {
     for (model_type, spec) in [("bert", "classify"), ("llama", "classify"), ("qwen2", "causal")] {
@@ -36,7 +41,8 @@ fn a_probe_is_the_losses_at_the_ends_and_the_same_every_time() {
         let probed = probe(&model, &state, &direction, &batch, &mut scratch);
         let losses = model.loss_pair(plus, minus, &batch, &mut scratch);
         let again = probe(&model, &state, &direction, &batch, &mut Scratch::default());
-        assert_eq!((probed, probed), (losses, again), "{model_type}");
+        assert_eq!(probed, again, "{model_type}");
+        assert!(are_near(probed, losses), "{model_type} {probed:?} {losses:?}");
         assert!(probed.0.is_finite() && probed.0 != probed.1, "{model_type} {probed:?}");
     }
 }
@@ -58,7 +64,8 @@ fn what_earlier_probes_left_is_never_read() {
             let [plus, minus] = &mut ends;
             write_ends(&state, &direction, [plus, minus]);
             let whole = model.loss_pair(plus, minus, batch, &mut Scratch::default());
-            assert_eq!((used, new), (whole, whole), "{model_type} {batch:?}");
+            assert_eq!(used, new, "{model_type} {batch:?}");
+            assert!(are_near(used, whole), "{model_type} {used:?} {whole:?}");
         }
         let used = model.quality(&state, Split::Test, &mut scratch);
         let new = fresh().0.quality(&state, Split::Test, &mut Scratch::default());
@@ -68,7 +75,7 @@ fn what_earlier_probes_left_is_never_read() {
 
 #[test]
 fn both_ends_of_a_large_tensor_are_written_in_chunks_as_in_one() {
-    let base: Vec<f32> = (0..70_000).map(|at| at as f32 / 7e4).collect();
+    let base: Vec<f32> = (0..70_000).map(|index| index as f32 / 7e4).collect();
     let specs = vec![TensorSpec::new("a", &[690, 100]), TensorSpec::new("b", &[1_000])];
     let state = State::from_base(specs, base).unwrap();
     let direction = Direction::new(&RunId([3; 32]), Round(1), Slot(0));
@@ -77,7 +84,7 @@ fn both_ends_of_a_large_tensor_are_written_in_chunks_as_in_one() {
     write_ends(&state, &direction, [plus, minus]);
     let room = candle_core::Tensor::zeros((2, 70_100), DType::F32, &Device::Cpu).unwrap();
     let places = [(1, 10, 1_000), (0, 1_064, 69_000)];
-    let places = places.map(|(tensor, at, len)| Place { tensor, at, len });
+    let places = places.map(|(tensor, start, len)| Place { tensor, start, len });
     let write = |source: Source<'_>| {
         room.inplace_op1(&view::Write { source: &source, places: &places }).unwrap();
         [0, 1].map(|end| {

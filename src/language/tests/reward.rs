@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::*;
 use rumormill::direction::{Frames, PAGE_SLOTS, Page};
-use rumormill::learner::slopes_along;
+use rumormill::learner::{Directions, slopes_along};
 use rumormill::objective::Minibatch;
 use rumormill::objective::device::Device;
 use rumormill::objective::reward::Reward;
@@ -56,16 +56,23 @@ fn a_written_minibatch_can_be_repeated_and_both_ways_measure_the_same() {
     let (model, state) = rewarded("regex:good");
     let mut scratch = Scratch::default();
     let drawn = [0, 1, 2, 0];
-    let slots: Vec<Slot> = (0..20).map(|at| Slot(211 * at)).collect();
-    let mut of = |seed, gradient| {
-        let made = model.minibatch(&state, &drawn, seed, &mut scratch);
-        let (on, rows) = made.or((&model, &drawn)).expect("some answers are worth more");
-        slopes_along(on, &state, (&FRAMES, Round(3), &slots), gradient, &rows, &mut scratch)
+    let slots: Vec<Slot> = (0..20).map(|index| Slot(211 * index)).collect();
+    let mut slopes = |seed, gradient| {
+        let minibatch = model.minibatch(&state, &drawn, seed, &mut scratch);
+        let (on, rows) = minibatch.or(&model, &drawn).expect("some answers are worth more");
+        slopes_along(
+            on,
+            &state,
+            Directions { frames: &FRAMES, round: Round(3), slots: &slots },
+            gradient,
+            &rows,
+            &mut scratch,
+        )
     };
-    let exact = of(5, Gradient::Backprop);
-    assert_eq!(exact, of(5, Gradient::Backprop));
-    assert_ne!(exact, of(6, Gradient::Backprop));
-    let probed = of(5, Gradient::Probe);
+    let exact = slopes(5, Gradient::Backprop);
+    assert_eq!(exact, slopes(5, Gradient::Backprop));
+    assert_ne!(exact, slopes(6, Gradient::Backprop));
+    let probed = slopes(5, Gradient::Probe);
     let dot = |a: &[f64], b: &[f64]| a.iter().zip(b).map(|(a, b)| a * b).sum::<f64>();
     let fit = dot(&exact, &probed) / (dot(&exact, &exact) * dot(&probed, &probed)).sqrt();
     assert!(fit > 0.99, "{fit}");
@@ -74,8 +81,8 @@ fn a_written_minibatch_can_be_repeated_and_both_ways_measure_the_same() {
 #[test]
 fn equal_rewards_teach_nothing() {
     let (model, state) = rewarded("regex:never");
-    let made = model.minibatch(&state, &[0, 1], 1, &mut Scratch::default());
-    assert!(matches!(made, Minibatch::Missing));
+    let minibatch = model.minibatch(&state, &[0, 1], 1, &mut Scratch::default());
+    assert!(matches!(minibatch, Minibatch::Missing));
 }
 
 /// Rounds as in a run of one node.
@@ -86,9 +93,9 @@ fn what_is_rewarded_becomes_more_likely() {
     let before = model.quality(&state, Split::Test, &mut scratch).accuracy;
     let slots: Vec<Slot> = (0..PAGE_SLOTS as u32).map(Slot).collect();
     for round in (0..60).map(Round) {
-        let made = model.minibatch(&state, &[0, 1, 2, 0, 1, 2], round.0, &mut scratch);
-        let Some((on, rows)) = made.or((&model, &[])) else { continue };
-        let way = (&FRAMES, round, &slots[..]);
+        let minibatch = model.minibatch(&state, &[0, 1, 2, 0, 1, 2], round.0, &mut scratch);
+        let Some((on, rows)) = minibatch.or(&model, &[]) else { continue };
+        let way = Directions { frames: &FRAMES, round, slots: &slots[..] };
         let found = slopes_along(on, &state, way, Gradient::Backprop, &rows, &mut scratch);
         let rms = (found.iter().map(|s| s * s).sum::<f64>() / found.len() as f64).sqrt();
         let to = found.iter().map(|s| coefficient(-0.5 * s / rms.max(1e-9) / found.len() as f64));

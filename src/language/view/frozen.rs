@@ -34,9 +34,9 @@ impl Frozen {
         for (half, matrices) in names {
             let (places, _) = places_in_view(matrices.iter().map(|(_, matrix)| matrix.len()));
             let mut own = Vec::new();
-            for ((name, matrix), (at, len)) in matrices.into_iter().zip(places) {
-                tensors.insert(name.clone(), room.narrow(0, at, len)?.reshape(matrix.shape())?);
-                own.push((Arc::clone(matrix), at));
+            for ((name, matrix), (start, len)) in matrices.into_iter().zip(places) {
+                tensors.insert(name.clone(), room.narrow(0, start, len)?.reshape(matrix.shape())?);
+                own.push((Arc::clone(matrix), start));
             }
             halves.insert(half, own);
         }
@@ -47,8 +47,8 @@ impl Frozen {
     pub(super) fn write(&self, half: Half) -> Result<()> {
         let Some(matrices) = self.halves.get(&half) else { return Ok(()) };
         change(&self.room, [], |room, []| {
-            for (matrix, at) in matrices {
-                matrix.widen(&mut room[*at..at + matrix.len()]);
+            for (matrix, start) in matrices {
+                matrix.widen(&mut room[*start..start + matrix.len()]);
             }
         })
     }

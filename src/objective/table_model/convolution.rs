@@ -405,12 +405,12 @@ mod tests {
                 let (plus, minus) = cnn.loss_pair(&params, &params, &batch, &mut scratch);
                 assert!((plus - slow).abs() < 1e-6 && plus == minus);
                 for (place, &slope) in gradient.iter().enumerate() {
-                    let at = |by: f64| {
+                    let loss_at = |by: f64| {
                         let mut params = wide.clone();
                         params[place] += by;
                         slow_loss(&cnn, &params, &batch)
                     };
-                    let difference = (at(1e-6) - at(-1e-6)) / 2e-6;
+                    let difference = (loss_at(1e-6) - loss_at(-1e-6)) / 2e-6;
                     assert!(
                         (slope - difference).abs() < 3e-6 * (1.0 + difference.abs()),
                         "{place}: {slope} {difference}"

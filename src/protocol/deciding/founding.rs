@@ -80,6 +80,6 @@ impl Deciding {
 
     /// What this node tells neighbors while it waits for the founders.
     pub(in crate::protocol) fn present(&self, now: Time) -> Option<Vec<Presence>> {
-        self.gathering.as_ref().map(|gathering| gathering.told(now))
+        self.gathering.as_ref().map(|gathering| gathering.to_announce(now))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::super::run::Run;
 use super::super::run_state::{self, RunState, Verdicts};
 use super::super::{Entry, Event, Offence, Output, Rules};
-use super::{Agreement, Certified, Deciding, HeightState};
+use super::{Agreement, Decided, Deciding, HeightState};
 use crate::agreement::{Decision, Question, View};
 use crate::height::{CertifiedHeight, CertifiedSegment, ControlKey, RecordSet, VerifiedHeight};
 use crate::id::{Height, NodeId, Origin};
@@ -51,8 +51,8 @@ impl Deciding {
     pub(in crate::protocol) fn settle_on(&mut self, set: &Arc<RecordSet>) {
         let height = self.certified();
         let state = self.heights.get_mut(&height).expect("only open heights are certified");
-        for at in 0..state.ledger.roster_len() {
-            let (origin, len) = (Origin(at as u16), set.lens[at] as usize);
+        for index in 0..state.ledger.roster_len() {
+            let (origin, len) = (Origin(index as u16), set.lens[index] as usize);
             let Some(segment) = state.ledger.segment(origin) else { continue };
             if segment.bytes.len() > len {
                 // A prefix has no signature of its own. The certificate covers it.
@@ -68,7 +68,7 @@ impl Deciding {
         }
         state.agreement.backed.clear();
         state.controls.clear();
-        state.certified = Some(Certified { digest: set.digest(), set: Arc::clone(set) });
+        state.certified = Some(Decided { digest: set.digest(), set: Arc::clone(set) });
         if !set.equivocators.is_empty() {
             let without = Arc::new(self.state.without(&set.equivocators));
             self.earlier.insert(height, std::mem::replace(&mut self.state, without));
@@ -84,7 +84,8 @@ impl Deciding {
     ) {
         let height = self.certified();
         let (next, verdicts) = self.next_state(run, updates);
-        let set = self.heights[&height].certified.as_ref().map(|of| Arc::clone(&of.set));
+        let set =
+            self.heights[&height].certified.as_ref().map(|certified| Arc::clone(&certified.set));
         let set = set.expect("the caller has settled on it");
         self.report(&next, &verdicts, out);
         self.verdicts.extend(verdicts);
@@ -129,8 +130,9 @@ impl Deciding {
                 digest: certified.digest,
                 records: self.records(height, None).expect("it is open"),
                 updates,
-                audited: audited
-                    .and_then(|of| Some((self.certified_digest(of)?, self.records(of, None)?))),
+                audited: audited.and_then(|audited| {
+                    Some((self.certified_digest(audited)?, self.records(audited, None)?))
+                }),
             },
         );
         let next = (Arc::new(next), verdicts);
@@ -177,7 +179,8 @@ impl Deciding {
             let height = Height(self.certified() + 1);
             out.push(Output::Event(Event::Joined { height }));
         }
-        let has_left = set.controls.iter().any(|of| of.key() == ControlKey::Leave(run.me));
+        let has_left =
+            set.controls.iter().any(|control| control.key() == ControlKey::Leave(run.me));
         if has_left && me.is_some_and(|me| !self.state.voters().is_elector(me)) {
             self.wishes.note_left(self.certified());
             out.push(Output::Event(Event::Left));
@@ -196,7 +199,7 @@ impl Deciding {
     /// A certified height in the form that other nodes need.
     fn export(&self, run: &Run, height: u64) -> CertifiedHeight {
         let state = &self.heights[&height];
-        let Certified { set, digest } = state.certified.as_ref().expect("only certified heights");
+        let Decided { set, digest } = state.certified.as_ref().expect("only certified heights");
         let segments = || {
             let segments = (0..state.ledger.roster_len() as u16).filter_map(|origin| {
                 let segment = state.ledger.segment(Origin(origin))?;
@@ -271,7 +274,7 @@ impl Deciding {
             let settings = Arc::new(settings.ok_or("what a height follows from is missing")?);
             let opened = certified.open(settings.roster_len, settings.limits);
             let (ledger, set) = opened.map_err(|error| error.to_string())?;
-            let certified = Some(Certified { digest: set.digest(), set: Arc::new(set) });
+            let certified = Some(Decided { digest: set.digest(), set: Arc::new(set) });
             let agreement = Agreement::default();
             let state = HeightState { ledger, certified, agreement, ..HeightState::new(settings) };
             self.heights.insert(height, state);
@@ -283,8 +286,8 @@ impl Deciding {
 /// Copies origins' signatures to certified records, where this node holds the same records. So neighbors that are
 /// behind can still get them in exchanges.
 fn keep_signatures(held: &Ledger, certified: &mut Ledger) {
-    for at in 0..certified.roster_len() {
-        let origin = Origin(at as u16);
+    for index in 0..certified.roster_len() {
+        let origin = Origin(index as u16);
         let same = match (held.segment(origin), certified.segment(origin)) {
             (Some(held), Some(new)) => {
                 (held.gradient, &held.counts, &held.bytes)

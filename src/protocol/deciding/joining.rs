@@ -37,14 +37,15 @@ impl Deciding {
     ) -> bool {
         let Some(state) = self.heights.get_mut(&height) else { return true };
         let is_known = state.controls.contains_key(&control.key());
-        let is_stranger = |of: &Control| matches!(of, Control::Join { invitation: None, .. });
+        let is_stranger =
+            |control: &Control| matches!(control, Control::Join { invitation: None, .. });
         // An invited node takes the place of a stranger.
         let has_room = state.controls.len() < CONTROLS_MAX
             || (!is_stranger(&control) && state.controls.values().any(is_stranger));
         let (roster, voters) = (self.state.roster(), self.state.voters());
         let says_something = match &control {
             Control::Leave { id, .. } | Control::Hand { id, .. } => {
-                roster.origin(id).is_some_and(|of| voters.is_elector(of))
+                roster.origin(id).is_some_and(|origin| voters.is_elector(origin))
             }
             Control::Join { id, .. } => roster.origin(id).is_none(),
         };
@@ -57,7 +58,7 @@ impl Deciding {
             return false;
         }
         if state.controls.len() >= CONTROLS_MAX {
-            let stranger = state.controls.iter().find(|(_, of)| is_stranger(of));
+            let stranger = state.controls.iter().find(|(_, control)| is_stranger(control));
             if let Some(key) = stranger.map(|(key, _)| *key) {
                 state.controls.remove(&key);
             }

@@ -65,7 +65,7 @@ struct HeightState {
     ledger: Ledger,
     controls: BTreeMap<ControlKey, Control>,
     agreement: Agreement,
-    certified: Option<Certified>,
+    certified: Option<Decided>,
     /// When it was complete here, as far as this node can tell. Then this node adds no more records.
     complete_at: Option<Time>,
 }
@@ -89,7 +89,7 @@ struct Agreement {
 
 /// What was decided.
 #[derive(Clone, Debug)]
-struct Certified {
+struct Decided {
     set: Arc<RecordSet>,
     digest: SetDigest,
 }
@@ -291,7 +291,7 @@ impl Deciding {
 
     /// The number of nodes that are present, and the number that is needed, while the run gathers its founders.
     pub fn gathering(&self, now: Time) -> Option<(usize, usize)> {
-        self.gathering.as_ref().map(|of| (of.present(now).len(), of.minimum()))
+        self.gathering.as_ref().map(|gathering| (gathering.present(now).len(), gathering.minimum()))
     }
 
     /// Whether a member has records in the open heights, or has spoken in the decision under way.
@@ -300,7 +300,8 @@ impl Deciding {
         let works = |height| self.ledger(height).is_some_and(|ledger| ledger.len_of(origin) > 0);
         let speaks = |said: &Said| matches!(said, Said::Ballot(voter, _) if *voter == origin);
         let decision = self.decision(self.certified());
-        self.open().any(works) || decision.is_some_and(|of| of.said().iter().any(speaks))
+        self.open().any(works)
+            || decision.is_some_and(|decision| decision.said().iter().any(speaks))
     }
 
     /// The audit score of every member after the last certified height. An excluded member keeps the score that
@@ -326,7 +327,7 @@ pub(super) mod tests {
 
     /// The view of a node on a run with members 0 to 3, of this number of rounds. Two rounds are a height.
     pub(in crate::protocol) fn run_of_four(number: u64, rounds: u64) -> Run {
-        let founders = Founders::Members((0..4).map(|at| Keys::simulated(at).id()).collect());
+        let founders = Founders::Members((0..4).map(|node| Keys::simulated(node).id()).collect());
         let manifest = Manifest { rounds, rounds_per_height: 2, founders, ..Manifest::template() };
         Run::new(manifest, Keys::simulated(number), Config::default())
     }
@@ -335,7 +336,7 @@ pub(super) mod tests {
         /// Certifies the lowest open height, without records.
         pub(in crate::protocol) fn certify_nothing(&mut self, run: &Run) {
             let ledger = self.ledger(self.certified()).expect("the run goes on");
-            let set = Arc::new(RecordSet::of(ledger, Vec::new(), 0));
+            let set = Arc::new(RecordSet::new(ledger, Vec::new(), 0));
             self.settle_on(&set);
             self.advance(run, &[], &mut Vec::new());
         }

@@ -31,17 +31,17 @@ pub(in crate::protocol) enum Taken {
 
 impl Statement {
     /// The height and the origin that it is about.
-    pub(in crate::protocol) fn of(&self) -> (u64, Origin) {
+    pub(in crate::protocol) fn subject(&self) -> (u64, Origin) {
         match self {
             Statement::Delta(delta) => (delta.height, Origin(delta.origin)),
-            Statement::SegmentRef(told) => (told.height, told.origin),
+            Statement::SegmentRef(reference) => (reference.height, reference.origin),
         }
     }
 
     pub(in crate::protocol) fn into_delta(self) -> SegmentDelta {
         match self {
             Statement::Delta(delta) => delta,
-            Statement::SegmentRef(told) => told.delta(),
+            Statement::SegmentRef(reference) => reference.delta(),
         }
     }
 }
@@ -54,12 +54,12 @@ impl Deciding {
         statement: Statement,
         mut changed: impl FnMut(u64),
     ) -> Result<Taken, InsertError> {
-        if let Statement::SegmentRef(told) = &statement
-            && let Some(taken) = self.take_recent(&run.rules, told, &mut changed)
+        if let Statement::SegmentRef(reference) = &statement
+            && let Some(taken) = self.take_recent(&run.rules, reference, &mut changed)
         {
             return Ok(taken);
         }
-        let (height, origin) = statement.of();
+        let (height, origin) = statement.subject();
         let is_open = self.open().contains(&height);
         let Some(state) = self.heights.get_mut(&height).filter(|_| is_open) else {
             return Ok(Taken::Nothing);
@@ -69,8 +69,8 @@ impl Deciding {
         }
         let before = state.ledger.len_of(origin);
         let known = match &statement {
-            Statement::SegmentRef(told) => {
-                state.ledger.insert_held(origin, told.offset, &told.held)
+            Statement::SegmentRef(reference) => {
+                state.ledger.insert_held(origin, reference.offset, &reference.held)
             }
             Statement::Delta(delta) => {
                 let checked = run.cache.as_ref().map(|cache| cache.lock());
@@ -125,10 +125,10 @@ impl Deciding {
     fn take_recent(
         &mut self,
         rules: &Rules,
-        told: &SegmentRef,
+        reference: &SegmentRef,
         changed: &mut impl FnMut(u64),
     ) -> Option<Taken> {
-        let (height, origin) = (told.height, told.origin);
+        let (height, origin) = (reference.height, reference.origin);
         if !self.open().contains(&height) || self.state.is_excluded(origin, height) {
             return None;
         }
@@ -137,8 +137,8 @@ impl Deciding {
         let before = state.ledger.len_of(origin);
         let rounds = state.settings.limits.rounds;
         // The report comes after the rounds, and is left out.
-        let recent = told.held.recent(before)?.filter(|&(within, _)| within < rounds);
-        let inserted = state.ledger.insert_held(origin, told.offset, &told.held);
+        let recent = reference.held.recent(before)?.filter(|&(within, _)| within < rounds);
+        let inserted = state.ledger.insert_held(origin, reference.offset, &reference.held);
         if !matches!(inserted, Some(Inserted::Extended(_))) {
             return None;
         }

@@ -56,7 +56,7 @@ impl Deciding {
         else {
             return Ok(());
         };
-        if segments.iter().any(|(_, of)| !of.segment().fits(state.settings.limits)) {
+        if segments.iter().any(|(_, stored)| !stored.segment().fits(state.settings.limits)) {
             let problem = format!("a segment of height {height} that was voted for is malformed");
             return Err(Offence::InvalidStatement(problem));
         }
@@ -79,7 +79,7 @@ impl Deciding {
     /// Remembers a ballot of this node.
     pub(in crate::protocol) fn restore_said(&mut self, run: &Run, height: u64, ballot: Ballot) {
         let me = self.origin(&run.me);
-        let state = self.heights.get_mut(&height).filter(|of| of.certified.is_none());
+        let state = self.heights.get_mut(&height).filter(|state| state.certified.is_none());
         if let (Some(me), Some(state)) = (me, state)
             && let Some(decision) = &mut state.agreement.decision
         {
@@ -95,8 +95,8 @@ impl Deciding {
         height: u64,
         ballots: Vec<(Origin, Ballot)>,
     ) {
-        let state = self.heights.get_mut(&height).filter(|of| of.certified.is_none());
-        if let Some(decision) = state.and_then(|of| of.agreement.decision.as_mut()) {
+        let state = self.heights.get_mut(&height).filter(|state| state.certified.is_none());
+        if let Some(decision) = state.and_then(|state| state.agreement.decision.as_mut()) {
             for (voter, ballot) in ballots {
                 decision.hear(voter, ballot);
             }
@@ -112,7 +112,7 @@ impl Deciding {
     ) -> bool {
         let me = self.origin(&run.me);
         let Some(state) = self.heights.get_mut(&height) else { return false };
-        let Some(origin) = me.filter(|of| of.index() < state.settings.roster_len) else {
+        let Some(origin) = me.filter(|origin| origin.index() < state.settings.roster_len) else {
             return false;
         };
         if state.certified.is_some() || !segment.fits(state.settings.limits) {

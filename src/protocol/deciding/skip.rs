@@ -122,9 +122,9 @@ impl Deciding {
     pub(super) fn note_header(&mut self, rules: &Rules, before: &RunState) {
         let height = before.certified();
         let state = self.heights.get(&height);
-        let Some((decision, certified)) =
-            state.and_then(|of| Some((of.agreement.decision.as_ref()?, of.certified.as_ref()?)))
-        else {
+        let Some((decision, certified)) = state.and_then(|state| {
+            Some((state.agreement.decision.as_ref()?, state.certified.as_ref()?))
+        }) else {
             return;
         };
         let is_handover = !self.state.voters().are_voting(before.voters());
@@ -154,11 +154,12 @@ impl Deciding {
     /// which voters named a model. There are as many headers as fit an answer, and none if no model was named since.
     pub fn headers(&self, from: Height) -> Vec<Header> {
         let Skips { handovers, milestone, .. } = &self.skips;
-        let Some(milestone) = milestone.as_ref().filter(|of| of.height >= from.0) else {
+        let Some(milestone) = milestone.as_ref().filter(|header| header.height >= from.0) else {
             return Vec::new();
         };
-        let first = handovers.partition_point(|of| of.height < from.0);
-        let before = handovers[first..].iter().take_while(|of| of.height < milestone.height);
+        let first = handovers.partition_point(|header| header.height < from.0);
+        let before =
+            handovers[first..].iter().take_while(|header| header.height < milestone.height);
         let (mut headers, mut used) = (Vec::new(), 0);
         for header in before.chain([milestone]) {
             used += 128 * (1 + header.finals.len()) + 36 * header.voters.len();
@@ -173,7 +174,7 @@ impl Deciding {
     /// The headers of all heights before this one that changed the voters, for the log that begins there.
     pub fn handovers(&self, before: Height) -> Vec<Header> {
         let handovers = &self.skips.handovers;
-        handovers[..handovers.partition_point(|of| of.height < before.0)].to_vec()
+        handovers[..handovers.partition_point(|header| header.height < before.0)].to_vec()
     }
 
     /// Whether beginning with the model after `certified` heights takes less time than their history.
@@ -200,10 +201,10 @@ impl Deciding {
         is_forced: bool,
         out: &mut Vec<Output>,
     ) -> (Followed, Result<(), Offence>) {
-        let (mine, rules) = (self.certified(), &run.rules);
-        let route = self.skips.route.take().filter(|route| route.trust.height().0 >= mine);
+        let (own_height, rules) = (self.certified(), &run.rules);
+        let route = self.skips.route.take().filter(|route| route.trust.height().0 >= own_height);
         let mut route = route.unwrap_or_else(|| {
-            let trust = Trust::new(Height(mine), self.state.voting());
+            let trust = Trust::new(Height(own_height), self.state.voting());
             Route { trust, headers: Vec::new(), model: None }
         });
         // If the last header names no model, the neighbor has more headers.
@@ -229,10 +230,10 @@ impl Deciding {
         }
         let is_forced = run.config.catch_up == CatchUp::Checkpoint || is_forced;
         let is_useful =
-            |certified: u64| certified > mine && (is_forced || self.saves(run, certified));
+            |certified: u64| certified > own_height && (is_forced || self.saves(run, certified));
         let model = route.model.filter(|(certified, _)| !has_more && is_useful(*certified));
         if let Some((certified, model)) = model {
-            let beyond = route.headers.iter().filter(|of| of.height < certified).cloned();
+            let beyond = route.headers.iter().filter(|header| header.height < certified).cloned();
             let handovers = self.skips.handovers.iter().cloned().chain(beyond).collect();
             self.skips.is_fetching = true;
             out.push(Output::Skip { from, certified: Height(certified), model, handovers });

@@ -43,12 +43,14 @@ impl Deciding {
     pub(in crate::protocol) fn speak(
         &mut self,
         run: &Run,
-        at: Situation,
+        situation: Situation,
         now: Time,
         out: &mut Vec<Output>,
     ) -> bool {
         let height = self.certified();
-        let Some(me) = self.origin(&run.me).filter(|_| self.may_vote(at)) else { return false };
+        let Some(me) = self.origin(&run.me).filter(|_| self.may_vote(situation)) else {
+            return false;
+        };
         let mut spoke = false;
         while let Some(state) = self.heights.get_mut(&height) {
             let Some(decision) = &state.agreement.decision else { break };
@@ -56,7 +58,7 @@ impl Deciding {
             if state.agreement.view_since.is_none_or(|(last, _)| last != view) {
                 state.agreement.view_since = Some((view, now));
             }
-            let Some((view, word)) = self.next_word(run, me, at, now, out) else { break };
+            let Some((view, word)) = self.next_word(run, me, situation, now, out) else { break };
             self.say(run, me, view, word, out);
             spoke = true;
         }
@@ -64,16 +66,16 @@ impl Deciding {
     }
 
     /// Whether this node may speak in the decision on the lowest open height.
-    fn may_vote(&self, at: Situation) -> bool {
+    fn may_vote(&self, situation: Situation) -> bool {
         let state = self.heights.get(&self.certified());
-        !at.is_recalling && state.is_some_and(|state| !state.agreement.is_mute)
+        !situation.is_recalling && state.is_some_and(|state| !state.agreement.is_mute)
     }
 
     fn next_word(
         &mut self,
         run: &Run,
         me: Origin,
-        at: Situation,
+        situation: Situation,
         now: Time,
         out: &mut Vec<Output>,
     ) -> Option<(View, Word)> {
@@ -84,14 +86,16 @@ impl Deciding {
         let (view, leads) = (decision.view(), decision.leader(decision.view()) == me);
         let waited = |due: Option<Time>| due.is_some_and(|due| due <= now);
         let vote = match decision.duty(me) {
-            Some(Duty::Carry(digest)) if !leads || waited(self.repeat_due(run, at)) => Some(digest),
-            Some(Duty::Propose) => self.propose(run, view, at, now, out),
+            Some(Duty::Carry(digest)) if !leads || waited(self.repeat_due(run, situation)) => {
+                Some(digest)
+            }
+            Some(Duty::Propose) => self.propose(run, view, situation, now, out),
             Some(Duty::Judge(digest)) => self.judge_set(run, digest, out),
             _ => None,
         };
         match vote {
             Some(digest) => Some((view, Word::Vote(digest))),
-            None => waited(self.skip_due(run, at)).then_some((view, Word::Skip)),
+            None => waited(self.skip_due(run, situation)).then_some((view, Word::Skip)),
         }
     }
 
@@ -128,7 +132,7 @@ impl Deciding {
         &mut self,
         run: &Run,
         view: View,
-        at: Situation,
+        situation: Situation,
         now: Time,
         out: &mut Vec<Output>,
     ) -> Option<SetDigest> {
@@ -136,14 +140,14 @@ impl Deciding {
         let end = run.rules.first_round(height + 1);
         let state = self.heights.get(&height)?;
         // Other voters may have found the height complete before this node did.
-        let is_ready = state.complete_at.is_some() || (view > 1 && at.closed >= end);
+        let is_ready = state.complete_at.is_some() || (view > 1 && situation.closed >= end);
         if !is_ready {
             return None;
         }
         let controls =
             self.state.admissible(&run.rules, state.controls.values().cloned().collect());
         let clock = run.config.unix_s + now.as_secs_f64() as u64;
-        let set = RecordSet::of(&state.ledger, controls, clock);
+        let set = RecordSet::new(&state.ledger, controls, clock);
         let voters = self.state.voters_digest_after(&run.rules, &set);
         let set = Arc::new(RecordSet { voters, ..set });
         let digest = set.digest();
@@ -195,8 +199,8 @@ impl Deciding {
     }
 
     /// How long a view may take: twice as long as the one before. A vote and its answers need two round trips.
-    fn view_patience(&self, run: &Run, view: View, at: Situation) -> Time {
-        let usual = Time::from_secs_f64(4.0 * self.view_s.max(at.round_trip_s));
+    fn view_patience(&self, run: &Run, view: View, situation: Situation) -> Time {
+        let usual = Time::from_secs_f64(4.0 * self.view_s.max(situation.round_trip_s));
         // With hundreds of voters, a ballot passes more nodes before a quorum has heard it.
         let hops = (self.state.voters().voting().len() / 128).max(2).ilog2();
         let first = Time(run.config.patience.0 / 2 * u64::from(hops)).max(usual);
@@ -210,7 +214,7 @@ impl Deciding {
         match view {
             // The leader of the first view can only be late once the height is complete and the one before is decided.
             1 => Some((1, state.complete_at?.max(state.agreement.view_since?.1))),
-            _ => state.agreement.view_since.filter(|(of, _)| *of == view),
+            _ => state.agreement.view_since.filter(|(begun, _)| *begun == view),
         }
     }
 
@@ -222,38 +226,38 @@ impl Deciding {
     }
 
     /// When this node gives up the present view.
-    fn skip_due(&self, run: &Run, at: Situation) -> Option<Time> {
+    fn skip_due(&self, run: &Run, situation: Situation) -> Option<Time> {
         let me = self.origin(&run.me)?;
         let decision = self.decision(self.certified())?;
         let (view, since) = self.view_began()?;
-        (decision.may_skip(me) && self.may_vote(at))
-            .then(|| since + self.view_patience(run, view, at))
+        (decision.may_skip(me) && self.may_vote(situation))
+            .then(|| since + self.view_patience(run, view, situation))
     }
 
     /// When this node carries a value on as the leader. It waits first, because the last view may still decide.
-    fn repeat_due(&self, run: &Run, at: Situation) -> Option<Time> {
+    fn repeat_due(&self, run: &Run, situation: Situation) -> Option<Time> {
         let me = self.origin(&run.me)?;
         let decision = self.decision(self.certified())?;
         let (view, since) = self.view_began()?;
         let carries = matches!(decision.duty(me), Some(Duty::Carry(_)));
-        (carries && decision.leader(view) == me && self.may_vote(at))
+        (carries && decision.leader(view) == me && self.may_vote(situation))
             .then(|| since + Time(run.config.patience.0 / 2))
     }
 
     /// When time alone gives this node something to say in the decision.
-    pub(in crate::protocol) fn view_due(&self, run: &Run, at: Situation) -> Option<Time> {
-        self.skip_due(run, at).into_iter().chain(self.repeat_due(run, at)).min()
+    pub(in crate::protocol) fn view_due(&self, run: &Run, situation: Situation) -> Option<Time> {
+        self.skip_due(run, situation).into_iter().chain(self.repeat_due(run, situation)).min()
     }
 
     /// Takes voters' ballots. `heard` is called for each of them. Returns `false` if one is not signed by its voter.
     pub(in crate::protocol) fn take_ballots(
         &mut self,
         run: &Run,
-        told: Ballots,
+        ballots: Ballots,
         are_checked: bool,
         mut heard: impl FnMut(HeardBallot),
     ) -> bool {
-        let Ballots { height, view, word, seals } = told;
+        let Ballots { height, view, word, seals } = ballots;
         if height != self.certified() {
             return true;
         }
@@ -344,13 +348,13 @@ mod tests {
         let mut deciding = Deciding::new(&run.rules);
         let (me, chain) = (Keys::simulated(0), deciding.state().chain());
         let question = Question { run: &run.rules.era, height: Height(0), chain: &chain };
-        let at = Situation { is_recalling: false, closed: 0, round_trip_s: 0.0 };
-        assert!(deciding.may_vote(at));
+        let situation = Situation { is_recalling: false, closed: 0, round_trip_s: 0.0 };
+        assert!(deciding.may_vote(situation));
         for word in [Word::Skip, Word::Vote([3; 32])] {
             let seal = question.sign(&me, 2, word, None).seal;
-            let told = Ballots { height: 0, view: 2, word, seals: vec![(0, seal)] };
-            assert!(deciding.take_ballots(&run, told, false, |_| ()));
-            assert!(!deciding.may_vote(at));
+            let ballots = Ballots { height: 0, view: 2, word, seals: vec![(0, seal)] };
+            assert!(deciding.take_ballots(&run, ballots, false, |_| ()));
+            assert!(!deciding.may_vote(situation));
         }
         let seals = vec![(1, question.sign(&me, 1, Word::Skip, None).seal)];
         let forged = Ballots { height: 0, view: 1, word: Word::Skip, seals };

@@ -45,7 +45,7 @@ impl Neighbors {
             self.asking.asked = None;
         }
         self.cut_off.remove(&from);
-        let mine = deciding.certified();
+        let own_height = deciding.certified();
         let own_tag = deciding.chain_after(Height(exchange.common)).map(|chain| chain.tag());
         let roster_len = |height: u64| deciding.ledger(height).map(|ledger| ledger.roster_len());
         let link = self.link_mut(from);
@@ -72,9 +72,10 @@ impl Neighbors {
             let height = Height(exchange.common);
             out.push(Output::Event(Event::Differs { peer: from, height }));
         }
-        if link.history.certified > mine && exchange.stage != Stage::Close {
-            let count = if link.history.ahead.0 == mine { link.history.ahead.1 + 1 } else { 1 };
-            link.history.ahead = (mine, count);
+        if link.history.certified > own_height && exchange.stage != Stage::Close {
+            let count =
+                if link.history.ahead.0 == own_height { link.history.ahead.1 + 1 } else { 1 };
+            link.history.ahead = (own_height, count);
         }
         for have in &exchange.have {
             let Some(roster_len) = roster_len(have.height) else { continue };
@@ -136,7 +137,8 @@ impl Neighbors {
     pub(in crate::protocol) fn note_held(
         &mut self,
         from: NodeId,
-        (height, origin): (u64, Origin),
+        height: u64,
+        origin: Origin,
         roster_len: usize,
         held: u32,
     ) {
@@ -186,10 +188,15 @@ impl Neighbors {
     }
 
     /// Notes a ballot that the neighbor knows.
-    pub(in crate::protocol) fn note_ballot(&mut self, from: NodeId, height: u64, of: &HeardBallot) {
-        self.has_news |= of.is_new;
+    pub(in crate::protocol) fn note_ballot(
+        &mut self,
+        from: NodeId,
+        height: u64,
+        ballot: &HeardBallot,
+    ) {
+        self.has_news |= ballot.is_new;
         let link = self.link_mut(from);
-        match of.place {
+        match ballot.place {
             Some(place) => link.note_said(height, place),
             None => link.lose_track(),
         }

@@ -19,30 +19,30 @@ impl Neighbors {
         now: Time,
         out: &mut Vec<Output>,
     ) {
-        let mine = deciding.certified();
+        let own_height = deciding.certified();
         let Some(link) = self.all.get_mut(&peer).filter(|_| deciding.is_started()) else { return };
         let theirs = link.certified();
-        let is_ahead = theirs > mine && link.is_ahead_for_long(mine);
+        let is_ahead = theirs > own_height && link.is_ahead_for_long(own_height);
         if !is_ahead || link.difference().is_some() || deciding.is_fetching() {
             return;
         }
-        let is_far = theirs > mine + MODEL_EVERY;
+        let is_far = theirs > own_height + MODEL_EVERY;
         let wants_headers = match run.config.catch_up {
             CatchUp::History => false,
             CatchUp::Checkpoint => true,
-            CatchUp::Auto => is_far || link.lacks(mine),
+            CatchUp::Auto => is_far || link.lacks(own_height),
         };
         let wants_headers = wants_headers && !link.has_declined(now);
-        if (link.lacks(mine) && !wants_headers) || !link.ask(now) {
+        if (link.lacks(own_height) && !wants_headers) || !link.ask(now) {
             return;
         }
-        if theirs > mine + 1 {
-            let event = Event::CatchingUp { certified: mine, target: theirs, from: peer };
+        if theirs > own_height + 1 {
+            let event = Event::CatchingUp { certified: own_height, target: theirs, from: peer };
             out.push(Output::Event(event));
         }
         let request = match wants_headers {
-            true => Request::Headers { from: mine },
-            false => Request::History { from: mine },
+            true => Request::Headers { from: own_height },
+            false => Request::History { from: own_height },
         };
         out.push(Output::Request { to: peer, request });
     }

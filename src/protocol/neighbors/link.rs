@@ -25,9 +25,9 @@ pub(super) struct Link {
     /// Heights below this one are forgotten.
     oldest: u64,
     pub(super) exchanges: Exchanges,
-    pub(super) frames: Frames,
+    pub(super) frames: LinkFrames,
     pub(super) records: Records,
-    pub(super) news: News,
+    pub(super) news: LinkNews,
     pub(super) history: History,
 }
 
@@ -53,7 +53,7 @@ pub(super) struct Exchanges {
 
 /// The numbers of frames. They show which frames were lost.
 #[derive(Default)]
-pub(super) struct Frames {
+pub(super) struct LinkFrames {
     pub(super) sequence: u8,
     pub(super) received: Option<u8>,
     pub(super) lost_track: bool,
@@ -79,9 +79,9 @@ pub(super) struct Records {
 
 /// What the neighbor has heard of decisions and members.
 #[derive(Default)]
-pub(super) struct News {
+pub(super) struct LinkNews {
     /// What the neighbor has heard of the decision on its lowest open height.
-    pub(super) heard: Heard,
+    pub(super) heard: HeardFrom,
     pub(super) controls: BTreeSet<(u64, ControlKey)>,
     /// Wishes of strangers that the neighbor has passed on.
     pub(super) passed_on: BTreeSet<(u64, ControlKey)>,
@@ -117,7 +117,7 @@ impl Exchanges {
 /// What a neighbor has heard of a decision. Everything that was said in it has a place
 /// ([`crate::agreement::Decision::said`]).
 #[derive(Debug, Default)]
-pub(super) struct Heard {
+pub(super) struct HeardFrom {
     pub(super) height: u64,
     /// The neighbor was told everything before this place, or does not need it.
     pub(super) next: usize,
@@ -129,11 +129,11 @@ pub(super) struct Heard {
     pub(super) is_thinned: bool,
 }
 
-impl Heard {
+impl HeardFrom {
     /// Forgets everything if it is about another height.
-    pub(super) fn about(&mut self, height: u64) -> &mut Heard {
+    pub(super) fn about(&mut self, height: u64) -> &mut HeardFrom {
         if self.height != height {
-            *self = Heard { height, ..Heard::default() };
+            *self = HeardFrom { height, ..HeardFrom::default() };
         }
         self
     }
@@ -157,9 +157,9 @@ impl Link {
                 answered_at: None,
                 round_trip_s: None,
             },
-            frames: Frames { send_full: true, ..Frames::default() },
+            frames: LinkFrames { send_full: true, ..LinkFrames::default() },
             records: Records::default(),
-            news: News::default(),
+            news: LinkNews::default(),
             history: History::default(),
         }
     }
@@ -320,7 +320,7 @@ impl Link {
     /// Says everything again, because earlier frames may be lost.
     pub(super) fn resend(&mut self) {
         self.frames.send_full = true;
-        self.news.heard = Heard { height: self.news.heard.height, ..Heard::default() };
+        self.news.heard = HeardFrom { height: self.news.heard.height, ..HeardFrom::default() };
         self.news.controls.clear();
         self.news.evidence.clear();
         self.records.closed.clear();
@@ -328,9 +328,9 @@ impl Link {
 
     /// Whether the neighbor has been ahead of `mine` certified heights for some exchanges. Then ballots alone will not
     /// help.
-    pub(super) fn is_ahead_for_long(&self, mine: u64) -> bool {
-        self.history.certified > mine + 1
-            || (self.history.ahead.0 == mine && self.history.ahead.1 >= 3)
+    pub(super) fn is_ahead_for_long(&self, own_height: u64) -> bool {
+        self.history.certified > own_height + 1
+            || (self.history.ahead.0 == own_height && self.history.ahead.1 >= 3)
     }
 
     /// Notes that a request is sent. Returns `false` while another one is unanswered.

@@ -326,8 +326,8 @@ mod tests {
             !out.is_empty()
         }
 
-        fn lose(&mut self, at: Time) {
-            self.neighbors.disconnect(&self.run, &self.deciding, self.neighbor, at);
+        fn lose(&mut self, time: Time) {
+            self.neighbors.disconnect(&self.run, &self.deciding, self.neighbor, time);
         }
 
         fn may_exit(&self, now: Time, awaits: bool) -> bool {
@@ -357,22 +357,22 @@ mod tests {
 
     #[test]
     fn a_member_that_is_cut_off_before_the_end_is_waited_for_a_while() {
-        let at = Time::from_millis(5_000);
+        let time = Time::from_millis(5_000);
         let lost = |number: u64, certified: u64, exchanged: bool| {
             let mut node = Ended::new(number, certified, exchanged);
-            node.lose(at);
+            node.lose(time);
             node
         };
-        let later = at + Config::default().linger + Time(1);
+        let later = time + Config::default().linger + Time(1);
         let node = lost(1, END - 1, true);
-        assert!(!node.may_exit(at, false) && node.may_exit(later, false));
-        assert!(lost(1, END, true).may_exit(at, false), "it had certified the end");
-        assert!(lost(1, END - 1, false).may_exit(at, false), "it was never there");
-        assert!(lost(9, END - 1, true).may_exit(at, false), "it is no member");
+        assert!(!node.may_exit(time, false) && node.may_exit(later, false));
+        assert!(lost(1, END, true).may_exit(time, false), "it had certified the end");
+        assert!(lost(1, END - 1, false).may_exit(time, false), "it was never there");
+        assert!(lost(9, END - 1, true).may_exit(time, false), "it is no member");
         let mut node = Ended::new(1, END - 1, true);
         node.neighbors.offend(node.neighbor);
-        node.lose(at);
-        assert!(node.may_exit(at, false), "it is faulty");
+        node.lose(time);
+        assert!(node.may_exit(time, false), "it is faulty");
     }
 
     #[test]
@@ -396,7 +396,8 @@ mod tests {
         let mut out = Vec::new();
         node.handle(Input::Connected(from), Time::ZERO, &mut out);
         node.neighbors.greet(from);
-        let asked = |out: &[Output]| out.iter().any(|of| matches!(of, Output::Request { .. }));
+        let asked =
+            |out: &[Output]| out.iter().any(|output| matches!(output, Output::Request { .. }));
         for sequence in 1..=3 {
             assert!(!asked(&out), "answers may be on their way");
             let exchange = Exchange { sequence, ..Exchange::empty(Stage::Open, 1) };

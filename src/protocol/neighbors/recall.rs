@@ -94,21 +94,21 @@ impl Neighbors {
         if self.recall.is_none() {
             return Vec::new();
         }
-        let (mine, me) = (deciding.certified(), own_origin(run, deciding));
+        let (own_height, me) = (deciding.certified(), own_origin(run, deciding));
         let mut greeted = self.all.values().filter(|link| link.is_greeted()).peekable();
         let has_begun = match deciding.decides_alone(run) {
             true => !self.awaits_company(run, deciding),
             false => greeted.clone().any(Link::has_answered),
         };
         let level = (greeted.peek().is_some() || run.config.is_alone)
-            && greeted.all(|link| link.certified() <= mine);
+            && greeted.all(|link| link.certified() <= own_height);
         if let Some(recall) = &mut self.recall {
             recall.since = recall.since.or(has_begun.then_some(now));
             recall.answered_at = recall.answered_at.or(recall.since);
             recall.is_cleared =
-                recall.answered_at.is_some_and(|at| now >= at + run.config.quarantine);
+                recall.answered_at.is_some_and(|answered| now >= answered + run.config.quarantine);
         }
-        let is_finished = mine == deciding.state().heights(&run.rules.manifest);
+        let is_finished = own_height == deciding.state().heights(&run.rules.manifest);
         let open = || deciding.open().filter(|height| deciding.ledger(*height).is_some());
         if is_finished || (level && open().all(|height| self.is_recalled(run, deciding, height))) {
             self.recall = None;

@@ -173,14 +173,14 @@ fn empty_exchange(deciding: &Deciding, link: &Link, stage: Stage, is_recalling: 
 /// Lengths of held segments that the neighbor does not know of.
 fn changed_lens(deciding: &Deciding, height: u64, link: &mut Link, full: bool) -> Option<Have> {
     let held = deciding.ledger(height)?.lens();
-    let told = lens_of(&mut link.records.advertised, height, held.len());
+    let advertised = lens_of(&mut link.records.advertised, height, held.len());
     if full {
-        told.fill(0);
+        advertised.fill(0);
     }
     let mut lens = Vec::new();
-    for_each_longer(held, told, |at| lens.push((at as u16, held[at])));
+    for_each_longer(held, advertised, |position| lens.push((position as u16, held[position])));
     for &(origin, len) in &lens {
-        told[usize::from(origin)] = len;
+        advertised[usize::from(origin)] = len;
     }
     (!lens.is_empty()).then_some(Have { height, lens })
 }
@@ -204,8 +204,8 @@ fn add_segments(
         candidates.extend(0..held.len() as u16);
     } else {
         let known = lens_of(&mut link.records.peer_has, height, held.len());
-        for_each_longer(held, known, |at| candidates.push(at as u16));
-        for_each_longer(ledger.closed_later(), closed, |at| candidates.push(at as u16));
+        for_each_longer(held, known, |position| candidates.push(position as u16));
+        for_each_longer(ledger.closed_later(), closed, |position| candidates.push(position as u16));
         candidates.sort_unstable();
         candidates.dedup();
     }
@@ -213,11 +213,11 @@ fn add_segments(
     segments.reserve(candidates.len());
     let lens = ledger.lens();
     let known = lens_of(&mut link.records.peer_has, height, lens.len());
-    let told = lens_of(&mut link.records.advertised, height, lens.len());
-    for at in candidates {
-        let index = usize::from(at);
-        let (Some(held), len) = (ledger.held(Origin(at)), lens[index]) else { continue };
-        let whole = link.records.peer_wants.contains(&(height, at));
+    let advertised = lens_of(&mut link.records.advertised, height, lens.len());
+    for position in candidates {
+        let index = usize::from(position);
+        let (Some(held), len) = (ledger.held(Origin(position)), lens[index]) else { continue };
+        let whole = link.records.peer_wants.contains(&(height, position));
         // That a segment is closed may be news without new records.
         let closing = ledger.closed_later()[index] > closed[index];
         let news = len > known[index] || closing;
@@ -228,12 +228,17 @@ fn add_segments(
         }
         let offset = if whole { 0 } else { known[index].min(len) as usize };
         *used += budgeted(len as usize - offset);
-        link.records.peer_wants.remove(&(height, at));
+        link.records.peer_wants.remove(&(height, position));
         if held.is_closed() {
             closed[index] = 1;
         }
-        (known[index], told[index]) = (len, len);
-        segments.push(SegmentRef { height, origin: Origin(at), offset, held: Arc::clone(held) });
+        (known[index], advertised[index]) = (len, len);
+        segments.push(SegmentRef {
+            height,
+            origin: Origin(position),
+            offset,
+            held: Arc::clone(held),
+        });
     }
 }
 
@@ -256,9 +261,9 @@ fn add_ballots(deciding: &Deciding, peer: NodeId, link: &mut Link, exchange: &mu
             None
         }
     };
-    let mut told = 0;
+    let mut count = 0;
     while let Some(said) = decision.said().get(heard.next) {
-        if told == BALLOTS_MAX {
+        if count == BALLOTS_MAX {
             break;
         }
         let place = heard.next;
@@ -272,7 +277,7 @@ fn add_ballots(deciding: &Deciding, peer: NodeId, link: &mut Link, exchange: &mu
             heard.is_thinned = true;
             continue;
         }
-        told += 1;
+        count += 1;
         tell(height, decision, said, exchange);
     }
 }
@@ -360,9 +365,9 @@ fn sums(deciding: &Deciding) -> Option<Sums> {
     let height = deciding.certified();
     let (set, ledger) = (deciding.disputed()?, deciding.ledger(height)?);
     let counted = set.lens.iter().enumerate().filter(|(_, len)| **len > 0);
-    let sum = |(at, &len): (usize, &u32)| {
-        let hash = ledger.held(Origin(at as u16))?.hash_of_prefix(len as usize);
-        Some((at as u16, len, hash[..8].try_into().expect("eight bytes")))
+    let sum = |(position, &len): (usize, &u32)| {
+        let hash = ledger.held(Origin(position as u16))?.hash_of_prefix(len as usize);
+        Some((position as u16, len, hash[..8].try_into().expect("eight bytes")))
     };
     Some(Sums { height, sums: counted.filter_map(sum).collect() })
 }
@@ -404,9 +409,9 @@ fn for_each_longer<T: Copy + PartialOrd>(ours: &[T], theirs: &[T], mut visit: im
         if !longer {
             continue;
         }
-        for (at, (a, b)) in ours.iter().zip(theirs).enumerate() {
+        for (index, (a, b)) in ours.iter().zip(theirs).enumerate() {
             if a > b {
-                visit(block * BLOCK + at);
+                visit(block * BLOCK + index);
             }
         }
     }

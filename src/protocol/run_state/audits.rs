@@ -1,7 +1,7 @@
 //! Who is excluded or suspected after the audits ([`crate::audit`]).
 
 use super::super::rules::Rules;
-use super::outcome::Outcome;
+use super::outcome::HeightOutcome;
 use super::{Certified, RunState, Verdicts};
 use crate::audit::{self, AuditScores, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW};
 use crate::id::{Height, Origin};
@@ -20,7 +20,7 @@ impl RunState {
     /// What the audits in a certified height found.
     pub(super) fn samples(&self, rules: &Rules, certified: &Certified<'_>) -> Vec<Sample> {
         let Some((digest, audited)) = &certified.audited else { return Vec::new() };
-        let (settings, of) = (certified.records.settings, audited.settings.height);
+        let (settings, audited_settings) = (certified.records.settings, audited.settings.height);
         let mut samples: Vec<Sample> = Vec::new();
         for auditor in (0..audited.settings.roster_len as u16).map(Origin) {
             let Some(segment) = certified.records.ledger.segment(auditor) else { continue };
@@ -30,7 +30,14 @@ impl RunState {
             let seed = Signature(*seed);
             let Some(id) = self.roster.id(auditor) else { continue };
             if self.is_excluded(auditor, settings.height)
-                || !audit::is_seed_of(id, &seed, &rules.era, Height(of), digest, rules.scheme)
+                || !audit::is_seed_of(
+                    id,
+                    &seed,
+                    &rules.era,
+                    Height(audited_settings),
+                    digest,
+                    rules.scheme,
+                )
             {
                 continue;
             }
@@ -38,7 +45,7 @@ impl RunState {
                 let count = positions.len().min(repeated(segment.gradient));
                 let (own, rest) = bytes.split_at(count.min(bytes.len()));
                 bytes = rest;
-                let Some(records) = audited.at(origin, within, &positions[..count]) else {
+                let Some(records) = audited.select(origin, within, &positions[..count]) else {
                     continue;
                 };
                 let mut sample = Sample::new(auditor, origin);
@@ -52,7 +59,7 @@ impl RunState {
     }
 
     /// Finds the members that fail the audits up to the height of `outcome`, and notes those that are suspected.
-    pub(super) fn judge(&self, rules: &Rules, outcome: &mut Outcome) -> Verdicts {
+    pub(super) fn judge(&self, rules: &Rules, outcome: &mut HeightOutcome) -> Verdicts {
         if rules.manifest.audit_permille == 0 {
             return Vec::new();
         }
@@ -65,7 +72,8 @@ impl RunState {
             .filter(|(origin, _)| !self.failed_audits.contains_key(origin))
             .collect();
         let has_failed = |origin: &Origin| {
-            self.failed_audits.contains_key(origin) || failed.iter().any(|(of, _)| of == origin)
+            self.failed_audits.contains_key(origin)
+                || failed.iter().any(|(member, _)| member == origin)
         };
         suspected.retain(|origin| !has_failed(origin));
         outcome.suspected = suspected;

@@ -69,7 +69,7 @@ impl Foundation {
         }
         let roster_len = state.roster.len();
         let voting = state.voters.voting();
-        if voting.is_empty() || voting.iter().any(|of| of.index() >= roster_len) {
+        if voting.is_empty() || voting.iter().any(|origin| origin.index() >= roster_len) {
             return Err("its voters are no members");
         }
         let numbers = state.outcomes.iter().map(|outcome| outcome.height);

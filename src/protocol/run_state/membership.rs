@@ -27,9 +27,9 @@ impl Rules {
                 Control::Leave { .. } => true,
                 Control::Hand { .. } => self.manifest.vote_rule().lasts,
                 Control::Join { id, invitation, .. } => {
-                    let is_for = |of: &Invitation| {
+                    let is_for = |invitation: &Invitation| {
                         let key = self.manifest.key.as_ref();
-                        key.is_some_and(|key| of.is_for(&self.id, self.scheme, key, id))
+                        key.is_some_and(|key| invitation.is_for(&self.id, self.scheme, key, id))
                     };
                     match self.manifest.admission {
                         Admission::Open => invitation.as_ref().is_none_or(is_for),
@@ -94,17 +94,20 @@ impl RunState {
     ) -> Vec<Control> {
         let vote_rule = rules.manifest.vote_rule();
         // Invited members first, if there are too many.
-        let is_stranger = |of: &Control| matches!(of, Control::Join { invitation: None, .. });
+        let is_stranger =
+            |control: &Control| matches!(control, Control::Join { invitation: None, .. });
         wishes.sort_by_key(|wish| (is_stranger(wish), wish.key()));
         let (mut tickets, mut strangers) = (self.voters.tickets().clone(), 0);
-        let workers =
-            self.last().map_or(0, |of| of.quotas.iter().filter(|quota| **quota > 0).count());
+        let workers = self
+            .last()
+            .map_or(0, |outcome| outcome.quotas.iter().filter(|quota| **quota > 0).count());
         let strangers_max = 1 + workers / WORKERS_PER_STRANGER;
         let mut room = self.free_places(rules).count();
         wishes.retain(|wish| match wish {
-            Control::Leave { id, .. } => {
-                self.roster.origin(id).is_some_and(|of| self.voters.may_leave(of, vote_rule))
-            }
+            Control::Leave { id, .. } => self
+                .roster
+                .origin(id)
+                .is_some_and(|origin| self.voters.may_leave(origin, vote_rule)),
             Control::Hand { id, to, .. } => {
                 let is_elector =
                     |id| self.roster.origin(id).map(|origin| self.voters.is_elector(origin));
@@ -133,7 +136,7 @@ impl RunState {
 
     /// Whether a set of the next height changes members and voters as the rules demand.
     pub(in crate::protocol) fn is_lawful(&self, rules: &Rules, set: &RecordSet) -> bool {
-        set.controls.iter().all(|of| rules.is_wish(self.certified, of))
+        set.controls.iter().all(|control| rules.is_wish(self.certified, control))
             && self.admissible(rules, set.controls.clone()) == set.controls
             && self.voters_digest_after(rules, set) == set.voters
     }
@@ -167,7 +170,7 @@ impl RunState {
             }
         }
         let records = set.lens.iter().enumerate().filter(|(_, len)| **len > 0);
-        let worked: Vec<Origin> = records.map(|(at, _)| Origin(at as u16)).collect();
+        let worked: Vec<Origin> = records.map(|(index, _)| Origin(index as u16)).collect();
         let rule = rules.manifest.vote_rule();
         let failed =
             self.failed_audits.keys().filter(|origin| rule.lasts && !invited.contains(origin));
@@ -186,7 +189,7 @@ impl RunState {
 
     /// Voters with their identities, by seniority.
     fn names_of(&self, voters: &Voters) -> Vec<(u16, NodeId)> {
-        let named = |of: &Origin| Some((of.0, *self.roster.id(*of)?));
+        let named = |origin: &Origin| Some((origin.0, *self.roster.id(*origin)?));
         voters.voting().iter().filter_map(named).collect()
     }
 
@@ -200,7 +203,9 @@ impl RunState {
         let all = self.voters.voting().iter().copied();
         let before = self.last();
         let worked = |origin: &Origin| {
-            before.is_none_or(|of| of.quotas.get(origin.index()).is_some_and(|&of| of > 0))
+            before.is_none_or(|outcome| {
+                outcome.quotas.get(origin.index()).is_some_and(|&quota| quota > 0)
+            })
         };
         // Absent voters lead last. So a view is lost to them only if others fail, too.
         let (mut voters, absent): (Vec<Origin>, Vec<Origin>) = all.partition(worked);

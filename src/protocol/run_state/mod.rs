@@ -39,7 +39,7 @@ use crate::start::Founding;
 use crate::step::Lengths;
 use crate::voters::Voters;
 
-use outcome::Outcome;
+use outcome::HeightOutcome;
 
 /// Everything that follows from the certified heights so far. It is equal at every node.
 ///
@@ -60,7 +60,7 @@ pub struct RunState {
     failed_audits: BTreeMap<Origin, u64>,
     voters: Voters,
     /// What the last heights mean for later ones.
-    outcomes: VecDeque<Arc<Outcome>>,
+    outcomes: VecDeque<Arc<HeightOutcome>>,
 }
 
 /// A height that was certified just now.
@@ -107,7 +107,7 @@ impl RunState {
             update.write_digest_bytes(&mut coefficients);
         }
         let chain = self.chain().next(&certified.digest, &coefficients);
-        let mut outcome = Outcome::of(self, rules, certified);
+        let mut outcome = HeightOutcome::new(self, rules, certified);
         let verdicts = self.judge(rules, &mut outcome);
         let mut next = self.clone();
         next.certified = height + 1;
@@ -181,13 +181,13 @@ impl RunState {
     }
 
     /// What a certified height means for later ones.
-    fn outcome(&self, height: u64) -> Option<&Outcome> {
+    fn outcome(&self, height: u64) -> Option<&HeightOutcome> {
         let back = usize::try_from(self.certified.checked_sub(height)?).ok()?;
         self.outcomes.get(self.outcomes.len().checked_sub(back)?).map(Arc::as_ref)
     }
 
     /// What the last certified height means for later ones.
-    fn last(&self) -> Option<&Outcome> {
+    fn last(&self) -> Option<&HeightOutcome> {
         self.outcomes.back().map(Arc::as_ref)
     }
 

@@ -25,7 +25,7 @@ const STEP_MAX: f64 = 256.0;
 
 /// What later heights need to know of a certified one.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Outcome {
+pub(super) struct HeightOutcome {
     pub(super) height: u64,
     /// The usual number of records of each origin in a round. It is zero for an origin without records in the whole
     /// height.
@@ -47,9 +47,9 @@ pub(super) struct Outcome {
     pub(super) reputation: Reputation,
 }
 
-impl Outcome {
+impl HeightOutcome {
     /// Derives everything but the suspected members. The scale follows the median rule, and changes by at most two octaves.
-    pub(super) fn of(state: &RunState, rules: &Rules, certified: &Certified<'_>) -> Outcome {
+    pub(super) fn new(state: &RunState, rules: &Rules, certified: &Certified<'_>) -> HeightOutcome {
         let records = &certified.records;
         let settings = records.settings;
         let mut counts: Vec<Vec<u32>> = vec![Vec::new(); settings.roster_len];
@@ -66,7 +66,7 @@ impl Outcome {
             with_update(sum, rules, settings.step_in(*round), update)
         };
         let pace = next_pace(rules, records.ledger);
-        Outcome {
+        HeightOutcome {
             height: settings.height,
             quotas: counts.into_iter().map(quota).collect(),
             exponent_next: scale.clamp(settings.exponent - 2, settings.exponent + 2).clamp(-60, 60),
@@ -169,7 +169,7 @@ fn reputation(
 ) -> Reputation {
     let mut reputation = state.last().map(|before| before.reputation.clone()).unwrap_or_default();
     let weightless = state.weightless(settings);
-    let counts = |at: usize| weightless.binary_search(&Origin(at as u16)).is_err();
+    let counts = |index: usize| weightless.binary_search(&Origin(index as u16)).is_err();
     for (_, update) in updates.iter().filter(|(_, update)| !update.trust.is_empty()) {
         reputation.add(&update.trust, counts);
     }
@@ -182,7 +182,7 @@ const LOCAL_STEPS: f64 = -1.0;
 /// The same for runs that can end early.
 const STOPPING: f64 = -2.0;
 
-impl Encode for Outcome {
+impl Encode for HeightOutcome {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         self.height.encode(encoder)?;
         self.quotas.encode(encoder)?;
@@ -204,7 +204,7 @@ impl Encode for Outcome {
     }
 }
 
-impl<Context> Decode<Context> for Outcome {
+impl<Context> Decode<Context> for HeightOutcome {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let height = Decode::decode(decoder)?;
         let quotas = Decode::decode(decoder)?;
@@ -225,7 +225,7 @@ impl<Context> Decode<Context> for Outcome {
         let audits = Decode::decode(decoder)?;
         let suspected = Decode::decode(decoder)?;
         let reputation = Decode::decode(decoder)?;
-        Ok(Outcome {
+        Ok(HeightOutcome {
             height,
             quotas,
             exponent_next,
@@ -240,7 +240,7 @@ impl<Context> Decode<Context> for Outcome {
     }
 }
 
-impl_borrow_decode!(Outcome);
+impl_borrow_decode!(HeightOutcome);
 
 #[cfg(test)]
 mod tests {
@@ -248,8 +248,8 @@ mod tests {
     use crate::codec;
     use crate::manifest::Manifest;
 
-    fn outcome(lengths: Lengths, pace: Pace) -> Outcome {
-        Outcome {
+    fn outcome(lengths: Lengths, pace: Pace) -> HeightOutcome {
+        HeightOutcome {
             height: 3,
             quotas: vec![5, 0],
             exponent_next: -2,
@@ -270,7 +270,7 @@ mod tests {
         let expected =
             [&[3, 2, 5, 0, 3][..], &0.5f64.to_le_bytes(), &2.5f64.to_le_bytes(), &[0, 1, 1, 0]];
         assert_eq!(codec::encode(&old), expected.concat());
-        assert_eq!(codec::decode::<Outcome, 256>(&codec::encode(&old)), Ok(old));
+        assert_eq!(codec::decode::<HeightOutcome, 256>(&codec::encode(&old)), Ok(old));
     }
 
     #[test]
@@ -278,6 +278,6 @@ mod tests {
         let lengths = Lengths { squares: 2.5, unscaled: 0.25 };
         let new =
             outcome(lengths, Pace::first(&Manifest { local_steps: 20, ..Manifest::template() }));
-        assert_eq!(codec::decode::<Outcome, 256>(&codec::encode(&new)), Ok(new));
+        assert_eq!(codec::decode::<HeightOutcome, 256>(&codec::encode(&new)), Ok(new));
     }
 }

@@ -44,7 +44,8 @@ impl<'a> Records<'a> {
         within: usize,
     ) -> impl Iterator<Item = (Origin, &'a [u8])> {
         let origins = (0..self.settings.roster_len as u16).map(Origin);
-        let counted = origins.filter(move |&of| !self.state.is_excluded(of, self.settings.height));
+        let counted =
+            origins.filter(move |&origin| !self.state.is_excluded(origin, self.settings.height));
         counted.map(move |origin| (origin, self.part(within, origin)))
     }
 
@@ -70,7 +71,7 @@ impl<'a> Records<'a> {
         // A suspected member has no weight, and other members are not compared with it.
         let counted = self
             .parts(within)
-            .filter(|(of, part)| !part.is_empty() && !self.settings.is_suspected(*of));
+            .filter(|(origin, part)| !part.is_empty() && !self.settings.is_suspected(*origin));
         let mut walks = Walks::with_capacity(self.settings.active.len(), self.settings.walk_len);
         for (origin, part) in counted {
             walks.push(origin, part.iter().map(|&byte| decoded[usize::from(byte)]));
@@ -79,7 +80,7 @@ impl<'a> Records<'a> {
     }
 
     /// The records of a member at these positions of its walk.
-    pub(in crate::protocol) fn at(
+    pub(in crate::protocol) fn select(
         &self,
         origin: Origin,
         within: usize,
@@ -87,7 +88,7 @@ impl<'a> Records<'a> {
     ) -> Option<Vec<u8>> {
         let segment = self.ledger.segment(origin)?;
         let part = round_part(&segment.counts, &segment.bytes, within);
-        Some(positions.iter().map(|&at| part[at]).collect())
+        Some(positions.iter().map(|&position| part[position]).collect())
     }
 
     /// The walks of this certified height that an auditor repeats.

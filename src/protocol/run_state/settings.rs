@@ -79,15 +79,16 @@ impl RunState {
         let mut quotas = vec![0; roster_len];
         for origin in &active {
             // A round does not wait for a member that has not worked yet.
-            let known = before.filter(|of| of.quotas.iter().any(|quota| *quota > 0));
-            let known = known.map(|of| of.quotas.get(origin.index()).copied().unwrap_or(0));
+            let known = before.filter(|outcome| outcome.quotas.iter().any(|quota| *quota > 0));
+            let known =
+                known.map(|outcome| outcome.quotas.get(origin.index()).copied().unwrap_or(0));
             let most = walk_len.min(known.map_or(INITIAL_QUOTA, |quota| quota as usize));
             quotas[origin.index()] = most as u32;
         }
         Some(HeightSettings {
             height,
             roster_len,
-            exponent: before.map_or(manifest.scale_exponent, |of| of.exponent_next),
+            exponent: before.map_or(manifest.scale_exponent, |outcome| outcome.exponent_next),
             active,
             quotas,
             step: self.step_of(manifest, height),
@@ -98,8 +99,8 @@ impl RunState {
             pace,
             limits: rules.limits(),
             walk_len,
-            suspected: before.map(|of| of.suspected.clone()).unwrap_or_default(),
-            reputation: before.map(|of| of.reputation.values()).unwrap_or_default(),
+            suspected: before.map(|outcome| outcome.suspected.clone()).unwrap_or_default(),
+            reputation: before.map(|outcome| outcome.reputation.values()).unwrap_or_default(),
         })
     }
 
@@ -125,7 +126,8 @@ impl RunState {
                 && !self.is_equivocator(*origin, height - 2)
                 && !self.has_failed_audits(*origin, height)
         };
-        let worked = |origin: &Origin| before.quotas.get(origin.index()).is_some_and(|&of| of > 0);
+        let worked =
+            |origin: &Origin| before.quotas.get(origin.index()).is_some_and(|&quota| quota > 0);
         let active: Vec<Origin> =
             all().filter(|origin| worked(origin) || is_new(origin)).filter(counts).collect();
         if active.is_empty() { all().collect() } else { active }
@@ -163,7 +165,7 @@ impl RunState {
     /// The step size of a height, before the schedule.
     pub(in crate::protocol) fn step_of(&self, manifest: &Manifest, height: u64) -> f64 {
         let before = height.checked_sub(2).and_then(|before| self.outcome(before));
-        before.map_or(f64::from(manifest.step_24) / f64::from(1 << 24), |of| of.step_next)
+        before.map_or(f64::from(manifest.step_24) / f64::from(1 << 24), |outcome| outcome.step_next)
     }
 
     /// Origins whose records of a height have no weight, in order.

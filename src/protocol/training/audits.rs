@@ -36,7 +36,7 @@ const FITS: f64 = 0.995;
 #[derive(Clone, Debug)]
 struct Repetition {
     /// Where its bytes begin in the report.
-    at: usize,
+    start: usize,
     walk: Walk,
     /// The walk is repeated with the model that includes the rounds before this one.
     to: u64,
@@ -46,7 +46,7 @@ struct Repetition {
 
 /// This node's own audits of one height, made in the height after next.
 #[derive(Clone, Debug)]
-pub(super) struct Work {
+pub(super) struct AuditPlan {
     /// The digest of the audited record set.
     digest: SetDigest,
     seed: Signature,
@@ -60,10 +60,10 @@ pub(super) struct Work {
     bytes: Vec<u8>,
 }
 
-impl Work {
+impl AuditPlan {
     /// Whether the other model of this walk was tried, and was the right one.
     fn fits(&self, next: &Repetition) -> bool {
-        let repeated = &self.bytes[next.at..][..next.records.len()];
+        let repeated = &self.bytes[next.start..][..next.records.len()];
         audit::fit(&next.records, repeated) > FITS
     }
 
@@ -85,11 +85,11 @@ impl Training {
         idle: bool,
     ) -> Option<Walk> {
         let manifest = &run.rules.manifest;
-        let of = height.checked_sub(AUDIT_LAG).filter(|_| manifest.audit_permille > 0)?;
-        let digest = deciding.certified_digest(of)?;
+        let audited = height.checked_sub(AUDIT_LAG).filter(|_| manifest.audit_permille > 0)?;
+        let digest = deciding.certified_digest(audited)?;
         let known = self.own.get(&height).and_then(|own| own.work.as_ref());
         if known.is_none_or(|work| work.digest != digest) {
-            let work = self.plan_audits(run, deciding, of, digest)?;
+            let work = self.plan_audits(run, deciding, audited, digest)?;
             self.own.entry(height).or_default().work = Some(work);
         }
         let passed = (self.worker.round - run.rules.first_round(height)) as usize;
@@ -112,7 +112,7 @@ impl Training {
         deciding: &Deciding,
         height: u64,
         digest: SetDigest,
-    ) -> Option<Work> {
+    ) -> Option<AuditPlan> {
         let rules = &run.rules;
         let records: Records<'_> = deciding.records(height, None)?;
         let settings = records.settings;
@@ -125,25 +125,25 @@ impl Training {
         for Target { origin, within, positions } in records.targets(rules, me, &seed) {
             let round = rules.first_round(height) + within as u64;
             let positions = &positions[..positions.len().min(repeated(gradient))];
-            let audited = records.at(origin, within, positions)?;
+            let audited = records.select(origin, within, positions)?;
             let rows = records.ledger.segment(origin)?.gradient;
             let walk: Vec<_> = self.rounds.slot_order(run, round, settings).walk(origin).collect();
-            let slots = positions.iter().map(|&at| walk.get(at).copied());
+            let slots = positions.iter().map(|&position| walk.get(position).copied());
             let slots = slots.collect::<Option<Vec<_>>>()?.into();
-            let of = *deciding.state().roster().id(origin)?;
+            let owner = *deciding.state().roster().id(origin)?;
             let path = path_of(run, round, origin, settings, rows);
-            let walk = Walk { round: Round(round), slots, of, rows, gradient, path };
+            let walk = Walk { round: Round(round), slots, owner, rows, gradient, path };
             // The member had closed all earlier rounds, or all but the last one. Nobody knows which, so both models are
             // tried.
             for to in round.saturating_sub(open.into())..=round {
                 let (walk, records) = (walk.clone(), audited.clone());
-                repetitions.push(Repetition { at: bytes, walk, to, records });
+                repetitions.push(Repetition { start: bytes, walk, to, records });
             }
             bytes += positions.len();
         }
         repetitions.sort_by_key(|repetition| repetition.to);
         let bytes = vec![lb8::ABSTAIN; bytes];
-        Some(Work { digest, seed, repetitions, asked: 0, measured: false, bytes })
+        Some(AuditPlan { digest, seed, repetitions, asked: 0, measured: false, bytes })
     }
 
     /// Moves the trailing model to the state at which records were measured, if it is not there. With a model that is
@@ -158,11 +158,11 @@ impl Training {
         // It was asked for just now.
         let planned = work.and_then(|work| work.repetitions.get(work.asked.checked_sub(1)?));
         let to = planned.ok_or(Forgotten)?.to;
-        if self.rounds.trailing.is_some_and(|at| at >= to) {
+        if self.rounds.trailing.is_some_and(|trailing| trailing >= to) {
             return Ok(None);
         }
         let before = self.rounds.trailing.take();
-        let trail = match before.and_then(|at| self.rounds.between(rules, at, to)) {
+        let trail = match before.and_then(|trailing| self.rounds.between(rules, trailing, to)) {
             Some(changes) => Trail { anew: false, changes },
             None => {
                 let changes = self.take_back_from(rules, Round(to)).ok_or(Forgotten)?;
@@ -181,17 +181,17 @@ impl Training {
         walk: &Walk,
         slopes: &[f64],
     ) {
-        let of = run.rules.height_of(walk.round.0);
-        let Some(exponent) = deciding.settings(of).map(|settings| settings.exponent) else {
+        let audited = run.rules.height_of(walk.round.0);
+        let Some(exponent) = deciding.settings(audited).map(|settings| settings.exponent) else {
             return;
         };
-        let own = self.own.get_mut(&(of + AUDIT_LAG));
+        let own = self.own.get_mut(&(audited + AUDIT_LAG));
         let Some(work) = own.and_then(|own| own.work.as_mut()) else { return };
         let planned = work.repetitions.iter().find(|planned| planned.walk == *walk);
-        let Some(Repetition { at, records, .. }) = planned else { return };
+        let Some(Repetition { start, records, .. }) = planned else { return };
         let repeated = slopes.iter().map(|slope| lb8::encode(*slope, exponent));
         let repeated: Vec<u8> = repeated.take(records.len()).collect();
-        let before = &mut work.bytes[*at..][..repeated.len()];
+        let before = &mut work.bytes[*start..][..repeated.len()];
         // Of the two models, the one of the records fits better.
         if audit::fit(records, &repeated) > audit::fit(records, before) {
             before.copy_from_slice(&repeated);

@@ -120,7 +120,7 @@ impl Training {
     fn count(&mut self, run: &Run, deciding: &Deciding, round: u64) -> Option<[u64; 2]> {
         let (certified, height) = (deciding.certified(), run.rules.height_of(round));
         let own = self.own.get(&height).map(|own| &own.records);
-        let own = own.and_then(|own| own.of(deciding, &run.me));
+        let own = own.and_then(|own| own.as_own(deciding, &run.me));
         let records: Records<'_> = deciding.records(height, own)?;
         let settings = records.settings;
         let within = (round - run.rules.first_round(height)) as usize;
@@ -128,10 +128,10 @@ impl Training {
         let mut tally = self.closing.tally.take().filter(is_current);
         let mut changed = Vec::new();
         self.closing.seen.retain(|height, _| deciding.open().contains(height));
-        for at in deciding.open() {
-            let Some(ledger) = deciding.ledger(at) else { continue };
+        for open in deciding.open() {
+            let Some(ledger) = deciding.ledger(open) else { continue };
             let changes = ledger.changes();
-            let seen = self.closing.seen.insert(at, changes.len()).unwrap_or(0);
+            let seen = self.closing.seen.insert(open, changes.len()).unwrap_or(0);
             let news = changes.get(seen..).unwrap_or(changes);
             for &origin in news {
                 if self.closing.absent.remove(&Origin(origin)) {
@@ -139,7 +139,7 @@ impl Training {
                     tally = None;
                 }
             }
-            if at == height {
+            if open == height {
                 // Segments only grow, unless their member contradicts itself.
                 let is_full = |origin: &u16| {
                     tally.as_ref().is_some_and(|tally| tally.is_full(Origin(*origin)))

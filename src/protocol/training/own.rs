@@ -4,7 +4,7 @@ use super::super::deciding::{AUDIT_LAG, Deciding};
 use super::super::run::Run;
 use super::super::run_state::OwnRecords;
 use super::Training;
-use super::audits::Work;
+use super::audits::AuditPlan;
 use super::worker::Job;
 use crate::id::{NodeId, Origin};
 use crate::keys::Signature;
@@ -21,7 +21,7 @@ pub(super) struct OwnHeight {
     /// When all rounds of the height were closed here.
     pub(super) closed_at: Option<Time>,
     /// This node's own audits that are made at this height.
-    pub(super) work: Option<Work>,
+    pub(super) work: Option<AuditPlan>,
     pub(super) survey: Survey,
     /// This node has signed records that it does not remember. So it signs no more records.
     pub(super) is_lost: bool,
@@ -40,7 +40,7 @@ pub(super) struct Own {
 
 impl Own {
     /// These records as those of this node, for [`Deciding::records`].
-    pub(super) fn of<'a>(&'a self, deciding: &Deciding, me: &NodeId) -> Option<OwnRecords<'a>> {
+    pub(super) fn as_own<'a>(&'a self, deciding: &Deciding, me: &NodeId) -> Option<OwnRecords<'a>> {
         let Own { counts, bytes, .. } = self;
         Some(OwnRecords { origin: deciding.origin(me)?, counts, bytes })
     }
@@ -120,7 +120,7 @@ impl Training {
     fn append_report(&mut self, run: &Run, deciding: &Deciding, height: u64) {
         let rounds = run.rules.manifest.rounds_per_height as usize;
         let audited = height.checked_sub(AUDIT_LAG);
-        let digest = audited.and_then(|of| deciding.certified_digest(of));
+        let digest = audited.and_then(|height| deciding.certified_digest(height));
         let gradient = run.config.gradient;
         let has_pace = run.rules.manifest.has_local_steps();
         let times = self.worker.times();

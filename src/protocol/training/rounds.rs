@@ -38,7 +38,7 @@ pub(super) struct Rounds {
     /// What each closed round adds to the model.
     pub(super) applied: BTreeMap<u64, Arc<RoundUpdate>>,
     /// The coefficients of each round in the caller's model. With momentum, they grow while later rounds close.
-    told: BTreeMap<u64, Coefficients>,
+    in_model: BTreeMap<u64, Coefficients>,
     /// Number of closed rounds when changes were last applied.
     settled: u64,
     /// Rounds whose coefficients may have changed since they were applied.
@@ -110,7 +110,7 @@ impl Rounds {
         self.slot_orders = self.slot_orders.split_off(&round);
         self.applied =
             self.applied.split_off(&rules.first_round(height.saturating_sub(rules.revocable())));
-        self.told = self.told.split_off(&round);
+        self.in_model = self.in_model.split_off(&round);
         self.late = self.late.split_off(&round);
         self.values = self.values.split_off(&round.saturating_sub(window));
     }
@@ -123,7 +123,9 @@ impl Rounds {
             return Some(update.pages.clone());
         }
         let growth = growth(age);
-        let grown = |page: &Arc<[i64]>| page.iter().map(|of| scaled(*of, growth)).collect();
+        let grown = |page: &Arc<[i64]>| {
+            page.iter().map(|coefficient| scaled(*coefficient, growth)).collect()
+        };
         Some(update.pages.iter().map(grown).collect())
     }
 
@@ -183,7 +185,7 @@ impl Training {
         round: u64,
     ) -> Option<(Records<'a>, usize)> {
         let height = run.rules.height_of(round);
-        let own = self.own.get(&height).and_then(|own| own.records.of(deciding, &run.me));
+        let own = self.own.get(&height).and_then(|own| own.records.as_own(deciding, &run.me));
         let within = (round - run.rules.first_round(height)) as usize;
         Some((deciding.records(height, own)?, within))
     }
@@ -236,7 +238,7 @@ impl Training {
                 continue;
             }
             let Some(to) = self.rounds.held(rules, round, end) else { continue };
-            let before = self.rounds.told.insert(round, to.clone()).unwrap_or_default();
+            let before = self.rounds.in_model.insert(round, to.clone()).unwrap_or_default();
             changes.extend(differences(round, &before, &to));
         }
         if !changes.is_empty() {
@@ -279,8 +281,8 @@ impl Training {
         let alone;
         if reach(&run.rules) > 1 {
             let first = (round + 1).saturating_sub(u64::from(manifest.window));
-            for at in first..=round {
-                match self.rounds.values.get(&at) {
+            for earlier in first..=round {
+                match self.rounds.values.get(&earlier) {
                     Some(values) => window.push(values),
                     None => window.clear(),
                 }
@@ -293,13 +295,13 @@ impl Training {
         // Among the remaining members, as many may lie as a roster of their number tolerates. Suspected members are not
         // among them. If a suspicion is wrong, there may be one liar more than that while it lasts.
         let faulty = manifest.faulty_of(settings.roster_len.saturating_sub(excluded.len()));
-        let of = Candidates {
+        let candidates = Candidates {
             origins: settings.roster_len,
             faulty,
             excluded: &excluded,
             reputation: &settings.reputation,
         };
-        Some(round_update(manifest, stride, &window, of))
+        Some(round_update(manifest, stride, &window, candidates))
     }
 
     /// The decoded and scaled records of a round, by slot.
@@ -408,7 +410,7 @@ impl Training {
                 self.rounds.applied.insert(round, update);
             }
             if let Some(held) = self.rounds.held(&run.rules, round, closed) {
-                self.rounds.told.insert(round, held);
+                self.rounds.in_model.insert(round, held);
                 self.rounds.dirty.insert(round);
             }
         }
@@ -417,11 +419,11 @@ impl Training {
 
 /// Changes that lead from a round's old coefficients to its new ones.
 fn differences(round: u64, before: &[Arc<[i64]>], after: &[Arc<[i64]>]) -> Vec<Change> {
-    let page = |pages: &[Arc<[i64]>], at: usize| pages.get(at).cloned().unwrap_or_default();
+    let page = |pages: &[Arc<[i64]>], number: usize| pages.get(number).cloned().unwrap_or_default();
     let all = 0..before.len().max(after.len());
-    let change = |at: usize| {
-        let (from, to) = (page(before, at), page(after, at));
-        (from != to).then_some(Change { round: Round(round), page: at as u32, from, to })
+    let change = |number: usize| {
+        let (from, to) = (page(before, number), page(after, number));
+        (from != to).then_some(Change { round: Round(round), page: number as u32, from, to })
     };
     all.filter_map(change).collect()
 }

@@ -35,7 +35,7 @@ pub struct Walk {
     /// The slots of the directions.
     pub slots: Arc<[Slot]>,
     /// The owner of the minibatch: this node, or the audited member.
-    pub of: NodeId,
+    pub owner: NodeId,
     /// How that member measures its records. This determines which part of the minibatch is used.
     pub rows: Gradient,
     /// How this node measures the slopes.
@@ -125,7 +125,7 @@ impl Worker {
 
     /// Notes the end of a round, for which this node may have waited.
     pub(super) fn round_ended(&mut self, round: u64, now: Time) {
-        if let Some((_, ended)) = self.ended.take_if(|(of, _)| *of == round) {
+        if let Some((_, ended)) = self.ended.take_if(|(ended_round, _)| *ended_round == round) {
             follow(&mut self.exchange_s, now.since(ended).as_secs_f64());
         }
     }
@@ -150,7 +150,7 @@ pub(super) fn path_of(
     gradient: Gradient,
 ) -> Option<LocalPath> {
     let manifest = &run.rules.manifest;
-    let steps = settings.pace.of(origin.index());
+    let steps = settings.pace.steps(origin.index());
     let rate = settings.step_in(round);
     let takes = manifest.has_local_steps() && gradient == Gradient::Backprop;
     takes.then_some(LocalPath { steps, rate })
@@ -288,8 +288,8 @@ impl Training {
             let slot_order = self.rounds.slot_order(run, round, settings);
             let slots = slot_order.walk(origin).skip(from).take(piece).collect();
             self.worker.position += piece;
-            let (round, of) = (Round(round), run.me);
-            return Ok(Job::Measure(Walk { round, slots, of, rows: gradient, gradient, path }));
+            let (round, owner) = (Round(round), run.me);
+            return Ok(Job::Measure(Walk { round, slots, owner, rows: gradient, gradient, path }));
         }
     }
 
@@ -441,7 +441,7 @@ impl Training {
         };
         let relative = step_of(last) / state.step_of(manifest, height);
         let own = self.own.entry(height).or_default();
-        own.survey.stride = Some(step::encode(multiple.map(|of| of * relative)));
+        own.survey.stride = Some(step::encode(multiple.map(|multiple| multiple * relative)));
     }
 
     /// Seconds that this node needs for its part of a round.

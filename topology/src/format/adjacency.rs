@@ -177,9 +177,9 @@ pub(super) fn lines(content: &str) -> impl Iterator<Item = (usize, &str)> {
     content
         .split_inclusive('\n')
         .map(move |line| {
-            let this = (start, line.trim_end_matches(['\n', '\r']));
+            let entry = (start, line.trim_end_matches(['\n', '\r']));
             start += line.len();
-            this
+            entry
         })
         .filter(|(_, line)| !line.trim().is_empty())
 }
@@ -192,9 +192,9 @@ pub(super) struct Cell<'a> {
 /// The cells of a line. A cell in double quotes may contain separators and doubled quotes. The separator is an ASCII
 /// character.
 pub(super) fn cells(line: &str, start: usize, separator: char) -> impl Iterator<Item = Cell<'_>> {
-    let mut at = Some(0);
+    let mut next = Some(0);
     std::iter::from_fn(move || {
-        let from = at?;
+        let from = next?;
         let rest = &line[from..];
         let trimmed = rest.trim_start_matches(|c: char| c.is_whitespace() && c != separator);
         let offset = start + line.len() - trimmed.len();
@@ -206,11 +206,11 @@ pub(super) fn cells(line: &str, start: usize, separator: char) -> impl Iterator<
             }
             let end = end.min(bytes.len());
             let after = &quoted[end..];
-            at = after.find(separator).map(|comma| line.len() - after.len() + comma + 1);
+            next = after.find(separator).map(|comma| line.len() - after.len() + comma + 1);
             return Some(Cell { text: Cow::Owned(quoted[..end].replace("\"\"", "\"")), offset });
         }
         let end = rest.find(separator);
-        at = end.map(|comma| from + comma + 1);
+        next = end.map(|comma| from + comma + 1);
         Some(Cell { text: Cow::Borrowed(rest[..end.unwrap_or(rest.len())].trim()), offset })
     })
 }
@@ -300,8 +300,8 @@ mod tests {
             ("rate,a,b\na,0,1\nc,1,0\n", 3, 1),
         ] {
             match read(text).unwrap_err() {
-                ParseError::Syntax { at, .. } | ParseError::Graph { at, .. } => {
-                    assert_eq!(at, Position { line, column }, "{text:?}");
+                ParseError::Syntax { position, .. } | ParseError::Graph { position, .. } => {
+                    assert_eq!(position, Position { line, column }, "{text:?}");
                 }
                 other => panic!("{text:?}: {other}"),
             }

@@ -53,12 +53,12 @@ fn nodes_and_edges(source: &Source<'_>) -> Result<Lines, ParseError> {
     for line in source.content.lines() {
         let mut first = None;
         for word in line.split_whitespace().take_while(|word| !word.starts_with('#')) {
-            let at = source.offset_of(word);
+            let offset = source.offset_of(word);
             if word.starts_with('{') {
                 let expected = "a node name; use write_adjlist, not write_multiline_adjlist";
-                return Err(source.expected(at, expected));
+                return Err(source.expected(offset, expected));
             }
-            let refuse = |error| source.refuse(at, error);
+            let refuse = |error| source.refuse(offset, error);
             let node = builder.node_or_add(word).map_err(refuse)?;
             let Some(first) = first else {
                 first = Some(node);

@@ -8,27 +8,27 @@ use super::{NumbersAsRates, ParseError, Parsed, Source, set_attribute};
 use crate::graph::{Attributes, Topology, TopologyBuilder};
 
 pub(super) fn detect(content: &str) -> bool {
-    let mut lexer = Lexer { content, at: 0 };
+    let mut lexer = Lexer { content, offset: 0 };
     let mut word = || lexer.next().ok().map(|token| token.kind);
-    let is_graph = |kind: &Option<Kind>| {
-        matches!(kind, Some(Kind::Id(id)) if id.eq_ignore_ascii_case("graph")
+    let is_graph = |kind: &Option<TokenKind>| {
+        matches!(kind, Some(TokenKind::Id(id)) if id.eq_ignore_ascii_case("graph")
             || id.eq_ignore_ascii_case("digraph"))
     };
     let mut first = word();
-    if matches!(&first, Some(Kind::Id(id)) if id.eq_ignore_ascii_case("strict")) {
+    if matches!(&first, Some(TokenKind::Id(id)) if id.eq_ignore_ascii_case("strict")) {
         first = word();
     }
     // In an edge list, "graph" could be the name of a node. But only in DOT a brace follows.
     is_graph(&first)
         && match word() {
-            Some(Kind::Open) => true,
-            Some(Kind::Id(_) | Kind::Quoted(_)) => word() == Some(Kind::Open),
+            Some(TokenKind::Open) => true,
+            Some(TokenKind::Id(_) | TokenKind::Quoted(_)) => word() == Some(TokenKind::Open),
             _ => false,
         }
 }
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
-    let lexer = Lexer { content: source.content, at: 0 };
+    let lexer = Lexer { content: source.content, offset: 0 };
     let mut parser = Parser::new(source, lexer)?;
     parser.header()?;
     parser.statements()?;
@@ -36,7 +36,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-enum Kind {
+enum TokenKind {
     Id(String),
     Quoted(String),
     Open,
@@ -54,13 +54,13 @@ enum Kind {
 
 #[derive(Debug, Clone)]
 struct Token {
-    kind: Kind,
-    at: usize,
+    kind: TokenKind,
+    offset: usize,
 }
 
 struct Lexer<'a> {
     content: &'a str,
-    at: usize,
+    offset: usize,
 }
 
 /// The place of an error, and what was expected there.
@@ -69,45 +69,45 @@ type Fault = (usize, &'static str);
 impl Lexer<'_> {
     fn next(&mut self) -> Result<Token, Fault> {
         self.skip_blank()?;
-        let at = self.at;
-        let rest = &self.content[at..];
+        let offset = self.offset;
+        let rest = &self.content[offset..];
         let (kind, len) = match rest.chars().next() {
-            None => (Kind::End, 0),
-            Some('{') => (Kind::Open, 1),
-            Some('}') => (Kind::Close, 1),
-            Some('[') => (Kind::OpenList, 1),
-            Some(']') => (Kind::CloseList, 1),
-            Some('=') => (Kind::Equals, 1),
-            Some(':') => (Kind::Colon, 1),
-            Some(',' | ';') => (Kind::Separator, 1),
-            Some('"') => quoted(rest, at)?,
-            Some('<') => (Kind::Quoted(String::new()), markup_len(rest, at)?),
-            Some('-') if rest.starts_with("--") => (Kind::Line, 2),
-            Some('-') if rest.starts_with("->") => (Kind::Arrow, 2),
+            None => (TokenKind::End, 0),
+            Some('{') => (TokenKind::Open, 1),
+            Some('}') => (TokenKind::Close, 1),
+            Some('[') => (TokenKind::OpenList, 1),
+            Some(']') => (TokenKind::CloseList, 1),
+            Some('=') => (TokenKind::Equals, 1),
+            Some(':') => (TokenKind::Colon, 1),
+            Some(',' | ';') => (TokenKind::Separator, 1),
+            Some('"') => quoted(rest, offset)?,
+            Some('<') => (TokenKind::Quoted(String::new()), markup_len(rest, offset)?),
+            Some('-') if rest.starts_with("--") => (TokenKind::Line, 2),
+            Some('-') if rest.starts_with("->") => (TokenKind::Arrow, 2),
             Some(c) if is_word(c) || c == '-' => {
                 // A minus may begin a number. It is not allowed elsewhere in a name.
                 let mut rest_of_name = rest.char_indices().skip(1);
                 let end = rest_of_name.find(|&(_, c)| !is_word(c));
                 let end = end.map_or(rest.len(), |(end, _)| end);
-                (Kind::Id(rest[..end].to_owned()), end)
+                (TokenKind::Id(rest[..end].to_owned()), end)
             }
-            Some(_) => return Err((at, "a name, a brace, a bracket or an edge")),
+            Some(_) => return Err((offset, "a name, a brace, a bracket or an edge")),
         };
-        self.at += len;
-        Ok(Token { kind, at })
+        self.offset += len;
+        Ok(Token { kind, offset })
     }
 
     fn skip_blank(&mut self) -> Result<(), Fault> {
         loop {
-            let rest = &self.content[self.at..];
+            let rest = &self.content[self.offset..];
             let trimmed = rest.trim_start();
-            self.at += rest.len() - trimmed.len();
-            let at_line_start = self.content[..self.at].ends_with('\n') || self.at == 0;
+            self.offset += rest.len() - trimmed.len();
+            let at_line_start = self.content[..self.offset].ends_with('\n') || self.offset == 0;
             if trimmed.starts_with("//") || (trimmed.starts_with('#') && at_line_start) {
-                self.at += trimmed.find('\n').unwrap_or(trimmed.len());
+                self.offset += trimmed.find('\n').unwrap_or(trimmed.len());
             } else if let Some(comment) = trimmed.strip_prefix("/*") {
-                let end = comment.find("*/").ok_or((self.at, "a closing */"))?;
-                self.at += end + 4;
+                let end = comment.find("*/").ok_or((self.offset, "a closing */"))?;
+                self.offset += end + 4;
             } else {
                 return Ok(());
             }
@@ -119,12 +119,12 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_' || c == '.' || (!c.is_ascii() && !c.is_whitespace())
 }
 
-fn quoted(rest: &str, at: usize) -> Result<(Kind, usize), Fault> {
+fn quoted(rest: &str, offset: usize) -> Result<(TokenKind, usize), Fault> {
     let mut text = String::new();
     let mut chars = rest.char_indices().skip(1);
     while let Some((index, c)) = chars.next() {
         match c {
-            '"' => return Ok((Kind::Quoted(text), index + 1)),
+            '"' => return Ok((TokenKind::Quoted(text), index + 1)),
             '\\' => match chars.next() {
                 Some((_, escaped @ ('"' | '\\'))) => text.push(escaped),
                 Some((_, '\n')) => {}
@@ -134,11 +134,11 @@ fn quoted(rest: &str, at: usize) -> Result<(Kind, usize), Fault> {
             _ => text.push(c),
         }
     }
-    Err((at, "a closing quote"))
+    Err((offset, "a closing quote"))
 }
 
 /// Length in bytes of an HTML-like label with balanced angle brackets.
-fn markup_len(rest: &str, at: usize) -> Result<usize, Fault> {
+fn markup_len(rest: &str, offset: usize) -> Result<usize, Fault> {
     let mut depth = 0;
     for (index, byte) in rest.bytes().enumerate() {
         match byte {
@@ -150,7 +150,7 @@ fn markup_len(rest: &str, at: usize) -> Result<usize, Fault> {
             return Ok(index + 1);
         }
     }
-    Err((at, "a closing >"))
+    Err((offset, "a closing >"))
 }
 
 struct Parser<'a> {
@@ -164,19 +164,21 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     fn new(source: &'a Source<'a>, mut lexer: Lexer<'a>) -> Result<Self, ParseError> {
-        let token = lexer.next().map_err(|(at, expected)| source.expected(at, expected))?;
+        let token = lexer.next().map_err(|(offset, expected)| source.expected(offset, expected))?;
         let builder = TopologyBuilder::new();
         Ok(Self { source, lexer, token, builder, defaults: vec![Attributes::default()] })
     }
 
     /// Returns the current token and moves to the next one.
     fn take(&mut self) -> Result<Token, ParseError> {
-        let next =
-            self.lexer.next().map_err(|(at, expected)| self.source.expected(at, expected))?;
+        let next = self
+            .lexer
+            .next()
+            .map_err(|(offset, expected)| self.source.expected(offset, expected))?;
         Ok(std::mem::replace(&mut self.token, next))
     }
 
-    fn take_if(&mut self, kind: &Kind) -> Result<bool, ParseError> {
+    fn take_if(&mut self, kind: &TokenKind) -> Result<bool, ParseError> {
         let matches = self.token.kind == *kind;
         if matches {
             self.take()?;
@@ -184,26 +186,27 @@ impl<'a> Parser<'a> {
         Ok(matches)
     }
 
-    fn require(&mut self, kind: &Kind, expected: &str) -> Result<(), ParseError> {
+    fn require(&mut self, kind: &TokenKind, expected: &str) -> Result<(), ParseError> {
         match self.take_if(kind)? {
             true => Ok(()),
-            false => Err(self.source.expected(self.token.at, expected)),
+            false => Err(self.source.expected(self.token.offset, expected)),
         }
     }
 
     /// Whether the current token is this word without quotes, in upper or lower case.
     fn at_word(&self, word: &str) -> bool {
-        matches!(&self.token.kind, Kind::Id(id) if id.eq_ignore_ascii_case(word))
+        matches!(&self.token.kind, TokenKind::Id(id) if id.eq_ignore_ascii_case(word))
     }
 
     fn text(&mut self, expected: &str) -> Result<(String, usize), ParseError> {
-        if !matches!(self.token.kind, Kind::Id(_) | Kind::Quoted(_)) {
-            return Err(self.source.expected(self.token.at, expected));
+        if !matches!(self.token.kind, TokenKind::Id(_) | TokenKind::Quoted(_)) {
+            return Err(self.source.expected(self.token.offset, expected));
         }
-        let Token { kind: Kind::Id(text) | Kind::Quoted(text), at } = self.take()? else {
+        let Token { kind: TokenKind::Id(text) | TokenKind::Quoted(text), offset } = self.take()?
+        else {
             unreachable!("the token was checked above");
         };
-        Ok((text, at))
+        Ok((text, offset))
     }
 
     fn header(&mut self) -> Result<(), ParseError> {
@@ -211,55 +214,55 @@ impl<'a> Parser<'a> {
             self.take()?;
         }
         if self.at_word("digraph") {
-            return Err(self.source.directed(self.token.at));
+            return Err(self.source.directed(self.token.offset));
         }
         if !self.at_word("graph") {
-            return Err(self.source.expected(self.token.at, "graph"));
+            return Err(self.source.expected(self.token.offset, "graph"));
         }
         self.take()?;
-        if matches!(self.token.kind, Kind::Id(_) | Kind::Quoted(_)) {
+        if matches!(self.token.kind, TokenKind::Id(_) | TokenKind::Quoted(_)) {
             self.take()?;
         }
-        self.require(&Kind::Open, "{")
+        self.require(&TokenKind::Open, "{")
     }
 
     /// Reads all statements to the end of the text. The stack of defaults shows which subgraphs are open.
     fn statements(&mut self) -> Result<(), ParseError> {
         loop {
             match &self.token.kind {
-                Kind::Separator => drop(self.take()?),
-                Kind::Open => self.open_subgraph()?,
-                Kind::Close => {
+                TokenKind::Separator => drop(self.take()?),
+                TokenKind::Open => self.open_subgraph()?,
+                TokenKind::Close => {
                     self.take()?;
                     self.defaults.pop();
                     if self.defaults.is_empty() {
-                        return self.require(&Kind::End, "the end of the file");
+                        return self.require(&TokenKind::End, "the end of the file");
                     }
-                    if matches!(self.token.kind, Kind::Line | Kind::Arrow) {
-                        let at = self.token.at;
+                    if matches!(self.token.kind, TokenKind::Line | TokenKind::Arrow) {
+                        let offset = self.token.offset;
                         let expected = "a subgraph on the right of an edge, or a flat group {…}";
-                        return Err(self.source.expected(at, expected));
+                        return Err(self.source.expected(offset, expected));
                     }
                 }
-                Kind::Id(_) if self.at_word("subgraph") => {
+                TokenKind::Id(_) if self.at_word("subgraph") => {
                     self.take()?;
-                    if matches!(self.token.kind, Kind::Id(_) | Kind::Quoted(_)) {
+                    if matches!(self.token.kind, TokenKind::Id(_) | TokenKind::Quoted(_)) {
                         self.take()?;
                     }
                     self.open_subgraph()?;
                 }
-                Kind::Id(_) if self.at_word("graph") || self.at_word("node") => {
+                TokenKind::Id(_) if self.at_word("graph") || self.at_word("node") => {
                     self.take()?;
                     self.lists(&mut Attributes::default())?;
                 }
-                Kind::Id(_) if self.at_word("edge") => {
+                TokenKind::Id(_) if self.at_word("edge") => {
                     self.take()?;
                     let mut defaults = self.default();
                     self.lists(&mut defaults)?;
                     *self.defaults.last_mut().expect("the graph itself is open") = defaults;
                 }
-                Kind::Id(_) | Kind::Quoted(_) => self.node_or_edges()?,
-                _ => return Err(self.source.expected(self.token.at, "a statement or }")),
+                TokenKind::Id(_) | TokenKind::Quoted(_) => self.node_or_edges()?,
+                _ => return Err(self.source.expected(self.token.offset, "a statement or }")),
             }
         }
     }
@@ -269,10 +272,10 @@ impl<'a> Parser<'a> {
     }
 
     fn open_subgraph(&mut self) -> Result<(), ParseError> {
-        self.require(&Kind::Open, "{")?;
+        self.require(&TokenKind::Open, "{")?;
         if self.defaults.len() == DEPTH_MAX {
             let expected = format!("at most {DEPTH_MAX} nested subgraphs");
-            return Err(self.source.expected(self.token.at, expected));
+            return Err(self.source.expected(self.token.offset, expected));
         }
         self.defaults.push(self.default());
         Ok(())
@@ -280,25 +283,25 @@ impl<'a> Parser<'a> {
 
     /// Reads `a`, `a [x=1]`, `a -- b -- {c d} [rate=2]`, or `name = value` of the graph.
     fn node_or_edges(&mut self) -> Result<(), ParseError> {
-        let (name, at) = self.text("a node name")?;
-        if self.take_if(&Kind::Equals)? {
+        let (name, offset) = self.text("a node name")?;
+        if self.take_if(&TokenKind::Equals)? {
             self.text("a value")?;
             return Ok(());
         }
-        let mut group = vec![self.node(&name, at)?];
+        let mut group = vec![self.node(&name, offset)?];
         let mut edges = Vec::new();
-        while matches!(self.token.kind, Kind::Line | Kind::Arrow) {
+        while matches!(self.token.kind, TokenKind::Line | TokenKind::Arrow) {
             let dash = self.take()?;
-            if dash.kind == Kind::Arrow {
-                return Err(self.source.directed(dash.at));
+            if dash.kind == TokenKind::Arrow {
+                return Err(self.source.directed(dash.offset));
             }
             let next = self.group()?;
             for &a in &group {
-                edges.extend(next.iter().map(|&b| (a, b, dash.at)));
+                edges.extend(next.iter().map(|&b| (a, b, dash.offset)));
                 if edges.len() > crate::graph::EDGES_MAX {
                     let max = crate::graph::EDGES_MAX;
                     let error = crate::graph::TopologyError::TooManyEdges { max };
-                    return Err(self.source.refuse(dash.at, error));
+                    return Err(self.source.refuse(dash.offset, error));
                 }
             }
             group = next;
@@ -306,38 +309,38 @@ impl<'a> Parser<'a> {
         let mut attributes = if edges.is_empty() { Attributes::default() } else { self.default() };
         let is_node = edges.is_empty();
         self.lists_of(&mut attributes, is_node)?;
-        for (a, b, at) in edges {
+        for (a, b, offset) in edges {
             self.builder
                 .add_edge(a, b, attributes)
-                .map_err(|error| self.source.refuse(at, error))?;
+                .map_err(|error| self.source.refuse(offset, error))?;
         }
         Ok(())
     }
 
-    fn node(&mut self, name: &str, at: usize) -> Result<usize, ParseError> {
-        while self.take_if(&Kind::Colon)? {
+    fn node(&mut self, name: &str, offset: usize) -> Result<usize, ParseError> {
+        while self.take_if(&TokenKind::Colon)? {
             self.text("a port")?;
         }
-        self.builder.node_or_add(name).map_err(|error| self.source.refuse(at, error))
+        self.builder.node_or_add(name).map_err(|error| self.source.refuse(offset, error))
     }
 
     /// Reads a node or a flat group of nodes.
     fn group(&mut self) -> Result<Vec<usize>, ParseError> {
         if self.at_word("subgraph") {
             self.take()?;
-            if !matches!(self.token.kind, Kind::Open) {
+            if !matches!(self.token.kind, TokenKind::Open) {
                 self.text("the name of a subgraph or {")?;
             }
-        } else if self.token.kind != Kind::Open {
-            let (name, at) = self.text("a node name or {")?;
-            return Ok(vec![self.node(&name, at)?]);
+        } else if self.token.kind != TokenKind::Open {
+            let (name, offset) = self.text("a node name or {")?;
+            return Ok(vec![self.node(&name, offset)?]);
         }
-        self.require(&Kind::Open, "{")?;
+        self.require(&TokenKind::Open, "{")?;
         let mut group = Vec::new();
-        while !self.take_if(&Kind::Close)? {
-            if !self.take_if(&Kind::Separator)? {
-                let (name, at) = self.text("a node name or }")?;
-                group.push(self.node(&name, at)?);
+        while !self.take_if(&TokenKind::Close)? {
+            if !self.take_if(&TokenKind::Separator)? {
+                let (name, offset) = self.text("a node name or }")?;
+                group.push(self.node(&name, offset)?);
             }
         }
         Ok(group)
@@ -349,18 +352,18 @@ impl<'a> Parser<'a> {
 
     /// Reads attribute lists `[a=1, b=2][c=3]` of an edge or a node. Those of a node are ignored.
     fn lists_of(&mut self, attributes: &mut Attributes, is_node: bool) -> Result<(), ParseError> {
-        while self.take_if(&Kind::OpenList)? {
-            while !self.take_if(&Kind::CloseList)? {
+        while self.take_if(&TokenKind::OpenList)? {
+            while !self.take_if(&TokenKind::CloseList)? {
                 let (name, _) = self.text("an attribute or ]")?;
-                if self.take_if(&Kind::Equals)? {
-                    let (value, at) = self.text("a value")?;
+                if self.take_if(&TokenKind::Equals)? {
+                    let (value, offset) = self.text("a value")?;
                     if !is_node {
                         set_attribute(attributes, &name, &value).map_err(|()| {
-                            self.source.expected(at, format!("a number for {name}"))
+                            self.source.expected(offset, format!("a number for {name}"))
                         })?;
                     }
                 }
-                self.take_if(&Kind::Separator)?;
+                self.take_if(&TokenKind::Separator)?;
             }
         }
         Ok(())
@@ -447,10 +450,10 @@ mod tests {
             ("graph { {a b} -- c }", 15),
         ] {
             match parse(text, Some(Format::Dot)).unwrap_err() {
-                ParseError::Syntax { at, .. }
-                | ParseError::Graph { at, .. }
-                | ParseError::Directed { at, .. } => {
-                    assert_eq!(at, Position { line: 1, column }, "{text:?}");
+                ParseError::Syntax { position, .. }
+                | ParseError::Graph { position, .. }
+                | ParseError::Directed { position, .. } => {
+                    assert_eq!(position, Position { line: 1, column }, "{text:?}");
                 }
                 other => panic!("{text:?}: {other}"),
             }

@@ -33,7 +33,10 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
             lines.filter(|line| !line.starts_with(['#', '%'])).all(|line| line.contains(*separator))
         };
         let separators = ['\t', ';', ','].into_iter().filter(is_everywhere);
-        separators.map(|of| read_with(source, Some(of))).find_map(Result::ok).ok_or(error)
+        separators
+            .map(|separator| read_with(source, Some(separator)))
+            .find_map(Result::ok)
+            .ok_or(error)
     })
 }
 
@@ -66,7 +69,7 @@ fn read_with(source: &Source<'_>, separator: Option<char>) -> Result<Parsed, Par
             }
             continue;
         };
-        let mut node = |token: &Token| match counted {
+        let mut node = |token: &ListToken| match counted {
             true => builder
                 .node(&token.name)
                 .ok_or(TopologyError::UnknownNode { name: token.name.clone() }),
@@ -80,7 +83,7 @@ fn read_with(source: &Source<'_>, separator: Option<char>) -> Result<Parsed, Par
     source.finish(builder, as_rates)
 }
 
-struct Token {
+struct ListToken {
     name: String,
     quoted: bool,
     offset: usize,
@@ -118,7 +121,7 @@ impl<'a> Line<'a> {
     }
 
     /// The next name. `None` at the end of the line or at a comment.
-    fn name(&mut self) -> Result<Option<Token>, ParseError> {
+    fn name(&mut self) -> Result<Option<ListToken>, ParseError> {
         self.skip_blank();
         let offset = self.offset;
         let token = match self.rest.bytes().next() {
@@ -128,10 +131,10 @@ impl<'a> Line<'a> {
                 let text = self.advance(bytes);
                 let name = serde_json::from_str(text)
                     .map_err(|_| self.source.expected(offset, "a JSON string"))?;
-                Token { name, quoted: true, offset }
+                ListToken { name, quoted: true, offset }
             }
             Some(b'{' | b',') => return Err(self.source.expected(offset, "a node name")),
-            Some(_) => Token { name: self.word().trim().to_owned(), quoted: false, offset },
+            Some(_) => ListToken { name: self.word().trim().to_owned(), quoted: false, offset },
         };
         self.skip_separator();
         Ok(Some(token))
@@ -140,11 +143,11 @@ impl<'a> Line<'a> {
     /// Length in bytes of the quoted text that begins here, including both quotes.
     fn quoted_len(&self, quote: char) -> Result<usize, ParseError> {
         let mut escaped = false;
-        for (at, c) in self.rest.char_indices().skip(1) {
+        for (index, c) in self.rest.char_indices().skip(1) {
             match c {
                 _ if escaped => escaped = false,
                 '\\' => escaped = true,
-                c if c == quote => return Ok(at + 1),
+                c if c == quote => return Ok(index + 1),
                 _ => {}
             }
         }
@@ -158,11 +161,11 @@ impl<'a> Line<'a> {
             None | Some(b'#' | b'%') => return Ok(attributes),
             Some(b'{') => self.dictionary(&mut attributes)?,
             Some(_) => {
-                let at = self.offset;
+                let start = self.offset;
                 let number = self.word();
                 let rate = plain_number(number.trim(), self.separator.unwrap_or(','))
                     .parse()
-                    .map_err(|_| self.source.expected(at, "a rate or a {…} of attributes"))?;
+                    .map_err(|_| self.source.expected(start, "a rate or a {…} of attributes"))?;
                 *as_rates = NumbersAsRates::Yes;
                 attributes.rate = Some(rate);
             }
@@ -198,11 +201,11 @@ impl<'a> Line<'a> {
                     }
                     self.advance(1);
                     self.skip_blank();
-                    let at = self.offset;
+                    let start = self.offset;
                     let value = self.value()?;
                     if value != "None" && value != "null" {
                         set_attribute(attributes, key, value).map_err(|()| {
-                            self.source.expected(at, format!("a number for {key}"))
+                            self.source.expected(start, format!("a number for {key}"))
                         })?;
                     }
                 }
@@ -294,10 +297,10 @@ mod tests {
         assert_eq!(parsed.topology.node_count(), 3);
         assert_eq!(parsed.topology.edge_count(), 2);
         assert_eq!(parsed.warnings.len(), 1);
-        let ParseError::Graph { at, source, .. } = read("3\n0 1\n1 3\n").unwrap_err() else {
+        let ParseError::Graph { position, source, .. } = read("3\n0 1\n1 3\n").unwrap_err() else {
             panic!()
         };
-        assert_eq!(at, Position { line: 3, column: 3 });
+        assert_eq!(position, Position { line: 3, column: 3 });
         assert_eq!(source, TopologyError::UnknownNode { name: "3".into() });
     }
 
@@ -357,10 +360,10 @@ mod tests {
             match read(text) {
                 Ok(_) => assert_eq!(line, 0, "{text:?}"),
                 Err(
-                    ParseError::Syntax { at, .. }
-                    | ParseError::Graph { at, .. }
-                    | ParseError::Directed { at, .. },
-                ) => assert_eq!(at, Position { line, column }, "{text:?}"),
+                    ParseError::Syntax { position, .. }
+                    | ParseError::Graph { position, .. }
+                    | ParseError::Directed { position, .. },
+                ) => assert_eq!(position, Position { line, column }, "{text:?}"),
                 Err(other) => panic!("{text:?}: {other}"),
             }
         }

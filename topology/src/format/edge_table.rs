@@ -32,13 +32,13 @@ const PAIRS: [(&str, &str); 10] = [
 
 /// Whether the first line that is no comment is a header.
 pub(super) fn detect(content: &str) -> bool {
-    Header::new(content).is_some()
+    TableHeader::new(content).is_some()
 }
 
 /// Reads the table. `None` if there is no header. The words of the header may also be the names of two nodes. They are
 /// if one of them occurs again as the name of a node.
 pub(super) fn read(source: &Source<'_>) -> Option<Result<Parsed, ParseError>> {
-    let header = Header::new(source.content)?;
+    let header = TableHeader::new(source.content)?;
     let mut builder = TopologyBuilder::new();
     let mut as_rates = NumbersAsRates::No;
     for (start, line) in rows(source.content).skip(1) {
@@ -61,15 +61,15 @@ fn rows(content: &str) -> impl Iterator<Item = (usize, &str)> {
         .filter(move |(_, line)| has_cells(line) && !line.trim_start().starts_with(['#', '%']))
 }
 
-struct Header {
+struct TableHeader {
     separator: char,
     /// The names of the columns of nodes, as they are written.
     ends: [String; 2],
-    columns: Vec<Column>,
+    columns: Vec<ColumnRole>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Column {
+enum ColumnRole {
     A,
     B,
     Attribute(&'static str),
@@ -78,7 +78,7 @@ enum Column {
     Ignored,
 }
 
-impl Header {
+impl TableHeader {
     fn new(content: &str) -> Option<Self> {
         // In an edge list, a name with a backslash is a JSON string.
         let (_, line) = rows(content).next().filter(|(_, line)| !line.contains('\\'))?;
@@ -96,14 +96,14 @@ impl Header {
             .to_ascii_lowercase()
             .as_str()
         {
-            _ if i == a => Column::A,
-            _ if i == b => Column::B,
-            "rate" => Column::Attribute("rate"),
-            "latency_ms" => Column::Attribute("latency_ms"),
-            "loss" => Column::Attribute("loss"),
-            "weight" if !has_rate => Column::Weight,
-            "type" => Column::Type,
-            _ => Column::Ignored,
+            _ if i == a => ColumnRole::A,
+            _ if i == b => ColumnRole::B,
+            "rate" => ColumnRole::Attribute("rate"),
+            "latency_ms" => ColumnRole::Attribute("latency_ms"),
+            "loss" => ColumnRole::Attribute("loss"),
+            "weight" if !has_rate => ColumnRole::Weight,
+            "type" => ColumnRole::Type,
+            _ => ColumnRole::Ignored,
         };
         let columns = names.iter().enumerate().map(column).collect();
         Some(Self { separator, ends: [a, b].map(|i| names[i].to_string()), columns })
@@ -131,15 +131,15 @@ impl Header {
                 builder.node_or_add(&cell.text).map_err(|error| source.refuse(cell.offset, error))
             };
             match column {
-                Column::A => a = Some(node()?),
-                Column::B => b = Some(node()?),
-                Column::Type if cell.text.eq_ignore_ascii_case("directed") => {
+                ColumnRole::A => a = Some(node()?),
+                ColumnRole::B => b = Some(node()?),
+                ColumnRole::Type if cell.text.eq_ignore_ascii_case("directed") => {
                     return Err(source.directed(cell.offset));
                 }
-                Column::Type | Column::Ignored => {}
+                ColumnRole::Type | ColumnRole::Ignored => {}
                 _ if cell.text.is_empty() => {}
-                Column::Attribute(name) => self.set(source, &cell, &mut attributes, name)?,
-                Column::Weight => {
+                ColumnRole::Attribute(name) => self.set(source, &cell, &mut attributes, name)?,
+                ColumnRole::Weight => {
                     *as_rates = NumbersAsRates::Yes;
                     self.set(source, &cell, &mut attributes, "rate")?;
                 }
@@ -224,10 +224,10 @@ mod tests {
             ("Source,Target,Type\na,b,Undirected\nb,c,Directed\n", 3, 5),
         ] {
             match parse(text, None).unwrap_err() {
-                ParseError::Syntax { at, .. }
-                | ParseError::Graph { at, .. }
-                | ParseError::Directed { at, .. } => {
-                    assert_eq!(at, Position { line, column }, "{text:?}");
+                ParseError::Syntax { position, .. }
+                | ParseError::Graph { position, .. }
+                | ParseError::Directed { position, .. } => {
+                    assert_eq!(position, Position { line, column }, "{text:?}");
                 }
                 other => panic!("{text:?}: {other}"),
             }

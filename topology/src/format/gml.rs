@@ -25,10 +25,10 @@ use crate::graph::{Attributes, NODES_MAX, TopologyBuilder, TopologyError};
 /// Whether a few plain keys and `graph [` begin the text.
 pub(super) fn detect(content: &str) -> bool {
     let source = Source { format: super::Format::Gml, content };
-    let mut reader = Reader { source: &source, at: 0 };
+    let mut reader = GmlReader { source: &source, offset: 0 };
     for _ in 0..KEYS_BEFORE_GRAPH_MAX {
         match reader.pair() {
-            Ok(Some(Pair { key, value: Value::List, .. })) => {
+            Ok(Some(GmlPair { key, value: GmlValue::List, .. })) => {
                 return key.eq_ignore_ascii_case("graph");
             }
             Ok(Some(_)) => {}
@@ -46,10 +46,10 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     records(source, "node", |record| {
         if nodes.len() == NODES_MAX {
             let error = TopologyError::TooManyNodes { max: NODES_MAX };
-            return Err(source.refuse(record.at, error));
+            return Err(source.refuse(record.offset, error));
         }
         nodes.push((
-            record.at,
+            record.offset,
             record.required(source, "id")?,
             record.fields.get("label").or(record.fields.get("name")).cloned(),
         ));
@@ -61,12 +61,12 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
 
     let mut builder = TopologyBuilder::new();
     let mut places = BTreeMap::new();
-    for (at, id, label) in &nodes {
+    for (offset, id, label) in &nodes {
         let name = label.as_ref().filter(|_| has_labels).unwrap_or(id);
-        let place = builder.add_node(name).map_err(|error| source.refuse(*at, error))?;
+        let place = builder.add_node(name).map_err(|error| source.refuse(*offset, error))?;
         if places.insert(id, place).is_some() {
             let error = TopologyError::DuplicateNode { name: id.to_string() };
-            return Err(source.refuse(*at, error));
+            return Err(source.refuse(*offset, error));
         }
     }
 
@@ -75,7 +75,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         let end = |key| {
             let id = record.required(source, key)?;
             places.get(&id).copied().ok_or_else(|| {
-                source.refuse(record.at, TopologyError::UnknownNode { name: id.into_owned() })
+                source.refuse(record.offset, TopologyError::UnknownNode { name: id.into_owned() })
             })
         };
         let (a, b) = (end("source")?, end("target")?);
@@ -89,17 +89,17 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
                 key => key,
             };
             set_attribute(&mut attributes, key, value).map_err(|()| {
-                source.expected(record.at, format!("an edge with a number as {key}"))
+                source.expected(record.offset, format!("an edge with a number as {key}"))
             })?;
         }
-        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(record.at, error))
+        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(record.offset, error))
     })?;
     source.finish(builder, as_rates)
 }
 
 /// A node or an edge with those of its fields that have a meaning here.
 struct Record<'a> {
-    at: usize,
+    offset: usize,
     fields: BTreeMap<&'static str, Cow<'a, str>>,
 }
 
@@ -109,7 +109,7 @@ const KEYS: [&str; 9] =
 
 impl<'a> Record<'a> {
     fn required(&self, source: &Source<'_>, key: &str) -> Result<Cow<'a, str>, ParseError> {
-        let missing = || source.expected(self.at, format!("a list with the key {key}"));
+        let missing = || source.expected(self.offset, format!("a list with the key {key}"));
         self.fields.get(key).cloned().ok_or_else(missing)
     }
 }
@@ -120,61 +120,61 @@ fn records<'a>(
     kind: &str,
     mut take: impl FnMut(Record<'a>) -> Result<(), ParseError>,
 ) -> Result<(), ParseError> {
-    let mut reader = Reader { source, at: 0 };
+    let mut reader = GmlReader { source, offset: 0 };
     let mut graphs = 0;
-    while let Some(Pair { at, key, value }) = reader.pair()? {
+    while let Some(GmlPair { offset, key, value }) = reader.pair()? {
         match value {
-            Value::List if key.eq_ignore_ascii_case("graph") => {
+            GmlValue::List if key.eq_ignore_ascii_case("graph") => {
                 graphs += 1;
                 if graphs > 1 {
-                    return Err(source.expected(at, "exactly one graph in the file"));
+                    return Err(source.expected(offset, "exactly one graph in the file"));
                 }
-                reader.graph(at, kind, &mut take)?;
+                reader.graph(offset, kind, &mut take)?;
             }
-            Value::List => reader.skip_list(at)?,
-            Value::Text(_) => {}
+            GmlValue::List => reader.skip_list(offset)?,
+            GmlValue::Text(_) => {}
         }
     }
     match graphs {
-        0 => Err(source.expected(reader.at, "graph [")),
+        0 => Err(source.expected(reader.offset, "graph [")),
         _ => Ok(()),
     }
 }
 
-struct Pair<'a> {
+struct GmlPair<'a> {
     /// The offset of the key.
-    at: usize,
+    offset: usize,
     key: &'a str,
-    value: Value<'a>,
+    value: GmlValue<'a>,
 }
 
-enum Value<'a> {
+enum GmlValue<'a> {
     /// A number or a string.
     Text(Cow<'a, str>),
     /// An opened list.
     List,
 }
 
-struct Reader<'s, 'a> {
+struct GmlReader<'s, 'a> {
     source: &'s Source<'a>,
-    at: usize,
+    offset: usize,
 }
 
-impl<'a> Reader<'_, 'a> {
+impl<'a> GmlReader<'_, 'a> {
     fn graph(
         &mut self,
         start: usize,
         kind: &str,
         take: &mut impl FnMut(Record<'a>) -> Result<(), ParseError>,
     ) -> Result<(), ParseError> {
-        while let Some(Pair { at, key, value }) = self.pair()? {
+        while let Some(GmlPair { offset, key, value }) = self.pair()? {
             match value {
-                Value::List if key.eq_ignore_ascii_case(kind) => take(self.record(at)?)?,
-                Value::List => self.skip_list(at)?,
-                Value::Text(text) if key.eq_ignore_ascii_case("directed") && text == "1" => {
-                    return Err(self.source.directed(at));
+                GmlValue::List if key.eq_ignore_ascii_case(kind) => take(self.record(offset)?)?,
+                GmlValue::List => self.skip_list(offset)?,
+                GmlValue::Text(text) if key.eq_ignore_ascii_case("directed") && text == "1" => {
+                    return Err(self.source.directed(offset));
                 }
-                Value::Text(_) => {}
+                GmlValue::Text(_) => {}
             }
         }
         self.close(start)
@@ -182,10 +182,10 @@ impl<'a> Reader<'_, 'a> {
 
     fn record(&mut self, start: usize) -> Result<Record<'a>, ParseError> {
         let mut fields = BTreeMap::new();
-        while let Some(Pair { at, key, value }) = self.pair()? {
+        while let Some(GmlPair { offset, key, value }) = self.pair()? {
             match value {
-                Value::List => self.skip_list(at)?,
-                Value::Text(text) => {
+                GmlValue::List => self.skip_list(offset)?,
+                GmlValue::Text(text) => {
                     if let Some(key) = KEYS.into_iter().find(|known| *known == key) {
                         fields.insert(key, text);
                     }
@@ -193,7 +193,7 @@ impl<'a> Reader<'_, 'a> {
             }
         }
         self.close(start)?;
-        Ok(Record { at: start, fields })
+        Ok(Record { offset: start, fields })
     }
 
     /// Skips the rest of an opened list and all lists in it.
@@ -201,7 +201,7 @@ impl<'a> Reader<'_, 'a> {
         let mut depth = 1;
         while depth > 0 {
             match self.pair()? {
-                Some(Pair { value: Value::List, .. }) => depth += 1,
+                Some(GmlPair { value: GmlValue::List, .. }) => depth += 1,
                 Some(_) => {}
                 None => {
                     self.close(start)?;
@@ -217,37 +217,37 @@ impl<'a> Reader<'_, 'a> {
         if !self.rest().starts_with(']') {
             return Err(self.source.expected_but(start, "a list that ends with ]", "no such end"));
         }
-        self.at += 1;
+        self.offset += 1;
         Ok(())
     }
 
     /// The next key and its value. `None` at a closing bracket and at the end of the text.
-    fn pair(&mut self) -> Result<Option<Pair<'a>>, ParseError> {
+    fn pair(&mut self) -> Result<Option<GmlPair<'a>>, ParseError> {
         self.skip_blank();
-        let at = self.at;
+        let offset = self.offset;
         if self.rest().is_empty() || self.rest().starts_with(']') {
             return Ok(None);
         }
         let key = self.word();
         if !key.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') {
-            return Err(self.source.expected(at, "a key or ]"));
+            return Err(self.source.expected(offset, "a key or ]"));
         }
         self.skip_blank();
         let value = match self.rest().chars().next() {
             Some('[') => {
-                self.at += 1;
-                Value::List
+                self.offset += 1;
+                GmlValue::List
             }
             Some('"') => {
                 let text = &self.rest()[1..];
                 let Some(end) = text.find('"') else {
-                    return Err(self.source.expected_but(self.at, "a closing \"", "none"));
+                    return Err(self.source.expected_but(self.offset, "a closing \"", "none"));
                 };
-                self.at += end + 2;
-                Value::Text(unescape(&text[..end]))
+                self.offset += end + 2;
+                GmlValue::Text(unescape(&text[..end]))
             }
             _ => {
-                let value_at = self.at;
+                let value_at = self.offset;
                 let number = self.word();
                 if !number.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.'))
                     && !["nan", "inf"].iter().any(|word| number.eq_ignore_ascii_case(word))
@@ -255,33 +255,34 @@ impl<'a> Reader<'_, 'a> {
                     let expected = format!("a number, a string or a list for {}", shorten(key));
                     return Err(self.source.expected(value_at, expected));
                 }
-                Value::Text(Cow::Borrowed(number))
+                GmlValue::Text(Cow::Borrowed(number))
             }
         };
-        Ok(Some(Pair { at, key, value }))
+        Ok(Some(GmlPair { offset, key, value }))
     }
 
     fn rest(&self) -> &'a str {
-        &self.source.content[self.at..]
+        &self.source.content[self.offset..]
     }
 
     fn word(&mut self) -> &'a str {
         let rest = self.rest();
         let end = rest.find(|c: char| c.is_whitespace() || matches!(c, '[' | ']' | '"'));
         let word = &rest[..end.unwrap_or(rest.len())];
-        self.at += word.len();
+        self.offset += word.len();
         word
     }
 
     fn skip_blank(&mut self) {
         loop {
             let rest = self.rest();
-            self.at += rest.len() - rest.trim_start().len();
-            let at_line_start = self.at == 0 || self.source.content[..self.at].ends_with('\n');
+            self.offset += rest.len() - rest.trim_start().len();
+            let at_line_start =
+                self.offset == 0 || self.source.content[..self.offset].ends_with('\n');
             if !(at_line_start && self.rest().starts_with('#')) {
                 return;
             }
-            self.at += self.rest().find('\n').unwrap_or(self.rest().len());
+            self.offset += self.rest().find('\n').unwrap_or(self.rest().len());
         }
     }
 }
@@ -399,10 +400,10 @@ graph [
             ("Version 1", "graph [ ]", 4, 1),
         ] {
             match parse(&NETWORKX.replace(from, to), Some(Format::Gml)).unwrap_err() {
-                ParseError::Syntax { at, .. }
-                | ParseError::Graph { at, .. }
-                | ParseError::Directed { at, .. } => {
-                    assert_eq!(at, Position { line, column }, "{to:?}");
+                ParseError::Syntax { position, .. }
+                | ParseError::Graph { position, .. }
+                | ParseError::Directed { position, .. } => {
+                    assert_eq!(position, Position { line, column }, "{to:?}");
                 }
                 other => panic!("{to:?}: {other}"),
             }

@@ -21,8 +21,8 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let start = content.len() - content.trim_start().len();
     let start = if content[start..].starts_with(HEADER) { start + HEADER.len() } else { start };
     let line = &content.as_bytes()[start..];
-    if let Some(at) = line.iter().position(|byte| !(63..=126).contains(byte)) {
-        return Err(source.expected(start + at, "characters from ? to ~ on one line"));
+    if let Some(index) = line.iter().position(|byte| !(63..=126).contains(byte)) {
+        return Err(source.expected(start + index, "characters from ? to ~ on one line"));
     }
     let Some((nodes, used)) = size(line) else {
         return Err(source.expected(content.len(), "the number of nodes"));
@@ -32,25 +32,25 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     }
     let (data, expected) = (&line[used..], data_len(nodes));
     if data.len() != expected {
-        let at = start + used + data.len().min(expected);
+        let offset = start + used + data.len().min(expected);
         let expected = format!("{expected} characters for the edges of {nodes} nodes in graph6");
-        return Err(source.expected_but(at, expected, format!("{}", data.len())));
+        return Err(source.expected_but(offset, expected, format!("{}", data.len())));
     }
 
     let mut builder =
         TopologyBuilder::numbered(nodes).map_err(|error| source.refuse(start, error))?;
     // The bit's place in the triangle, where the row is smaller than the column.
     let (mut row, mut column) = (0, 1);
-    for (at, byte) in data.iter().enumerate() {
+    for (index, byte) in data.iter().enumerate() {
         for bit in (0..6).rev() {
             let is_set = (byte - 63) >> bit & 1 == 1;
             if is_set && column >= nodes {
-                return Err(source.expected(start + used + at, "zero bits after the last edge"));
+                return Err(source.expected(start + used + index, "zero bits after the last edge"));
             }
             if is_set {
                 builder
                     .add_edge(row, column, Attributes::default())
-                    .map_err(|error| source.refuse(start + used + at, error))?;
+                    .map_err(|error| source.refuse(start + used + index, error))?;
             }
             row += 1;
             if row == column {
@@ -112,8 +112,8 @@ mod tests {
             [("DQ", 3), ("DQcc", 4), ("DQc x y z", 4), ("DQd", 3), ("~~~~~~~~", 1), ("~?", 3)]
         {
             match parse(text, Some(Format::Graph6)).unwrap_err() {
-                ParseError::Syntax { at, .. } | ParseError::Graph { at, .. } => {
-                    assert_eq!(at, Position { line: 1, column }, "{text:?}");
+                ParseError::Syntax { position, .. } | ParseError::Graph { position, .. } => {
+                    assert_eq!(position, Position { line: 1, column }, "{text:?}");
                 }
                 other => panic!("{text:?}: {other}"),
             }

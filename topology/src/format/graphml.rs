@@ -15,11 +15,11 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let options =
         ParsingOptions { allow_dtd: false, nodes_limit: XML_NODES_MAX, ..Default::default() };
     let document = Document::parse_with_options(source.content, options).map_err(|error| {
-        let at = offset_of(source.content, error.pos());
+        let offset = offset_of(source.content, error.pos());
         // The library's messages end with the position. Ours begin with it, so it is removed.
         let message = error.to_string();
         let found = message.rsplit_once(" at ").map_or(message.as_str(), |(found, _)| found);
-        source.expected_but(at, "well-formed XML", format!("fault: {found}"))
+        source.expected_but(offset, "well-formed XML", format!("fault: {found}"))
     })?;
     let root = document.root_element();
     if !root.has_tag_name_local("graphml") {
@@ -47,9 +47,9 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         }
     }
     let &[graph] = graphs.as_slice() else {
-        let at = graphs.get(1).unwrap_or(&root).range().start;
+        let offset = graphs.get(1).unwrap_or(&root).range().start;
         let expected = "exactly one graph in the file";
-        return Err(source.expected_but(at, expected, graphs.len().to_string()));
+        return Err(source.expected_but(offset, expected, graphs.len().to_string()));
     };
 
     let has_rates = names_of_keys.values().any(|name| *name == "rate");
@@ -62,19 +62,19 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         if let Some(inner) = node.children().find(|child| child.has_tag_name_local("graph")) {
             return Err(source.expected(inner.range().start, "a flat graph without nested ones"));
         }
-        let at = node.range().start;
+        let offset = node.range().start;
         let id = required(source, node, "id")?;
         let name = names.as_ref().map_or(id, |names| names[builder.node_count()]);
-        let place = builder.add_node(name).map_err(|error| source.refuse(at, error))?;
+        let place = builder.add_node(name).map_err(|error| source.refuse(offset, error))?;
         if places.insert(id, place).is_some() {
             let error = TopologyError::DuplicateNode { name: id.to_owned() };
-            return Err(source.refuse(at, error));
+            return Err(source.refuse(offset, error));
         }
     }
     for element in elements() {
-        let at = element.range().start;
+        let offset = element.range().start;
         if element.has_tag_name_local("hyperedge") {
-            return Err(source.expected(at, "edges between two nodes"));
+            return Err(source.expected(offset, "edges between two nodes"));
         }
         if !element.has_tag_name_local("edge") {
             continue;
@@ -83,7 +83,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         let end = |attribute| {
             let name = required(source, element, attribute)?;
             let unknown = || TopologyError::UnknownNode { name: name.to_owned() };
-            places.get(name).copied().ok_or_else(|| source.refuse(at, unknown()))
+            places.get(name).copied().ok_or_else(|| source.refuse(offset, unknown()))
         };
         let (a, b) = (end("source")?, end("target")?);
         let mut attributes = defaults;
@@ -97,7 +97,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
                 None => {}
             }
         }
-        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(at, error))?;
+        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;
     }
     source.finish(builder, as_rates)
 }
@@ -191,15 +191,15 @@ fn set(
     name: &str,
 ) -> Result<(), ParseError> {
     set_attribute(attributes, name, element.text().unwrap_or_default()).map_err(|()| {
-        let at = element.first_child().unwrap_or(element).range().start;
-        source.expected(at, format!("a number for {name}"))
+        let offset = element.first_child().unwrap_or(element).range().start;
+        source.expected(offset, format!("a number for {name}"))
     })
 }
 
-fn offset_of(content: &str, at: roxmltree::TextPos) -> usize {
-    let rows = content.split_inclusive('\n').take(at.row.saturating_sub(1) as usize);
+fn offset_of(content: &str, position: roxmltree::TextPos) -> usize {
+    let rows = content.split_inclusive('\n').take(position.row.saturating_sub(1) as usize);
     let row_start: usize = rows.map(str::len).sum();
-    let column = content[row_start..].char_indices().nth(at.col.saturating_sub(1) as usize);
+    let column = content[row_start..].char_indices().nth(position.col.saturating_sub(1) as usize);
     column.map_or(content.len(), |(bytes, _)| row_start + bytes)
 }
 
@@ -336,10 +336,10 @@ mod tests {
             ("</graph>", "</graf>", 9, 3),
         ] {
             match parse(&NETWORKX.replace(from, to), None).unwrap_err() {
-                ParseError::Syntax { at, .. }
-                | ParseError::Graph { at, .. }
-                | ParseError::Directed { at, .. } => {
-                    assert_eq!(at, Position { line, column }, "{to:?}");
+                ParseError::Syntax { position, .. }
+                | ParseError::Graph { position, .. }
+                | ParseError::Directed { position, .. } => {
+                    assert_eq!(position, Position { line, column }, "{to:?}");
                 }
                 other => panic!("{to:?}: {other}"),
             }

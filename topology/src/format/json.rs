@@ -119,7 +119,9 @@ impl<'a> Source<'a> {
 fn offset_in(text: &str, line: usize, column: usize) -> usize {
     let line_start = match line.saturating_sub(2) {
         _ if line < 2 => 0,
-        newlines => text.match_indices('\n').nth(newlines).map_or(text.len(), |(at, _)| at + 1),
+        newlines => {
+            text.match_indices('\n').nth(newlines).map_or(text.len(), |(offset, _)| offset + 1)
+        }
     };
     line_start + column.saturating_sub(1)
 }

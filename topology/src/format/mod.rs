@@ -41,7 +41,6 @@ pub(crate) use graphml::escape_xml;
 
 use std::borrow::Cow;
 use std::fmt;
-use std::str::FromStr;
 
 use thiserror::Error;
 
@@ -287,7 +286,7 @@ pub struct Position {
 
 impl Position {
     /// The position of a byte offset. An offset past the end gives the end.
-    pub fn at(content: &str, offset: usize) -> Self {
+    pub fn new(content: &str, offset: usize) -> Self {
         let mut offset = offset.min(content.len());
         while !content.is_char_boundary(offset) {
             offset -= 1;
@@ -311,30 +310,30 @@ impl fmt::Display for Position {
 #[derive(Debug, Clone, PartialEq, Error)]
 pub enum ParseError {
     /// The text does not follow the format.
-    #[error("{at}: expected {expected}, found {found}")]
+    #[error("{position}: expected {expected}, found {found}")]
     Syntax {
         /// The position of the error.
-        at: Position,
+        position: Position,
         /// What was expected there.
         expected: String,
         /// What was found there.
         found: String,
     },
     /// The text follows the format, but its graph breaks a rule for topologies.
-    #[error("{at}: {source}")]
+    #[error("{position}: {source}")]
     Graph {
         /// The position of the error.
-        at: Position,
+        position: Position,
         /// The broken rule.
         source: TopologyError,
     },
     /// The edges have a direction.
     #[error(
-        "{at}: the graph is directed, but exchanges go both ways; save it as an undirected graph"
+        "{position}: the graph is directed, but exchanges go both ways; save it as an undirected graph"
     )]
     Directed {
         /// The position that shows the direction.
-        at: Position,
+        position: Position,
     },
     /// The content has another format than declared.
     #[error(
@@ -402,16 +401,16 @@ impl Source<'_> {
         expected: impl Into<String>,
         found: impl Into<String>,
     ) -> ParseError {
-        let at = Position::at(self.content, offset);
-        ParseError::Syntax { at, expected: expected.into(), found: found.into() }
+        let position = Position::new(self.content, offset);
+        ParseError::Syntax { position, expected: expected.into(), found: found.into() }
     }
 
     fn refuse(&self, offset: usize, source: TopologyError) -> ParseError {
-        ParseError::Graph { at: Position::at(self.content, offset), source }
+        ParseError::Graph { position: Position::new(self.content, offset), source }
     }
 
     fn directed(&self, offset: usize) -> ParseError {
-        ParseError::Directed { at: Position::at(self.content, offset) }
+        ParseError::Directed { position: Position::new(self.content, offset) }
     }
 
     fn finish(

@@ -23,7 +23,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let mut builder = TopologyBuilder::new();
     let mut has_ids = false;
     for raw in source.json_elements(nodes)? {
-        let at = source.offset_of(raw.get());
+        let offset = source.offset_of(raw.get());
         let members = source.json_members(raw)?;
         has_ids |= members.contains_key("id");
         let name = match ["id", "name"].iter().find_map(|&key| members.get(key)) {
@@ -31,21 +31,21 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
             None => None,
         };
         let name = name.unwrap_or_else(|| builder.node_count().to_string());
-        builder.add_node(&name).map_err(|error| source.refuse(at, error))?;
+        builder.add_node(&name).map_err(|error| source.refuse(offset, error))?;
     }
 
     let edges = root.get("edges").or_else(|| root.get("links"));
     let edges = edges.map(|edges| source.json_elements(edges)).transpose()?;
     for raw in edges.unwrap_or_default() {
-        let at = source.offset_of(raw.get());
+        let offset = source.offset_of(raw.get());
         let members = source.json_members(raw)?;
         let end = |key| match members.get(key) {
             Some(raw) => find_node(source, &builder, raw, has_ids),
-            None => Err(source.expected_but(at, format!("an edge with {key:?}"), "none")),
+            None => Err(source.expected_but(offset, format!("an edge with {key:?}"), "none")),
         };
         let (a, b) = (end("source")?, end("target")?);
         let attributes = source.json_attributes(&members)?;
-        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(at, error))?;
+        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;
     }
     source.finish(builder, NumbersAsRates::No)
 }
@@ -56,18 +56,18 @@ fn find_node<'a>(
     raw: &'a RawValue,
     has_ids: bool,
 ) -> Result<usize, ParseError> {
-    let at = source.offset_of(raw.get());
+    let offset = source.offset_of(raw.get());
     if !has_ids && let Ok(index) = raw.get().parse::<usize>() {
         let nodes = builder.node_count();
         return match index < nodes {
             true => Ok(index),
-            false => Err(source.refuse(at, TopologyError::UnknownIndex { index, nodes })),
+            false => Err(source.refuse(offset, TopologyError::UnknownIndex { index, nodes })),
         };
     }
     let Some(name) = source.json_name(raw)? else {
-        return Err(source.expected(at, "the id of a node"));
+        return Err(source.expected(offset, "the id of a node"));
     };
-    builder.node(&name).ok_or_else(|| source.refuse(at, TopologyError::UnknownNode { name }))
+    builder.node(&name).ok_or_else(|| source.refuse(offset, TopologyError::UnknownNode { name }))
 }
 
 pub(super) fn write(topology: &Topology) -> String {
@@ -129,8 +129,10 @@ mod tests {
     fn unknown_node_and_direction_are_refused_at_their_place() {
         let text = "{\"directed\":false,\"nodes\":[{\"id\":\"a\"}],\n\
                     \"edges\":[{\"source\":\"a\",\"target\":\"b\"}]}";
-        let ParseError::Graph { at, source, .. } = parse(text, None).unwrap_err() else { panic!() };
-        assert_eq!(at, Position { line: 2, column: 33 });
+        let ParseError::Graph { position, source, .. } = parse(text, None).unwrap_err() else {
+            panic!()
+        };
+        assert_eq!(position, Position { line: 2, column: 33 });
         assert_eq!(source, TopologyError::UnknownNode { name: "b".into() });
         let error = parse(&text.replace("false", "true"), None).unwrap_err();
         assert!(matches!(error, ParseError::Directed { .. }), "{error}");

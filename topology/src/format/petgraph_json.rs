@@ -21,8 +21,8 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
             "\"undirected\"" => {}
             "\"directed\"" => return Err(source.directed(source.offset_of(property.get()))),
             other => {
-                let at = source.offset_of(other);
-                return Err(source.expected(at, "edge_property \"undirected\""));
+                let offset = source.offset_of(other);
+                return Err(source.expected(offset, "edge_property \"undirected\""));
             }
         }
     }
@@ -43,19 +43,19 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         while holes.next_if_eq(&numbers.len()).is_some() {
             numbers.push(None);
         }
-        let at = source.offset_of(raw.get());
+        let offset = source.offset_of(raw.get());
         let name = read_name(source, raw)?.unwrap_or_else(|| numbers.len().to_string());
-        let node = builder.add_node(&name).map_err(|error| source.refuse(at, error))?;
+        let node = builder.add_node(&name).map_err(|error| source.refuse(offset, error))?;
         numbers.push(Some(node));
     }
 
     let mut as_rates = NumbersAsRates::No;
     let edges = root.get("edges").map(|edges| source.json_elements(edges)).transpose()?;
     for raw in edges.unwrap_or_default().into_iter().filter(|raw| raw.get() != "null") {
-        let at = source.offset_of(raw.get());
+        let offset = source.offset_of(raw.get());
         let parts = source.json_elements(raw)?;
         let (&[a, b] | &[a, b, _]) = parts.as_slice() else {
-            return Err(source.expected(at, "an edge [node, node, weight]"));
+            return Err(source.expected(offset, "an edge [node, node, weight]"));
         };
         let number = |raw: &RawValue, index: usize| {
             numbers.get(index).copied().flatten().ok_or_else(|| {
@@ -69,7 +69,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
             Some(weight) => source.json_weight(weight, &mut as_rates)?,
             None => Attributes::default(),
         };
-        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(at, error))?;
+        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;
     }
     source.finish(builder, as_rates)
 }
@@ -86,8 +86,10 @@ fn read_holes<'a>(
     for element in elements {
         let hole = source.json_index(element)?;
         if hole >= places {
-            let at = source.offset_of(element.get());
-            return Err(source.expected(at, format!("the number of a removed node below {places}")));
+            let offset = source.offset_of(element.get());
+            return Err(
+                source.expected(offset, format!("the number of a removed node below {places}"))
+            );
         }
         holes.push(hole);
     }
@@ -195,12 +197,12 @@ mod tests {
     #[test]
     fn errors_carry_the_place_of_the_edge() {
         let text = "{\"nodes\": [\"a\", \"b\"],\n \"edges\": [[0, 1, null],\n  [0, 2, null]]}";
-        let ParseError::Graph { at, source, .. } = read(text).unwrap_err() else { panic!() };
-        assert_eq!(at, Position { line: 3, column: 7 });
+        let ParseError::Graph { position, source, .. } = read(text).unwrap_err() else { panic!() };
+        assert_eq!(position, Position { line: 3, column: 7 });
         assert_eq!(source, TopologyError::UnknownIndex { index: 2, nodes: 2 });
         let text = "{\"nodes\": [\"a\", \"b\"],\n \"edges\": [[0, 1, NaN]]}";
-        let ParseError::Syntax { at, .. } = read(text).unwrap_err() else { panic!() };
-        assert_eq!(at, Position { line: 2, column: 19 });
+        let ParseError::Syntax { position, .. } = read(text).unwrap_err() else { panic!() };
+        assert_eq!(position, Position { line: 2, column: 19 });
     }
 
     #[test]

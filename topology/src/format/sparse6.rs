@@ -29,8 +29,8 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         return Err(source.expected(start, "a colon, with which sparse6 begins"));
     };
     let (start, line) = (start + 1, line.as_bytes());
-    if let Some(at) = line.iter().position(|byte| !(63..=126).contains(byte)) {
-        return Err(source.expected(start + at, "characters from ? to ~ on one line"));
+    if let Some(index) = line.iter().position(|byte| !(63..=126).contains(byte)) {
+        return Err(source.expected(start + index, "characters from ? to ~ on one line"));
     }
     let Some((nodes, used)) = graph6::size(line) else {
         return Err(source.expected(content.len(), "the number of nodes"));
@@ -41,18 +41,18 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
 
     let mut builder =
         TopologyBuilder::numbered(nodes).map_err(|error| source.refuse(start, error))?;
-    let mut bits = Bits { data: &line[used..], at: 0 };
+    let mut bits = Bits { data: &line[used..], cursor: 0 };
     let width = usize::BITS - nodes.saturating_sub(1).leading_zeros();
     let mut v = 0;
     loop {
-        let group = bits.at;
+        let group = bits.cursor;
         let step = bits.take(1).zip(bits.take(width));
         let step = step.map(|(b, x)| (v + b, x)).filter(|&(v, x)| v < nodes && x < nodes);
         let Some((next, x)) = step else {
-            bits.at = group;
+            bits.cursor = group;
             if !bits.is_filling() {
-                let at = start + used + group / 6;
-                return Err(source.expected(at, "a whole edge; the file is cut off or damaged"));
+                let offset = start + used + group / 6;
+                return Err(source.expected(offset, "a whole edge; the file is cut off or damaged"));
             }
             return source.finish(builder, NumbersAsRates::No);
         };
@@ -70,15 +70,15 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
 /// The bits of the characters, the highest bit of each first.
 struct Bits<'a> {
     data: &'a [u8],
-    at: usize,
+    cursor: usize,
 }
 
 impl Bits<'_> {
     /// The next bits as a number. `None` if there are not enough.
     fn take(&mut self, count: u32) -> Option<usize> {
         (0..count).try_fold(0, |number, _| {
-            let bit = self.bit(self.at)?;
-            self.at += 1;
+            let bit = self.bit(self.cursor)?;
+            self.cursor += 1;
             Some(number << 1 | usize::from(bit))
         })
     }
@@ -86,11 +86,11 @@ impl Bits<'_> {
     /// Whether only ones are left, less than a character.
     fn is_filling(&self) -> bool {
         let end = 6 * self.data.len();
-        end - self.at < 6 && (self.at..end).all(|at| self.bit(at) == Some(1))
+        end - self.cursor < 6 && (self.cursor..end).all(|index| self.bit(index) == Some(1))
     }
 
-    fn bit(&self, at: usize) -> Option<u8> {
-        self.data.get(at / 6).map(|byte| (byte - 63) >> (5 - at % 6) & 1)
+    fn bit(&self, index: usize) -> Option<u8> {
+        self.data.get(index / 6).map(|byte| (byte - 63) >> (5 - index % 6) & 1)
     }
 }
 
@@ -149,8 +149,8 @@ mod tests {
             (":~~~~~~~~", 2),
         ] {
             match parse(text, Some(Format::Sparse6)).unwrap_err() {
-                ParseError::Syntax { at, .. } | ParseError::Graph { at, .. } => {
-                    assert_eq!(at, Position { line: 1, column }, "{text:?}");
+                ParseError::Syntax { position, .. } | ParseError::Graph { position, .. } => {
+                    assert_eq!(position, Position { line: 1, column }, "{text:?}");
                 }
                 other => panic!("{text:?}: {other}"),
             }

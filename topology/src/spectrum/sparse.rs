@@ -302,12 +302,12 @@ impl Laplacian {
 /// An approximate elimination of Λ: a product of steps that each eliminate one edge of one node.
 struct Elimination {
     /// The eliminated nodes in order, all except the last.
-    columns: Vec<Column>,
+    columns: Vec<SparseColumn>,
     /// The entries of all columns, one column after the other.
     entries: Vec<(u32, f64)>,
 }
 
-struct Column {
+struct SparseColumn {
     node: usize,
     /// End of the column's entries. They begin at the end of the previous column's entries.
     end: usize,
@@ -360,7 +360,7 @@ impl Elimination {
                 scale *= 1.0 - fraction;
             }
             entries.push((last, 1.0));
-            columns.push(Column { node, end: entries.len(), pivot: last_weight * scale });
+            columns.push(SparseColumn { node, end: entries.len(), pivot: last_weight * scale });
         }
         Self { columns, entries }
     }

@@ -42,9 +42,9 @@ fn read_every_way(text: &str) {
             Ok(parsed) => assert_valid(&parsed.topology),
             Err(error) => {
                 let place = match &error {
-                    ParseError::Syntax { at, .. }
-                    | ParseError::Graph { at, .. }
-                    | ParseError::Directed { at, .. } => *at,
+                    ParseError::Syntax { position, .. }
+                    | ParseError::Graph { position, .. }
+                    | ParseError::Directed { position, .. } => *position,
                     _ => continue,
                 };
                 assert!(

@@ -44,7 +44,7 @@ pub fn frame_len(settings: &Settings) -> usize {
 }
 
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub(super) enum Frame {
+pub(super) enum VectorFrame {
     /// The first frame on a link.
     Hello { version: u16, run: [u8; 32] },
     /// One end of an edge begins exchange `number` of that edge. Numbers start at 1.
@@ -67,13 +67,13 @@ pub(super) enum Body {
     Symbol(u8),
 }
 
-impl Frame {
+impl VectorFrame {
     pub(super) fn encode(&self) -> Vec<u8> {
         codec::encode(self)
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Frame, DecodeError> {
-        codec::decode::<Frame, FRAME_LEN_MAX>(bytes)
+    pub(super) fn decode(bytes: &[u8]) -> Result<VectorFrame, DecodeError> {
+        codec::decode::<VectorFrame, FRAME_LEN_MAX>(bytes)
     }
 }
 

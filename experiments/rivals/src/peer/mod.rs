@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 
 pub use frame::{FRAME_LEN_MAX, Precision, frame_len};
 
-use self::frame::Frame;
-use self::session::{Handled, Method, Session};
+use self::frame::VectorFrame;
+use self::session::{Handled, Method, PeerSession};
 use super::{acid, dadao, monna};
 use rumormill::id::{NodeId, Origin, RunId};
 use rumormill::manifest::PROTOCOL_VERSION;
@@ -27,7 +27,7 @@ use rumormill::time::Time;
 
 /// How the step size changes over a run.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Schedule {
+pub enum StepSchedule {
     /// Constant for 70 % of the run, then linear to zero.
     Linear {
         /// The first step size.
@@ -42,12 +42,12 @@ pub enum Schedule {
     },
 }
 
-impl Schedule {
+impl StepSchedule {
     /// The step size after `time` units of `duration`.
-    pub fn at(self, time: f64, duration: f64) -> f64 {
+    pub fn step(self, time: f64, duration: f64) -> f64 {
         match self {
-            Schedule::Linear { step } => step * ((1.0 - time / duration) / 0.3).clamp(0.0, 1.0),
-            Schedule::Hyperbolic { step, span } => step / (1.0 + (time / span).floor()),
+            StepSchedule::Linear { step } => step * ((1.0 - time / duration) / 0.3).clamp(0.0, 1.0),
+            StepSchedule::Hyperbolic { step, span } => step / (1.0 + (time / span).floor()),
         }
     }
 }
@@ -65,7 +65,7 @@ pub enum Algorithm {
         /// The constants of mixing and exchange.
         constants: acid::Constants,
         /// Step size.
-        schedule: Schedule,
+        schedule: StepSchedule,
         /// Momentum factor of the gradient, in [0, 1).
         momentum: f64,
     },
@@ -74,7 +74,7 @@ pub enum Algorithm {
         /// Number of nodes, faulty nodes and momentum.
         config: monna::Config,
         /// Step size.
-        schedule: Schedule,
+        schedule: StepSchedule,
     },
 }
 
@@ -115,7 +115,7 @@ impl Settings {
 
 /// An input of a node.
 #[derive(Clone, Debug)]
-pub enum Input {
+pub enum PeerInput {
     /// The time that [`Peer::deadline`] returned has come. At any other time, this input does no harm.
     Wake,
     /// A link to a neighbor is usable.
@@ -137,7 +137,7 @@ pub enum Input {
 
 /// An output of a node. Outputs are carried out in order.
 #[derive(Clone, Debug)]
-pub enum Output {
+pub enum PeerOutput {
     /// Send a frame to a neighbor.
     Send {
         /// The neighbor.
@@ -160,12 +160,12 @@ pub enum Output {
         offence: String,
     },
     /// An event to be shown to users.
-    Event(Event),
+    Event(PeerEvent),
 }
 
 /// An event to be shown to users.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Event {
+pub enum PeerEvent {
     /// All neighbors are connected, or the node has waited long enough. The clocks start now.
     Started {
         /// Number of connected neighbors.
@@ -184,7 +184,7 @@ pub enum Event {
 
 /// Statistics of a node so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Stats {
+pub struct PeerStats {
     /// Number of computed gradients.
     pub gradients: u64,
     /// Pairwise: number of completed exchanges that this node began. MoNNA: number of half steps of other nodes that
@@ -208,7 +208,7 @@ pub const PATIENCE: Time = Time::from_millis(15_000);
 /// A node of a vector algorithm.
 pub struct Peer {
     settings: Settings,
-    session: Session,
+    session: PeerSession,
     method: Box<dyn Method>,
 }
 
@@ -265,36 +265,36 @@ impl Peer {
         let x = std::mem::take(&mut settings.start);
         let method: Box<dyn Method> = match settings.algorithm {
             Algorithm::Monna { config, schedule } => {
-                Box::new(rounds::Rounds::new(settings.clone(), x, config, schedule)?)
+                Box::new(rounds::MonnaRounds::new(settings.clone(), x, config, schedule)?)
             }
             _ => Box::new(pairwise::Pairwise::new(settings.clone(), x)),
         };
-        Ok(Peer { settings, session: Session::default(), method })
+        Ok(Peer { settings, session: PeerSession::default(), method })
     }
 
     /// Takes an input and appends the outputs to `out`, in order.
-    pub fn handle(&mut self, input: Input, now: Time, out: &mut Vec<Output>) {
+    pub fn handle(&mut self, input: PeerInput, now: Time, out: &mut Vec<PeerOutput>) {
         let Peer { settings, session, method } = self;
         session.now = now;
         match input {
-            Input::Connected(peer) if settings.edges.contains_key(&peer) => {
+            PeerInput::Connected(peer) if settings.edges.contains_key(&peer) => {
                 session.connected.insert(peer);
-                let hello = Frame::Hello { version: PROTOCOL_VERSION, run: settings.run.0 };
+                let hello = VectorFrame::Hello { version: PROTOCOL_VERSION, run: settings.run.0 };
                 session.send(peer, hello.encode());
                 method.on_connected(peer, session);
             }
-            Input::Wake | Input::Connected(_) => {}
-            Input::Disconnected(peer) => {
+            PeerInput::Wake | PeerInput::Connected(_) => {}
+            PeerInput::Disconnected(peer) => {
                 session.connected.remove(&peer);
                 session.greeted.remove(&peer);
             }
-            Input::NotSent(peer) => method.on_not_sent(peer, now),
-            Input::Frame { from, bytes } => {
+            PeerInput::NotSent(peer) => method.on_not_sent(peer, now),
+            PeerInput::Frame { from, bytes } => {
                 if let Err(offence) = self.on_frame(from, &bytes) {
-                    self.session.out.push(Output::Misbehaved { peer: from, offence });
+                    self.session.out.push(PeerOutput::Misbehaved { peer: from, offence });
                 }
             }
-            Input::Gradient(gradient) => {
+            PeerInput::Gradient(gradient) => {
                 if let Some(asked) = session.asked.take() {
                     session.stats.gradients += 1;
                     session.stats.busy = session.stats.busy + now.since(asked);
@@ -312,13 +312,13 @@ impl Peer {
     fn on_frame(&mut self, from: NodeId, bytes: &[u8]) -> Handled {
         let Peer { settings, session, method } = self;
         session.stats.bytes_received += bytes.len() as u64;
-        match Frame::decode(bytes).map_err(|error| error.to_string())? {
+        match VectorFrame::decode(bytes).map_err(|error| error.to_string())? {
             _ if !settings.edges.contains_key(&from) => Err("no neighbor in the graph".into()),
-            Frame::Hello { version: PROTOCOL_VERSION, run } if run == settings.run.0 => {
+            VectorFrame::Hello { version: PROTOCOL_VERSION, run } if run == settings.run.0 => {
                 session.greeted.insert(from);
                 Ok(())
             }
-            Frame::Hello { version, run } => {
+            VectorFrame::Hello { version, run } => {
                 Err(format!("takes part in run {:?}, version {version}", RunId(run)))
             }
             _ if !session.greeted.contains(&from) => Err("speaks before its hello".into()),
@@ -326,9 +326,9 @@ impl Peer {
         }
     }
 
-    /// The latest time at which [`Input::Wake`] is due.
+    /// The latest time at which [`PeerInput::Wake`] is due.
     pub fn deadline(&self) -> Option<Time> {
-        let Session { began, started, stopped, .. } = self.session;
+        let PeerSession { began, started, stopped, .. } = self.session;
         let waits_since = if started.is_some() { stopped } else { began };
         let due = started.and_then(|_| self.method.deadline(&self.session));
         due.into_iter().chain(waits_since.map(|since| since + PATIENCE)).min()
@@ -350,9 +350,9 @@ impl Peer {
     }
 
     /// The statistics so far.
-    pub fn stats(&self) -> Stats {
-        let Session { now, started, stopped, stats, .. } = self.session;
-        Stats { running: stopped.unwrap_or(now).since(started.unwrap_or(now)), ..stats }
+    pub fn stats(&self) -> PeerStats {
+        let PeerSession { now, started, stopped, stats, .. } = self.session;
+        PeerStats { running: stopped.unwrap_or(now).since(started.unwrap_or(now)), ..stats }
     }
 
     /// For every neighbor: how often this end's clock fired, and how many exchanges that this node began were

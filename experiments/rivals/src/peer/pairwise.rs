@@ -25,9 +25,9 @@
 
 use std::collections::BTreeMap;
 
-use super::frame::{Body, Frame};
-use super::session::{Handled, Method, Session};
-use super::{Algorithm, Event, Output, PATIENCE, Schedule, Settings};
+use super::frame::{Body, VectorFrame};
+use super::session::{Handled, Method, PeerSession};
+use super::{Algorithm, PATIENCE, PeerEvent, PeerOutput, Settings, StepSchedule};
 use crate::onebyte::{self, Stream, TrackedLb8};
 use crate::{acid, dadao};
 use rumormill::clock::PoissonClock;
@@ -56,7 +56,7 @@ const EXPONENT_FIRST: i32 = 0;
 enum Machine {
     Dadao(dadao::Node),
     OneByte(onebyte::Node<TrackedLb8>),
-    Acid { node: acid::Node, schedule: Schedule, momentum: f64, velocity: Vec<f64> },
+    Acid { node: acid::Node, schedule: StepSchedule, momentum: f64, velocity: Vec<f64> },
 }
 
 /// The content of an offer, kept until the answer comes.
@@ -66,7 +66,7 @@ enum Offered {
 }
 
 #[derive(Default)]
-struct Link {
+struct EdgeState {
     /// The edge's clock and its rate, if this end runs it.
     clock: Option<(PoissonClock, f64)>,
     /// When the clock fires next, in algorithm time.
@@ -84,7 +84,7 @@ struct Link {
     /// Number of the last exchange that this end answered, and the answer.
     answered: (u64, Vec<u8>),
     /// One-byte DADAO's shared estimates.
-    track: Option<onebyte::Link<TrackedLb8>>,
+    track: Option<onebyte::Track<TrackedLb8>>,
     fired: u64,
     completed: u64,
 }
@@ -95,7 +95,7 @@ pub(super) struct Pairwise {
     /// Speed of all clocks, relative to a dense algorithm.
     speed: f64,
     machine: Machine,
-    links: BTreeMap<NodeId, Link>,
+    links: BTreeMap<NodeId, EdgeState>,
     clock: PoissonClock,
     /// When the gradient clock fires next, in algorithm time.
     gradient_due: Time,
@@ -114,7 +114,7 @@ pub(super) struct Pairwise {
     guard: Option<dadao::RateGuard>,
 }
 
-impl Link {
+impl EdgeState {
     /// Draws the time at which its clock fires next.
     fn wind_up(&mut self) {
         let last = self.due.unwrap_or_default();
@@ -141,11 +141,11 @@ impl Method for Pairwise {
     }
 
     fn edges(&self) -> Vec<(NodeId, u64, u64)> {
-        let begun = |link: &Link| if link.clock.is_some() { link.completed } else { 0 };
+        let begun = |link: &EdgeState| if link.clock.is_some() { link.completed } else { 0 };
         self.links.iter().map(|(node, link)| (*node, link.fired, begun(link))).collect()
     }
 
-    fn deadline(&self, session: &Session) -> Option<Time> {
+    fn deadline(&self, session: &PeerSession) -> Option<Time> {
         let links = self.links.values();
         let again = links.clone().filter_map(|link| link.again_at);
         let clocks = if self.is_behind(session) {
@@ -161,10 +161,11 @@ impl Method for Pairwise {
         again.chain(end).chain(clocks.filter(|_| session.is_running())).min()
     }
 
-    fn on_connected(&mut self, peer: NodeId, session: &mut Session) {
+    fn on_connected(&mut self, peer: NodeId, session: &mut PeerSession) {
         self.link(peer).again_at = None;
-        let ends = [self.reached.map(|_| Frame::Done), session.stopped.map(|_| Frame::Left)];
-        let ends = ends.iter().flatten().map(Frame::encode);
+        let ends =
+            [self.reached.map(|_| VectorFrame::Done), session.stopped.map(|_| VectorFrame::Left)];
+        let ends = ends.iter().flatten().map(VectorFrame::encode);
         self.link(peer).offer().into_iter().chain(ends).for_each(|frame| session.send(peer, frame));
     }
 
@@ -172,21 +173,21 @@ impl Method for Pairwise {
         self.links.entry(peer).and_modify(|link| link.again_at = Some(now + self.settings.unit));
     }
 
-    fn on_frame(&mut self, from: NodeId, frame: Frame, session: &mut Session) -> Handled {
+    fn on_frame(&mut self, from: NodeId, frame: VectorFrame, session: &mut PeerSession) -> Handled {
         match frame {
-            Frame::Offer { .. } | Frame::Answer { .. } if session.diverged => Ok(()),
-            Frame::Offer { number, body } => self.on_offer(from, number, body, session),
-            Frame::Answer { number, body } => self.on_answer(from, number, body, session),
-            Frame::Done | Frame::Left => {
+            VectorFrame::Offer { .. } | VectorFrame::Answer { .. } if session.diverged => Ok(()),
+            VectorFrame::Offer { number, body } => self.on_offer(from, number, body, session),
+            VectorFrame::Answer { number, body } => self.on_answer(from, number, body, session),
+            VectorFrame::Done | VectorFrame::Left => {
                 self.link(from).done = true;
-                session.left.extend((frame == Frame::Left).then_some(from));
+                session.left.extend((frame == VectorFrame::Left).then_some(from));
                 Ok(())
             }
             _ => Err("a half step in an algorithm without rounds".into()),
         }
     }
 
-    fn on_gradient(&mut self, mut gradient: Vec<f64>, session: &mut Session) {
+    fn on_gradient(&mut self, mut gradient: Vec<f64>, session: &mut PeerSession) {
         assert_eq!(gradient.len(), self.x().len(), "a gradient has the length of x");
         let (units, time) = (self.time(), self.time);
         match &mut self.machine {
@@ -204,7 +205,7 @@ impl Method for Pairwise {
                 for (v, g) in velocity.iter_mut().zip(&gradient) {
                     *v = *momentum * *v + g;
                 }
-                let step = schedule.at(units, self.settings.duration);
+                let step = schedule.step(units, self.settings.duration);
                 node.on_gradient(time, step, &mut gradient, |_, out| out.copy_from_slice(velocity));
             }
         }
@@ -216,14 +217,14 @@ impl Method for Pairwise {
     fn start(&mut self, now: Time) {
         self.seen = now;
         self.gradient_due = self.clock.wait(self.speed);
-        self.links.values_mut().for_each(Link::wind_up);
+        self.links.values_mut().for_each(EdgeState::wind_up);
         let rate: f64 = self.settings.edges.values().sum();
         if matches!(self.machine, Machine::Dadao(_)) && rate > 0.0 {
             self.guard = Some(dadao::RateGuard::new(rate, RATE_EVENTS, Time::ZERO));
         }
     }
 
-    fn advance(&mut self, session: &mut Session) {
+    fn advance(&mut self, session: &mut PeerSession) {
         self.run_clocks(session);
         // Offers that could not be handed to their links are sent again.
         for (&peer, link) in &mut self.links {
@@ -254,8 +255,8 @@ impl Pairwise {
         let clock = |stream| PoissonClock::new(&settings.clock_seed, stream);
         let links = settings.edges.iter().zip(1..).map(|((&node, &rate), stream)| {
             let clock = (settings.me < node).then(|| (clock(stream), rate * speed));
-            let track = one_byte.then(|| onebyte::Link::new(dim, codec));
-            (node, Link { clock, track, ..Link::default() })
+            let track = one_byte.then(|| onebyte::Track::new(dim, codec));
+            (node, EdgeState { clock, track, ..EdgeState::default() })
         });
         Pairwise {
             speed,
@@ -273,7 +274,7 @@ impl Pairwise {
         }
     }
 
-    fn link(&mut self, peer: NodeId) -> &mut Link {
+    fn link(&mut self, peer: NodeId) -> &mut EdgeState {
         self.links.get_mut(&peer).expect("it is a neighbor")
     }
 
@@ -292,8 +293,8 @@ impl Pairwise {
     }
 
     /// Whether an event is due that cannot be handled yet.
-    fn is_behind(&self, session: &Session) -> bool {
-        let waits = |link: &Link| {
+    fn is_behind(&self, session: &PeerSession) -> bool {
+        let waits = |link: &EdgeState| {
             let fresh = self.seen.since(link.offered_at) < ANSWER_MAX;
             link.backlog > 0 && link.offered.is_some() && fresh
         };
@@ -306,7 +307,7 @@ impl Pairwise {
         from: NodeId,
         number: u64,
         body: Body,
-        session: &mut Session,
+        session: &mut PeerSession,
     ) -> Handled {
         let link = &self.links[&from];
         if link.clock.is_some() {
@@ -323,7 +324,7 @@ impl Pairwise {
         let offered = self.read(body)?;
         let (body, own) = self.message(from, number);
         self.jump(from, number, &own, &offered);
-        let answer = Frame::Answer { number, body }.encode();
+        let answer = VectorFrame::Answer { number, body }.encode();
         let link = self.link(from);
         link.answered = (number, answer.clone());
         link.completed += 1;
@@ -338,7 +339,7 @@ impl Pairwise {
         from: NodeId,
         number: u64,
         body: Body,
-        session: &mut Session,
+        session: &mut PeerSession,
     ) -> Handled {
         let answered = self.read(body)?;
         let link = self.link(from);
@@ -422,14 +423,14 @@ impl Pairwise {
         }
     }
 
-    fn count_edge(&mut self, session: &mut Session) {
+    fn count_edge(&mut self, session: &mut PeerSession) {
         let time = self.time;
         let Some(guard) = &mut self.guard else { return };
         guard.on_edge(time);
         match guard.verdict(time) {
             dadao::RateVerdict::Low(ratio) if ratio < RATE_RATIO_MIN => {
                 self.guard = None;
-                session.out.push(Output::Event(Event::RateLow { ratio }));
+                session.out.push(PeerOutput::Event(PeerEvent::RateLow { ratio }));
             }
             _ => {}
         }
@@ -437,7 +438,7 @@ impl Pairwise {
 
     /// Advances the time to `now`, event by event. It stops at the first event that cannot be handled yet. The rest of
     /// the time is then not counted.
-    fn run_clocks(&mut self, session: &mut Session) {
+    fn run_clocks(&mut self, session: &mut PeerSession) {
         let passed = session.now.since(self.seen).as_secs_f64() / self.settings.unit.as_secs_f64();
         self.seen = session.now;
         if !session.is_running() {
@@ -466,7 +467,7 @@ impl Pairwise {
     }
 
     /// Begins all events that are due and can begin.
-    fn begin(&mut self, session: &mut Session) {
+    fn begin(&mut self, session: &mut PeerSession) {
         if !session.is_running() {
             return;
         }
@@ -483,7 +484,7 @@ impl Pairwise {
             // If this end runs the edge's clock, it has offered all completed exchanges.
             let number = link.completed + 1;
             let (body, own) = self.message(peer, number);
-            let offer = Frame::Offer { number, body }.encode();
+            let offer = VectorFrame::Offer { number, body }.encode();
             let link = self.links.get_mut(&peer).expect("a link is never removed");
             link.offered = Some((number, own, offer.clone()));
             link.offered_at = self.seen;
@@ -492,7 +493,7 @@ impl Pairwise {
         }
     }
 
-    fn ask(&mut self, session: &mut Session) {
+    fn ask(&mut self, session: &mut PeerSession) {
         let number = session.stats.gradients;
         match &mut self.machine {
             Machine::Dadao(node) => {
@@ -511,19 +512,19 @@ impl Pairwise {
     }
 
     /// Tells the neighbors that this node reached the end, and later that its clocks have stopped.
-    fn finish(&mut self, session: &mut Session) {
+    fn finish(&mut self, session: &mut PeerSession) {
         let is_over = self.time >= self.end() || session.diverged;
         if session.started.is_some() && self.reached.is_none() && is_over {
             self.reached = Some(session.now);
-            session.broadcast(&Frame::Done.encode());
+            session.broadcast(&VectorFrame::Done.encode());
         }
         let Some(reached) = self.reached.filter(|_| session.stopped.is_none()) else { return };
         let is_gone = |peer| session.left.contains(peer) || !session.connected.contains(peer);
         let settled =
-            |(peer, link): (_, &Link)| link.done && (link.offered.is_none() || is_gone(peer));
+            |(peer, link): (_, &EdgeState)| link.done && (link.offered.is_none() || is_gone(peer));
         let all = session.asked.is_none() && self.links.iter().all(settled);
         if all || session.now.since(reached) >= PATIENCE || session.diverged {
-            session.stop(&Frame::Left);
+            session.stop(&VectorFrame::Left);
         }
     }
 }

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use super::frame::{Body, Frame};
-use super::session::{Handled, Method, Session};
-use super::{Schedule, Settings, SettingsError};
+use super::frame::{Body, VectorFrame};
+use super::session::{Handled, Method, PeerSession};
+use super::{Settings, SettingsError, StepSchedule};
 use crate::monna::{self, Received};
 use rumormill::id::{NodeId, Origin};
 
@@ -17,10 +17,10 @@ use rumormill::id::{NodeId, Origin};
 const ROUNDS_AHEAD: usize = 4;
 
 /// A node that works in rounds.
-pub(super) struct Rounds {
+pub(super) struct MonnaRounds {
     settings: Settings,
     config: monna::Config,
-    schedule: Schedule,
+    schedule: StepSchedule,
     node: monna::Node,
     /// The half steps of the current round and of later ones. They are sorted by origin, because the order of arrival must not decide
     /// which are used.
@@ -31,7 +31,7 @@ pub(super) struct Rounds {
     sent: Option<Vec<u8>>,
 }
 
-impl Method for Rounds {
+impl Method for MonnaRounds {
     /// During a round, the half step.
     fn x(&self) -> &[f64] {
         self.node.x()
@@ -41,17 +41,17 @@ impl Method for Rounds {
         self.round as f64
     }
 
-    fn on_connected(&mut self, peer: NodeId, session: &mut Session) {
-        let missed = [self.sent.clone(), session.stopped.map(|_| Frame::Done.encode())];
+    fn on_connected(&mut self, peer: NodeId, session: &mut PeerSession) {
+        let missed = [self.sent.clone(), session.stopped.map(|_| VectorFrame::Done.encode())];
         missed.into_iter().flatten().for_each(|frame| session.send(peer, frame));
     }
 
-    fn on_frame(&mut self, from: NodeId, frame: Frame, session: &mut Session) -> Handled {
+    fn on_frame(&mut self, from: NodeId, frame: VectorFrame, session: &mut PeerSession) -> Handled {
         match frame {
-            Frame::HalfStep { round, .. } if round >= self.rounds() => {
+            VectorFrame::HalfStep { round, .. } if round >= self.rounds() => {
                 return Err(format!("a half step of round {round}, the run has {}", self.rounds()));
             }
-            Frame::HalfStep { round, body } => {
+            VectorFrame::HalfStep { round, body } => {
                 let vector = body.into_vector(self.settings.precision, self.x().len())?;
                 let half_steps = self.half_steps.entry(self.settings.origin(from)).or_default();
                 // Only the first half step of a peer and round counts.
@@ -64,22 +64,22 @@ impl Method for Rounds {
                     half_steps.remove(&later.expect("more than one round is held"));
                 }
             }
-            Frame::Done | Frame::Left => session.left.extend([from]),
+            VectorFrame::Done | VectorFrame::Left => session.left.extend([from]),
             _ => return Err("no exchanges in MoNNA".into()),
         }
         Ok(())
     }
 
-    fn on_gradient(&mut self, gradient: Vec<f64>, session: &mut Session) {
-        let step = self.schedule.at(self.round as f64, self.rounds() as f64);
+    fn on_gradient(&mut self, gradient: Vec<f64>, session: &mut PeerSession) {
+        let step = self.schedule.step(self.round as f64, self.rounds() as f64);
         if self.node.on_gradient(&gradient, step).is_ok() && monna::is_finite(self.x()) {
             return self.propose(session);
         }
         session.diverge();
-        session.stop(&Frame::Done);
+        session.stop(&VectorFrame::Done);
     }
 
-    fn advance(&mut self, session: &mut Session) {
+    fn advance(&mut self, session: &mut PeerSession) {
         self.close(session);
         if session.is_running() && session.asked.is_none() && self.sent.is_none() {
             session.ask(self.round, self.x());
@@ -87,21 +87,21 @@ impl Method for Rounds {
     }
 }
 
-impl Rounds {
+impl MonnaRounds {
     /// A node at `x`. All settings have been checked except MoNNA's own.
     pub(super) fn new(
         settings: Settings,
         x: Vec<f64>,
         config: monna::Config,
-        schedule: Schedule,
-    ) -> Result<Rounds, SettingsError> {
+        schedule: StepSchedule,
+    ) -> Result<MonnaRounds, SettingsError> {
         let (neighbors, others) = (settings.edges.len(), settings.members.len() - 1);
         if neighbors != others {
             return Err(SettingsError::Incomplete { neighbors, others });
         }
         let node = monna::Node::new(config, settings.origin(settings.me), x)?;
         let half_steps = BTreeMap::new();
-        Ok(Rounds { settings, config, schedule, node, half_steps, round: 0, sent: None })
+        Ok(MonnaRounds { settings, config, schedule, node, half_steps, round: 0, sent: None })
     }
 
     fn rounds(&self) -> u64 {
@@ -109,16 +109,18 @@ impl Rounds {
     }
 
     /// Sends the half step to all others, as that of the current round.
-    fn propose(&mut self, session: &mut Session) {
+    fn propose(&mut self, session: &mut PeerSession) {
         let mut half_step = self.node.x().to_vec();
         let body = Body::vector(self.settings.precision, &mut half_step);
         self.node.replace(&half_step);
-        session.broadcast(self.sent.insert(Frame::HalfStep { round: self.round, body }.encode()));
+        session.broadcast(
+            self.sent.insert(VectorFrame::HalfStep { round: self.round, body }.encode()),
+        );
     }
 
     /// Closes the current round if there are enough half steps. Otherwise the node joins the newest round that it can close,
     /// or else the newest one in which an honest node is.
-    fn close(&mut self, session: &mut Session) {
+    fn close(&mut self, session: &mut PeerSession) {
         if self.sent.is_none() || session.stopped.is_some() {
             return;
         }
@@ -149,7 +151,7 @@ impl Rounds {
         self.sent = None;
         self.half_steps.values_mut().for_each(|steps| *steps = steps.split_off(&self.round));
         if self.round >= self.rounds() {
-            session.stop(&Frame::Done);
+            session.stop(&VectorFrame::Done);
         }
     }
 }

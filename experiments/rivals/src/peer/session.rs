@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::frame::Frame;
-use super::{Event, Output, PATIENCE, Stats};
+use super::frame::VectorFrame;
+use super::{PATIENCE, PeerEvent, PeerOutput, PeerStats};
 use rumormill::id::NodeId;
 use rumormill::time::Time;
 
@@ -14,7 +14,7 @@ pub(super) trait Method: Send {
     /// The time since the start, in units or rounds.
     fn time(&self) -> f64;
     /// When it has something to do without an input.
-    fn deadline(&self, _: &Session) -> Option<Time> {
+    fn deadline(&self, _: &PeerSession) -> Option<Time> {
         None
     }
     /// See [`Peer::edges`](super::Peer::edges).
@@ -22,17 +22,17 @@ pub(super) trait Method: Send {
         Vec::new()
     }
     /// Sends what a neighbor has missed, after the hello.
-    fn on_connected(&mut self, peer: NodeId, session: &mut Session);
+    fn on_connected(&mut self, peer: NodeId, session: &mut PeerSession);
     /// A frame could not be handed to its link.
     fn on_not_sent(&mut self, _: NodeId, _: Time) {}
     /// Takes a frame of a neighbor that has greeted.
-    fn on_frame(&mut self, from: NodeId, frame: Frame, session: &mut Session) -> Handled;
+    fn on_frame(&mut self, from: NodeId, frame: VectorFrame, session: &mut PeerSession) -> Handled;
     /// Takes the gradient that it has asked for.
-    fn on_gradient(&mut self, gradient: Vec<f64>, session: &mut Session);
+    fn on_gradient(&mut self, gradient: Vec<f64>, session: &mut PeerSession);
     /// The node starts.
     fn start(&mut self, _: Time) {}
     /// Does all that is due, after each input.
-    fn advance(&mut self, session: &mut Session);
+    fn advance(&mut self, session: &mut PeerSession);
 }
 
 /// The error describes how a frame breaks the rules.
@@ -40,10 +40,10 @@ pub(super) type Handled = Result<(), String>;
 
 /// A node among its neighbors.
 #[derive(Default)]
-pub(super) struct Session {
+pub(super) struct PeerSession {
     /// The time of the present input, and the outputs that it has caused.
     pub(super) now: Time,
-    pub(super) out: Vec<Output>,
+    pub(super) out: Vec<PeerOutput>,
     pub(super) connected: BTreeSet<NodeId>,
     pub(super) greeted: BTreeSet<NodeId>,
     /// The neighbors that compute nothing any more.
@@ -55,17 +55,17 @@ pub(super) struct Session {
     /// When the gradient was requested that is under way.
     pub(super) asked: Option<Time>,
     pub(super) diverged: bool,
-    pub(super) stats: Stats,
+    pub(super) stats: PeerStats,
 }
 
-impl Session {
+impl PeerSession {
     pub(super) fn is_running(&self) -> bool {
         self.started.is_some() && self.stopped.is_none() && !self.diverged
     }
 
     pub(super) fn send(&mut self, to: NodeId, bytes: Vec<u8>) {
         self.stats.bytes_sent += bytes.len() as u64;
-        self.out.push(Output::Send { to, bytes });
+        self.out.push(PeerOutput::Send { to, bytes });
     }
 
     pub(super) fn broadcast(&mut self, bytes: &[u8]) {
@@ -74,18 +74,18 @@ impl Session {
 
     pub(super) fn ask(&mut self, number: u64, x: &[f64]) {
         self.asked = Some(self.now);
-        self.out.push(Output::Gradient { number, x: x.to_vec() });
+        self.out.push(PeerOutput::Gradient { number, x: x.to_vec() });
     }
 
     pub(super) fn diverge(&mut self) {
         self.diverged = true;
-        self.out.push(Output::Event(Event::Diverged));
+        self.out.push(PeerOutput::Event(PeerEvent::Diverged));
     }
 
     /// Computes nothing any more, and tells the neighbors with this frame.
-    pub(super) fn stop(&mut self, frame: &Frame) {
+    pub(super) fn stop(&mut self, frame: &VectorFrame) {
         self.stopped = Some(self.now);
-        self.out.push(Output::Event(Event::Finished));
+        self.out.push(PeerOutput::Event(PeerEvent::Finished));
         self.broadcast(&frame.encode());
     }
 
@@ -96,7 +96,7 @@ impl Session {
         let starts = is_due && self.started.is_none();
         if starts {
             self.started = Some(self.now);
-            self.out.push(Output::Event(Event::Started { neighbors }));
+            self.out.push(PeerOutput::Event(PeerEvent::Started { neighbors }));
         }
         starts
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::frame::{Body, Frame};
+use super::frame::{Body, VectorFrame};
 use super::*;
 use crate::dadao::{Chi, Constants, Rates};
 use rumormill::keys::Keys;
@@ -14,10 +14,10 @@ struct Network {
     peers: Vec<Peer>,
     centers: Vec<Vec<f64>>,
     /// Inputs in flight: time of arrival, index of the receiver, and the input.
-    queue: VecDeque<(Time, usize, Input)>,
+    queue: VecDeque<(Time, usize, PeerInput)>,
     now: Time,
     latency: Time,
-    events: Vec<(usize, Event)>,
+    events: Vec<(usize, PeerEvent)>,
     offences: Vec<String>,
     /// Numbers of the frames to drop. The link breaks and comes back.
     breaks: Vec<u64>,
@@ -86,30 +86,30 @@ impl Network {
 
     fn connect(&mut self, a: usize, b: usize) {
         let (id_a, id_b) = (self.ids[a], self.ids[b]);
-        self.push(a, Input::Connected(id_b));
-        self.push(b, Input::Connected(id_a));
+        self.push(a, PeerInput::Connected(id_b));
+        self.push(b, PeerInput::Connected(id_a));
     }
 
-    fn push(&mut self, to: usize, input: Input) {
-        let is_late = self.slow == Some(to) && matches!(input, Input::Gradient(_));
-        let at = self.now + Time(self.latency.0 * if is_late { 10 } else { 1 });
-        let behind = self.queue.partition_point(|queued| queued.0 <= at);
-        self.queue.insert(behind, (at, to, input));
+    fn push(&mut self, to: usize, input: PeerInput) {
+        let is_late = self.slow == Some(to) && matches!(input, PeerInput::Gradient(_));
+        let arrival = self.now + Time(self.latency.0 * if is_late { 10 } else { 1 });
+        let behind = self.queue.partition_point(|queued| queued.0 <= arrival);
+        self.queue.insert(behind, (arrival, to, input));
     }
 
-    fn handle(&mut self, node: usize, input: Input) {
+    fn handle(&mut self, node: usize, input: PeerInput) {
         let mut outputs = Vec::new();
         self.peers[node].handle(input, self.now, &mut outputs);
         for output in outputs {
             match output {
-                Output::Send { to, bytes } => self.send(node, to, bytes),
-                Output::Gradient { x, .. } => {
+                PeerOutput::Send { to, bytes } => self.send(node, to, bytes),
+                PeerOutput::Gradient { x, .. } => {
                     let pairs = x.iter().zip(&self.centers[node]);
                     let gradient = pairs.map(|(x, c)| 2.0 * (x - c)).collect();
-                    self.push(node, Input::Gradient(gradient));
+                    self.push(node, PeerInput::Gradient(gradient));
                 }
-                Output::Misbehaved { offence, .. } => self.offences.push(offence),
-                Output::Event(event) => self.events.push((node, event)),
+                PeerOutput::Misbehaved { offence, .. } => self.offences.push(offence),
+                PeerOutput::Event(event) => self.events.push((node, event)),
             }
         }
     }
@@ -121,16 +121,16 @@ impl Network {
         }
         self.frames += 1;
         if !self.breaks.contains(&self.frames) {
-            return self.push(to, Input::Frame { from: self.ids[node], bytes });
+            return self.push(to, PeerInput::Frame { from: self.ids[node], bytes });
         }
         // All frames in flight between the two nodes are lost with the link.
         let (a, b) = (self.ids[node], self.ids[to]);
-        self.queue.retain(|(_, at, input)| {
-            let Input::Frame { from, .. } = input else { return true };
-            !((*at == to && *from == a) || (*at == node && *from == b))
+        self.queue.retain(|(_, receiver, input)| {
+            let PeerInput::Frame { from, .. } = input else { return true };
+            !((*receiver == to && *from == a) || (*receiver == node && *from == b))
         });
-        self.push(node, Input::Disconnected(b));
-        self.push(to, Input::Disconnected(a));
+        self.push(node, PeerInput::Disconnected(b));
+        self.push(to, PeerInput::Disconnected(a));
         self.connect(node, to);
     }
 
@@ -146,14 +146,14 @@ impl Network {
             let wake = wake.min();
             let arrival = self.queue.front().map(|queued| queued.0);
             match (arrival, wake) {
-                (Some(at), wake) if wake.is_none_or(|(due, _)| at <= due) => {
-                    let (at, node, input) = self.queue.pop_front().unwrap();
-                    self.now = self.now.max(at);
+                (Some(time), wake) if wake.is_none_or(|(due, _)| time <= due) => {
+                    let (time, node, input) = self.queue.pop_front().unwrap();
+                    self.now = self.now.max(time);
                     self.handle(node, input);
                 }
                 (_, Some((due, node))) => {
                     self.now = self.now.max(due) + Time(1);
-                    self.handle(node, Input::Wake);
+                    self.handle(node, PeerInput::Wake);
                 }
                 (_, None) => break,
             }
@@ -216,7 +216,8 @@ fn one_byte_dadao_sends_a_byte_where_dadao_sends_a_vector() {
     let mut network = Network::new(4, &edges, Algorithm::OneByteDadao(constants), 300.0);
     let error = network.run();
     assert!(error < 1e-6, "{error}");
-    let sum = |of: fn(&Stats) -> u64| network.peers.iter().map(|p| of(&p.stats())).sum::<u64>();
+    let sum =
+        |count: fn(&PeerStats) -> u64| network.peers.iter().map(|p| count(&p.stats())).sum::<u64>();
     let (exchanges, bytes) = (sum(|stats| stats.exchanges), sum(|stats| stats.bytes_sent));
     // In each direction: a tag, a number of at most 3 bytes, a tag and the symbol. Hello and farewell are extra.
     assert!(bytes <= 2 * 6 * exchanges + 8 * 40, "{bytes} {exchanges}");
@@ -226,7 +227,7 @@ fn one_byte_dadao_sends_a_byte_where_dadao_sends_a_vector() {
 fn acid_and_gossip_train_and_agree() {
     let chi = Chi { chi_1: 1.0, chi_2: 0.75 };
     for constants in [acid::Constants::PLAIN, acid::Constants::new(chi).unwrap()] {
-        let schedule = Schedule::Linear { step: 0.02 };
+        let schedule = StepSchedule::Linear { step: 0.02 };
         let algorithm = Algorithm::Acid { constants, schedule, momentum: 0.5 };
         let mut network = Network::new(4, &edge_rates(4, false, 2.0), algorithm, 600.0);
         let error = network.run();
@@ -237,7 +238,7 @@ fn acid_and_gossip_train_and_agree() {
 #[test]
 fn monna_closes_rounds_without_a_silent_node() {
     let config = monna::Config { nodes: 5, faulty: 1, beta: 0.5 };
-    let schedule = Schedule::Hyperbolic { step: 0.1, span: 20.0 };
+    let schedule = StepSchedule::Hyperbolic { step: 0.1, span: 20.0 };
     let algorithm = Algorithm::Monna { config, schedule };
     let mut network = Network::new(5, &edge_rates(5, true, 1.0), algorithm, 200.0);
     network.silent = Some(4);
@@ -252,7 +253,7 @@ fn monna_closes_rounds_without_a_silent_node() {
 #[test]
 fn monna_waits_for_a_slow_node_once_another_falls_silent() {
     let config = monna::Config { nodes: 4, faulty: 1, beta: 0.5 };
-    let algorithm = Algorithm::Monna { config, schedule: Schedule::Linear { step: 0.1 } };
+    let algorithm = Algorithm::Monna { config, schedule: StepSchedule::Linear { step: 0.1 } };
     let mut network = Network::new(4, &edge_rates(4, true, 1.0), algorithm, 200.0);
     (network.silent, network.silent_from, network.slow) = (Some(3), 300, Some(0));
     network.run();
@@ -271,8 +272,8 @@ fn frames_that_the_algorithm_does_not_allow_change_nothing() {
         true => (0, 3),
         false => (3, 0),
     };
-    let hello = |run| Frame::Hello { version: rumormill::manifest::PROTOCOL_VERSION, run };
-    let offer = |number, body| Frame::Offer { number, body };
+    let hello = |run| VectorFrame::Hello { version: rumormill::manifest::PROTOCOL_VERSION, run };
+    let offer = |number, body| VectorFrame::Offer { number, body };
     let cases = [
         (owner, hello([1; 32]).encode(), "takes part in run"),
         (owner, offer(1, Body::F64(vec![0.0; 3])).encode(), "before its hello"),
@@ -283,15 +284,23 @@ fn frames_that_the_algorithm_does_not_allow_change_nothing() {
         (other, offer(1, Body::F64(vec![f64::NAN; 3])).encode(), "not finite"),
         (other, offer(1, Body::F32(vec![0.0; 3])).encode(), "no vector of f64"),
         (other, offer(7, Body::F64(vec![0.0; 3])).encode(), "exchange 7 after 0"),
-        (owner, Frame::Answer { number: 3, body: Body::F64(vec![0.0; 3]) }.encode(), "not offered"),
-        (other, Frame::HalfStep { round: 0, body: Body::Symbol(1) }.encode(), "without rounds"),
+        (
+            owner,
+            VectorFrame::Answer { number: 3, body: Body::F64(vec![0.0; 3]) }.encode(),
+            "not offered",
+        ),
+        (
+            other,
+            VectorFrame::HalfStep { round: 0, body: Body::Symbol(1) }.encode(),
+            "without rounds",
+        ),
         (other, vec![0xff; 40], "malformed"),
         (other, Vec::new(), "malformed"),
     ];
     for (to, bytes, offence) in cases {
         let from = network.ids[if to == owner { other } else { owner }];
         let before = (network.peers[to].x().to_vec(), network.offences.len());
-        network.handle(to, Input::Frame { from, bytes });
+        network.handle(to, PeerInput::Frame { from, bytes });
         assert_eq!(network.peers[to].x(), before.0);
         match offence {
             "" => assert_eq!(network.offences.len(), before.1, "{:?}", network.offences),
@@ -314,7 +323,7 @@ fn arbitrary_bytes_neither_panic_nor_count_as_exchanges() {
     for _ in 0..5_000 {
         let len = rng.index(40);
         let bytes = (0..len).map(|_| rng.next_u32() as u8 % 8).collect();
-        network.handle(0, Input::Frame { from, bytes });
+        network.handle(0, PeerInput::Frame { from, bytes });
     }
     assert!(network.offences.len() > 4_000);
     assert!(network.peers[0].edges().iter().all(|edge| edge.2 == 0));
@@ -322,12 +331,12 @@ fn arbitrary_bytes_neither_panic_nor_count_as_exchanges() {
 
 #[test]
 fn a_diverging_node_says_so_once_and_ends() {
-    let schedule = Schedule::Linear { step: 1e3 };
+    let schedule = StepSchedule::Linear { step: 1e3 };
     let constants = acid::Constants::PLAIN;
     let algorithm = Algorithm::Acid { constants, schedule, momentum: 0.9 };
     let mut network = Network::new(4, &edge_rates(4, false, 1.0), algorithm, 2_000.0);
     network.run();
-    let diverged = network.events.iter().filter(|(_, event)| *event == Event::Diverged).count();
+    let diverged = network.events.iter().filter(|(_, event)| *event == PeerEvent::Diverged).count();
     assert!((1..=4).contains(&diverged), "{diverged}");
     assert!(network.peers.iter().any(Peer::has_diverged));
 }
@@ -335,7 +344,7 @@ fn a_diverging_node_says_so_once_and_ends() {
 #[test]
 fn settings_that_do_not_fit_are_refused() {
     let config = monna::Config { nodes: 4, faulty: 1, beta: 0.5 };
-    let schedule = Schedule::Linear { step: 0.1 };
+    let schedule = StepSchedule::Linear { step: 0.1 };
     let ids: Vec<NodeId> = (0..4).map(|i| Keys::simulated(i).id()).collect();
     let settings = Settings {
         run: RunId([1; 32]),

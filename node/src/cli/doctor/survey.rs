@@ -17,7 +17,7 @@ const CLOCK_AHEAD_S_MAX: u64 = 600;
 
 /// What a machine knows of itself and its network. It holds no secret.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Survey {
+pub(super) struct Findings {
     /// The newest protocol of its program.
     pub(super) protocol: u16,
     pub(super) unix_s: u64,
@@ -30,12 +30,12 @@ pub(super) struct Survey {
     pub(super) heard: BTreeSet<IpAddr>,
 }
 
-impl Survey {
+impl Findings {
     pub(super) fn to_code(&self) -> String {
         bs58::encode(serde_json::json!(self).to_string()).with_check().into_string()
     }
 
-    pub(super) fn from_code(code: &str) -> Result<Survey, &'static str> {
+    pub(super) fn from_code(code: &str) -> Result<Findings, &'static str> {
         let code: String = code.split_whitespace().collect();
         let bytes = (code.len() <= CODE_LEN_MAX)
             .then(|| bs58::decode(code).with_check(None).into_vec().ok())
@@ -53,7 +53,7 @@ impl Survey {
     }
 
     /// What differs between this machine and the other one, by subject.
-    pub(super) fn compare(&self, other: &Survey) -> Vec<(&'static str, Finding)> {
+    pub(super) fn compare(&self, other: &Findings) -> Vec<(&'static str, Finding)> {
         let mut findings =
             vec![("both runs", self.runs(other)), ("both networks", self.networks(other))];
         if self.protocol != other.protocol {
@@ -75,7 +75,7 @@ impl Survey {
         findings
     }
 
-    fn runs(&self, other: &Survey) -> Finding {
+    fn runs(&self, other: &Findings) -> Finding {
         match (&self.run, &other.run) {
             (Some(ours), Some(theirs)) if ours != theirs => Err(format!(
                 "this machine has run {ours}, the other one {}: copy one run.toml to both, or use `rumormill join`",
@@ -89,13 +89,13 @@ impl Survey {
         }
     }
 
-    fn networks(&self, other: &Survey) -> Finding {
-        let hears = |listener: &Survey, speaker: &Survey| {
+    fn networks(&self, other: &Findings) -> Finding {
+        let hears = |listener: &Findings, speaker: &Findings| {
             speaker
                 .ips()
                 .any(|ip| listener.heard.contains(&ip) && listener.ips().all(|own| own != ip))
         };
-        let is_open = |survey: &Survey| {
+        let is_open = |survey: &Findings| {
             survey.addresses.iter().any(|address| reach(address) <= Reach::Relayed)
         };
         let deaf = |machine: &str| {
@@ -121,13 +121,13 @@ impl Survey {
 mod tests {
     use super::*;
 
-    fn machine(ip: &str, heard: &str) -> Survey {
+    fn machine(ip: &str, heard: &str) -> Findings {
         let addresses = vec![format!("/ip4/{ip}/tcp/1").parse().unwrap()];
-        Survey {
+        Findings {
             addresses,
             running: true,
             heard: heard.parse().into_iter().collect(),
-            ..Survey::default()
+            ..Findings::default()
         }
     }
 
@@ -147,7 +147,7 @@ mod tests {
     fn only_a_whole_code_is_read() {
         let survey = machine("10.0.0.1", "10.0.0.2");
         let code = survey.to_code();
-        assert_eq!(Survey::from_code(&code), Ok(survey));
-        assert!((0..code.len()).all(|len| Survey::from_code(&code[..len]).is_err()));
+        assert_eq!(Findings::from_code(&code), Ok(survey));
+        assert!((0..code.len()).all(|len| Findings::from_code(&code[..len]).is_err()));
     }
 }

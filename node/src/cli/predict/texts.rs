@@ -12,7 +12,7 @@ use rumormill_language::{Conversations, Folder, Sampling, Trained};
 
 use super::{PredictArgs, write};
 use crate::cli::chat::Writer;
-use crate::config::inputs::Answer;
+use crate::config::inputs::YesOrNo;
 use crate::config::language::look;
 
 /// Number of texts that are continued side by side.
@@ -24,7 +24,7 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
     let format = format_of(data).map_err(anyhow::Error::msg)?;
     let columns = Columns {
         text: args.text_column.clone(),
-        header: args.header.map(|answer| answer == Answer::Yes),
+        header: args.header.map(|answer| answer == YesOrNo::Yes),
         ..Columns::default()
     };
     let bytes = read_unpacked(data, &look)?;
@@ -95,7 +95,7 @@ fn trained(path: &Path, folder: &Folder) -> Result<Option<Trained>> {
 fn answer(path: &Path, rows: &[String], folder: Folder, args: &PredictArgs) -> Result<u8> {
     let examples = rows.iter().map(|row| Example::from_row(row)).collect::<Result<Vec<_>, _>>();
     let examples = examples.map_err(anyhow::Error::msg)?;
-    let conversations = Conversations::of(&folder, folder.config.positions)?;
+    let conversations = Conversations::load(&folder, folder.config.positions)?;
     drop(folder);
     let prompt = |(example, row): (&Example, usize)| {
         let prompt = conversations.prompt(example, args.max_tokens);

@@ -17,16 +17,16 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// What a service runs. Tickets and tokens are secret, so this is a file of its own, which only its user can read.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Job {
+pub(super) struct ServiceJob {
     pub(super) program: PathBuf,
     pub(super) arguments: Vec<String>,
     folder: PathBuf,
     environment: BTreeMap<String, String>,
 }
 
-impl Job {
+impl ServiceJob {
     /// This program with these arguments, as it would run here and now.
-    pub(super) fn here(arguments: &[String]) -> Result<Job> {
+    pub(super) fn here(arguments: &[String]) -> Result<ServiceJob> {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let matters = |name: &str| {
@@ -34,7 +34,7 @@ impl Job {
                 .iter()
                 .any(|start| name.starts_with(start))
         };
-        Ok(Job {
+        Ok(ServiceJob {
             program: program().context("cannot find this program")?,
             arguments: arguments.to_vec(),
             folder: std::env::current_dir().context("cannot find the present folder")?,
@@ -57,7 +57,7 @@ impl Job {
             .with_context(|| format!("cannot give {} to its user", path.display()))
     }
 
-    pub(super) fn read(path: &Path) -> Result<Job> {
+    pub(super) fn read(path: &Path) -> Result<ServiceJob> {
         let read = || anyhow::Ok(serde_json::from_slice(&std::fs::read(path)?)?);
         read().with_context(|| {
             format!("cannot read {}; run `rumormill service install` again", path.display())

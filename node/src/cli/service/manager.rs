@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::job::Job;
+use super::job::ServiceJob;
 
 const IS_LAUNCHD: bool = cfg!(target_os = "macos");
 
@@ -71,7 +71,7 @@ impl Service {
     }
 
     /// The text of [`Service::definition_file`].
-    pub(super) fn definition(&self, job: &Job) -> Result<String> {
+    pub(super) fn definition(&self, job: &ServiceJob) -> Result<String> {
         let file = self.job_file()?;
         let words = [text(&job.program)?, "service", "run", text(&file)?];
         Ok(if IS_LAUNCHD {

@@ -14,18 +14,18 @@ use crate::cli::{Cli, Command, mistake};
 use crate::config::run_file::RunFile;
 use crate::console::{print, usage};
 use crate::storage::file::write_atomically;
-use job::Job;
+use job::ServiceJob;
 use manager::Service;
 
 /// Let systemd or launchd start a node with the machine, and again after a failure
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ServiceArgs {
     #[command(subcommand)]
-    action: Action,
+    action: ServiceCommand,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Action {
+enum ServiceCommand {
     /// Install and start a service, or replace the one of this name. It runs in this folder, with today's RUMORMILL_… variables
     Install {
         #[command(flatten)]
@@ -47,16 +47,18 @@ enum Action {
 /// Runs the command.
 pub(super) fn run(args: &ServiceArgs) -> Result<u8> {
     match &args.action {
-        Action::Install { service, print: true, line } => print(&service.definition(&job(line)?)?)?,
-        Action::Install { service, line, .. } => install(service, &job(line)?)?,
-        Action::Uninstall(service) => uninstall(service)?,
-        Action::Run { job } => return Job::read(job)?.supervise(),
+        ServiceCommand::Install { service, print: true, line } => {
+            print(&service.definition(&job(line)?)?)?
+        }
+        ServiceCommand::Install { service, line, .. } => install(service, &job(line)?)?,
+        ServiceCommand::Uninstall(service) => uninstall(service)?,
+        ServiceCommand::Run { job } => return ServiceJob::read(job)?.supervise(),
     }
     Ok(0)
 }
 
 /// Checks a command now, because nobody watches it when it starts.
-fn job(line: &[String]) -> Result<Job> {
+fn job(line: &[String]) -> Result<ServiceJob> {
     let parsed =
         Cli::try_parse_from(std::iter::once("rumormill").chain(line.iter().map(String::as_str)));
     let command = match parsed {
@@ -66,7 +68,7 @@ fn job(line: &[String]) -> Result<Job> {
             return Err(usage(mistake(&error.render().to_string()).replacen("error: ", "", 1)));
         }
     };
-    let mut job = Job::here(line)?;
+    let mut job = ServiceJob::here(line)?;
     let options = match &command {
         Command::Node(args) => {
             let mut file = RunFile::read(&args.run)?;
@@ -103,7 +105,7 @@ fn job(line: &[String]) -> Result<Job> {
     Ok(job)
 }
 
-fn install(service: &Service, job: &Job) -> Result<()> {
+fn install(service: &Service, job: &ServiceJob) -> Result<()> {
     let (definition, job_file) = (service.definition_file()?, service.job_file()?);
     service.check_manager()?;
     for folder in [&definition, &job_file].into_iter().filter_map(|file| file.parent()) {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use indicatif::{ProgressBar, ProgressStyle};
-use plan::Plan;
+use plan::VectorPlan;
 use rumormill::objective::TableModel;
 use rumormill::objective::{Objective, Scratch, Split};
 use rumormill::params::State;
@@ -25,7 +25,7 @@ use crate::cli::report::Summary;
 use crate::cli::running::{AbortOnDrop, run_together};
 use crate::config::prepared::cores;
 use crate::daemon::line::NodeLine;
-use crate::daemon::vector::{Outcome, Progress, VectorDaemon, Work};
+use crate::daemon::vector::{NodeLoss, VectorDaemon, VectorEnd, VectorProgress};
 use crate::net::NetworkConfig;
 use crate::storage::export;
 use crate::storage::file::write_atomically;
@@ -39,7 +39,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
     let identities: Vec<Identity> =
         (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();
     let cores = cores();
-    let plan = Plan::new(args, topology, &identities, cores)?;
+    let plan = VectorPlan::new(args, topology, &identities, cores)?;
     plan.announce(topology);
     let started = Instant::now();
     let runtime = runtime(topology)?;
@@ -58,8 +58,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
         consensus_distance: Some(consensus_distance(&x)),
         ..Summary::new(args, topology, seconds, (0..x.len()).map(line).collect())
     };
-    let text = if args.json { serde_json::to_string(&summary)? + "\n" } else { summary.to_text() };
-    crate::console::print(&text)?;
+    crate::console::report(args.json, &summary, &summary.to_text())?;
     summary.warnings(true).iter().for_each(|warning| eprintln!("warning: {warning}"));
     if let (Some(folder), Some(first)) = (&args.export, outcomes.first()) {
         let params = narrow(&first.x);
@@ -87,8 +86,8 @@ async fn tasks(
     args: &LocalArgs,
     topology: &Topology,
     identities: Vec<Identity>,
-    plan: &Plan,
-) -> Result<(Vec<Outcome>, Option<String>)> {
+    plan: &VectorPlan,
+) -> Result<(Vec<VectorEnd>, Option<String>)> {
     let ids: Vec<_> = identities.iter().map(Identity::node_id).collect();
     let timeout = Duration::from_secs_f64(args.timeout_s(args.run.seconds.unwrap_or(0.0)));
     let traced = args.vector.trace.is_some();
@@ -110,7 +109,8 @@ async fn tasks(
     }
     for (index, daemon) in daemons.iter_mut().enumerate() {
         let neighbors = topology.neighbors(index).into_iter();
-        let neighbors = neighbors.map(|at| (ids[at], addresses[at].clone())).collect();
+        let neighbors =
+            neighbors.map(|neighbor| (ids[neighbor], addresses[neighbor].clone())).collect();
         daemon.set_neighbors(neighbors);
     }
     let bar = AbortOnDrop::spawn(watch_progress(progress.clone(), plan.duration));
@@ -136,7 +136,7 @@ async fn tasks(
 }
 
 /// Shows progress on stderr until it is aborted: a bar on a terminal, otherwise a line every few seconds.
-async fn watch_progress(nodes: Vec<watch::Receiver<Progress>>, duration: f64) {
+async fn watch_progress(nodes: Vec<watch::Receiver<VectorProgress>>, duration: f64) {
     let terminal = std::io::stderr().is_terminal();
     let bar = match terminal {
         true => ProgressBar::new(duration as u64),
@@ -169,7 +169,7 @@ async fn watch_progress(nodes: Vec<watch::Receiver<Progress>>, duration: f64) {
 /// Each sample is one line: time, gradients, exchanges, bytes, the worst and the mean training loss, and the consensus
 /// distance.
 async fn trace(
-    mut nodes: Vec<watch::Receiver<Progress>>,
+    mut nodes: Vec<watch::Receiver<VectorProgress>>,
     objective: Arc<TableModel>,
     rows: Vec<u32>,
     duration: f64,
@@ -179,13 +179,13 @@ async fn trace(
     let mut next = 0.0;
     // A closed channel means that a node has ended.
     while nodes[0].changed().await.is_ok() {
-        let all: Vec<Progress> = nodes.iter().map(|node| node.borrow().clone()).collect();
+        let all: Vec<VectorProgress> = nodes.iter().map(|node| node.borrow().clone()).collect();
         let time = all.iter().map(|node| node.time).fold(f64::INFINITY, f64::min);
         if time < next || all.iter().any(|node| node.x.is_empty()) {
             continue;
         }
         next = time + duration / TRACE_SAMPLES;
-        let sum = |of: fn(&Progress) -> u64| all.iter().map(of).sum::<u64>();
+        let sum = |count: fn(&VectorProgress) -> u64| all.iter().map(count).sum::<u64>();
         let (gradients, exchanges) =
             (sum(|node| node.stats.gradients), sum(|node| node.stats.exchanges));
         let bytes = sum(|node| node.stats.bytes_sent);

@@ -10,15 +10,15 @@ use rumormill::id::{NodeId, RunId};
 use rumormill::objective::{Objective, Scratch, TableModel};
 use rumormill::sample::KeyedRng;
 use rumormill::time::Time;
-use rumormill_rivals::model::VectorModel;
-use rumormill_rivals::peer::{Algorithm, Precision, Schedule, Settings};
+use rumormill_rivals::model::{Curvature, VectorModel};
+use rumormill_rivals::peer::{Algorithm, Precision, Settings, StepSchedule};
 use rumormill_rivals::{acid, dadao, monna};
 use rumormill_topology::rate::{RateScheme, probabilities};
 use rumormill_topology::{Topology, spectrum};
 
-use super::Work;
+use super::NodeLoss;
 use crate::cli::local_args::{AlgorithmName, LocalArgs, VectorArgs, shares_of};
-use crate::console::usage;
+use crate::console::{refuse_if, usage};
 use crate::storage::identity::Identity;
 
 /// Default number of gradients per node.
@@ -46,7 +46,7 @@ const MONNA_SPAN: f64 = 50.0;
 const STEP: f64 = 0.05;
 
 /// A run that is ready to start.
-pub(super) struct Plan {
+pub(super) struct VectorPlan {
     pub(super) objective: Arc<TableModel>,
     pub(super) dataset: Arc<Dataset>,
     pub(super) duration: f64,
@@ -65,13 +65,13 @@ pub(super) struct Plan {
     notes: Vec<String>,
 }
 
-impl Plan {
+impl VectorPlan {
     pub(super) fn new(
         args: &LocalArgs,
         topology: &Topology,
         identities: &[Identity],
         cores: usize,
-    ) -> Result<Plan> {
+    ) -> Result<VectorPlan> {
         check(args, topology)?;
         let dataset = Arc::new(args.run.load()?);
         let objective = Arc::new(TableModel::new(&args.run.spec()?, Arc::clone(&dataset))?);
@@ -103,7 +103,7 @@ impl Plan {
         let curvature = VectorModel::new(&*objective).curvature(&shards);
         let (algorithm, rates, penalty) =
             algorithm(args, topology, &objective, &shards, &start, curvature, &mut notes)?;
-        let mut plan = Plan {
+        let mut plan = VectorPlan {
             objective,
             dataset,
             duration: args.run.rounds.unwrap_or(ROUNDS) as f64,
@@ -181,8 +181,8 @@ impl Plan {
     }
 
     /// The objective of a node.
-    pub(super) fn work(&self, index: usize) -> Work {
-        Work {
+    pub(super) fn work(&self, index: usize) -> NodeLoss {
+        NodeLoss {
             objective: Arc::clone(&self.objective),
             rows: Arc::clone(&self.shards[index]),
             batch: self.batch,
@@ -201,7 +201,7 @@ impl Plan {
             run: self.run,
             me: ids[index],
             members: ids.to_vec(),
-            edges: edges.map(|(at, rate)| (ids[at], rate)).collect(),
+            edges: edges.map(|(neighbor, rate)| (ids[neighbor], rate)).collect(),
             algorithm: self.algorithm,
             unit: self.unit,
             duration: self.duration,
@@ -221,16 +221,14 @@ fn check(args: &LocalArgs, topology: &Topology) -> Result<()> {
     let VectorArgs { unit_ms, exchange_factor, margin, penalty, smoothness, momentum, .. } =
         &args.vector;
     let name = args.algorithm.name();
-    if args.run.inputs.program.is_some() {
-        return Err(usage(format!(
-            "--algorithm {name} has only built-in models; with --program, use rumormill or justonebyte"
-        )));
-    }
-    if args.run.inputs.weights.is_some() {
-        return Err(usage(format!(
-            "--algorithm {name} needs exact gradients, but --weights is trained without gradients \
-             here; use rumormill or justonebyte"
-        )));
+    for (is_given, problem) in [
+        (args.run.inputs.program.is_some(), "has only built-in models; with --program,"),
+        (
+            args.run.inputs.weights.is_some(),
+            "needs exact gradients, but --weights is trained without gradients here;",
+        ),
+    ] {
+        refuse_if(is_given, format!("--algorithm {name} {problem} use rumormill or justonebyte"))?;
     }
     for (flag, value) in [
         ("--unit-ms", *unit_ms),
@@ -248,15 +246,12 @@ fn check(args: &LocalArgs, topology: &Topology) -> Result<()> {
             "--unit-ms must be between 0.001 and 1e9, --exchange-factor at most 1000",
         ));
     }
-    if args.run.decay_from.is_some() {
-        return Err(usage(format!(
-            "--decay-from is for the steps of rounds; leave it out with --algorithm {name}"
-        )));
-    }
-    if args.run.selection.is_some() {
-        return Err(usage(format!(
-            "--selection is for record sets; leave it out with --algorithm {name}"
-        )));
+    for (is_given, purpose) in [
+        (args.run.decay_from.is_some(), "--decay-from is for the steps of rounds"),
+        (args.run.selection.is_some(), "--selection is for record sets"),
+        (args.processes, "--processes starts nodes of the record set"),
+    ] {
+        refuse_if(is_given, format!("{purpose}; leave it out with --algorithm {name}"))?;
     }
     if let Some(folder) = args.vector.trace.as_ref().and_then(|path| path.parent())
         && !(folder.as_os_str().is_empty() || folder.is_dir())
@@ -269,16 +264,9 @@ fn check(args: &LocalArgs, topology: &Topology) -> Result<()> {
     if momentum.is_some_and(|momentum| !(0.0..1.0).contains(&momentum)) {
         return Err(usage("--momentum must be at least 0 and below 1"));
     }
-    if !(1.0..=1e3).contains(margin) {
-        return Err(usage("--margin must be between 1 and 1000"));
-    }
+    refuse_if(!(1.0..=1e3).contains(margin), "--margin must be between 1 and 1000")?;
     if args.run.rounds == Some(0) || args.run.batch == Some(0) {
         return Err(usage("--rounds and --batch must be at least 1"));
-    }
-    if args.processes {
-        return Err(usage(format!(
-            "--processes starts nodes of the record set; leave it out with --algorithm {name}"
-        )));
     }
     if topology.edge_count() == 0 {
         return Err(usage(format!("--algorithm {name} needs at least two nodes")));
@@ -302,12 +290,12 @@ fn algorithm(
     objective: &TableModel,
     shards: &[Arc<Vec<u32>>],
     start: &[f64],
-    curvature: Option<(f64, f64)>,
+    curvature: Option<Curvature>,
     notes: &mut Vec<String>,
 ) -> Result<(Algorithm, Vec<f64>, f64)> {
     let vector = &args.vector;
     let schedule =
-        |default: f64| Schedule::Linear { step: args.run.step.size().unwrap_or(default) };
+        |default: f64| StepSchedule::Linear { step: args.run.step.size().unwrap_or(default) };
     let nodes = topology.node_count();
     match args.algorithm {
         AlgorithmName::Rumormill | AlgorithmName::Justonebyte => {
@@ -318,7 +306,7 @@ fn algorithm(
             if one_byte && curvature.is_none() {
                 bail!("one-byte-dadao is for convex models: softmax, logistic or linear");
             }
-            let strong = curvature.is_some_and(|(mu, _)| mu > 0.0);
+            let strong = curvature.is_some_and(|curvature| curvature.mu > 0.0);
             let penalty = vector.penalty.unwrap_or(if strong { 0.0 } else { PENALTY });
             if !strong && penalty == 0.0 {
                 bail!(
@@ -329,9 +317,12 @@ fn algorithm(
             if penalty > 0.0 {
                 notes.push(format!("{penalty}/2 · |x|² is added to every node's objective"));
             }
-            let (mu, smoothness) = curvature.unwrap_or_else(|| {
+            let Curvature { mu, smoothness } = curvature.unwrap_or_else(|| {
                 notes.push("the model is not convex: DADAO's theory does not cover it".into());
-                (0.0, estimated_smoothness(objective, &shards[0], start))
+                Curvature {
+                    mu: 0.0,
+                    smoothness: estimated_smoothness(objective, &shards[0], start),
+                }
             });
             let mu = mu + penalty;
             let smoothness = vector.smoothness.unwrap_or(smoothness + penalty);
@@ -371,7 +362,7 @@ fn algorithm(
             };
             let momentum = vector.momentum.unwrap_or(0.9);
             // Momentum multiplies the total effect of a gradient by 1/(1 − momentum).
-            let safe = curvature.map_or(STEP, |(_, smoothness)| (1.0 - momentum) / smoothness);
+            let safe = curvature.map_or(STEP, |curvature| (1.0 - momentum) / curvature.smoothness);
             let algorithm = Algorithm::Acid { constants, schedule: schedule(safe), momentum };
             Ok((algorithm, rates, vector.penalty.unwrap_or(0.0)))
         }
@@ -380,7 +371,7 @@ fn algorithm(
             let beta = vector.momentum.unwrap_or(0.99);
             let config = monna::Config { nodes, faulty, beta };
             let step = args.run.step.size().unwrap_or(MONNA_STEP);
-            let schedule = Schedule::Hyperbolic { step, span: MONNA_SPAN };
+            let schedule = StepSchedule::Hyperbolic { step, span: MONNA_SPAN };
             let rates = vec![1.0; topology.edge_count()];
             Ok((Algorithm::Monna { config, schedule }, rates, vector.penalty.unwrap_or(0.0)))
         }

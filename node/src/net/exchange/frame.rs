@@ -9,11 +9,11 @@ use std::collections::VecDeque;
 #[derive(Debug)]
 pub(super) struct FrameDecoder {
     frame_len_max: usize,
-    state: State,
+    state: ReadState,
 }
 
 #[derive(Debug)]
-enum State {
+enum ReadState {
     /// Inside the length: the bits so far and how many there are.
     Length { value: usize, bits: u32 },
     /// Inside the body, which ends at `len` bytes.
@@ -45,7 +45,7 @@ pub(in super::super) const FRAME_LEN_LIMIT: usize = (1 << 28) - 1;
 /// Bytes reserved for a frame before its first byte has arrived.
 const RESERVE_LEN: usize = 1024;
 
-const START: State = State::Length { value: 0, bits: 0 };
+const START: ReadState = ReadState::Length { value: 0, bits: 0 };
 
 impl FrameDecoder {
     pub(super) fn new(frame_len_max: usize) -> Self {
@@ -61,7 +61,7 @@ impl FrameDecoder {
     ) -> Result<(), FrameError> {
         while !bytes.is_empty() {
             match &mut self.state {
-                State::Length { value, bits } => {
+                ReadState::Length { value, bits } => {
                     let byte = bytes[0];
                     bytes = &bytes[1..];
                     *value |= usize::from(byte & 0x7f) << *bits;
@@ -83,9 +83,9 @@ impl FrameDecoder {
                         return Err(FrameError::TooLong { len, max: self.frame_len_max });
                     }
                     self.state =
-                        State::Body { frame: Vec::with_capacity(len.min(RESERVE_LEN)), len };
+                        ReadState::Body { frame: Vec::with_capacity(len.min(RESERVE_LEN)), len };
                 }
-                State::Body { frame, len } => {
+                ReadState::Body { frame, len } => {
                     let missing = *len - frame.len();
                     let taken = missing.min(bytes.len());
                     if frame.capacity() - frame.len() < taken {
@@ -106,7 +106,7 @@ impl FrameDecoder {
 
     /// Whether the stream can end here without cutting a frame.
     pub(super) fn is_between_frames(&self) -> bool {
-        matches!(self.state, State::Length { bits: 0, .. })
+        matches!(self.state, ReadState::Length { bits: 0, .. })
     }
 }
 
@@ -163,7 +163,7 @@ mod tests {
     fn an_announced_frame_reserves_little() {
         let mut decoder = FrameDecoder::new(1 << 20);
         decoder.feed(&[0x80, 0x80, 0x40, 1, 2, 3], &mut VecDeque::new()).unwrap();
-        let State::Body { frame, len } = decoder.state else { panic!("inside the body") };
+        let ReadState::Body { frame, len } = decoder.state else { panic!("inside the body") };
         assert_eq!(len, 1 << 20);
         assert!(frame.capacity() <= 2 * RESERVE_LEN);
     }

@@ -70,7 +70,7 @@ pub(super) struct Behaviour {
     limits: Arc<Limits>,
     /// Handlers' queues of connections that are not established yet.
     starting: BTreeMap<ConnectionId, Arc<Outbox>>,
-    peers: BTreeMap<PeerId, Peer>,
+    peers: BTreeMap<PeerId, PeerState>,
     /// At most a few events per connection event: the swarm empties the queue before it handles the next one.
     events: VecDeque<ToSwarm<Event, Infallible>>,
     waker: Option<Waker>,
@@ -152,20 +152,20 @@ pub(super) struct Counts {
 }
 
 #[derive(Default)]
-struct Peer {
+struct PeerState {
     /// Connections in the order in which they were established. Their number is bounded by the connection limits.
-    connections: Vec<Connection>,
+    connections: Vec<Carrier>,
     /// The connection that is the link, after `Up` was reported.
     link: Option<ConnectionId>,
     bytes_sent: u64,
     bytes_received: u64,
 }
 
-struct Connection {
+struct Carrier {
     id: ConnectionId,
     address: Multiaddr,
     outbox: Arc<Outbox>,
-    shape: Shape,
+    shape: Ranking,
     /// Whether the peer speaks the protocol on this connection.
     opened: bool,
     /// Why the connection is being closed, if it is. It is then ignored in the choice of a link.
@@ -179,7 +179,7 @@ struct Connection {
 
 /// The properties that decide between two connections.
 #[derive(Debug, Clone, Copy)]
-struct Shape {
+struct Ranking {
     relayed: bool,
     dialed_here: bool,
     established: Instant,
@@ -225,7 +225,8 @@ impl Behaviour {
     pub(super) fn close_others(&mut self, id: PeerId) {
         let Some(peer) = self.peers.get(&id) else { return };
         let others = peer.connections.iter().map(|connection| connection.id);
-        let others: Vec<ConnectionId> = others.filter(|of| peer.link != Some(*of)).collect();
+        let others: Vec<ConnectionId> =
+            others.filter(|connection| peer.link != Some(*connection)).collect();
         for connection in others {
             self.close_connection(id, connection, DownReason::Replaced);
         }
@@ -244,7 +245,7 @@ impl Behaviour {
 
     /// The link to a peer, without its round trip.
     pub(super) fn status(&self, peer: &PeerId) -> Option<LinkStatus> {
-        let Peer { bytes_sent, bytes_received, .. } = *self.peers.get(peer)?;
+        let PeerState { bytes_sent, bytes_received, .. } = *self.peers.get(peer)?;
         let relayed = self.link(peer)?.shape.relayed;
         Some(LinkStatus {
             node: peer.to_string(),
@@ -272,7 +273,7 @@ impl Behaviour {
         }
     }
 
-    fn link(&self, peer: &PeerId) -> Option<&Connection> {
+    fn link(&self, peer: &PeerId) -> Option<&Carrier> {
         let peer = self.peers.get(peer)?;
         let id = peer.link?;
         peer.connections.iter().find(|connection| connection.id == id)
@@ -301,7 +302,7 @@ impl Behaviour {
             .remove(&event.connection_id)
             .expect("a handler was made for every connection that is established");
         let address = event.endpoint.get_remote_address().clone();
-        let shape = Shape {
+        let shape = Ranking {
             relayed: event.endpoint.is_relayed(),
             // In hole punching both ends dial, but one of them was told to act as the listener.
             dialed_here: matches!(
@@ -310,7 +311,7 @@ impl Behaviour {
             ),
             established: Instant::now(),
         };
-        self.peers.entry(event.peer_id).or_default().connections.push(Connection {
+        self.peers.entry(event.peer_id).or_default().connections.push(Carrier {
             id: event.connection_id,
             address,
             outbox,
@@ -429,7 +430,7 @@ impl Behaviour {
         }
     }
 
-    fn connection_mut(&mut self, peer: &PeerId, id: ConnectionId) -> Option<&mut Connection> {
+    fn connection_mut(&mut self, peer: &PeerId, id: ConnectionId) -> Option<&mut Carrier> {
         let connections = &mut self.peers.get_mut(peer)?.connections;
         connections.iter_mut().find(|connection| connection.id == id)
     }
@@ -446,9 +447,9 @@ impl Behaviour {
     }
 }
 
-impl Shape {
+impl Ranking {
     /// Whether a link moves from `old` to this connection, which was established after it.
-    fn replaces(&self, old: &Shape, local_is_smaller: bool) -> bool {
+    fn replaces(&self, old: &Ranking, local_is_smaller: bool) -> bool {
         if self.relayed != old.relayed {
             return old.relayed;
         }
@@ -461,7 +462,7 @@ impl Shape {
 
     /// Whether this end closes the connection in favor of `best`. If one end dialed both connections, only that end
     /// knows which one the peer saw last.
-    fn may_be_closed_here(&self, best: &Shape) -> bool {
+    fn may_be_closed_here(&self, best: &Ranking) -> bool {
         self.relayed != best.relayed || self.dialed_here != best.dialed_here || self.dialed_here
     }
 }
@@ -562,8 +563,8 @@ impl NetworkBehaviour for Behaviour {
 mod tests {
     use super::*;
 
-    fn shape(relayed: bool, dialed_here: bool, established: Instant) -> Shape {
-        Shape { relayed, dialed_here, established }
+    fn shape(relayed: bool, dialed_here: bool, established: Instant) -> Ranking {
+        Ranking { relayed, dialed_here, established }
     }
 
     #[test]

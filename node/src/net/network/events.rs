@@ -15,7 +15,7 @@ use crate::net::address::{
 use crate::net::behaviour::BehaviourEvent;
 use crate::net::event::{NetworkEvent, RequestError, ResponseToken};
 use crate::net::fetch::TooLong;
-use crate::net::redial::{Source, Target};
+use crate::net::redial::{AddressSource, DialTarget};
 use crate::net::{exchange, failure};
 
 /// Number of identify messages that a peer may send at once, and the mean time between two messages after that.
@@ -91,7 +91,7 @@ impl Network {
         let connection =
             Connection { peer, dialed, relayed, round_trip: None, established: now, identified: 0 };
         self.connections.insert(id, connection);
-        if let Some(Some(Target::Address(address))) = self.dials.remove(&id) {
+        if let Some(Some(DialTarget::Address(address))) = self.dials.remove(&id) {
             self.redial.on_answered(&address, peer, now);
             self.swarm.behaviour_mut().limits.bypass_peer_id(&peer);
         }
@@ -190,9 +190,9 @@ impl Network {
     fn learn(&mut self, peer: PeerId, addresses: &[Multiaddr]) {
         if self.redial.wants(peer) {
             self.redial.want(
-                Target::Peer(peer),
+                DialTarget::Peer(peer),
                 addresses.to_vec(),
-                Source::Search,
+                AddressSource::Search,
                 Instant::now(),
             );
         }
@@ -224,7 +224,10 @@ impl Network {
         let (dialed, relayed) = (connection.dialed.clone(), connection.relayed);
         let relays = info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
         // After hole punching, a connection from outside does not show that others reach this node.
-        let is_punched = self.connections.values().any(|of| of.peer == peer && of.relayed);
+        let is_punched = self
+            .connections
+            .values()
+            .any(|connection| connection.peer == peer && connection.relayed);
         if dialed.is_none() && !is_punched && self.is_own(&info.observed_addr) {
             self.swarm.add_external_address(info.observed_addr.clone());
             self.relay_advertised();
@@ -252,7 +255,8 @@ impl Network {
         // A peer's loopback addresses are useful only on the same machine.
         let near = is_loopback(&info.observed_addr);
         let announced = info.listen_addrs.into_iter().map(without_peer);
-        let announced = announced.filter(|of| is_dialable(of) && (near || !is_loopback(of)));
+        let announced =
+            announced.filter(|address| is_dialable(address) && (near || !is_loopback(address)));
         let announced: Vec<Multiaddr> = announced.take(ANNOUNCED_ADDRESSES_MAX).collect();
         // It only asks something, and is gone soon.
         let is_visitor = announced.is_empty();

@@ -171,9 +171,10 @@ impl<'a> Passes<'a> {
         let model = &self.view.ends[0].model;
         let chunk = (LOGITS_MAX / self.core.config.vocabulary).max(1);
         let targets: Vec<Targets> =
-            run.passes.iter().map(|pass| Targets::of(&pass.batch)).collect();
-        let weights = targets.iter().flat_map(|of| &of.weights);
-        let divisor = rows.divisor.unwrap_or_else(|| weights.map(|of| f64::from(*of)).sum());
+            run.passes.iter().map(|pass| Targets::new(&pass.batch)).collect();
+        let weights = targets.iter().flat_map(|targets| &targets.weights);
+        let divisor =
+            rows.divisor.unwrap_or_else(|| weights.map(|weight| f64::from(*weight)).sum());
         let (mut loss, mut slopes) = (0.0, Vec::with_capacity(run.passes.len()));
         for (pass, Targets { places, tokens, weights }) in run.passes.iter().zip(targets) {
             if places.is_empty() {
@@ -183,14 +184,14 @@ impl<'a> Passes<'a> {
             let x = pass.select(&places)?;
             let normal = model.finish(&x)?;
             let shares: Vec<f32> =
-                weights.iter().map(|of| (f64::from(*of) / divisor) as f32).collect();
+                weights.iter().map(|weight| (f64::from(*weight) / divisor) as f32).collect();
             let mut by_normal = Vec::with_capacity(normal.elem_count());
-            for (at, tokens) in tokens.chunks(chunk).enumerate() {
-                let x = normal.narrow(0, at * chunk, tokens.len())?;
-                let shares = &shares[at * chunk..][..tokens.len()];
-                let output = (model.output(), self.core.config.vocabulary);
-                let counted = (tokens, shares);
-                loss += output_back(output, &x, counted, gradient, &mut by_normal)?;
+            for (index, tokens) in tokens.chunks(chunk).enumerate() {
+                let x = normal.narrow(0, index * chunk, tokens.len())?;
+                let shares = &shares[index * chunk..][..tokens.len()];
+                let (output, words) = (model.output(), self.core.config.vocabulary);
+
+                loss += output_back(output, words, &x, tokens, shares, gradient, &mut by_normal)?;
             }
             let by_normal = Tensor::from_vec(by_normal, normal.shape(), normal.device())?;
             let mut parts = Parts::default();
@@ -208,8 +209,8 @@ fn spread_out(by_some: &Tensor, places: &[u32], x: &Tensor) -> Result<Tensor> {
     let width = x.dim(1)?;
     let mut slopes = vec![0.0; x.elem_count()];
     op::with(by_some, |by_some| {
-        for (at, row) in places.iter().zip(by_some.chunks_exact(width)) {
-            slopes[*at as usize * width..][..width].copy_from_slice(row);
+        for (place, row) in places.iter().zip(by_some.chunks_exact(width)) {
+            slopes[*place as usize * width..][..width].copy_from_slice(row);
         }
     })?;
     Tensor::from_vec(slopes, x.shape(), x.device())
@@ -252,8 +253,8 @@ impl Logits {
                 for (token, target) in targets.iter().enumerate() {
                     let target = target.map(|target| target as usize);
                     if let Some(target) = target.filter(|target| rows.contains(target)) {
-                        let at = token * rows.len() + target - rows.start;
-                        at_targets.push((token, logits[at]));
+                        let index = token * rows.len() + target - rows.start;
+                        at_targets.push((token, logits[index]));
                     }
                 }
                 sums = kernel::backward::exponentials_of_rows(logits, rows.len());
@@ -282,9 +283,11 @@ impl Logits {
 /// The sum of the losses of tokens with these targets, each times its share. `x` holds the inputs of the output matrix.
 /// Adds the gradient of the matrix, and appends the slopes of `x`.
 fn output_back(
-    (output, vocabulary): (&Table, usize),
+    output: &Table,
+    vocabulary: usize,
     x: &Tensor,
-    (targets, shares): (&[Option<u32>], &[f32]),
+    targets: &[Option<u32>],
+    shares: &[f32],
     gradient: &mut Gradient<'_>,
     by_x: &mut Vec<f32>,
 ) -> Result<f64> {

@@ -57,13 +57,13 @@ fn gradient_is_the_slope_of_the_loss() {
             let loss = model.gradient(&params, batch, &mut gradient, &mut scratch);
             assert!((loss - slow_loss(&model, &params, batch)).abs() < 1e-14);
             for (place, slope) in gradient.iter().enumerate() {
-                let at = |by: f64| {
+                let loss_at = |by: f64| {
                     let mut params = params.clone();
                     params[place] += by;
                     slow_loss(&model, &params, batch)
                 };
                 // Exact for a quadratic loss, except for rounding.
-                let difference = at(0.5) - at(-0.5);
+                let difference = loss_at(0.5) - loss_at(-0.5);
                 assert!((slope - difference).abs() < 1e-13, "{slope} {difference}");
             }
         }

@@ -72,14 +72,14 @@ fn gradient_is_the_slope_of_the_loss() {
                 let loss = model.gradient(params, batch, &mut gradient, &mut scratch);
                 assert!((loss - slow_loss(&model, params, batch)).abs() < 1e-15);
                 for (index, slope) in gradient.iter().enumerate() {
-                    let at = |by: f64| {
+                    let loss_at = |by: f64| {
                         let mut params = params.to_vec();
                         params[index] += by;
                         slow_loss(&model, &params, batch)
                     };
                     // A fourth-order difference: the rest is rounding.
-                    let near = (at(1e-3) - at(-1e-3)) / 2e-3;
-                    let far = (at(2e-3) - at(-2e-3)) / 4e-3;
+                    let near = (loss_at(1e-3) - loss_at(-1e-3)) / 2e-3;
+                    let far = (loss_at(2e-3) - loss_at(-2e-3)) / 4e-3;
                     let difference = near + (near - far) / 3.0;
                     assert!((slope - difference).abs() < 1e-11, "{slope} {difference}");
                 }

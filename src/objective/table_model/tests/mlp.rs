@@ -101,12 +101,12 @@ fn gradient_is_the_slope_of_the_loss() {
                 assert!((loss - slow_loss(&network, &params, &batch)).abs() < 1e-6);
                 let places = (0..params.len()).step_by(151).chain([params.len() - 1]);
                 for place in places {
-                    let at = |by: f64| {
+                    let loss_at = |by: f64| {
                         let mut params = params.clone();
                         params[place] += by;
                         slow_loss(&network, &params, &batch)
                     };
-                    let difference = (at(1e-6) - at(-1e-6)) / 2e-6;
+                    let difference = (loss_at(1e-6) - loss_at(-1e-6)) / 2e-6;
                     let slope = gradient[place];
                     assert!(
                         (slope - difference).abs() < 2e-6 * (1.0 + difference.abs()),
