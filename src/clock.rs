@@ -33,11 +33,6 @@ impl PoissonClock {
         let uniform = ((self.rng.next_u64() >> 11) + 1) as f64 / (1_u64 << 53) as f64;
         Time::from_secs_f64(-uniform.ln() / rate_per_s)
     }
-
-    /// A uniform number in `0..bound`, for jitter and for choices outside the protocol's shared randomness.
-    pub fn below(&mut self, bound: u64) -> u64 {
-        if bound == 0 { 0 } else { self.rng.next_u64() % bound }
-    }
 }
 
 #[cfg(test)]

@@ -332,11 +332,6 @@ impl Ledger {
         self.segments.get(origin.index()).and_then(Option::as_ref)
     }
 
-    /// All segments held.
-    pub fn segments(&self) -> impl Iterator<Item = &Segment> {
-        self.segments.iter().flatten().map(|held| &held.segment)
-    }
-
     /// Number of bytes held of `origin`.
     pub fn len_of(&self, origin: Origin) -> usize {
         self.lens.get(origin.index()).map_or(0, |&len| len as usize)

@@ -144,13 +144,6 @@ pub struct Update {
     pub to: Arc<[i64]>,
 }
 
-impl Update {
-    /// The update that undoes this one.
-    pub fn inverse(self) -> Update {
-        Update { from: self.to, to: self.from, ..self }
-    }
-}
-
 /// The integer of a coefficient: `value / 2^COEFFICIENT_LOG2`, ties to even.
 ///
 /// Values beyond the range of `i64` saturate; NaN is zero.

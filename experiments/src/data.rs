@@ -1,9 +1,9 @@
-//! Data sets from disk.
+//! Data sets from disk, and results to it.
 
 use std::path::Path;
 use std::{fs, io};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 use rumormill::data::Dataset;
 use rumormill::data::cells::Columns;
 use rumormill::data::source::{Content, DataFormat, DataSource, Found};
@@ -38,4 +38,16 @@ pub fn look(path: &Path) -> io::Result<Found> {
         true => Ok(Found::Folder),
         false => Ok(Found::File(Box::new(fs::File::open(path)?))),
     }
+}
+
+/// Writes texts into files of a folder, which is made if it is missing.
+pub(crate) fn write_all<'a>(
+    folder: &Path,
+    files: impl IntoIterator<Item = (&'a str, String)>,
+) -> Result<()> {
+    fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    files.into_iter().try_for_each(|(name, text)| {
+        let path = folder.join(name);
+        fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
+    })
 }

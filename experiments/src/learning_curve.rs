@@ -62,15 +62,7 @@ impl LearningCurve {
         loss: &mut dyn FnMut(&[f64]) -> f64,
     ) -> bool {
         let worst = nodes.clone().map(&mut *loss).fold(f64::NEG_INFINITY, f64::max);
-        let mut center: Vec<f64> = Vec::new();
-        let mut count = 0.0;
-        for node in nodes {
-            center.resize(node.len(), 0.0);
-            center.iter_mut().zip(node).for_each(|(sum, value)| *sum += value);
-            count += 1.0;
-        }
-        center.iter_mut().for_each(|sum| *sum /= count);
-        let mean = loss(&center);
+        let mean = loss(&crate::attack::mean(&nodes.collect::<Vec<_>>()));
         self.points.push(CurvePoint { time, gradients, edges, mean, worst });
         // `fold` with `max` drops NaN, but the mean shows it.
         worst > plan.goal && mean.is_finite() && worst.is_finite() && time < plan.time_max

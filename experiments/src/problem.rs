@@ -204,11 +204,6 @@ impl<'a> Sharded<'a> {
         Sharded { model, dim, shards, weights, batch, scratch: RefCell::new(scratch) }
     }
 
-    /// The rows of each node.
-    pub fn shards(&self) -> &[Vec<u32>] {
-        &self.shards
-    }
-
     /// μ and L over all nodes; `None` if the model is not convex.
     pub fn curvature(&self) -> Option<Curvature> {
         let mut range = Curvature::NONE;

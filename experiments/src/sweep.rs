@@ -1,10 +1,9 @@
 //! `rumormill-lab sweep`: runs one scenario with several numbers of nodes and step sizes, and compares them.
 
 use std::fmt::Write as _;
-use std::fs;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
 use rumormill::step::StepChoice;
 
@@ -113,11 +112,8 @@ pub fn run(args: &SweepArgs) -> Result<bool> {
         });
         let row = Condition { title, curves: curves.collect() };
         let svg = figure::draw(axes, "held-out loss, worst node", &[row])?;
-        fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
-        for (name, text) in [("sweep.txt", table), ("sweep.csv", csv), ("sweep.svg", svg)] {
-            let path = out.join(name);
-            fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
-        }
+        let files = [("sweep.txt", table), ("sweep.csv", csv), ("sweep.svg", svg)];
+        crate::data::write_all(out, files)?;
     }
     let good = |variant: &Variant| variant.outcomes.iter().all(|outcome| outcome.verdict.is_good());
     Ok(variants.iter().all(good))

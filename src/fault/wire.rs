@@ -74,11 +74,6 @@ impl ProtocolAttack {
         ProtocolAttack { kind, run, manifest, keys, rng, own, voted, old, held: Vec::new() }
     }
 
-    /// How the node misbehaves.
-    pub fn kind(&self) -> FaultKind {
-        self.kind
-    }
-
     /// Reads an entry that the protocol writes into its log.
     pub fn record(&mut self, entry: &Entry) {
         match entry {

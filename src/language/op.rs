@@ -467,31 +467,21 @@ pub(super) fn attention(
     q.apply_op3_no_bwd(k, v, &AttentionOp { batch, head, reach })
 }
 
-/// The loss of every row of logits that has a target, and whether the target is the most likely class.
-pub(super) fn losses(logits: &Tensor, targets: &[Option<u32>]) -> Result<Vec<(f64, bool)>> {
+/// The loss of every row of logits, and whether the target is the most likely class.
+pub(super) fn losses(logits: &Tensor, targets: &[u32]) -> Result<Vec<(f64, bool)>> {
     let (rows, width) = logits.dims2()?;
     if rows != targets.len() {
         bail!("{rows} rows of logits for {} targets", targets.len())
     }
     #[cfg(feature = "cuda")]
     if !logits.device().is_cpu() {
-        let numbers: Vec<u32> = targets.iter().map(|target| target.unwrap_or(0)).collect();
-        let losses = logits.apply_op1_no_bwd(&CrossEntropy { targets: &numbers })?;
-        return with(&losses, |losses| {
-            let all = losses.as_chunks::<2>().0.iter().zip(targets);
-            // If the loss is not finite, the target does not count as the most likely class.
-            let one = |(&[loss, right], target): (&[f32; 2], &Option<u32>)| {
-                target.map(|_| (f64::from(loss), right > 0.0 && loss.is_finite()))
-            };
-            all.filter_map(one).collect()
-        });
+        let losses = logits.apply_op1_no_bwd(&CrossEntropy { targets })?;
+        // If the loss is not finite, the target does not count as the most likely class.
+        let one = |&[loss, right]: &[f32; 2]| (f64::from(loss), right > 0.0 && loss.is_finite());
+        return with(&losses, |losses| losses.as_chunks::<2>().0.iter().map(one).collect());
     }
-    with(logits, |logits| {
-        let one = |(row, target): (&[f32], &Option<u32>)| {
-            target.map(|target| kernel::cross_entropy(&mut row.to_vec(), target as usize))
-        };
-        logits.par_chunks(width).zip(targets.par_iter()).filter_map(one).collect()
-    })
+    let one = |(row, &id): (&[f32], &u32)| kernel::cross_entropy(&mut row.to_vec(), id as usize);
+    with(logits, |logits| logits.par_chunks(width).zip(targets).map(one).collect())
 }
 
 /// One mean for each of these ranges of rows, scaled to length √width.

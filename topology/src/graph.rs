@@ -99,11 +99,6 @@ impl Topology {
         &self.graph[NodeIndex::new(i)]
     }
 
-    /// The number of the node with this name. Searches all nodes.
-    pub fn node(&self, name: &str) -> Option<usize> {
-        self.graph.raw_nodes().iter().position(|node| node.weight == name)
-    }
-
     /// The edges, sorted by `(a, b)` with `a < b`.
     pub fn edges(&self) -> &[Edge] {
         &self.edges

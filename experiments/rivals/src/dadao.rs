@@ -78,13 +78,6 @@ impl State {
             z_tilde: zero,
         }
     }
-
-    /// Whether every number is finite. If not, the run diverged.
-    pub fn is_finite(&self) -> bool {
-        [&self.x, &self.x_tilde, &self.y, &self.y_tilde, &self.z, &self.z_tilde]
-            .iter()
-            .all(|vector| vector.iter().all(|value| value.is_finite()))
-    }
 }
 
 impl Node {

@@ -12,7 +12,6 @@ mod simulated;
 mod sockets;
 mod table;
 
-use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
@@ -217,13 +216,8 @@ impl AttackTable {
             print!("{}", table(&rows));
         }
         if let Some(out) = &self.out {
-            fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
-            let write = |name: &str, text: &str| {
-                let path = out.join(name);
-                fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
-            };
-            write("attacks.csv", &table::csv(&rows))?;
-            write("attacks.svg", &heat_map(&rows)?)?;
+            let files = [("attacks.csv", table::csv(&rows)), ("attacks.svg", heat_map(&rows)?)];
+            crate::data::write_all(out, files)?;
         }
         Ok(rows.iter().all(|row| row.identical))
     }

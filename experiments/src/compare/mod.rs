@@ -118,10 +118,8 @@ pub fn run(args: &CompareArgs) -> Result<()> {
     let text = table::markdown(&finished);
     println!("{text}");
     if let Some(out) = &args.out {
-        for (name, text) in [("table.md", text), ("table.svg", table::figure(&finished)?)] {
-            let path = out.join(name);
-            fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
-        }
+        let figure = table::figure(&finished)?;
+        crate::data::write_all(out, [("table.md", text), ("table.svg", figure)])?;
     }
     Ok(())
 }

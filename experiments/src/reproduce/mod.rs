@@ -8,10 +8,9 @@ pub mod dadao;
 pub mod monna;
 
 use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::{Args, Subcommand};
 
 /// What to reproduce.
@@ -45,26 +44,7 @@ pub enum What {
         out: Option<PathBuf>,
     },
     /// All reproductions, one after another. Those whose data are not given are skipped, with a message.
-    All {
-        /// JSON file of problem instances for DADAO.
-        #[arg(long, env = "RUMORMILL_DADAO_INSTANCES")]
-        instances: Option<PathBuf>,
-        /// The file a9a in LIBSVM format, gzipped or not.
-        #[arg(long)]
-        a9a: Option<PathBuf>,
-        /// A folder with the four MNIST idx files.
-        #[arg(long)]
-        mnist: Option<PathBuf>,
-        /// Number of seeds for MoNNA: 1, 2, ….
-        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=100))]
-        seeds: u64,
-        /// Event streams per entry, for reproductions with Poisson clocks.
-        #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=1000))]
-        streams: u64,
-        /// Folder for the results, with one folder per reproduction; created if missing.
-        #[arg(long)]
-        out: Option<PathBuf>,
-    },
+    All(AllArgs),
     /// MoNNA: 26 nodes, 5 faulty, an MLP on MNIST under four attacks.
     Monna {
         /// A folder with the four gzipped MNIST idx files.
@@ -88,6 +68,29 @@ pub enum What {
     },
 }
 
+/// The data and options of all reproductions.
+#[derive(Args)]
+pub struct AllArgs {
+    /// JSON file of problem instances for DADAO.
+    #[arg(long, env = "RUMORMILL_DADAO_INSTANCES")]
+    instances: Option<PathBuf>,
+    /// The file a9a in LIBSVM format, gzipped or not.
+    #[arg(long)]
+    a9a: Option<PathBuf>,
+    /// A folder with the four MNIST idx files.
+    #[arg(long)]
+    mnist: Option<PathBuf>,
+    /// Number of seeds for MoNNA: 1, 2, ….
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=100))]
+    seeds: u64,
+    /// Event streams per entry, for reproductions with Poisson clocks.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    streams: u64,
+    /// Folder for the results, with one folder per reproduction; created if missing.
+    #[arg(long)]
+    out: Option<PathBuf>,
+}
+
 /// Options of every reproduction.
 #[derive(Args, Clone, Debug)]
 pub struct StreamArgs {
@@ -105,9 +108,7 @@ pub struct StreamArgs {
 /// If an input cannot be read or a result cannot be written.
 pub fn run(what: What) -> Result<bool> {
     let (report, out) = match what {
-        What::All { instances, a9a, mnist, seeds, streams, out } => {
-            return all(instances, a9a, mnist, seeds, streams, out);
-        }
+        What::All(args) => return all(args),
         What::Dadao { instances, options } => {
             let streams = options.streams.unwrap_or(100);
             (dadao::reproduce(instances.as_deref(), streams)?, options.out)
@@ -131,14 +132,7 @@ pub fn run(what: What) -> Result<bool> {
 }
 
 /// Runs every reproduction. Each writes to its own folder.
-fn all(
-    instances: Option<PathBuf>,
-    a9a: Option<PathBuf>,
-    mnist: Option<PathBuf>,
-    seeds: u64,
-    streams: u64,
-    out: Option<PathBuf>,
-) -> Result<bool> {
+fn all(AllArgs { instances, a9a, mnist, seeds, streams, out }: AllArgs) -> Result<bool> {
     let folder = |name: &str| out.as_ref().map(|out| out.join(name));
     let options = |name: &str| StreamArgs { streams: Some(streams), out: folder(name) };
     let mut list = vec![
@@ -221,15 +215,8 @@ impl Claims {
     }
 
     fn write(&self, folder: &Path) -> Result<()> {
-        fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
-        for (name, lines) in &self.files {
-            let path = folder.join(name);
-            let text = lines.join("\n") + "\n";
-            fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
-        }
-        let path = folder.join("claims.txt");
-        fs::write(&path, format!("{self}\n"))
-            .with_context(|| format!("cannot write {}", path.display()))
+        let files = self.files.iter().map(|(name, lines)| (*name, lines.join("\n") + "\n"));
+        crate::data::write_all(folder, files.chain([("claims.txt", format!("{self}\n"))]))
     }
 }
 

@@ -380,10 +380,7 @@ pub fn trace_csv(outcomes: &[SeedRun]) -> String {
 }
 
 fn write(args: &SimArgs, out: &Path, plan: &Plan, outcomes: &[SeedRun], table: &str) -> Result<()> {
-    let save = |name: &str, text: &str| {
-        let path = out.join(name);
-        fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
-    };
+    let save = |name, text: &str| crate::data::write_all(out, [(name, text.into())]);
     let scenario = fs::read_to_string(&args.scenario)
         .with_context(|| format!("cannot read {}", args.scenario.display()))?;
     save("scenario.toml", &scenario)?;

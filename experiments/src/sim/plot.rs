@@ -146,27 +146,12 @@ pub fn figures(csv: &str) -> Result<Vec<(&'static str, String)>> {
     let distance =
         [Series { name: "largest distance of a node", column: "consensus", color: BLUE_LINE }];
     let (y, x) = ("distance from the mean", axes[0]);
+    let held_out = |title, y, series| figure(title, false, &axes.map(|x| Panel { x, y, series }));
+    let consensus = [Panel { x, y, series: &distance }];
     Ok(vec![
-        (
-            "accuracy.svg",
-            figure(
-                "Accuracy on held-out rows",
-                false,
-                &axes.map(|x| Panel { x, y: "accuracy", series: &accuracy }),
-            )?,
-        ),
-        (
-            "loss.svg",
-            figure(
-                "Loss on held-out rows",
-                false,
-                &axes.map(|x| Panel { x, y: "loss (nats)", series: &loss }),
-            )?,
-        ),
-        (
-            "consensus.svg",
-            figure("Distance from consensus", true, &[Panel { x, y, series: &distance }])?,
-        ),
+        ("accuracy.svg", held_out("Accuracy on held-out rows", "accuracy", &accuracy[..])?),
+        ("loss.svg", held_out("Loss on held-out rows", "loss (nats)", &loss[..])?),
+        ("consensus.svg", figure("Distance from consensus", true, &consensus)?),
     ])
 }
 
@@ -323,12 +308,7 @@ pub fn run(trace: &Path, out: &Path) -> Result<()> {
     let csv = fs::read_to_string(trace)
         .map_err(|error| super::Usage(format!("cannot read trace {}: {error}", trace.display())))?;
     let figures = figures(&csv).with_context(|| trace.display().to_string())?;
-    fs::create_dir_all(out).with_context(|| format!("cannot make folder {}", out.display()))?;
-    for (name, svg) in figures {
-        let path = out.join(name);
-        fs::write(&path, svg).with_context(|| format!("cannot write {}", path.display()))?;
-    }
-    Ok(())
+    crate::data::write_all(out, figures)
 }
 
 #[cfg(test)]

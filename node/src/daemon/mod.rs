@@ -267,11 +267,6 @@ impl Daemon {
         Ok((daemon, handle))
     }
 
-    /// The addresses on which the node listens. Empty until it listens.
-    pub fn addresses(&self) -> Vec<Multiaddr> {
-        self.network.listen_addrs()
-    }
-
     /// Handles network events until the node listens on an address.
     pub async fn listening(&mut self) -> Vec<Multiaddr> {
         while self.network.listen_addrs().is_empty() {

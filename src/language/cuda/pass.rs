@@ -462,8 +462,7 @@ mod tests {
             compare("part", &|on| {
                 op::add_bias(x(on), &row(5, 64 + width, on).narrow(0, 64, width)?)
             });
-            let targets: Vec<Option<u32>> =
-                (0..rows).map(|row| (row % 3 > 0).then_some((row * 7 % width) as u32)).collect();
+            let targets: Vec<u32> = (0..rows).map(|row| (row * 7 % width) as u32).collect();
             compare("losses", &|on| {
                 let losses = op::losses(&x(on), &targets)?;
                 let flat =

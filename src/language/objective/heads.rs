@@ -221,8 +221,8 @@ fn write_logits(
 struct Targets {
     /// The place of the token before each of them.
     places: Vec<u32>,
-    /// The tokens, in the form that [`op::losses`] takes.
-    tokens: Vec<Option<u32>>,
+    /// The tokens.
+    tokens: Vec<u32>,
     /// How much the loss of each counts.
     weights: Vec<f32>,
 }
@@ -235,7 +235,7 @@ impl Targets {
         let places: Vec<usize> = all.filter(|&place| weight(place) != 0.0).collect();
         Targets {
             places: places.iter().map(|place| *place as u32 - 1).collect(),
-            tokens: places.iter().map(|place| Some(batch.ids[*place])).collect(),
+            tokens: places.iter().map(|place| batch.ids[*place]).collect(),
             weights: places.iter().map(|place| weight(*place)).collect(),
         }
     }

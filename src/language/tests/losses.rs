@@ -167,9 +167,8 @@ fn a_loss_that_is_none_is_none_wherever_it_is_computed() {
         [infinite, 0.0, 0.0],
         [-infinite, 0.0, 1.0],
         [3.0, 90.0, -90.0],
-        [0.0, 0.0, 1.0],
     ];
-    let targets = [Some(1), Some(1), Some(0), Some(2), Some(2), None];
+    let targets = [1, 1, 0, 2, 2];
     #[cfg(feature = "cuda")]
     let devices = [Some(Device::Cpu), cuda::tests::card()];
     #[cfg(not(feature = "cuda"))]

@@ -43,10 +43,4 @@ impl Passed {
     pub fn encoded_len(&self) -> usize {
         self.0.encoded_len
     }
-
-    /// The frame's bytes, as a protocol that passes no frames would send them.
-    pub fn encode(&self) -> Vec<u8> {
-        let segments = self.0.segments.iter().map(SegmentRef::delta).collect();
-        Frame::Exchange(Exchange { segments, ..self.0.rest.clone() }).encode()
-    }
 }

@@ -241,7 +241,7 @@ impl Logits {
         output: &Table,
         vocabulary: usize,
         x: &Tensor,
-        targets: &[Option<u32>],
+        targets: &[u32],
     ) -> Result<Logits> {
         let blocks = (0..vocabulary).step_by(WORDS);
         let blocks = blocks.map(|first| first..vocabulary.min(first + WORDS)).collect();
@@ -250,9 +250,8 @@ impl Logits {
             let mut at_targets = Vec::new();
             let mut sums = Vec::new();
             change(&logits, [], |logits, []| {
-                for (token, target) in targets.iter().enumerate() {
-                    let target = target.map(|target| target as usize);
-                    if let Some(target) = target.filter(|target| rows.contains(target)) {
+                for (token, target) in targets.iter().map(|&id| id as usize).enumerate() {
+                    if rows.contains(&target) {
                         let index = token * rows.len() + target - rows.start;
                         at_targets.push((token, logits[index]));
                     }
@@ -271,7 +270,7 @@ impl Logits {
         Ok(Logits { sums: sums.collect(), blocks })
     }
 
-    /// The index of every token that has a target, its loss, and whether the target is the most likely word.
+    /// The index of every token, its loss, and whether the target is the most likely word.
     pub(super) fn losses(&self) -> impl Iterator<Item = (usize, (f64, bool))> {
         self.blocks.iter().flat_map(|words| &words.targets).map(|&(token, logit)| {
             let (top, whole) = self.sums[token];
@@ -286,7 +285,7 @@ fn output_back(
     output: &Table,
     vocabulary: usize,
     x: &Tensor,
-    targets: &[Option<u32>],
+    targets: &[u32],
     shares: &[f32],
     gradient: &mut Gradient<'_>,
     by_x: &mut Vec<f32>,
@@ -308,7 +307,7 @@ fn output_back(
                 row.iter_mut().for_each(|value| *value *= scale);
             }
             for (token, _) in at_targets {
-                let target = targets[token].expect("it has one among the words") as usize;
+                let target = targets[token] as usize;
                 logits[token * count + target - rows.start] -= shares[token];
             }
         })?;
