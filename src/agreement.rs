@@ -359,7 +359,9 @@ impl<V> Decision<V> {
         let slot = match ballot.word {
             Word::Vote(digest) => {
                 let said = |place: u32| match self.said.get((place as usize).wrapping_sub(1)) {
-                    Some(Said::Ballot(_, Ballot { word: Word::Vote(digest), .. })) => Some(*digest),
+                    Some(Said::Ballot(_, Ballot { word: Word::Vote(earlier), .. })) => {
+                        Some(*earlier)
+                    }
                     _ => None,
                 };
                 match known.votes.map(said) {

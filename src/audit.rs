@@ -699,7 +699,7 @@ mod tests {
     }
 
     /// What 15 members find about each other in a height; the last five are liars. About an origin, a liar reports what
-    /// `told` returns: 1 for records that fit, −1 for the opposite.
+    /// `sign` returns: 1 for records that fit, −1 for the opposite.
     fn found(sign: impl Fn(u16) -> f64) -> Vec<Sample> {
         let pairs = (0..15).flat_map(|origin| (0..15).map(move |auditor| (origin, auditor)));
         let found = pairs.filter(|(origin, auditor)| origin != auditor).map(|(origin, auditor)| {

@@ -134,7 +134,7 @@ impl World {
             for liar in self.honest()..self.voters {
                 let values = [World::value(liar), World::value(0)];
                 let words =
-                    values.iter().flat_map(|&voter| [Word::Vote(voter), Word::Final(voter)]);
+                    values.iter().flat_map(|&value| [Word::Vote(value), Word::Final(value)]);
                 for word in words.chain([Word::Skip]) {
                     for view in 1..=self.views {
                         let lie = (liar, view, word);

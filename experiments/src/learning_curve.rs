@@ -40,7 +40,7 @@ pub struct LearningCurve {
 }
 
 impl LearningCurve {
-    /// The first look at which a value was at the goal. `of` picks the value: the worst node's or the mean's.
+    /// The first look at which a value was at the goal. `error` picks the value: the worst node's or the mean's.
     pub fn reached(&self, goal: f64, error: impl Fn(&CurvePoint) -> f64) -> Option<&CurvePoint> {
         self.points.iter().find(|point| error(point) <= goal)
     }

@@ -84,7 +84,7 @@ pub enum Defense<'a> {
 
 /// The results of one run.
 #[derive(Clone, Debug)]
-pub struct Attacked {
+pub struct ArenaResult {
     /// Test accuracy of node 0 in percent after every span.
     pub accuracy: Vec<f64>,
     /// Largest distance of an honest node from the honest mean after every span.
@@ -178,10 +178,10 @@ pub fn run(
     fault: Threat,
     scheme: Defense<'_>,
     progress: &mut dyn FnMut(usize, f64, f64),
-) -> Result<Attacked> {
+) -> Result<ArenaResult> {
     let mut group = Group::new(task, setup, seed, fault)?;
     let mut course =
-        Attacked { accuracy: vec![], consensus: vec![], worst: f64::INFINITY, seconds: 0.0 };
+        ArenaResult { accuracy: vec![], consensus: vec![], worst: f64::INFINITY, seconds: 0.0 };
     for round in 0..rounds {
         let step = setup.step / (1 + round / setup.span) as f64;
         group.half_step(step)?;

@@ -79,10 +79,10 @@ mod tests {
     #[test]
     fn a_damaged_file_is_an_error() {
         let whole = file();
-        for len in 0..whole.len() {
-            assert!(rows(&whole[..len]).is_err(), "cut at {len}");
+        for offset in 0..whole.len() {
+            assert!(rows(&whole[..offset]).is_err(), "cut at {offset}");
             let mut flipped = whole.clone();
-            flipped[len] ^= 0xff;
+            flipped[offset] ^= 0xff;
             // Some bytes do not matter, or are text.
             let _ = rows(&flipped);
         }

@@ -235,7 +235,7 @@ impl ProtocolAttack {
         }
     }
 
-    /// Signs `counts` and `bytes` instead of the records of segment `of`.
+    /// Signs `counts` and `bytes` instead of the records of segment `original`.
     fn sign(&self, height: u64, original: &Segment, counts: Vec<u16>, bytes: Vec<u8>) -> Segment {
         // Only receivers check these limits.
         let limits = SegmentLimits { rounds: 0, bytes_per_round: 0, report: 0 };

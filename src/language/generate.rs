@@ -163,9 +163,7 @@ impl Generator {
             .zip(0..)
             .map(|(prompt, index)| Text::new(&self.tokenizer, prompt, sampling, index))
             .collect();
-        let longest = prompts.iter().map(Vec::len).max().unwrap_or(0);
-        let positions = longest.saturating_add(sampling.max_tokens).min(self.positions);
-        let mut reading = self.decoder.begin(prompts.len(), positions)?;
+        let mut reading = self.decoder.begin(prompts.len())?;
         let mut hidden = read_prompts(prompts, &mut reading)?;
         let mut open: Vec<usize> = (0..prompts.len()).collect();
         if sampling.max_tokens == 0 {

@@ -108,10 +108,10 @@ impl Packed {
             parts.push((chunk_of(numbers[0]), numbers, own));
             rest = after;
         }
-        parts.into_par_iter().for_each(|(start, numbers, out)| {
-            let first = (start * self.rows) as u32;
+        parts.into_par_iter().for_each(|(chunk, numbers, out)| {
+            let first = (chunk * self.rows) as u32;
             let numbers: Vec<u32> = numbers.iter().map(|number| number - first).collect();
-            let rows = self.chunks[start].embedding(&numbers, self.rows_of(start), width);
+            let rows = self.chunks[chunk].embedding(&numbers, self.rows_of(chunk), width);
             out.copy_from_slice(&wide(rows));
         });
         Tensor::from_vec(out, (numbers.len(), width), &Device::Cpu)

@@ -379,7 +379,7 @@ impl Scored {
                 None => ids.extend(bytes.iter().map(|&byte| u32::from(byte) + BYTES)),
             }
         }
-        // The score and the token that result from merging the tokens at `at` and `at + 1`, if they can be merged.
+        // The score and the token that result from merging the tokens at `index` and `index + 1`, if they can be merged.
         let merged = |ids: &[u32], index: usize| -> Option<(f32, u32)> {
             let (&left, &right) = (ids.get(index)?, ids.get(index + 1)?);
             let pair = [left, right].map(|id| &self.tokens[id as usize][..]).concat();

@@ -88,7 +88,7 @@ impl Learner {
             if is_suspect && self.is_raised(objective, loss, rows, &mut pages) {
                 part /= SHORTENING;
                 self.shortened = self.shortened.min(part);
-                pages.iter_mut().for_each(|progress| progress.slopes.fill(0.0));
+                pages.iter_mut().for_each(|walked| walked.slopes.fill(0.0));
                 sizes = sizes.map(|_| Sizes::default());
                 (measured, step) = (0, 0);
                 continue;
@@ -121,9 +121,9 @@ impl Learner {
 
     /// Back to where the path began.
     fn go_back(&mut self, pages: &mut [PagePath]) {
-        let back = pages.iter_mut().map(|progress| Update {
-            page: progress.page,
-            from: std::mem::take(&mut progress.displacement),
+        let back = pages.iter_mut().map(|walked| Update {
+            page: walked.page,
+            from: std::mem::take(&mut walked.displacement),
             to: Arc::default(),
         });
         let back: Vec<Update> = back.filter(|update| !update.from.is_empty()).collect();
@@ -157,10 +157,10 @@ impl Learner {
         let unit = rate / self.slots.min(PAGE_SLOTS) as f64;
         let updates: Vec<Update> = pages
             .iter_mut()
-            .map(|progress| {
-                let to = coefficients(&progress.slopes, -unit);
-                let from = std::mem::replace(&mut progress.displacement, Arc::clone(&to));
-                Update { page: progress.page, from, to }
+            .map(|walked| {
+                let to = coefficients(&walked.slopes, -unit);
+                let from = std::mem::replace(&mut walked.displacement, Arc::clone(&to));
+                Update { page: walked.page, from, to }
             })
             .collect();
         self.update(&updates);

@@ -74,6 +74,9 @@ impl VectorRule<'_> {
     ///
     /// # Errors
     /// If a vector is not finite.
+    ///
+    /// # Panics
+    /// If there are too few vectors for the rule.
     pub fn combine(self, own: usize, vectors: &[&[f64]], out: &mut [f64]) -> Result<(), NotFinite> {
         if let Some(index) = vectors.iter().position(|vector| !is_finite(vector)) {
             return Err(NotFinite(index));

@@ -22,7 +22,7 @@ use rumormill_topology::family::{Family, Parameters, generate};
 
 use super::{Claims, mean, spread};
 use crate::attack::Attack;
-use crate::robust::{Arena, Attacked, Defense, ImageTask, Threat, run};
+use crate::robust::{Arena, ArenaResult, Defense, ImageTask, Threat, run};
 
 const SETUP: Arena =
     Arena { nodes: 26, faulty: 5, batch: 25, beta: 0.99, step: 0.75, span: 50, hidden: &[100] };
@@ -97,7 +97,7 @@ pub fn reproduce(data: &Path, seeds: Range<u64>, steps: usize) -> Result<Claims>
         "accuracy of node 0 in percent, mean of seeds {seeds:?}, {steps} steps; the reference is one \
          seed and stops at step 150; CPU seconds of one thread"
     ));
-    let mut outcomes: Vec<Vec<Attacked>> = ROWS.iter().map(|_| Vec::new()).collect();
+    let mut outcomes: Vec<Vec<ArenaResult>> = ROWS.iter().map(|_| Vec::new()).collect();
     let mut csv = vec!["scheme,fault,seed,step,accuracy,consensus_distance".to_string()];
     let mut ends =
         vec!["scheme,fault,seed,worst_honest,cpu_s_a_step_mixing_and_attack".to_string()];
@@ -133,18 +133,18 @@ fn task(data: &Path, setup: Arena) -> Result<ImageTask> {
 }
 
 /// Mean accuracy over seeds after `k + 1` spans.
-fn accuracy(outcomes: &[Attacked], k: usize) -> f64 {
+fn accuracy(outcomes: &[ArenaResult], k: usize) -> f64 {
     mean(outcomes.iter().map(|outcome| outcome.accuracy[k]))
 }
 
-fn claims(row: &Matchup, outcomes: &[Attacked], fault_free: f64, report: &mut Claims) {
+fn claims(row: &Matchup, outcomes: &[ArenaResult], fault_free: f64, report: &mut Claims) {
     let spans = outcomes[0].accuracy.len();
     let outcome: Vec<String> = (0..spans)
         .map(|k| format!("{}: {:.2}", (k + 1) * SETUP.span, accuracy(outcomes, k)))
         .collect();
     let end = accuracy(outcomes, spans - 1);
     let deviation = spread(outcomes.iter().map(|outcome| outcome.accuracy[spans - 1]));
-    let consensus = |outcome: &Attacked| outcome.consensus[spans - 1];
+    let consensus = |outcome: &ArenaResult| outcome.consensus[spans - 1];
     let seconds = mean(outcomes.iter().map(|outcome| outcome.seconds));
     report.notes.push(format!(
         "{}: {} (deviation between seeds {deviation:.2}); at the end worst honest node {:.2}, \

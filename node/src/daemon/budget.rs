@@ -40,21 +40,21 @@ pub struct Budget {
 }
 
 impl Budget {
-    fn allowance(is_member: bool) -> Ration {
+    fn ration(is_member: bool) -> Ration {
         if is_member { MEMBER } else { STRANGER }
     }
 
     /// Bytes that a peer has used and that have not been refilled since.
-    fn debt(&self, peer: &NodeId, allowance: Ration, now: Instant) -> f64 {
+    fn debt(&self, peer: &NodeId, ration: Ration, now: Instant) -> f64 {
         let debt = |(spent, since): &(f64, Instant)| {
-            (spent - allowance.per_second * now.duration_since(*since).as_secs_f64()).max(0.0)
+            (spent - ration.per_second * now.duration_since(*since).as_secs_f64()).max(0.0)
         };
         self.spent.get(peer).map_or(0.0, debt)
     }
 
     /// Notes what was sent to a peer.
     pub fn spend(&mut self, peer: NodeId, is_member: bool, bytes: usize, now: Instant) {
-        let debt = self.debt(&peer, Budget::allowance(is_member), now) + bytes as f64;
+        let debt = self.debt(&peer, Budget::ration(is_member), now) + bytes as f64;
         if self.spent.len() >= PEERS_MAX && !self.spent.contains_key(&peer) {
             self.spent.retain(|_, (spent, since)| {
                 *spent > STRANGER.per_second * now.duration_since(*since).as_secs_f64()
@@ -67,15 +67,15 @@ impl Budget {
 
     /// How long a peer has to wait for its next answer.
     pub fn wait(&self, peer: &NodeId, is_member: bool, now: Instant) -> Duration {
-        let allowance = Budget::allowance(is_member);
-        let beyond = self.debt(peer, allowance, now) - allowance.most;
-        Duration::from_secs_f64((beyond / allowance.per_second).max(0.0))
+        let ration = Budget::ration(is_member);
+        let beyond = self.debt(peer, ration, now) - ration.most;
+        Duration::from_secs_f64((beyond / ration.per_second).max(0.0))
     }
 
     /// Whether a peer has cost twice as much as it may.
     pub fn is_overdrawn(&self, peer: &NodeId, is_member: bool, now: Instant) -> bool {
-        let allowance = Budget::allowance(is_member);
-        self.debt(peer, allowance, now) > 2.0 * allowance.most
+        let ration = Budget::ration(is_member);
+        self.debt(peer, ration, now) > 2.0 * ration.most
     }
 }
 

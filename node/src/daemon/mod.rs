@@ -153,7 +153,7 @@ impl Daemon {
         let gradient = config.gradient;
         let layout = setup.task.base.layout().clone();
         let config = Config { parameters: layout.dim() as u64, ..config };
-        let (named, names) = mpsc::channel(MODELS_MAX);
+        let (named, digests) = mpsc::channel(MODELS_MAX);
         let (evaluator, measured) = Evaluator::start(setup.task, manifest);
         let restored = setup.entries.len();
         let resumed = Instant::now();
@@ -202,7 +202,7 @@ impl Daemon {
                 fetch: None,
                 following: None,
                 next: None,
-                names,
+                digests,
                 named,
                 named_then: 0,
                 retain_heights: setup.retain_heights,
@@ -347,7 +347,7 @@ impl Daemon {
                     None => return Err(DaemonError::Compute(self.work.evaluator.failure())),
                 },
                 done = self.disk.next() => self.on_disk(done)?,
-                Some(Named { certified, chain, digest }) = self.models.names.recv() => {
+                Some(Named { certified, chain, digest }) = self.models.digests.recv() => {
                     self.protocol.tell_model(certified, chain, digest);
                 }
                 () = tokio::time::sleep(sleep) => self.feed(Input::Wake)?,

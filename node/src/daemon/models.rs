@@ -49,7 +49,7 @@ pub(super) struct Models {
     pub(super) following: Option<(Manifest, Fetch)>,
     pub(super) next: Option<Arc<Next>>,
     /// Digests of models after certified heights, from the evaluator.
-    pub(super) names: mpsc::Receiver<Named>,
+    pub(super) digests: mpsc::Receiver<Named>,
     pub(super) named: mpsc::Sender<Named>,
     /// Certified heights of the last model that was due for a signature.
     pub(super) named_then: u64,

@@ -41,7 +41,7 @@ impl Daemon {
         Snapshot { status, line, members, view, gathering, fetching, other_runs }
     }
 
-    fn status(&self) -> Status {
+    pub(super) fn status(&self) -> Status {
         let (state, links) = (self.protocol.state(), self.peers.links.values());
         let name = |origin: &Origin| state.roster().id(*origin).map(name_of);
         Status {

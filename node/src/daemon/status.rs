@@ -88,7 +88,7 @@ impl Daemon {
             Call::Snapshot(reply) => return drop(reply.send(self.snapshot())),
         };
         let answer = match request {
-            Question::Status => Answer::Status(Box::new(self.snapshot().status)),
+            Question::Status => Answer::Status(Box::new(self.status())),
             Question::Checkpoint => {
                 return self.checkpoint(|written| {
                     let answer = match written {

@@ -386,7 +386,7 @@ impl Store {
         Ok(())
     }
 
-    /// Reads the entry that begins at byte `at`. Returns it with the length of its payload.
+    /// Reads the entry that begins at byte `start`. Returns it with the length of its payload.
     fn entry_at(&mut self, start: u64) -> Result<(Entry, usize), StoreError> {
         let header =
             self.read(start, ENTRY_HEADER_LEN).map_err(|source| self.io("read", source))?;

@@ -68,7 +68,9 @@ impl Decoder {
 
     /// Adds the two matrices of an adapter to the matrix with this name. Returns `None` if they do not fit the model.
     pub(super) fn adapt(&mut self, name: &str, [down, up]: &[Vec<f32>; 2]) -> Option<()> {
-        let weight = format!("{}.weight", name.strip_prefix(&self.prefix)?);
+        // PEFT's prefix is that of the model's class. The folder's may differ.
+        let name = &name[name.find("layers.")?..];
+        let weight = format!("{name}.weight");
         model::half_of(&self.config, &weight)?;
         let &Matrix { inputs, outputs, .. } = self.matrices.get(&weight)?;
         let rank = down.len() / inputs;
@@ -78,22 +80,26 @@ impl Decoder {
         })
     }
 
-    /// Begins to read `texts` texts of at most `positions` tokens.
-    pub(super) fn begin(&self, texts: usize, positions: usize) -> Result<Reading<'_>> {
+    /// Begins to read this number of texts.
+    pub(super) fn begin(&self, texts: usize) -> Result<Reading<'_>> {
+        let (model, cache) =
+            (self.model(1)?, vec![vec![Default::default(); texts]; self.config.layers]);
+        Ok(Reading { decoder: self, model, positions: 1, lengths: vec![0; texts], cache })
+    }
+
+    /// The model for texts of at most `positions` tokens.
+    fn model(&self, positions: usize) -> Result<Model<&Matrix>> {
         let Decoder { config, vectors: tensors, matrices, .. } = self;
         let tables = &matrices.keys().cloned().zip((0..).map(|index| (index, 0))).collect();
         let weights = Weights { tensors, trained: &[], tables, packed: &BTreeMap::new() };
-        let matrix = |name: &str| matrices.get(name);
-        let model = Model::new(config, &weights, matrix, positions, &Device::Cpu)?;
-        let cache = vec![vec![Default::default(); texts]; config.layers];
-        Ok(Reading { decoder: self, model, lengths: vec![0; texts], cache })
+        Model::new(config, &weights, |name| matrices.get(name), positions, &Device::Cpu)
     }
 
     fn table(&self, table: &Table) -> &Matrix {
         table
             .trained()
             .and_then(|index| self.matrices.values().nth(index))
-            .expect("`begin` numbered it")
+            .expect("`model` numbered it")
     }
 }
 
@@ -101,6 +107,8 @@ impl Decoder {
 pub(super) struct Reading<'a> {
     decoder: &'a Decoder,
     model: Model<&'a Matrix>,
+    /// Number of positions for which the model has rotary angles. It grows with the texts.
+    positions: usize,
     /// Number of tokens of each text.
     lengths: Vec<usize>,
     /// For each layer and text, the keys and the values: a row per token.
@@ -110,7 +118,7 @@ pub(super) struct Reading<'a> {
 impl Reading<'_> {
     /// Reads new tokens of some texts. No text may stand twice in `texts`. Returns the last hidden state of each.
     pub(super) fn read(&mut self, texts: &[(usize, &[u32])]) -> Result<Vec<Tensor>> {
-        let (config, embedding) = (&self.decoder.config, self.model.embedding());
+        let config = &self.decoder.config;
         let sequences: Vec<&[u32]> = texts.iter().map(|(_, tokens)| *tokens).collect();
         let mut batch = Batch::new(config.head, &sequences, &Device::Cpu)?;
         // The text and the position of every row.
@@ -120,7 +128,11 @@ impl Reading<'_> {
             self.lengths[text] += tokens.len();
         }
         batch.positions = rows.iter().map(|&(_, position)| position as u32).collect();
-        let mut tables = Vec::new();
+        if let Some(longest) = self.lengths.iter().max().filter(|len| **len > self.positions) {
+            self.positions = 2 * longest;
+            self.model = self.decoder.model(self.positions)?;
+        }
+        let (embedding, mut tables) = (self.model.embedding(), Vec::new());
         for (table, mut numbers) in embedding.tables().into_iter().zip(embedding.rows_read(&batch))
         {
             numbers.sort_unstable();

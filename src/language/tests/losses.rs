@@ -19,9 +19,28 @@ fn a_sliding_window_hides_what_is_far_back() {
     assert_ne!(outputs_of(&model, &state, 3), outputs_of(&wide.0, &wide.1, 3));
 }
 
-/// A state rounds the parameters that it is made from. The two ends of a probe differ by 1e-3.
-fn are_near(a: (f64, f64), b: (f64, f64)) -> bool {
-    (a.0 - b.0).abs().max((a.1 - b.1).abs()) < 1e-5
+/// The losses of two states that hold the ends of a probe. They have the units of `state`, so nothing is rounded.
+fn losses_of_ends(
+    model: &LanguageModel,
+    state: &State,
+    direction: &Direction,
+    batch: &[u32],
+) -> (f64, f64) {
+    let layout = state.layout();
+    let mut ends = [vec![0.0; layout.dim()], vec![0.0; layout.dim()]];
+    let [plus, minus] = &mut ends;
+    write_ends(state, direction, [plus, minus]);
+    let loss = |params: Vec<f32>| {
+        let units = layout
+            .tensors()
+            .iter()
+            .flat_map(|tensor| std::iter::repeat_n(2f32.powi(tensor.lsb_log2), tensor.len));
+        let values = params.iter().zip(units).map(|(param, unit)| (param / unit) as i32).collect();
+        let end = State::from_values(layout.clone(), values).unwrap();
+        assert!(end.to_vec() == params);
+        model.losses(&end, &[None], batch, &mut Scratch::default())[0]
+    };
+    ends.map(loss).into()
 }
 
 #[test]
@@ -33,16 +52,12 @@ fn a_probe_is_the_losses_at_the_ends_and_the_same_every_time() {
         let words = if spec == "causal" { "tokens=24" } else { WORDS };
         let (model, state) = joined(&files, &format!("{spec};{words}"), &data).unwrap();
         let direction = Direction::new(&RunId([3; 32]), Round(1), Slot(0));
-        let mut ends = [vec![0.0; state.layout().dim()], vec![0.0; state.layout().dim()]];
-        let [plus, minus] = &mut ends;
-        write_ends(&state, &direction, [plus, minus]);
         let mut scratch = Scratch::default();
         let batch = [1, 0, 1];
         let probed = probe(&model, &state, &direction, &batch, &mut scratch);
-        let losses = model.loss_pair(plus, minus, &batch, &mut scratch);
+        let losses = losses_of_ends(&model, &state, &direction, &batch);
         let again = probe(&model, &state, &direction, &batch, &mut Scratch::default());
-        assert_eq!(probed, again, "{model_type}");
-        assert!(are_near(probed, losses), "{model_type} {probed:?} {losses:?}");
+        assert_eq!((probed, probed), (losses, again), "{model_type}");
         assert!(probed.0.is_finite() && probed.0 != probed.1, "{model_type} {probed:?}");
     }
 }
@@ -60,12 +75,8 @@ fn what_earlier_probes_left_is_never_read() {
             let direction = Direction::new(&RunId([3; 32]), Round(round as u64), Slot(0));
             let used = probe(&model, &state, &direction, batch, &mut scratch);
             let new = probe(&model, &state, &direction, batch, &mut Scratch::default());
-            let mut ends = [vec![0.0; state.layout().dim()], vec![0.0; state.layout().dim()]];
-            let [plus, minus] = &mut ends;
-            write_ends(&state, &direction, [plus, minus]);
-            let whole = model.loss_pair(plus, minus, batch, &mut Scratch::default());
-            assert_eq!(used, new, "{model_type} {batch:?}");
-            assert!(are_near(used, whole), "{model_type} {used:?} {whole:?}");
+            let whole = losses_of_ends(&model, &state, &direction, batch);
+            assert_eq!((used, new), (whole, whole), "{model_type} {batch:?}");
         }
         let used = model.quality(&state, Split::Test, &mut scratch);
         let new = fresh().0.quality(&state, Split::Test, &mut Scratch::default());

@@ -18,7 +18,10 @@ impl TableModel {
         let mut base = params[weights.len()..].to_vec();
         base.resize(width, 0.0);
         // Avoids `0 · ∞`, as the kernel does. Without an offset, a diverging weight counts only where it is used.
-        if offset != 0.0 {
+        // One output sums in another order than several. Results for a seed depend on it.
+        if offset != 0.0 && width == 1 {
+            base[0] += offset * weights.iter().sum::<f64>();
+        } else if offset != 0.0 {
             weights.chunks_exact(width).for_each(|row| add_scaled(&mut base, offset, row));
         }
         let (mut loss, mut deltas, mut by_bias) = (0.0, base.clone(), vec![0.0; width]);
@@ -46,10 +49,12 @@ impl TableModel {
             }
         }
         let count = batch.len() as f64;
-        by_bias.iter_mut().for_each(|slope| *slope /= count);
         let (by_weights, rest) = out.split_at_mut(weights.len());
-        by_weights.iter_mut().for_each(|slope| *slope /= count);
-        if offset != 0.0 {
+        if offset != 0.0 && width == 1 {
+            by_weights.iter_mut().for_each(|slope| *slope += offset * by_bias[0]);
+        }
+        by_weights.iter_mut().chain(&mut by_bias).for_each(|slope| *slope /= count);
+        if offset != 0.0 && width > 1 {
             by_weights.chunks_exact_mut(width).for_each(|row| add_scaled(row, offset, &by_bias));
         }
         add_scaled(by_weights, self.l2, weights);

@@ -214,7 +214,7 @@ impl Deciding {
         match view {
             // The leader of the first view can only be late once the height is complete and the one before is decided.
             1 => Some((1, state.complete_at?.max(state.agreement.view_since?.1))),
-            _ => state.agreement.view_since.filter(|(begun, _)| *begun == view),
+            _ => state.agreement.view_since.filter(|(timed_view, _)| *timed_view == view),
         }
     }
 

@@ -165,7 +165,7 @@ struct Carrier {
     id: ConnectionId,
     address: Multiaddr,
     outbox: Arc<Outbox>,
-    shape: Ranking,
+    ranking: Ranking,
     /// Whether the peer speaks the protocol on this connection.
     opened: bool,
     /// Why the connection is being closed, if it is. It is then ignored in the choice of a link.
@@ -246,7 +246,7 @@ impl Behaviour {
     /// The link to a peer, without its round trip.
     pub(super) fn status(&self, peer: &PeerId) -> Option<LinkStatus> {
         let PeerState { bytes_sent, bytes_received, .. } = *self.peers.get(peer)?;
-        let relayed = self.link(peer)?.shape.relayed;
+        let relayed = self.link(peer)?.ranking.relayed;
         Some(LinkStatus {
             node: peer.to_string(),
             relayed,
@@ -302,7 +302,7 @@ impl Behaviour {
             .remove(&event.connection_id)
             .expect("a handler was made for every connection that is established");
         let address = event.endpoint.get_remote_address().clone();
-        let shape = Ranking {
+        let ranking = Ranking {
             relayed: event.endpoint.is_relayed(),
             // In hole punching both ends dial, but one of them was told to act as the listener.
             dialed_here: matches!(
@@ -315,7 +315,7 @@ impl Behaviour {
             id: event.connection_id,
             address,
             outbox,
-            shape,
+            ranking,
             opened: false,
             closing: None,
             tainted: false,
@@ -350,15 +350,15 @@ impl Behaviour {
             return;
         }
         let local_is_smaller = self.local < id;
-        let best =
-            peer.connections
-                .iter()
-                .filter(|connection| connection.closing.is_none())
-                .reduce(|best, next| {
-                    if next.shape.replaces(&best.shape, local_is_smaller) { next } else { best }
-                })
-                .map(|connection| (connection.id, connection.shape));
-        let Some((best, shape)) = best else { return };
+        let best = peer
+            .connections
+            .iter()
+            .filter(|connection| connection.closing.is_none())
+            .reduce(|best, next| {
+                if next.ranking.replaces(&best.ranking, local_is_smaller) { next } else { best }
+            })
+            .map(|connection| (connection.id, connection.ranking));
+        let Some((best, ranking)) = best else { return };
         let mut events = Vec::new();
         // A relay exchanges no frames. Its connections have other uses, such as a reservation.
         let exchanges = peer.connections.iter().any(|connection| connection.opened);
@@ -366,7 +366,7 @@ impl Behaviour {
             let redundant = exchanges
                 && connection.id != best
                 && connection.closing.is_none()
-                && connection.shape.may_be_closed_here(&shape);
+                && connection.ranking.may_be_closed_here(&ranking);
             if redundant || (connection.id == best && connection.tainted) {
                 connection.closing.get_or_insert(DownReason::Replaced);
                 events.push(close(id, CloseConnection::One(connection.id)));
@@ -563,14 +563,14 @@ impl NetworkBehaviour for Behaviour {
 mod tests {
     use super::*;
 
-    fn shape(relayed: bool, dialed_here: bool, established: Instant) -> Ranking {
+    fn ranking(relayed: bool, dialed_here: bool, established: Instant) -> Ranking {
         Ranking { relayed, dialed_here, established }
     }
 
     #[test]
     fn both_ends_choose_the_smaller_peers_dial() {
         let now = Instant::now();
-        let (here, there) = (shape(false, true, now), shape(false, false, now));
+        let (here, there) = (ranking(false, true, now), ranking(false, false, now));
         // The end with the smaller id keeps its own dial, whichever came first. The other end gives up its own.
         assert!(here.replaces(&there, true) && !there.replaces(&here, true));
         assert!(!here.replaces(&there, false) && there.replaces(&here, false));
@@ -578,22 +578,22 @@ mod tests {
 
     #[test]
     fn a_much_later_connection_replaces_a_stale_one() {
-        let old = shape(false, true, Instant::now());
-        let new = shape(false, false, old.established + 2 * SIMULTANEOUS);
+        let old = ranking(false, true, Instant::now());
+        let new = ranking(false, false, old.established + 2 * SIMULTANEOUS);
         assert!(new.replaces(&old, true) && new.replaces(&old, false));
     }
 
     #[test]
     fn direct_replaces_relayed() {
         let now = Instant::now();
-        let (direct, relayed) = (shape(false, false, now), shape(true, true, now));
+        let (direct, relayed) = (ranking(false, false, now), ranking(true, true, now));
         assert!(direct.replaces(&relayed, true) && !relayed.replaces(&direct, true));
     }
 
     #[test]
     fn only_the_dialer_closes_one_of_its_two_dials() {
         let now = Instant::now();
-        let (dialed, accepted) = (shape(false, true, now), shape(false, false, now));
+        let (dialed, accepted) = (ranking(false, true, now), ranking(false, false, now));
         assert!(dialed.may_be_closed_here(&dialed));
         assert!(!accepted.may_be_closed_here(&accepted));
     }
