@@ -82,7 +82,7 @@ impl Sparse {
     }
 }
 
-/// Adds to `outputs` the inputs' rows of `weights`, which has one row of outputs per input. Both are given for `N` ends.
+/// Adds to `outputs` the inputs' rows of `weights`, which has one row of outputs per input. Both are given for one end or two.
 #[multiversion(targets("x86_64+avx2+bmi2", "aarch64+neon"))]
 pub(super) fn add_rows<const N: usize>(
     inputs: &Sparse,
@@ -116,15 +116,22 @@ fn add_columns<const C: usize, const N: usize>(
     let entries = inputs.positions[..inputs.len].iter().zip(&inputs.values[..inputs.len]);
     for (&position, &value) in entries {
         let start = position as usize * width + from;
-        for end in 0..N {
-            let row: &[f32; C] = weights[end][start..].first_chunk().expect("C columns are left");
-            for (sum, weight) in sums[end].iter_mut().zip(row) {
-                *sum += value * weight;
-            }
+        // A loop over the ends would keep the sums out of the registers, and take four times as long.
+        add_scaled(&mut sums[0], value, &weights[0][start..]);
+        if N == 2 {
+            add_scaled(&mut sums[1], value, &weights[1][start..]);
         }
     }
     (0..N).for_each(|end| outputs[end][from..][..C].copy_from_slice(&sums[end]));
     C
+}
+
+#[inline(always)]
+fn add_scaled<const C: usize>(sums: &mut [f32; C], factor: f32, values: &[f32]) {
+    let values: &[f32; C] = values.first_chunk().expect("C columns are left");
+    for (sum, value) in sums.iter_mut().zip(values) {
+        *sum += factor * value;
+    }
 }
 
 /// Zeros that begin with a cache line. Without this, a backward pass of `mlp:128` took up to 14 % longer.
@@ -167,9 +174,7 @@ fn add_outer_columns<const C: usize>(
     for (&position, &value) in entries {
         let start = position as usize * width + from;
         let row: &mut [f32; C] = slopes[start..].first_chunk_mut().expect("C columns are left");
-        for (slope, delta) in row.iter_mut().zip(&deltas) {
-            *slope += value * delta;
-        }
+        add_scaled(row, value, &deltas);
     }
     C
 }
