@@ -50,6 +50,16 @@ const OCTAVE_MIDPOINTS: [f64; 8] = {
     midpoints
 };
 
+/// The [`level`] of every code.
+static LEVELS: [f32; 128] = {
+    let (mut levels, mut code) = ([0.0; 128], 0);
+    while code < 128 {
+        levels[code] = level(code as u8);
+        code += 1;
+    }
+    levels
+};
+
 /// The byte of a value at a scale of `2^exponent`.
 ///
 /// Non-finite values abstain. The exponent is clamped to [`EXPONENT_MIN`]…[`EXPONENT_MAX`].
@@ -80,7 +90,7 @@ pub fn decode(byte: u8, exponent: i32) -> Option<f32> {
         return None;
     }
     // Exact: the level is a normal number and stays one.
-    let magnitude = level(byte & 0x7f) * pow2_f64(clamp(exponent)) as f32;
+    let magnitude = LEVELS[usize::from(byte & 0x7f)] * pow2_f64(clamp(exponent)) as f32;
     Some(if byte & 0x80 == 0 { magnitude } else { -magnitude })
 }
 

@@ -557,13 +557,15 @@ impl UpdateTable {
             let mut changes = Box::new([0; PAGE_SLOTS]);
             let used = used_places(layout, &update.page, unit_log2);
             // The state wraps modulo 2^32, so its changes may wrap, too.
-            for (all, sign) in [(&to, 1), (&from, -1)] {
+            for (all, sign) in
+                [(&to, 1), (&from, -1)].into_iter().filter(|(all, _)| !all.is_empty())
+            {
                 if all.len() == PAGE_SLOTS {
                     add_shifted(&all[used.clone()], unit_log2, sign, &mut changes[used.clone()]);
                     continue;
                 }
                 // The rows of fewer coefficients repeat.
-                for changes in changes.chunks_mut(all.len().max(1)) {
+                for changes in changes.chunks_mut(all.len()) {
                     add_shifted(all, unit_log2, sign, changes);
                 }
             }

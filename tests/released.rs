@@ -2,6 +2,9 @@
 //!
 //! `fixtures/released/36c5655` has the folders of two nodes, which were killed after 12 of 50 heights. That program made
 //! them with `init --data rows.csv --model softmax --rounds 400 --slots-per-round 8 --rounds-per-height 8 --members 2`.
+//!
+//! Those of `fixtures/released/0.2.0` were killed after 10 of 113 heights. Their run has local steps, validation rows and a column
+//! of words: `init --data rows.csv --model mlp:8 --local-steps 4 --members 2`.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -23,10 +26,11 @@ pub(crate) fn names(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array().unwrap().iter().map(|name| name.as_str().unwrap())
 }
 
-/// A copy of the fixture, with keys that only their owner can read.
-fn released() -> TempDir {
+/// A copy of a version's fixture, with keys that only their owner can read.
+fn released(version: &str) -> TempDir {
     let folder = folder();
-    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/released/36c5655");
+    let from =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/released").join(version);
     std::fs::copy(from.join("rows.csv"), folder.path().join("rows.csv")).unwrap();
     for node in ["a", "b"] {
         std::fs::create_dir(folder.path().join(node)).unwrap();
@@ -46,25 +50,42 @@ fn released() -> TempDir {
 
 #[test]
 fn an_old_log_has_the_same_history_and_the_same_model() {
-    let folder = released();
-    for name in ["a", "b"] {
-        let verified = run(&["verify", text(&folder.path().join(name))]);
-        assert_eq!(verified.code, 0, "{verified:?}");
-        // What the old program says.
-        for expected in [
-            "cea5bac9976b62c79098540d4a6496ed6018567a3d37dbc39e603bb359f8bc01",
-            "certified  12 of 50 heights",
-            "74c76f694dcf7c0b98e26feb8a97b4c540438ae35fe5ec1882d23aa31b724b03",
-            "0f001f88ac221b4c606812da208b1a56bf0d7df9afda3e1cdef4120972796758",
-        ] {
-            assert!(verified.stdout.contains(expected), "{expected}: {verified:?}");
+    // What the old programs say.
+    let versions = [
+        (
+            "36c5655",
+            [
+                "cea5bac9976b62c79098540d4a6496ed6018567a3d37dbc39e603bb359f8bc01",
+                "certified  12 of 50 heights",
+                "74c76f694dcf7c0b98e26feb8a97b4c540438ae35fe5ec1882d23aa31b724b03",
+                "0f001f88ac221b4c606812da208b1a56bf0d7df9afda3e1cdef4120972796758",
+            ],
+        ),
+        (
+            "0.2.0",
+            [
+                "21a2fbe9eed6c31115498da0828369f639d385e50e1827ab82032defb93761e7",
+                "certified  10 of 113 heights",
+                "dc957bbe6abcf88aa03796d578eec500ff17bdbc4f2984fbab1f38b0d8e75665",
+                "0e7264bcc62d8adce7af8de7e0d93894daef25128a576368e2965b11055bb376",
+            ],
+        ),
+    ];
+    for (version, lines) in versions {
+        let folder = released(version);
+        for name in ["a", "b"] {
+            let verified = run(&["verify", text(&folder.path().join(name))]);
+            assert_eq!(verified.code, 0, "{verified:?}");
+            for expected in lines {
+                assert!(verified.stdout.contains(expected), "{expected}: {verified:?}");
+            }
         }
     }
 }
 
-#[test]
-fn an_unfinished_old_run_goes_on_to_its_end() {
-    let folder = released();
+/// Finishes a version's run. Returns the last line of a node.
+fn finish(version: &str) -> Value {
+    let folder = released(version);
     let start = |name: &str, more: &[&str]| {
         let directory = folder.path().join(name);
         let file = directory.join("run.toml");
@@ -72,9 +93,17 @@ fn an_unfinished_old_run_goes_on_to_its_end() {
     };
     let first = start("a", &[]);
     let second = start("b", &["--peer", &address(&first)]);
-    let lines = all_identical(vec![first, second]);
-    assert_eq!(lines[0]["round"], 400, "{}", lines[0]);
-    assert!(lines[0]["accuracy"].as_f64().unwrap() > 0.8, "{}", lines[0]);
+    all_identical(vec![first, second]).remove(0)
+}
+
+#[test]
+fn an_unfinished_old_run_goes_on_to_its_end() {
+    // A run with validation rows may end early.
+    for (version, rounds) in [("36c5655", 400..=400), ("0.2.0", 22..=226)] {
+        let line = finish(version);
+        assert!(rounds.contains(&line["round"].as_u64().unwrap()), "{line}");
+        assert!(line["accuracy"].as_f64().unwrap() > 0.8, "{line}");
+    }
 }
 
 #[test]
@@ -93,7 +122,7 @@ fn every_released_flag_is_there() {
 
 #[test]
 fn every_released_key_is_there() {
-    let folder = released();
+    let folder = released("36c5655");
     let data = folder.path().join("rows.csv");
     let args = ["--nodes", "2", "--model", "softmax", "--rounds", "20", "--no-page", "--json"];
     let ended = run(&[&["local", "--data", text(&data)], &args[..]].concat());
