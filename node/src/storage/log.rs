@@ -143,7 +143,7 @@ pub struct Store {
     /// End of the part before all heights: the header, and everything up to the founders or the foundation.
     prelude: u64,
     len: u64,
-    /// The length after the last compaction.
+    /// The length after the last compaction. After opening, that of the entries that a compaction would keep in any case.
     compacted: u64,
 }
 
@@ -212,6 +212,8 @@ impl Store {
             store.note(entry, offset + ENTRY_HEADER_LEN as u64, *len);
         }
         store.len = end as u64;
+        let heights = store.index.iter().map(|(_, len)| (ENTRY_HEADER_LEN + len) as u64);
+        store.compacted = store.prelude + heights.sum::<u64>();
         Ok((store, entries.into_iter().map(|(logged, _)| logged).collect()))
     }
 
@@ -714,6 +716,24 @@ mod tests {
         assert_eq!(count(|entry| matches!(entry, Entry::Own { .. })), 11);
         assert_eq!(heights(&mut store).len(), 21);
         assert!(!directory.path().join("ledger.log.next").exists());
+    }
+
+    #[test]
+    fn a_reopened_log_is_only_rewritten_if_much_can_be_dropped() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || Store::open(directory.path(), RUN, Sync::Votes).unwrap().0;
+        let mut store = open();
+        while store.len < 2 * COMPACTED_MIN {
+            store.append(&certified(store.index.len() as u64));
+            store.flush().unwrap();
+        }
+        assert!(!open().has_grown());
+        // Copies of a height can be dropped.
+        while store.len < 6 * COMPACTED_MIN {
+            store.append(&certified(0));
+            store.flush().unwrap();
+        }
+        assert!(open().has_grown());
     }
 
     #[test]

@@ -87,13 +87,13 @@ proptest! {
             if bytes.is_empty() {
                 break;
             }
-            let at = place.index(bytes.len());
+            let offset = place.index(bytes.len());
             match kind {
-                0 => bytes[at] = any,
-                1 => bytes[at] = meaningful,
-                2 => bytes.insert(at, meaningful),
-                3 => drop(bytes.remove(at)),
-                _ => bytes.truncate(at),
+                0 => bytes[offset] = any,
+                1 => bytes[offset] = meaningful,
+                2 => bytes.insert(offset, meaningful),
+                3 => drop(bytes.remove(offset)),
+                _ => bytes.truncate(offset),
             }
         }
         read_every_way(&String::from_utf8_lossy(&bytes));
@@ -115,10 +115,10 @@ proptest! {
 #[test]
 fn every_single_byte_change_of_every_sample_is_read_or_refused() {
     for (_, text) in samples() {
-        for at in 0..text.len() {
+        for offset in 0..text.len() {
             for &byte in MEANINGFUL {
                 let mut bytes = text.clone().into_bytes();
-                bytes[at] = byte;
+                bytes[offset] = byte;
                 let text = String::from_utf8_lossy(&bytes);
                 for format in [None, Some(Format::EdgeList)] {
                     if let Ok(parsed) = parse(&text, format) {
