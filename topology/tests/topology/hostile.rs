@@ -126,7 +126,7 @@ fn every_single_byte_change_of_every_sample_is_read_or_refused() {
                     }
                 }
             }
-            read_every_way(&text[..text.floor_char_boundary(at)]);
+            read_every_way(&text[..text.floor_char_boundary(offset)]);
         }
     }
 }
