@@ -38,7 +38,8 @@ fn losses_of_ends(
         let values = params.iter().zip(units).map(|(param, unit)| (param / unit) as i32).collect();
         let end = State::from_values(layout.clone(), values).unwrap();
         assert!(end.to_vec() == params);
-        model.losses(&end, &[None], batch, &mut Scratch::default())[0]
+        // Two ends, because their number decides how threads share the texts, and so the last bits.
+        model.losses(&end, &[None; 2], batch, &mut Scratch::default())[0]
     };
     ends.map(loss).into()
 }
