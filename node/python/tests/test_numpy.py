@@ -12,6 +12,9 @@ from plane import ROWS, Plane
 
 LOOPBACK = {"listen": "127.0.0.1:0", "no_mdns": True, "no_page": True, "timeout": 100}
 
+# With the automatic step size, the loss of a run that is cut off varies thirtyfold.
+SMALL_STEP = 0.05
+
 
 def test_the_model_holds_the_weights_that_were_judged(capsys):
     plane = Plane()
@@ -54,13 +57,13 @@ def test_shards_by_class_need_labels():
 
 def test_an_interrupt_ends_with_the_model_so_far():
     plane = Plane(after_call=lambda calls: calls == 600 and os.kill(os.getpid(), signal.SIGINT))
-    assert plane.local(rounds=10**7)["per_node"][0]["stopped"] and plane.error() < 0.5
+    assert plane.local(rounds=10**7, step=SMALL_STEP)["per_node"][0]["stopped"] and plane.error() < 0.5
 
 
 def test_an_exception_reaches_the_caller_and_the_model_so_far_is_kept():
     plane = Plane(first=0.5, after_call=lambda calls: 1 / (calls - 250))
     with pytest.raises(ZeroDivisionError):
-        plane.local(rounds=1000)
+        plane.local(rounds=1000, step=SMALL_STEP)
     assert (plane.model["weights"] == 0.5).all()
     assert Plane().local(rounds=2, from_="own-rows")["loss"]["before"] < 2
 
