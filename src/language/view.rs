@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use candle_core::{CpuStorage, DType, Device, InplaceOp1, Layout, Result, Tensor};
 #[cfg(feature = "cuda")]
-use candle_core::{CudaStorage, backend::BackendStorage, bail};
+use candle_core::{CudaStorage, bail};
 use rayon::prelude::*;
 
 #[cfg(feature = "cuda")]

@@ -128,7 +128,7 @@ pub(super) mod tests {
 
     /// The first card, if there is one.
     pub(crate) fn card() -> Option<candle_core::Device> {
-        match rumormill::objective::device::Device::Cuda(0).open() {
+        match crate::device::open(rumormill::objective::device::Device::Cuda(0)) {
             Ok(device) => Some(device),
             Err(error) => {
                 println!("not tested: the graphics card: {error}");
