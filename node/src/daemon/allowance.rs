@@ -22,9 +22,6 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 const SAVE_EVERY: Duration = Duration::from_secs(600);
 const SAVE_SHARE: f64 = 0.002;
 
-/// How long a follower rests after a height in which no member has measured. Otherwise the run would end untrained.
-const IDLE_REST_S: f64 = 600.0;
-
 /// The part of a day's writes that may be made at once, and the part that is spread over the day. The rest is for restarts.
 const BURST: f64 = 0.01;
 const SPREAD: f64 = 0.9;
@@ -136,7 +133,7 @@ impl Daemon {
             self.count_traffic(false);
             self.follow_if_due()?;
         }
-        let Allowance { limits, follows, usage: Consumed { writes, .. }, certified, .. } =
+        let Allowance { limits, usage: Consumed { writes, .. }, certified, .. } =
             &mut self.allowance;
         if std::mem::replace(certified, self.protocol.certified()) == self.protocol.certified()
             || self.protocol.is_finished()
@@ -144,12 +141,8 @@ impl Daemon {
             return Ok(());
         }
         let age_s = self.life.started.elapsed().as_secs_f64();
-        let mut rest_s =
+        let rest_s =
             limits.written_per_day.map_or(0.0, |limit| writes.rest_s(written(), limit, age_s));
-        let state = self.protocol.state();
-        if *follows && state.is_idle() && state.heights(self.protocol.manifest()) > *certified + 2 {
-            rest_s = rest_s.max(IDLE_REST_S);
-        }
         if rest_s > 0.0 {
             self.feed(Input::Rest(Time::from_secs_f64(rest_s.min(DAY_S))))
         } else {

@@ -73,6 +73,14 @@ impl Deciding {
         self.wishes.leaves.is_some() || wishes.any(|(key, _)| matches!(key, ControlKey::Leave(_)))
     }
 
+    /// Whether a node wishes to join, or is a member only from a later height on.
+    pub(in crate::protocol) fn has_newcomer(&self) -> bool {
+        let mut wishes = self.open().filter_map(|height| self.controls(height)).flatten();
+        let (roster, now) = (self.state.roster(), Some(Height(self.certified())));
+        wishes.any(|(_, control)| matches!(control, Control::Join { .. }))
+            || roster.ids().any(|(origin, _)| roster.from(origin) > now)
+    }
+
     /// Asks to become a member, in the next height that is not being decided on yet.
     pub(in crate::protocol) fn wish_to_join(&mut self, run: &Run) {
         let rules = &run.rules;

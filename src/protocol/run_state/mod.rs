@@ -228,11 +228,6 @@ impl RunState {
         &self.failed_audits
     }
 
-    /// Whether no member has measured anything in the last certified height.
-    pub fn is_idle(&self) -> bool {
-        self.last().is_some_and(|outcome| outcome.quotas.iter().all(|quota| *quota == 0))
-    }
-
     /// Members that are suspected after the last audits.
     pub fn suspected(&self) -> &[Origin] {
         self.last().map_or(&[], |outcome| &outcome.suspected)

@@ -5,6 +5,8 @@
 //! a patience time it closes anyway. If nodes may not run ahead, a round waits for nearly all quotas. With local steps, it
 //! waits for them too, but only for a *grace time* after the first half. Closing is local and tentative: records that come
 //! later change coefficients ([`super::rounds`]).
+//!
+//! A follower measures nothing. Its rounds wait for a member that does. Otherwise followers would use up a run without training.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +16,7 @@ use super::super::run_state::Records;
 use super::super::{Event, Output};
 use super::Training;
 use crate::id::{Origin, Round};
+use crate::lb8;
 use crate::time::Time;
 
 /// The part of the quotas with which a round closes, in 1/16.
@@ -24,6 +27,9 @@ const BARRIER_16: u64 = 15;
 
 /// The grace time, as a part of the time between the ends of rounds.
 const GRACE: f64 = 0.125;
+
+/// How long a follower waits in a height for a member that measures, in seconds. It goes on afterwards, so nothing waits for ever.
+const FOLLOWER_PATIENCE_S: f64 = 600.0;
 
 /// What decides when the oldest open round closes.
 #[derive(Debug, Default)]
@@ -85,8 +91,9 @@ impl Training {
         while self.rounds.closed < deciding.state().rounds(&run.rules.manifest) {
             let round = self.rounds.closed;
             let Some([held, wanted]) = self.count(run, deciding, round) else { break };
-            let nearly_all = 16 * held >= wanted * BARRIER_16;
-            let half = 16 * held >= wanted * ENOUGH_16;
+            let is_in_vain = self.follows_in_vain(run, deciding);
+            let [nearly_all, half] =
+                [BARRIER_16, ENOUGH_16].map(|part| !is_in_vain && 16 * held >= wanted * part);
             let enough = match run.rules.manifest.staleness {
                 _ if run.rules.manifest.has_local_steps() => {
                     self.closing.half_at = half.then(|| self.closing.half_at.unwrap_or(now));
@@ -177,6 +184,20 @@ impl Training {
         Some(counts)
     }
 
+    /// Whether this node only follows, and no member has measured anything from the oldest open round on. A newcomer
+    /// needs heights even so, and so does the end of a run whose time is up.
+    pub(super) fn follows_in_vain(&self, run: &Run, deciding: &Deciding) -> bool {
+        let is_measured = |round| {
+            self.records_of(run, deciding, round).is_some_and(|(records, within)| {
+                records.parts(within).flat_map(|(_, part)| part).any(|&byte| byte != lb8::ABSTAIN)
+            })
+        };
+        run.follows
+            && !(self.rounds.closed..run.rules.first_round(deciding.open().end)).any(is_measured)
+            && !self.is_overdue(run)
+            && !deciding.has_newcomer()
+    }
+
     /// Members of which no records of a round are held.
     fn silent(&self, run: &Run, deciding: &Deciding, round: u64) -> Vec<Origin> {
         let me = deciding.origin(&run.me);
@@ -215,12 +236,16 @@ impl Training {
         let is_open = self.rounds.closed < deciding.state().rounds(&run.rules.manifest);
         let height = run.rules.height_of(self.rounds.closed);
         let is_known = deciding.settings(height).is_some();
-        (is_open && is_known).then(|| self.closing.since + self.patience(run))
+        (is_open && is_known).then(|| self.closing.since + self.patience(run, deciding))
     }
 
     /// The patience time: at least six times as long as this node's part of a round. It doubles with each round that
     /// was closed without enough records, up to 32 times.
-    fn patience(&self, run: &Run) -> Time {
+    fn patience(&self, run: &Run, deciding: &Deciding) -> Time {
+        if self.follows_in_vain(run, deciding) {
+            let rounds = f64::from(run.rules.manifest.rounds_per_height);
+            return Time::from_secs_f64(FOLLOWER_PATIENCE_S / rounds);
+        }
         let round_s = self.own_round_s(run).unwrap_or(0.0);
         let base = run.config.patience.max(Time::from_secs_f64(6.0 * round_s));
         Time(base.0.saturating_mul(1 << self.closing.impatient.min(5)))

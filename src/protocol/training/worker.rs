@@ -266,6 +266,10 @@ impl Training {
                 out.extend(trail.map(Output::Trail));
                 return Ok(Job::Repeat(audit));
             }
+            // Abstentions close rounds. So they would take these rounds from a member that comes back.
+            if self.worker.round > self.rounds.closed && self.follows_in_vain(run, deciding) {
+                return Err(Some("this node only follows, and no other member measures".into()));
+            }
             if waits {
                 return Err(Some(format!("round {} lacks records of others", self.rounds.closed)));
             }
