@@ -20,7 +20,7 @@
 //!
 //! In runs with local steps, the pages of a round *share* the parameters: page `p` of `P` has zeros in all periods but
 //! `p`, `p + P`, `p + 2P`, …. So directions of different pages are orthogonal, too, and all pages together cost one
-//! pass. In older runs, each page moves all parameters ([`Frames`]).
+//! pass. With one step per round, each page moves all parameters ([`Frames`]).
 
 use multiversion::multiversion;
 

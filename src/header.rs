@@ -47,15 +47,15 @@ pub struct HeaderError {
 
 /// The voters that a node knows from the headers it has followed.
 #[derive(Clone, Debug)]
-pub struct Trust {
+pub struct KnownVoters {
     height: u64,
     voters: BTreeMap<u16, NodeId>,
 }
 
-impl Trust {
+impl KnownVoters {
     /// Trusts these voters of a height.
-    pub fn new(height: Height, voters: impl IntoIterator<Item = (u16, NodeId)>) -> Trust {
-        Trust { height: height.0, voters: voters.into_iter().collect() }
+    pub fn new(height: Height, voters: impl IntoIterator<Item = (u16, NodeId)>) -> KnownVoters {
+        KnownVoters { height: height.0, voters: voters.into_iter().collect() }
     }
 
     /// The first height whose header is of use.
@@ -88,7 +88,7 @@ impl Trust {
             return Err(HeaderError { height: header.height, valid: finals.len(), quorum });
         }
         let model = named(finals.into_values(), faulty);
-        *self = Trust::new(Height(header.height + 1), header.voters.iter().copied());
+        *self = KnownVoters::new(Height(header.height + 1), header.voters.iter().copied());
         Ok(model)
     }
 }
@@ -125,13 +125,16 @@ mod tests {
         Header { height, chain, body, voters, view: 1, finals }
     }
 
-    fn follow(trust: &mut Trust, header: &Header) -> Result<Option<ModelDigest>, HeaderError> {
+    fn follow(
+        trust: &mut KnownVoters,
+        header: &Header,
+    ) -> Result<Option<ModelDigest>, HeaderError> {
         trust.follow(header, &RUN, &Manifest::template(), Scheme::Simulated)
     }
 
     #[test]
     fn votes_are_followed_from_hand_to_hand() {
-        let mut trust = Trust::new(Height(0), ids(&[0, 1, 2, 3]));
+        let mut trust = KnownVoters::new(Height(0), ids(&[0, 1, 2, 3]));
         let unnamed =
             |voters: &[u16]| voters.iter().map(|voter| (*voter, None)).collect::<Vec<_>>();
         let first = header(9, &[1, 2, 3, 7], &unnamed(&[0, 1, 2]));
@@ -154,7 +157,7 @@ mod tests {
     fn a_model_is_named_by_more_voters_than_can_be_faulty() {
         let named = |models: [Option<ModelDigest>; 3]| {
             let signers: Vec<_> = (0..).zip(models).collect();
-            let mut trust = Trust::new(Height(17), ids(&[0, 1, 2, 3]));
+            let mut trust = KnownVoters::new(Height(17), ids(&[0, 1, 2, 3]));
             follow(&mut trust, &header(17, &[0], &signers)).unwrap()
         };
         let (one, other) = (Some([1; 32]), Some([2; 32]));

@@ -41,7 +41,7 @@ pub(crate) const REPORT_LEN: usize = 2;
 
 /// What a member says of its work in a height.
 #[derive(Clone, Copy, Debug)]
-pub struct Report {
+pub struct PaceReport {
     /// How it measures.
     pub gradient: Gradient,
     /// How long a gradient and an exchange take.
@@ -69,7 +69,7 @@ impl Pace {
     }
 
     /// The pace that follows from what members have reported, by origin.
-    pub fn next(manifest: &Manifest, reports: &[Option<Report>]) -> Pace {
+    pub fn next(manifest: &Manifest, reports: &[Option<PaceReport>]) -> Pace {
         let times =
             |kind: usize| reports.iter().map(move |report| decode(report.as_ref()?.times[kind]));
         let usual_time = |kind: usize| median(times(kind).flatten().collect());
@@ -132,8 +132,8 @@ mod tests {
         Pace::next(&manifest(), &reports)
     }
 
-    fn report(gradient: Gradient, seconds: [Option<f64>; 2]) -> Option<Report> {
-        Some(Report { gradient, times: seconds.map(encode) })
+    fn report(gradient: Gradient, seconds: [Option<f64>; 2]) -> Option<PaceReport> {
+        Some(PaceReport { gradient, times: seconds.map(encode) })
     }
 
     #[test]

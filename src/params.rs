@@ -423,7 +423,7 @@ impl State {
                 return kernel::view(&values[range.clone()], lsb, &mut out[range]);
             }
             let signs = end.direction.signs(period);
-            kernel::end(&values[range.clone()], &signs, first, [lsb, step], &mut out[range]);
+            kernel::end(&values[range.clone()], &signs, first, lsb, step, &mut out[range]);
         });
     }
 

@@ -160,7 +160,8 @@ impl Stopping {
         manifest: &Manifest,
         height: u64,
         report: Report,
-        [steps, next_steps]: [u16; 2],
+        steps: u16,
+        next_steps: u16,
     ) -> Stopping {
         let is_validated = manifest.validation_rows > 0 && report.loss.is_finite();
         if let Some(heights) = height.checked_sub(1).filter(|_| is_validated) {
@@ -253,7 +254,7 @@ mod tests {
         while height < stopping.heights() {
             elapsed_s += took_s(height);
             let report = Report { loss: loss(height as f32 - 1.0), elapsed_s };
-            stopping = stopping.next(&manifest, height, report, [1, 1]);
+            stopping = stopping.next(&manifest, height, report, 1, 1);
             assert!(stopping.is_plausible(&manifest, height));
             height += 1;
         }

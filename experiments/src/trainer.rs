@@ -189,8 +189,8 @@ impl Trainer for ModelTrainer {
     }
 
     fn repeat(&mut self, node: usize, walk: &Walk) -> Vec<f64> {
-        let said = self.pupils[node].lie.and_then(|_| self.repetition(walk));
-        said.unwrap_or_else(|| self.learners[node].repeat(walk))
+        let lie = self.pupils[node].lie.and_then(|_| self.repetition(walk));
+        lie.unwrap_or_else(|| self.learners[node].repeat(walk))
     }
 
     fn reset(&mut self, node: usize) {

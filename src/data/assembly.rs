@@ -97,7 +97,7 @@ impl Dataset {
         if are_targets(&train.labels) {
             return Err(AssembleError::Numbers);
         }
-        let mut parts = Parts::new(train, test, true)?;
+        let mut parts = ScaledTables::new(train, test, true)?;
         let is_text = matches!(parts.train.0, Features::Text(_));
         if is_text && parts.train.1.iter().chain(&parts.test.1).all(String::is_empty) {
             // Texts without labels have one class without a name.
@@ -128,7 +128,7 @@ impl Dataset {
         train: Raw,
         test: Option<Raw>,
     ) -> Result<Dataset, AssembleError> {
-        let parts = Parts::new(train, test, false)?;
+        let parts = ScaledTables::new(train, test, false)?;
         let numbers = |labels: &[String], set| {
             let number = |(row, label): (usize, &String)| {
                 let number = label.parse().ok().filter(|number: &f64| number.is_finite());
@@ -166,7 +166,7 @@ fn are_targets(labels: &[String]) -> bool {
 }
 
 /// Both tables with scaled features, and with labels as text.
-struct Parts {
+struct ScaledTables {
     train: (Features, Vec<String>),
     test: (Features, Vec<String>),
     columns: Vec<(f64, f64)>,
@@ -174,8 +174,12 @@ struct Parts {
     about: Raw,
 }
 
-impl Parts {
-    fn new(train: Raw, test: Option<Raw>, has_classes: bool) -> Result<Parts, AssembleError> {
+impl ScaledTables {
+    fn new(
+        train: Raw,
+        test: Option<Raw>,
+        has_classes: bool,
+    ) -> Result<ScaledTables, AssembleError> {
         check_rows(&train, "training")?;
         let (train, test) = match test {
             Some(test) => {
@@ -194,7 +198,7 @@ impl Parts {
         };
         let (features, test_features, columns) = scale(train.values, test.values, train.scaling);
         let (train, test) = ((features, train.labels), (test_features, test.labels));
-        Ok(Parts { train, test, columns, about })
+        Ok(ScaledTables { train, test, columns, about })
     }
 
     fn into_dataset(

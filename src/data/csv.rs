@@ -16,7 +16,7 @@ use thiserror::Error;
 use super::cells::{Columns, Missing, is_missing, is_name_of_labels, position};
 use super::dialect::{Cells, SAMPLE};
 use super::kind::{Clues, Column, DecimalMark, Kind, Unclear};
-use super::{CELLS_MAX, Head, Raw, Scaling, Values, excerpt};
+use super::{CELLS_MAX, ModelInput, Raw, Scaling, TableHead, Values, excerpt};
 
 /// Minimum number of rows to notice that a column only counts them.
 const COUNTED_MIN: usize = 20;
@@ -153,7 +153,7 @@ pub enum CsvError {
 /// # Errors
 /// At the first cell or line that does not fit.
 pub fn parse(bytes: &[u8], is_tsv: bool, columns: &Columns) -> Result<Raw, CsvError> {
-    Reading::new(bytes, is_tsv, columns, None)?.read()
+    TableReader::new(bytes, is_tsv, columns, None)?.read()
 }
 
 /// Parses rows for a model with these columns. The label may be missing. Then all labels are empty.
@@ -164,10 +164,9 @@ pub fn parse_like(
     bytes: &[u8],
     is_tsv: bool,
     columns: &Columns,
-    model: &Head,
-    features: usize,
+    model: ModelInput<'_>,
 ) -> Result<Raw, CsvError> {
-    Reading::new(bytes, is_tsv, columns, Some((model, features)))?.read()
+    TableReader::new(bytes, is_tsv, columns, Some(model))?.read()
 }
 
 /// The cells of one column, as they are written, in the last `rows` rows.
@@ -228,7 +227,7 @@ fn kind_of(column: &Option<Column>) -> Kind {
 }
 
 /// The columns of a table that are read.
-struct Choice {
+struct ChosenColumns {
     features: Vec<usize>,
     label: Option<usize>,
     has_names: bool,
@@ -239,11 +238,11 @@ struct Choice {
 }
 
 /// A table that is being read.
-struct Reading<'a> {
+struct TableReader<'a> {
     cells: Cells<'a>,
     columns: &'a Columns,
     first: StringRecord,
-    choice: Choice,
+    choice: ChosenColumns,
     is_new: bool,
     /// The decimal marks that columns show.
     marks: Vec<DecimalMark>,
@@ -262,13 +261,13 @@ struct Plain {
     points: Vec<(bool, bool)>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> TableReader<'a> {
     fn new(
         bytes: &'a [u8],
         is_tsv: bool,
         columns: &'a Columns,
-        model: Option<(&Head, usize)>,
-    ) -> Result<Reading<'a>, CsvError> {
+        model: Option<ModelInput<'_>>,
+    ) -> Result<TableReader<'a>, CsvError> {
         let (text, note) = super::encoding::text(bytes).map_err(CsvError::Encoding)?;
         let cells = Cells::of_numbers(text, is_tsv);
         if let Some(line) = cells.stray_quote() {
@@ -282,7 +281,7 @@ impl<'a> Reading<'a> {
             choice.has_units.then(|| "the line below the names has units, and is left out".into());
         let notes = note.into_iter().chain(cells.notes.iter().cloned()).chain(units).collect();
         let marks = columns.decimal.into_iter().collect();
-        Ok(Reading { cells, columns, first, choice, is_new: model.is_none(), marks, notes })
+        Ok(TableReader { cells, columns, first, choice, is_new: model.is_none(), marks, notes })
     }
 
     /// The rows without the line of names.
@@ -339,7 +338,7 @@ impl<'a> Reading<'a> {
 
     /// Reads everything as plain numbers, in one pass.
     fn plain(&self) -> Result<Plain, CsvError> {
-        let Choice { features, label, .. } = &self.choice;
+        let ChosenColumns { features, label, .. } = &self.choice;
         let (width, expected) = (features.len(), self.first.len());
         let mut plain = Plain {
             is_odd: vec![false; width],
@@ -571,18 +570,27 @@ impl<'a> Reading<'a> {
     }
 
     /// The names of the columns, and what they hold. Texts are left out if they have names.
-    fn head(&self, kinds: Vec<Kind>) -> Head {
+    fn head(&self, kinds: Vec<Kind>) -> TableHead {
         let name = |index: usize| self.first[index].to_owned();
         let label = self.choice.label.filter(|_| self.choice.has_names).map(name);
         let is_plain = kinds.iter().all(|kind| *kind == Kind::Number);
         if !self.choice.has_names {
-            return Head { label, kinds: if is_plain { vec![] } else { kinds }, ..Head::default() };
+            return TableHead {
+                label,
+                kinds: if is_plain { vec![] } else { kinds },
+                ..TableHead::default()
+            };
         }
         let columns =
             self.choice.features.iter().zip(kinds).filter(|(_, kind)| *kind != Kind::Text);
         let (names, kinds): (Vec<String>, Vec<Kind>) =
             columns.map(|(index, kind)| (name(*index), kind)).unzip();
-        Head { names, label, kinds: if is_plain { vec![] } else { kinds }, ..Head::default() }
+        TableHead {
+            names,
+            label,
+            kinds: if is_plain { vec![] } else { kinds },
+            ..TableHead::default()
+        }
     }
 }
 
@@ -592,20 +600,20 @@ fn choose(
     first: &StringRecord,
     names: &StringRecord,
     columns: &Columns,
-    model: Option<(&Head, usize)>,
-) -> Result<Choice, CsvError> {
+    model: Option<ModelInput<'_>>,
+) -> Result<ChosenColumns, CsvError> {
     let asked = columns.label.as_ref().map(|label| find(label, names)).transpose()?;
     let ignored = columns.ignored.iter().map(|name| find(name, names));
     let ignored = ignored.collect::<Result<Vec<usize>, _>>()?;
     let read: Vec<usize> = (0..first.len()).filter(|index| !ignored.contains(index)).collect();
     let below: Vec<StringRecord> = cells.rows().skip(1).take(SAMPLE).collect();
-    let known = model.map(|(head, _)| head);
+    let known = model.map(|model| model.head);
     let kinds = known.map(|head| head.kinds.clone()).unwrap_or_default();
     if let Some(head) = known.filter(|head| !head.names.is_empty())
         && let Some((features, label)) = by_name(head, names)?
     {
         let (label, has_units) = (asked.or(label), has_units(&below, &read));
-        return Ok(Choice { features, label, has_names: true, has_units, kinds });
+        return Ok(ChosenColumns { features, label, has_names: true, has_units, kinds });
     }
     // With names of its own, a table of other columns would be read in the wrong order.
     if let Some(head) = known.filter(|head| !head.names.is_empty())
@@ -615,7 +623,7 @@ fn choose(
         return Err(absent(&head.names[0], first));
     }
     let label = match model {
-        Some((_, features)) => {
+        Some(ModelInput { features, .. }) => {
             let expected = if kinds.is_empty() { features } else { kinds.len() };
             match read.len() {
                 found if found == expected => None,
@@ -640,14 +648,14 @@ fn choose(
             })
     });
     let has_units = has_names && has_units(&below, &read);
-    Ok(Choice { features, label, has_names, has_units, kinds })
+    Ok(ChosenColumns { features, label, has_names, has_units, kinds })
 }
 
 /// Where the features are, and the labels.
 type Places = (Vec<usize>, Option<usize>);
 
 /// The columns with the names that a model knows, and that of the labels. `None` if the line has none of the names.
-fn by_name(head: &Head, first: &StringRecord) -> Result<Option<Places>, CsvError> {
+fn by_name(head: &TableHead, first: &StringRecord) -> Result<Option<Places>, CsvError> {
     let plain: Vec<String> = first.iter().map(plain_name).collect();
     let place = |name: &String| {
         let exact = first.iter().position(|cell| cell == name);
@@ -725,7 +733,7 @@ fn names_columns(first: &StringRecord, below: &[StringRecord], read: &[usize]) -
 /// Leaves out a first column of row numbers without a name. Says if another column only counts the rows.
 fn leave_out_row_numbers(raw: &mut Raw) {
     let Values::Numbers(values) = &mut raw.values else { return };
-    let Head { names, kinds, .. } = &mut raw.head;
+    let TableHead { names, kinds, .. } = &mut raw.head;
     let is_nameless = names.first().is_some_and(|name| name.is_empty() || name == "Unnamed: 0");
     let is_nameless = is_nameless && kinds.first().is_none_or(|kind| *kind == Kind::Number);
     if is_nameless && values.ncols() > 1 && are_numbers_of_rows(values.column(0)) {
@@ -916,9 +924,14 @@ mod tests {
     #[test]
     fn rows_for_a_model_have_its_columns_in_any_order() {
         let names = vec!["x".into(), "y".into()];
-        let model = Head { names, label: Some("kind".into()), ..Head::default() };
+        let model = TableHead { names, label: Some("kind".into()), ..TableHead::default() };
         let read = |text: &str| {
-            let raw = parse_like(text.as_bytes(), false, &Columns::default(), &model, 2)?;
+            let raw = parse_like(
+                text.as_bytes(),
+                false,
+                &Columns::default(),
+                ModelInput { head: &model, features: 2 },
+            )?;
             let Values::Numbers(values) = raw.values else { panic!("numbers") };
             Ok::<_, CsvError>((values, raw.labels.concat()))
         };

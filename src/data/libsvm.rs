@@ -8,7 +8,7 @@
 use ndarray::Array2;
 use thiserror::Error;
 
-use super::{CELLS_MAX, Head, Raw, Scaling, Values};
+use super::{CELLS_MAX, Raw, Scaling, TableHead, Values};
 
 /// Why a text is not a LIBSVM file. Lines and columns (bytes within the line) are counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -106,7 +106,7 @@ pub fn parse_like(bytes: &[u8], from_zero: bool) -> Result<Raw, LibsvmError> {
     let notes =
         note.into_iter().chain(from_zero.then(|| "its indices start at 0".into())).collect();
     let raw = Raw::new(dense(rows, columns as usize, &entries), labels, Scaling::Magnitude);
-    Ok(Raw { notes, head: Head { from_zero, ..Head::default() }, ..raw })
+    Ok(Raw { notes, head: TableHead { from_zero, ..TableHead::default() }, ..raw })
 }
 
 fn dense(rows: usize, columns: usize, entries: &[(usize, u32, f64)]) -> Values {

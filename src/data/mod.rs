@@ -56,7 +56,7 @@ pub struct Dataset {
     /// How the targets of a regression were scaled, in the same way. `None` for classification.
     pub target: Option<(f64, f64)>,
     /// The names of the columns, if the file has them.
-    pub head: Head,
+    pub head: TableHead,
     /// How the file was understood, for people.
     pub notes: Vec<String>,
     /// The rows to train on.
@@ -104,7 +104,7 @@ pub struct Raw {
     /// How the columns are scaled.
     pub scaling: Scaling,
     /// The names of the columns, if the file has them.
-    pub head: Head,
+    pub head: TableHead,
     /// How the file was understood, for people.
     pub notes: Vec<String>,
 }
@@ -120,9 +120,18 @@ pub enum Values {
     Texts(Vec<String>),
 }
 
+/// What a trained model expects of rows.
+#[derive(Clone, Copy, Debug)]
+pub struct ModelInput<'a> {
+    /// The columns of its training rows.
+    pub head: &'a TableHead,
+    /// The number of features that they became.
+    pub features: usize,
+}
+
 /// The names of a table's columns.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Head {
+pub struct TableHead {
     /// The features, in order. Empty if they have no names.
     pub names: Vec<String>,
     /// The labels.
@@ -135,7 +144,7 @@ pub struct Head {
     pub from_zero: bool,
 }
 
-impl Head {
+impl TableHead {
     /// The names of the features. A column of words has several. Empty if the columns have no names.
     pub fn features(&self) -> Vec<String> {
         match self.kinds.is_empty() {
@@ -359,7 +368,7 @@ impl Features {
 impl Raw {
     /// A table without names and notes.
     pub fn new(values: Values, labels: Vec<String>, scaling: Scaling) -> Raw {
-        Raw { values, labels, scaling, head: Head::default(), notes: Vec::new() }
+        Raw { values, labels, scaling, head: TableHead::default(), notes: Vec::new() }
     }
 }
 

@@ -11,8 +11,8 @@ use serde::Deserialize;
 use super::cells::Columns;
 use super::text::TextFormat;
 use super::{
-    AssembleError, Dataset, Head, Raw, archive, conversation, csv, digits, holdout, idx, libsvm,
-    text,
+    AssembleError, Dataset, ModelInput, Raw, archive, conversation, csv, digits, holdout, idx,
+    libsvm, text,
 };
 use crate::progress;
 
@@ -192,7 +192,6 @@ impl DataSource {
             return Ok(digits::dataset(DIGITS_SEED));
         }
         let path = Path::new(&self.data);
-        let like = |train: &Raw| (train.head.clone(), train.values.columns());
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let failed = |source| DataError::Read { path: path.into(), source };
         let found = look(path).map_err(failed)?;
@@ -211,7 +210,9 @@ impl DataSource {
                 match &self.test {
                     Some(test) => {
                         let bytes = read(test, look)?;
-                        let test = self.parse_table(test, bytes, Some(&like(&train)))?;
+                        let like =
+                            ModelInput { head: &train.head, features: train.values.columns() };
+                        let test = self.parse_table(test, bytes, Some(like))?;
                         (train, Some(test))
                     }
                     None if self.content == Content::Texts
@@ -239,11 +240,11 @@ impl DataSource {
         self.parse_table(path, read(path, look)?, None)
     }
 
-    /// Reads rows for a trained model. `like` has its columns, and its number of features.
+    /// Reads rows for a trained model.
     ///
     /// # Errors
     /// See [`DataError`]; each names the file.
-    pub fn load_rows(&self, like: &(Head, usize), look: Look<'_>) -> Result<Raw, DataError> {
+    pub fn load_rows(&self, like: ModelInput<'_>, look: Look<'_>) -> Result<Raw, DataError> {
         let path = Path::new(&self.data);
         self.parse_table(path, read(path, look)?, Some(like))
     }
@@ -253,7 +254,7 @@ impl DataSource {
         &self,
         path: &Path,
         bytes: Vec<u8>,
-        like: Option<&(Head, usize)>,
+        like: Option<ModelInput<'_>>,
     ) -> Result<Raw, DataError> {
         if self.content.is_text() {
             let bytes = unpack(path, bytes)?;
@@ -282,14 +283,12 @@ impl DataSource {
                 let is_tsv = is_tsv(path);
                 let raw = match like {
                     None => csv::parse(&bytes, is_tsv, &self.columns),
-                    Some((head, features)) => {
-                        csv::parse_like(&bytes, is_tsv, &self.columns, head, *features)
-                    }
+                    Some(like) => csv::parse_like(&bytes, is_tsv, &self.columns, like),
                 };
                 raw.map_err(|error| problem(error.to_string()))
             }
             DataFormat::Libsvm => {
-                let from_zero = like.is_some_and(|(head, _)| head.from_zero);
+                let from_zero = like.is_some_and(|like| like.head.from_zero);
                 libsvm::parse_like(&bytes, from_zero).map_err(|error| problem(error.to_string()))
             }
             DataFormat::Idx => Err(problem(

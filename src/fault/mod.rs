@@ -109,7 +109,7 @@ crate::named!(FaultKind, "fault");
 
 /// The fault of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Written")]
+#[serde(try_from = "UncheckedFault")]
 pub struct Fault {
     /// How the node misbehaves.
     pub kind: FaultKind,
@@ -121,14 +121,14 @@ pub struct Fault {
 /// A fault as it is read, before its strength is checked.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct UncheckedFault {
     kind: FaultKind,
     factor: Option<f64>,
 }
 
-impl TryFrom<Written> for Fault {
+impl TryFrom<UncheckedFault> for Fault {
     type Error = FaultError;
-    fn try_from(Written { kind, factor }: Written) -> Result<Fault, FaultError> {
+    fn try_from(UncheckedFault { kind, factor }: UncheckedFault) -> Result<Fault, FaultError> {
         Fault::new(kind, factor)
     }
 }

@@ -261,7 +261,7 @@ impl ProtocolAttack {
             }
         };
         exchange.segments.iter_mut().for_each(|delta| spoil(&mut delta.signature));
-        let seals = exchange.ballots.iter_mut().flat_map(|said| &mut said.seals);
+        let seals = exchange.ballots.iter_mut().flat_map(|ballots| &mut ballots.seals);
         seals.for_each(|seal| spoil(&mut seal.1.signature));
     }
 
@@ -300,15 +300,15 @@ impl ProtocolAttack {
 
     /// Holds back the node's own votes and sends them at random times, to whichever neighbor is next.
     fn late_vote(&mut self, exchange: &mut Exchange, me: u16) {
-        for said in &mut exchange.ballots {
-            let own = said.seals.iter().filter(|seal| seal.0 == me).copied().collect::<Vec<_>>();
-            said.seals.retain(|seal| seal.0 != me);
+        for ballots in &mut exchange.ballots {
+            let own = ballots.seals.iter().filter(|seal| seal.0 == me).copied().collect::<Vec<_>>();
+            ballots.seals.retain(|seal| seal.0 != me);
             if !own.is_empty() {
-                self.held.retain(|held| held.height == said.height);
-                self.held.push(Ballots { seals: own, ..said.clone() });
+                self.held.retain(|held| held.height == ballots.height);
+                self.held.push(Ballots { seals: own, ..ballots.clone() });
             }
         }
-        exchange.ballots.retain(|said| !said.seals.is_empty());
+        exchange.ballots.retain(|ballots| !ballots.seals.is_empty());
         if self.rng.index(8) == 0 {
             exchange.ballots.extend(self.held.iter().cloned());
         }
@@ -320,11 +320,11 @@ impl ProtocolAttack {
         let height = exchange.certified;
         let question = Question { run: &self.run, height: Height(height), chain };
         let mut own = Vec::new();
-        for said in exchange.ballots.iter_mut().filter(|said| said.height == height) {
-            let before = said.seals.len();
-            said.seals.retain(|seal| seal.0 != me);
-            if said.seals.len() < before {
-                own.push((said.view, said.word));
+        for ballots in exchange.ballots.iter_mut().filter(|ballots| ballots.height == height) {
+            let before = ballots.seals.len();
+            ballots.seals.retain(|seal| seal.0 != me);
+            if ballots.seals.len() < before {
+                own.push((ballots.view, ballots.word));
             }
         }
         for (view, word) in own {
@@ -409,8 +409,10 @@ fn malformed(exchange: &Exchange, bytes: Vec<u8>, rng: &mut KeyedRng) -> Vec<Vec
             let seal = Seal { model: Some([1; 32]), signature: Signature([0; 64]) };
             let word =
                 [Word::Vote([0; 32]), Word::Skip, Word::Final([0; 32])][rng.index(3) as usize];
-            let said = |height, view| Ballots { height, view, word, seals: vec![(0, seal); 100] };
-            other.ballots = vec![said(far, 1), said(0, 0), said(other.certified, rng.next_u32())];
+            let ballots =
+                |height, view| Ballots { height, view, word, seals: vec![(0, seal); 100] };
+            other.ballots =
+                vec![ballots(far, 1), ballots(0, 0), ballots(other.certified, rng.next_u32())];
         }
         _ => {
             let signature = Signature([0; 64]);
@@ -652,7 +654,7 @@ mod tests {
         let mut saboteur = saboteur(FaultKind::FalseVote);
         let [a, b] = HALVES.map(|to| {
             let Exchange { ballots, sets, .. } = sent_to(&mut saboteur, to);
-            let own = ballots.iter().find(|said| said.seals.iter().any(|seal| seal.0 == 0));
+            let own = ballots.iter().find(|ballots| ballots.seals.iter().any(|seal| seal.0 == 0));
             let word = own.expect("it votes").word;
             assert!(sets.iter().any(|(_, set)| Word::Vote(set.digest()) == word));
             word

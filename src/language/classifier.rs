@@ -6,7 +6,7 @@ use super::folder::Folder;
 use super::load::LanguageError;
 use super::objective::LanguageModel;
 use crate::spec::{Head, LanguageSpec, LanguageTask};
-use rumormill::data::{Dataset, Features, Head as Names, Table};
+use rumormill::data::{Dataset, Features, Table, TableHead};
 use rumormill::objective::Objective;
 use rumormill::params::State;
 
@@ -66,7 +66,7 @@ impl Trained {
             class_names: self.labels.clone(),
             columns: Vec::new(),
             target: None,
-            head: Names::default(),
+            head: TableHead::default(),
             notes: Vec::new(),
             train: table(texts.iter().take(1).cloned().collect()),
             test: table(texts),

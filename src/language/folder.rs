@@ -98,21 +98,21 @@ pub struct Folder {
     /// For a GGUF file, the texts of the files that a Hugging Face folder of the same model has beside the weights, with
     /// their names.
     pub texts: Vec<(&'static str, String)>,
-    files: Vec<Weights>,
-    tensors: BTreeMap<String, Place>,
+    files: Vec<WeightFile>,
+    tensors: BTreeMap<String, TensorPlace>,
     /// The files of the chat template, by their paths.
     template_files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 /// A file of weights.
-struct Weights {
+struct WeightFile {
     path: PathBuf,
     /// Reading moves the position in the file. No borrow lasts longer than a call.
     file: RefCell<Box<dyn OpenFile>>,
 }
 
 /// The place of a tensor's numbers.
-struct Place {
+struct TensorPlace {
     file: usize,
     /// The type is that of the numbers that are read. A GGUF file may store them in fewer bits.
     stored: Stored,
@@ -201,7 +201,7 @@ impl Folder {
     /// If the tensor is missing or has another shape or an unsupported number type.
     fn reader_of(&self, stored: &str, shape: &[usize]) -> Result<Reader, FolderError> {
         let (folder, tensor) = (self.path.clone(), stored.to_owned());
-        let Some(Place { stored: Stored { dtype, shape: found, .. }, .. }) =
+        let Some(TensorPlace { stored: Stored { dtype, shape: found, .. }, .. }) =
             self.tensors.get(stored)
         else {
             let model_type = self.config.model_type.clone();
@@ -244,7 +244,7 @@ impl Folder {
     pub(super) fn tensors(&self) -> impl Iterator<Item = (&str, Dtype, &[usize])> {
         self.tensors
             .iter()
-            .map(|(name, Place { stored, .. })| (&**name, stored.dtype, &*stored.shape))
+            .map(|(name, TensorPlace { stored, .. })| (&**name, stored.dtype, &*stored.shape))
     }
 
     /// Passes a tensor's bytes to `take`, piece by piece. Numbers of a GGUF file are widened to 32 bits.
@@ -274,7 +274,7 @@ impl Folder {
         if place.blocks.is_some() {
             return weights.matrix(place)?.bytes(take);
         }
-        let (Weights { path, file }, stored) = (weights, &place.stored);
+        let (WeightFile { path, file }, stored) = (weights, &place.stored);
         let taken = read_range(&mut *file.borrow_mut(), stored.range.clone(), |bytes| {
             take(bytes).map_err(Failure::Take)
         });
@@ -369,11 +369,11 @@ fn safetensors(path: &Path, look: Look<'_>) -> Result<Folder, FolderError> {
         }
         for tensor in weights.names() {
             if let Some(stored) = weights.tensor(&tensor) {
-                tensors.insert(tensor, Place { file: files.len(), stored, blocks: None });
+                tensors.insert(tensor, TensorPlace { file: files.len(), stored, blocks: None });
             }
         }
         let file = RefCell::new(weights.into_inner());
-        files.push(Weights { path, file });
+        files.push(WeightFile { path, file });
         Ok(())
     };
     match open(&path.join(whole), look)? {
@@ -534,7 +534,7 @@ fn llama2c(path: &Path, mut bytes: Vec<u8>, look: Look<'_>) -> Result<Folder, Fo
         }
         let range = offset as u64..end as u64;
         let stored = Stored { dtype: Dtype::F32, shape: shape.to_vec(), range };
-        tensors.insert(name, Place { file: 0, stored, blocks: None });
+        tensors.insert(name, TensorPlace { file: 0, stored, blocks: None });
         offset = end;
         Ok(())
     };
@@ -575,7 +575,7 @@ fn llama2c(path: &Path, mut bytes: Vec<u8>, look: Look<'_>) -> Result<Folder, Fo
         // llama2.c ends a text where another one would begin.
         ends: vec![1, 2],
         texts: Vec::new(),
-        files: vec![Weights { path: path.into(), file }],
+        files: vec![WeightFile { path: path.into(), file }],
         tensors,
     })
 }

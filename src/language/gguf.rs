@@ -78,7 +78,7 @@ impl Gguf {
     pub(super) fn read(file: &mut (impl Read + Seek)) -> Result<Gguf, GgufError> {
         let len = file.seek(SeekFrom::End(0))?;
         file.seek(SeekFrom::Start(0))?;
-        let mut header = Header { file: BufReader::new(file), offset: 0, len };
+        let mut header = HeaderReader { file: BufReader::new(file), offset: 0, len };
         if header.bytes()? != MAGIC {
             return damaged("is no GGUF file: it does not begin with GGUF".into());
         }
@@ -190,7 +190,7 @@ struct Announced {
 }
 
 /// A header that is being read.
-struct Header<R> {
+struct HeaderReader<R> {
     file: BufReader<R>,
     /// Number of bytes read.
     offset: u64,
@@ -198,7 +198,7 @@ struct Header<R> {
     len: u64,
 }
 
-impl<R: Read> Header<R> {
+impl<R: Read> HeaderReader<R> {
     /// Refuses a length that goes beyond the end of the file.
     fn need(&self, bytes: u64) -> Result<(), GgufError> {
         match bytes <= self.len - self.offset {

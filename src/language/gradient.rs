@@ -20,7 +20,7 @@ fn rows_of_block(len: usize, width: usize) -> usize {
 }
 
 /// The gradient by all trained tensors.
-pub(super) struct Gradient<'a> {
+pub(super) struct TensorGradients<'a> {
     /// One sum per trained tensor, in the order of the flat parameters.
     tensors: Vec<GradientBlock<'a>>,
 }
@@ -32,10 +32,10 @@ pub(super) struct GradientBlock<'a> {
     is_begun: bool,
 }
 
-impl<'a> Gradient<'a> {
+impl<'a> TensorGradients<'a> {
     /// # Panics
     /// If the length of `out` is not the total length of the tensors.
-    pub(super) fn new(tensors: &[TensorSpec], mut out: &'a mut [f32]) -> Gradient<'a> {
+    pub(super) fn new(tensors: &[TensorSpec], mut out: &'a mut [f32]) -> TensorGradients<'a> {
         let tensors = tensors.iter().map(|tensor| {
             let (values, rest) = std::mem::take(&mut out).split_at_mut(tensor.len());
             out = rest;
@@ -43,7 +43,7 @@ impl<'a> Gradient<'a> {
         });
         let tensors = tensors.collect();
         assert!(out.is_empty(), "a gradient is as long as the parameters");
-        Gradient { tensors }
+        TensorGradients { tensors }
     }
 
     /// Adds the parts of several passes. All passes must have the same tensors in the same order.

@@ -8,7 +8,7 @@ use super::data::{Texts, Tokens};
 use super::folder::Folder;
 use super::kernel;
 use super::load::{Core, LanguageError};
-use super::view::{self, Source, View};
+use super::view::{self, Source, WeightView};
 use crate::spec::{LanguageSpec, LanguageTask};
 use rumormill::data::Dataset;
 use rumormill::data::conversation::Example;
@@ -165,8 +165,9 @@ impl LanguageModel {
         scratch: &mut Scratch,
         work: impl FnOnce(Passes<'_>) -> CandleResult<T>,
     ) -> T {
-        let held = scratch.room.take::<View>().filter(|view| Arc::ptr_eq(&view.core, &self.core));
-        let view = held.map_or_else(|| View::new(Arc::clone(&self.core)).map(Box::new), Ok);
+        let held =
+            scratch.room.take::<WeightView>().filter(|view| Arc::ptr_eq(&view.core, &self.core));
+        let view = held.map_or_else(|| WeightView::new(Arc::clone(&self.core)).map(Box::new), Ok);
         let result = view.and_then(|mut view| {
             view.begin(&source)?;
             let result = work(Passes { core: &self.core, texts: &self.texts, view: &view, source });
@@ -269,7 +270,7 @@ impl Objective for LanguageModel {
 
     fn applied(&self, before: &Mark, updates: &[Update], state: &State, scratch: &mut Scratch) {
         #[cfg(feature = "cuda")]
-        if let Some(copy) = scratch.room.get_mut::<View>().and_then(|view| view.copy.as_mut())
+        if let Some(copy) = scratch.room.get_mut::<WeightView>().and_then(|view| view.copy.as_mut())
             && copy.is_of(before)
         {
             // If this fails, the copy is invalid. The next probe makes a new one and reports the device's error.

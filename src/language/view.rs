@@ -55,7 +55,7 @@ pub(super) struct Weighted {
 }
 
 /// Memory for the trained weights, and the transformer that uses them.
-pub(super) struct View {
+pub(super) struct WeightView {
     pub(super) core: Arc<Core>,
     rooms: Rooms,
     frozen: Frozen,
@@ -204,13 +204,13 @@ pub(super) fn by_half(device: &Device) -> bool {
     device.is_cpu()
 }
 
-impl View {
-    pub(super) fn new(core: Arc<Core>) -> Result<View> {
+impl WeightView {
+    pub(super) fn new(core: Arc<Core>) -> Result<WeightView> {
         let by_half = by_half(&core.device);
         let causal = core.spec.task.predicts();
         let (rooms, tensors) = match by_half {
-            true => View::rooms_of_halves(&core)?,
-            false => View::rooms_of_all(&core)?,
+            true => WeightView::rooms_of_halves(&core)?,
+            false => WeightView::rooms_of_all(&core)?,
         };
         let (frozen, widened) = Frozen::new(&core)?;
         let weighted = |room_of: &dyn Fn(&Tensor) -> Result<Tensor>| -> Result<Weighted> {
@@ -243,7 +243,7 @@ impl View {
             true => vec![weighted(&|room| room.get(0))?, weighted(&|room| room.get(1))?],
             false => vec![weighted(&|room| Ok(room.clone()))?],
         };
-        Ok(View {
+        Ok(WeightView {
             ends,
             rooms,
             frozen,

@@ -99,7 +99,8 @@ pub(super) fn end(
     values: &[i32],
     signs: &Signs,
     first: usize,
-    [lsb, step]: [f32; 2],
+    lsb: f32,
+    step: f32,
     out: &mut [f32],
 ) {
     let at_end = |value: i32, word: u32| {

@@ -33,7 +33,7 @@ pub use deciding::{CatchUp, Deciding};
 pub use in_process::{Cache, Passed};
 pub use input::Input;
 pub use neighbors::Neighbors;
-pub use output::{Entry, Event, Offence, Output, Stats};
+pub use output::{EdgeCount, Entry, Event, Offence, Output, Stats};
 pub use rules::Rules;
 pub use run_state::{FOUNDATION_LEN_MAX, Foundation, INITIAL_QUOTA, RunState};
 pub use training::{Change, LocalPath, Trail, Training, Walk};

@@ -151,6 +151,17 @@ pub enum Offence {
     FalseHistory(String),
 }
 
+/// The exchanges that a node has begun with a neighbor.
+#[derive(Clone, Copy, Debug)]
+pub struct EdgeCount {
+    /// The neighbor.
+    pub peer: NodeId,
+    /// How often this node's clock for the edge fired.
+    pub fired: u64,
+    /// How many of these exchanges were completed.
+    pub completed: u64,
+}
+
 /// What happened so far, for people and metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Add, Serialize, Deserialize)]
 #[serde(default)]

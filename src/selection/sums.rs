@@ -27,7 +27,7 @@ const SIZE_CLIP: f64 = 8.0;
 pub struct RoundRecords {
     values: RoundValues,
     /// Follows from `values`, which never change.
-    sums: OnceLock<Sums>,
+    sums: OnceLock<RoundSums>,
 }
 
 impl From<RoundValues> for RoundRecords {
@@ -47,14 +47,14 @@ impl RoundRecords {
         self.sums().typical
     }
 
-    pub(super) fn sums(&self) -> &Sums {
-        self.sums.get_or_init(|| Sums::new(&self.values))
+    pub(super) fn sums(&self) -> &RoundSums {
+        self.sums.get_or_init(|| RoundSums::new(&self.values))
     }
 }
 
 /// Sums over one round.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sums {
+pub(super) struct RoundSums {
     typical: f64,
     /// Pairs that share a slot, by `(a, b)` with `a < b`.
     pairs: Vec<Pair>,
@@ -90,8 +90,8 @@ pub(super) struct Magnitudes {
     pub(super) magnitude: f64,
 }
 
-impl Sums {
-    fn new(values: &RoundValues) -> Sums {
+impl RoundSums {
+    fn new(values: &RoundValues) -> RoundSums {
         let typical = typical(values);
         let unit = if typical > 0.0 { typical } else { 1.0 };
         let clipped = |value: f64| (value / unit).clamp(-SCORING_CLIP, SCORING_CLIP);
@@ -134,7 +134,7 @@ impl Sums {
                 }
             }
         }
-        Sums { typical, pairs, sizes }
+        RoundSums { typical, pairs, sizes }
     }
 }
 

@@ -52,14 +52,14 @@ def users():
 @triton.jit
 def add_signs(p, count, seed_a, a, seed_b, b, BLOCK: tl.constexpr):
     """p += a * signs(seed_a) + b * signs(seed_b); a sign is one bit of Philox."""
-    at = tl.program_id(0).to(tl.int64) * BLOCK + tl.arange(0, BLOCK)
-    inside = at < count
-    x = tl.load(p + at, mask=inside)
-    word = tl.randint(seed_a, (at // 32).to(tl.int32))
-    x += tl.where(((word >> (at % 32).to(tl.int32)) & 1) != 0, -a, a)
-    word = tl.randint(seed_b, (at // 32).to(tl.int32))
-    x += tl.where(((word >> (at % 32).to(tl.int32)) & 1) != 0, -b, b)
-    tl.store(p + at, x, mask=inside)
+    offsets = tl.program_id(0).to(tl.int64) * BLOCK + tl.arange(0, BLOCK)
+    inside = offsets < count
+    x = tl.load(p + offsets, mask=inside)
+    word = tl.randint(seed_a, (offsets // 32).to(tl.int32))
+    x += tl.where(((word >> (offsets % 32).to(tl.int32)) & 1) != 0, -a, a)
+    word = tl.randint(seed_b, (offsets // 32).to(tl.int32))
+    x += tl.where(((word >> (offsets % 32).to(tl.int32)) & 1) != 0, -b, b)
+    tl.store(p + offsets, x, mask=inside)
 
 
 @torch.inference_mode()
@@ -68,9 +68,9 @@ def engineer():
     next step's first."""
 
     def shift(seed_a, a, seed_b, b):
-        for at, p in enumerate(params):
+        for index, p in enumerate(params):
             grid = (triton.cdiv(p.numel(), 1024),)
-            add_signs[grid](p, p.numel(), seed_a + at, a, seed_b + at, b, BLOCK=1024)
+            add_signs[grid](p, p.numel(), seed_a + index, a, seed_b + index, b, BLOCK=1024)
 
     shift(6000, EPS, 7000, EPS)
     plus = loss()

@@ -56,8 +56,8 @@ def engineer():
         generators = [(torch.Generator().manual_seed(seed), scale) for seed, scale in seeds]
         for p in params:
             flat = p.view(-1)
-            for at in range(0, flat.numel(), CHUNK):
-                piece = flat[at : at + CHUNK]
+            for start in range(0, flat.numel(), CHUNK):
+                piece = flat[start : start + CHUNK]
                 for generator, scale in generators:
                     bytes_ = torch.randint(0, 256, ((piece.numel() + 7) // 8,), generator=generator)
                     piece.add_(TABLE[bytes_].view(-1)[: piece.numel()], alpha=scale)

@@ -93,7 +93,7 @@ pub enum MixError {
     },
     /// The vector contains a NaN or an infinity.
     #[error("the vector of {origin:?} is not finite")]
-    NotFinite {
+    GradientNotFinite {
         /// Its sender.
         origin: Origin,
     },
@@ -108,7 +108,7 @@ pub enum MixError {
 /// This node's own gradient is not finite. Momentum and parameters are unchanged.
 #[derive(Clone, Copy, Debug, Error, PartialEq)]
 #[error("the gradient is not finite: training diverged")]
-pub struct NotFinite;
+pub struct GradientNotFinite;
 
 /// One node: parameters and momentum.
 #[derive(Clone, Debug)]
@@ -155,10 +155,14 @@ impl Node {
     ///
     /// # Panics
     /// If the lengths of `gradient` and `x` differ.
-    pub fn on_gradient(&mut self, gradient: &[f64], step_size: f64) -> Result<(), NotFinite> {
+    pub fn on_gradient(
+        &mut self,
+        gradient: &[f64],
+        step_size: f64,
+    ) -> Result<(), GradientNotFinite> {
         assert_eq!(gradient.len(), self.x.len(), "a gradient has the length of x");
         if !is_finite(gradient) {
-            return Err(NotFinite);
+            return Err(GradientNotFinite);
         }
         let beta = self.config.beta;
         for ((x, m), g) in self.x.iter_mut().zip(&mut self.momentum).zip(gradient) {
@@ -199,7 +203,7 @@ impl Node {
                 return Err(MixError::Length { origin, expected, got });
             }
             if !is_finite(vector) {
-                return Err(MixError::NotFinite { origin });
+                return Err(MixError::GradientNotFinite { origin });
             }
             previous = Some(origin);
         }
@@ -337,11 +341,14 @@ mod tests {
         let nan = [(1, [0.0]), (2, [f64::NAN]), (3, [0.0])];
         let twice = [(1, [0.0]), (1, [0.0]), (3, [0.0])];
         let own = [(1, [0.0]), (0, [0.0]), (3, [0.0])];
-        assert_eq!(node.mix(&received(&nan)), Err(MixError::NotFinite { origin: Origin(2) }));
+        assert_eq!(
+            node.mix(&received(&nan)),
+            Err(MixError::GradientNotFinite { origin: Origin(2) })
+        );
         assert_eq!(node.mix(&received(&twice)), Err(MixError::Duplicate { origin: Origin(1) }));
         assert_eq!(node.mix(&received(&own)), Err(MixError::Duplicate { origin: Origin(0) }));
         assert!(matches!(node.mix(&[]), Err(MixError::Count { expected: 3, got: 0 })));
-        assert_eq!(node.on_gradient(&[f64::INFINITY], 0.1), Err(NotFinite));
+        assert_eq!(node.on_gradient(&[f64::INFINITY], 0.1), Err(GradientNotFinite));
         assert_eq!((node.x(), node.momentum()), (&[1.0][..], &[0.0][..]));
     }
 

@@ -71,10 +71,10 @@ impl Sockets {
 fn result(mut command: Command) -> Result<Value> {
     let output = command.output().context("cannot start rumormill local")?;
     if !matches!(output.status.code(), Some(0 | 3)) {
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         match output.status.code() {
-            Some(2) => return Err(Usage(said.trim().into()).into()),
-            _ => bail!("rumormill local failed: {}", said.trim()),
+            Some(2) => return Err(Usage(stderr.trim().into()).into()),
+            _ => bail!("rumormill local failed: {}", stderr.trim()),
         }
     }
     serde_json::from_slice(&output.stdout).context("rumormill local printed no JSON")

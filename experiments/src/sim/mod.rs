@@ -242,17 +242,17 @@ pub fn run(args: &SimArgs) -> Result<bool> {
 struct Ticker {
     seed: u64,
     began: Instant,
-    said: Instant,
+    printed_at: Instant,
 }
 
 impl Ticker {
     fn new(seed: u64) -> Ticker {
-        Ticker { seed, began: Instant::now(), said: Instant::now() }
+        Ticker { seed, began: Instant::now(), printed_at: Instant::now() }
     }
 
     fn show(&mut self, sample: &Sample) {
-        if self.said.elapsed() > Duration::from_secs(2) {
-            self.said = Instant::now();
+        if self.printed_at.elapsed() > Duration::from_secs(2) {
+            self.printed_at = Instant::now();
             let rounds = sample.rounds.map_or(String::new(), |rounds| format!(", round {rounds}"));
             eprintln!(
                 "seed {}: {:.1} s{rounds}, accuracy {:.3}, loss {:.4}",

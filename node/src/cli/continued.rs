@@ -30,7 +30,7 @@ pub(super) struct ContinueArgs {
     /// Number of nodes that found the new run and vote in it; others need a ticket for a vote
     #[arg(long, default_value_t = 1)]
     pub members: u16,
-    /// Rounds of the new run (default: the remaining rounds of the old run)
+    /// Gradients per node in the new run (default: those that the old run had left)
     #[arg(long)]
     pub rounds: Option<u64>,
 }

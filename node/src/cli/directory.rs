@@ -15,7 +15,7 @@ use rumormill::start::Founding;
 use rumormill::ticket::Guest;
 
 use crate::config::run_file::RunFile;
-use crate::config::ticket::Ticket;
+use crate::config::ticket::TicketLine;
 use crate::daemon::fetch;
 use crate::storage::checkpoint::{self, CheckpointDelta};
 use crate::storage::file::{write_atomically, write_secret};
@@ -152,7 +152,7 @@ pub(super) fn share_data(directory: &Path, files: Option<Vec<u8>>) -> Result<()>
 
 /// The ticket with which this node joins: the given one, or the one that was saved earlier.
 pub(super) fn guest(
-    ticket: Option<&Ticket>,
+    ticket: Option<&TicketLine>,
     directory: &Path,
     manifest: &Manifest,
 ) -> Result<Option<Guest>> {
@@ -161,7 +161,7 @@ pub(super) fn guest(
         None if path.exists() => {
             let text =
                 std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-            Some(Ticket::parse(&text).with_context(|| path.display().to_string())?)
+            Some(TicketLine::parse(&text).with_context(|| path.display().to_string())?)
         }
         _ => None,
     };

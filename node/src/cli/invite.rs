@@ -10,7 +10,7 @@ use rumormill::manifest::Admission;
 
 use crate::cli::directory::directory_or_default;
 use crate::config::run_file::RunFile;
-use crate::config::ticket::{Ticket, TicketSecret};
+use crate::config::ticket::{TicketLine, TicketSecret};
 use crate::net::peer_of;
 use crate::storage::file::newest;
 use crate::storage::identity::random_bytes;
@@ -69,7 +69,7 @@ pub(super) fn command(
     secret: Option<TicketSecret>,
 ) -> Result<String> {
     let inviter = addresses.first().and_then(peer_of).context("this node has no address yet")?;
-    let ticket = Ticket::new(run, inviter, addresses, secret);
+    let ticket = TicketLine::new(run, inviter, addresses, secret);
     Ok(format!("rumormill join {}\n", ticket.to_text()))
 }
 

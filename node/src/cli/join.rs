@@ -16,7 +16,7 @@ use crate::config::given::Given;
 use crate::config::inputs::Inputs;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
-use crate::config::ticket::Ticket;
+use crate::config::ticket::TicketLine;
 use crate::console::{Unreachable, usage};
 
 /// Take part in a run: with the ticket that `rumormill share` or `invite` prints, or with a node's address. Without
@@ -35,7 +35,7 @@ pub(super) struct JoinArgs {
 
 /// The run that the user has named.
 pub(super) struct Destination {
-    ticket: Option<Ticket>,
+    ticket: Option<TicketLine>,
     addresses: Vec<Multiaddr>,
 }
 
@@ -48,7 +48,7 @@ impl JoinArgs {
         if from.is_empty() {
             return Ok(None);
         }
-        let ticket = Ticket::is_named(&from).then(|| Ticket::parse(&from)).transpose()?;
+        let ticket = TicketLine::is_named(&from).then(|| TicketLine::parse(&from)).transpose()?;
         let addresses = match &ticket {
             Some(ticket) => ticket.addresses.clone(),
             None => vec![address::parse(&from).map_err(|problem| anyhow!("{problem}"))?],
@@ -67,7 +67,7 @@ pub(super) fn run(args: &JoinArgs) -> Result<u8> {
         }
         return list();
     };
-    let run = ticket.as_ref().map(Ticket::run);
+    let run = ticket.as_ref().map(TicketLine::run);
     let run = run.as_deref();
     let mut plan = match kept(run, &args.options)? {
         Some(plan) => plan,

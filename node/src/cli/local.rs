@@ -376,7 +376,7 @@ async fn watch(handles: Vec<Handle>) {
     let style = "{bar:32} {msg}  {elapsed}";
     bar.set_style(ProgressStyle::with_template(style).expect("a valid template"));
     let started = Instant::now();
-    let mut said = Instant::now();
+    let mut printed_at = Instant::now();
     loop {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let progress: Vec<_> =
@@ -396,8 +396,8 @@ async fn watch(handles: Vec<Handle>) {
             format!("{}  {quality}{rate:.0} slopes/s{left}", view.progress())
         };
         bar.set_message(message.clone());
-        if !terminal && said.elapsed() > Duration::from_secs(2) {
-            said = Instant::now();
+        if !terminal && printed_at.elapsed() > Duration::from_secs(2) {
+            printed_at = Instant::now();
             eprintln!("{message}");
         }
     }

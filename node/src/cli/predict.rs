@@ -8,7 +8,7 @@ use rumormill::data::cells::{Columns, Missing, canonical};
 use rumormill::data::source::{
     Content, DIGITS, DataFormat, DataSource, Found, Look, is_tsv, read_unpacked,
 };
-use rumormill::data::{Features, Values, csv};
+use rumormill::data::{Features, ModelInput, Values, csv};
 
 use crate::cli::directory::home;
 use crate::cli::models::{description, named};
@@ -184,7 +184,7 @@ fn predictions(
     }
     let content = Content::Classes;
     let source = DataSource { data: args.data.clone(), test: None, format: None, content, columns };
-    let raw = source.load_rows(&(model.head.clone(), model.features), look)?;
+    let raw = source.load_rows(ModelInput { head: &model.head, features: model.features }, look)?;
     raw.notes
         .iter()
         .filter(|note| note.starts_with("warning"))

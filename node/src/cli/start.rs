@@ -23,7 +23,7 @@ use crate::config::data_files;
 use crate::config::fault::Lab;
 use crate::config::prepared::cores;
 use crate::config::run_file::RunFile;
-use crate::config::ticket::Ticket;
+use crate::config::ticket::TicketLine;
 use crate::console::{Unreachable, usage};
 use crate::daemon::Daemon;
 use crate::daemon::api::Handle;
@@ -50,7 +50,7 @@ pub(super) struct Launch {
     /// The file of the base model, if it was fetched.
     pub base: Option<Vec<u8>>,
     /// The ticket with which the node joins.
-    pub ticket: Option<Ticket>,
+    pub ticket: Option<TicketLine>,
     /// The packed data files, if other nodes may fetch them.
     pub shared_data: Option<Vec<u8>>,
 }

@@ -21,7 +21,7 @@ use crate::daemon::api::{Answer, Handle, Request};
 use crate::daemon::control::ask;
 use crate::daemon::course::Point;
 use crate::daemon::page;
-use crate::daemon::view::{Measure, MemberState, Panel, View};
+use crate::daemon::view::{Measure, MemberState, Panel, RunView};
 
 /// Time between two looks at the node.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ pub(super) fn run(args: &WatchArgs) -> Result<u8> {
     Ok(0)
 }
 
-fn look(directory: &Path) -> Result<View> {
+fn look(directory: &Path) -> Result<RunView> {
     match ask(directory, &Request::View)? {
         Answer::View(view) => Ok(*view),
         _ => bail!("the node sent no view; it may have another version"),
@@ -83,7 +83,7 @@ enum KeyPress {
 }
 
 /// Shows views until there is none any more, or the user leaves.
-fn show(help: &str, mut look: impl FnMut() -> Option<View>) -> Result<KeyPress> {
+fn show(help: &str, mut look: impl FnMut() -> Option<RunView>) -> Result<KeyPress> {
     let mut terminal = ratatui::try_init().context("cannot use this terminal")?;
     let shown = loop {
         let Some(view) = look() else { break Ok(KeyPress::Stay) };
@@ -113,7 +113,7 @@ fn wish() -> Result<KeyPress> {
     })
 }
 
-fn draw(frame: &mut Frame<'_>, view: &View, help: &str) {
+fn draw(frame: &mut Frame<'_>, view: &RunView, help: &str) {
     let rows = [
         Constraint::Length(2),
         Constraint::Length(1),
@@ -200,14 +200,14 @@ mod tests {
             state: MemberState::Excluded,
             why: Some("from round 40 on, by audits".into()),
         };
-        let view = View {
+        let view = RunView {
             model: "mlp:32".into(),
             round: 50,
             rounds: 100,
             seconds_left: Some(90.0),
             points: vec![point(0), Point { loss: 0.5, accuracy: 0.9, ..point(50) }],
             members: vec![liar],
-            ..View::default()
+            ..RunView::default()
         };
         for (width, height) in [(100, 30), (20, 6), (1, 1)] {
             let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();

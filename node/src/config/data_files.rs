@@ -26,7 +26,7 @@ pub const SETTINGS_LEN_MAX: u64 = 1 << 16;
 
 /// Whether the data are a folder, the files of the rows, the file of held-out rows, the settings of [`READING`], and the
 /// columns that are left out. Without files, these are only settings.
-type Packed = (bool, Vec<DataFile>, Option<DataFile>, [String; 5], Vec<String>);
+type PackedFiles = (bool, Vec<DataFile>, Option<DataFile>, [String; 5], Vec<String>);
 
 fn read(path: &Path) -> Result<DataFile> {
     let name = path.file_name().context("no file name")?.to_string_lossy().into_owned();
@@ -94,7 +94,7 @@ fn pack_files(
     let setting = |key: &str| -> String {
         table.get(key).and_then(toml::Value::as_str).unwrap_or_default().into()
     };
-    let packed: Packed =
+    let packed: PackedFiles =
         (is_folder, files, test, READING.map(setting), inputs.ignore_columns.clone());
     let decimal = setting(DECIMAL);
     Ok(if decimal.is_empty() { codec::encode(&packed) } else { codec::encode(&(packed, decimal)) })
@@ -108,11 +108,11 @@ fn pack_files(
 /// # Errors
 /// These are no data files, or they cannot be written.
 pub fn unpack(bytes: &[u8], folder: &Path, inputs: &mut Inputs) -> Result<bool> {
-    let with_decimal = codec::decode::<(Packed, String), DATA_LEN_MAX>(bytes);
+    let with_decimal = codec::decode::<(PackedFiles, String), DATA_LEN_MAX>(bytes);
     let (packed, decimal) = match with_decimal {
         Ok(both) => both,
         Err(_) => {
-            let packed = codec::decode::<Packed, DATA_LEN_MAX>(bytes);
+            let packed = codec::decode::<PackedFiles, DATA_LEN_MAX>(bytes);
             (packed.context("these are no data files")?, String::new())
         }
     };
@@ -171,7 +171,7 @@ mod tests {
         names.sort();
         assert_eq!(names, ["t10k-labels-idx1-ubyte", "train-images-idx3-ubyte.gz"]);
         for name in ["../escaped", "/tmp/escaped", "..", ""] {
-            let evil: Packed =
+            let evil: PackedFiles =
                 (false, vec![(name.into(), vec![1])], None, Default::default(), vec![]);
             assert!(unpack(&codec::encode(&evil), &friend, &mut theirs).is_err(), "{name}");
         }

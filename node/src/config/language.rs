@@ -54,8 +54,8 @@ pub struct LanguageArgs {
     /// The word of each label: LABEL:WORD,LABEL:WORD
     #[arg(long, value_name = "LABEL:WORD")]
     pub labels: Option<String>,
-    /// Maximum number of tokens per text. Longer texts are truncated, and the number of them is reported (default: 128, or
-    /// as many as the model can read)
+    /// Maximum number of tokens per text. Longer texts are truncated, and the number of them is reported (default: 128, and 512
+    /// for conversations; at most as many as the model can read)
     #[arg(long)]
     pub tokens: Option<u32>,
     /// Maximum number of tokens per minibatch. Rows beyond it are left out (0: no limit)

@@ -23,7 +23,7 @@ const LEN_MAX: usize = 1024;
 
 /// A ticket.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Ticket {
+pub struct TicketLine {
     /// First bytes of the run's identity.
     run: [u8; RunId::SHORT],
     /// The node that invites.
@@ -64,14 +64,14 @@ fn keys_of(seed: &[u8; 16]) -> Keys {
     Keys::from_seed(&blake3::derive_key("rumormill v1 key of a ticket", seed))
 }
 
-impl Ticket {
+impl TicketLine {
     /// A ticket with the best of the inviter's addresses: the first one of each kind, then others.
     pub fn new(
         run: &RunId,
         inviter: PeerId,
         addresses: &[Multiaddr],
         secret: Option<TicketSecret>,
-    ) -> Ticket {
+    ) -> TicketLine {
         let is_first = |index: &usize| {
             addresses[..*index].iter().all(|before| reach(before) != reach(&addresses[*index]))
         };
@@ -79,7 +79,7 @@ impl Ticket {
         let best = first.into_iter().chain(rest).take(ADDRESSES_MAX);
         let addresses = best.map(|index| with_peer(addresses[index].clone(), inviter)).collect();
         let run = std::array::from_fn(|index| run.0[index]);
-        Ticket { run, inviter, addresses, secret }
+        TicketLine { run, inviter, addresses, secret }
     }
 
     /// The run, in the short form of its identity.
@@ -113,7 +113,7 @@ impl Ticket {
     ///
     /// # Errors
     /// The text is no ticket, or a part of it is missing.
-    pub fn parse(text: &str) -> Result<Ticket> {
+    pub fn parse(text: &str) -> Result<TicketLine> {
         let text = text.trim().strip_prefix(PREFIX).filter(|text| text.len() < 2 * LEN_MAX);
         let bytes = text.and_then(|text| bs58::decode(text).with_check(None).into_vec().ok());
         let Some((version, content)) = bytes.as_deref().and_then(<[u8]>::split_first) else {
@@ -130,7 +130,7 @@ impl Ticket {
             |bytes: Vec<u8>| Multiaddr::try_from(bytes).map(|address| with_peer(address, inviter));
         let addresses = addresses.into_iter().take(ADDRESSES_MAX).map(address);
         let addresses: Result<Vec<Multiaddr>, _> = addresses.collect();
-        Ok(Ticket {
+        Ok(TicketLine {
             run,
             inviter,
             addresses: addresses.context(malformed)?,
@@ -154,12 +154,12 @@ mod tests {
             .chain(["/ip4/192.168.1.20/tcp/4001", "/ip4/10.0.0.20/tcp/4001"]);
         let all: Vec<Multiaddr> = all.map(|address| address.parse().unwrap()).collect();
         let secret = TicketSecret::new(&run, &run_key, [3; 16], 5);
-        let ticket = Ticket::new(&run, inviter, &all, Some(secret));
+        let ticket = TicketLine::new(&run, inviter, &all, Some(secret));
         let kept = [0, 2, 3, 1].map(|index: usize| with_peer(all[index].clone(), inviter));
         assert_eq!((&*ticket.run(), &ticket.addresses[..]), ("070707070707", &kept[..]));
         let text = ticket.to_text();
-        assert!(text.len() < 400 && Ticket::is_named(&text), "{text}");
-        assert_eq!(Ticket::parse(&format!(" {text}\n")).unwrap(), ticket);
+        assert!(text.len() < 400 && TicketLine::is_named(&text), "{text}");
+        assert_eq!(TicketLine::parse(&format!(" {text}\n")).unwrap(), ticket);
         let guest = secret.guest();
         assert!(guest.ticket.is_valid(&run, Scheme::Ed25519, &run_key.id()));
         let (start, end) = text.split_at(text.len() / 2);
@@ -172,7 +172,7 @@ mod tests {
             "rumor3QJmnh",
             &format!("{start}{other}{}", &end[1..]),
         ] {
-            let error = Ticket::parse(wrong).unwrap_err().to_string();
+            let error = TicketLine::parse(wrong).unwrap_err().to_string();
             assert!(error.contains("no whole ticket"), "{error}");
         }
     }

@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::amount::Bytes;
 use crate::daemon::snapshot::Snapshot;
-use crate::daemon::view::View;
+use crate::daemon::view::RunView;
 use crate::net::LinkStatus;
 
 /// What other tasks wait for. It is cheap, and stays readable while the node ends.
@@ -98,7 +98,7 @@ pub enum Answer {
     /// The node's status.
     Status(Box<Status>),
     /// The run, as the node sees it.
-    View(Box<View>),
+    View(Box<RunView>),
     /// The checkpoint is written.
     Checkpoint {
         /// Number of certified heights in it.
@@ -242,7 +242,7 @@ impl Status {
                 &format!("follows   until {day} (UTC), because --traffic-per-month is used up\n");
         }
         if self.resting {
-            text += "rests     between two heights, to keep --writes-per-day, or because all members only follow\n";
+            text += "rests     between two heights, to keep --writes-per-day\n";
         }
         for (index, address) in self.addresses.iter().enumerate() {
             text += &format!("{:<9} {address}\n", if index == 0 { "address" } else { "" });

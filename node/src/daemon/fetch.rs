@@ -76,14 +76,14 @@ pub enum FetchError {
 }
 
 impl Fetch {
-    /// Prepares a download. The last argument is the maximum length of the foundation in bytes, and the number of
-    /// parameters of the model.
+    /// Prepares a download. The last two arguments bound its size.
     pub fn new(
         from: NodeId,
         certified: Height,
         model: ModelDigest,
         handovers: Vec<Header>,
-        [foundation_max, parameters]: [u64; 2],
+        foundation_len_max: u64,
+        parameters: u64,
     ) -> Fetch {
         Fetch {
             from,
@@ -91,7 +91,7 @@ impl Fetch {
             model,
             handovers,
             request: RequestId::default(),
-            room: [foundation_max, 4 * parameters + HEADER_MAX],
+            room: [foundation_len_max, 4 * parameters + HEADER_MAX],
             foundation: Vec::new(),
             state: Vec::new(),
             part: Part::Foundation,
@@ -101,7 +101,7 @@ impl Fetch {
 
     /// Prepares the download of the base model of a run that continues another one.
     pub fn of_base(from: NodeId, parameters: u64) -> Fetch {
-        let fetch = Fetch::new(from, Height(0), [0; 32], Vec::new(), [0, parameters]);
+        let fetch = Fetch::new(from, Height(0), [0; 32], Vec::new(), 0, parameters);
         Fetch { part: Part::Model, ..fetch }
     }
 
@@ -312,7 +312,7 @@ mod tests {
     use super::*;
 
     fn fetch() -> Fetch {
-        Fetch::new(NodeId([1; 32]), Height(16), [0; 32], Vec::new(), [3 << 20, 10])
+        Fetch::new(NodeId([1; 32]), Height(16), [0; 32], Vec::new(), 3 << 20, 10)
     }
 
     #[test]

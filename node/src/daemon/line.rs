@@ -1,7 +1,7 @@
 //! A node's last line, as `--json` prints it.
 
 use rumormill::fault::Fault;
-use rumormill::id::NodeId;
+use rumormill::protocol::EdgeCount;
 use rumormill::slope::Gradient;
 use serde::{Deserialize, Serialize};
 
@@ -110,8 +110,8 @@ pub struct EdgeEnd {
     pub completed: u64,
 }
 
-impl From<(NodeId, u64, u64)> for EdgeEnd {
-    fn from(edge: (NodeId, u64, u64)) -> EdgeEnd {
-        EdgeEnd { peer_id: name_of(&edge.0), fired: edge.1, completed: edge.2 }
+impl From<EdgeCount> for EdgeEnd {
+    fn from(edge: EdgeCount) -> EdgeEnd {
+        EdgeEnd { peer_id: name_of(&edge.peer), fired: edge.fired, completed: edge.completed }
     }
 }

@@ -25,7 +25,7 @@ use crate::daemon::course::Course;
 use crate::daemon::evaluator::{Evaluator, Measured, ModelReport};
 use crate::daemon::fetch::{Begun, Fetch, FetchError};
 use crate::daemon::misbehave::Faults;
-use crate::daemon::models::{MODELS_MAX, Models, Named};
+use crate::daemon::models::{MODELS_MAX, Models, NamedModel};
 use crate::daemon::peers::{Peers, Pending};
 use crate::daemon::presence::Attendance;
 use crate::daemon::setup::{DaemonError, Ending, NodeEnd, OnModel, Setup};
@@ -347,7 +347,7 @@ impl Daemon {
                     None => return Err(DaemonError::Compute(self.work.evaluator.failure())),
                 },
                 done = self.disk.next() => self.on_disk(done)?,
-                Some(Named { certified, chain, digest }) = self.models.digests.recv() => {
+                Some(NamedModel { certified, chain, digest }) = self.models.digests.recv() => {
                     self.protocol.tell_model(certified, chain, digest);
                 }
                 () = tokio::time::sleep(sleep) => self.feed(Input::Wake)?,
@@ -494,9 +494,10 @@ impl Daemon {
                 if self.models.checkpoints.is_none() {
                     return Ok(Some(Input::NotSkipped { from }));
                 }
-                let room =
-                    [self.protocol.rules().foundation_len_max(), self.models.layout.dim() as u64];
-                self.models.fetch = Some(Fetch::new(from, certified, model, handovers, room));
+                let len_max = self.protocol.rules().foundation_len_max();
+                let dim = self.models.layout.dim() as u64;
+                self.models.fetch =
+                    Some(Fetch::new(from, certified, model, handovers, len_max, dim));
                 self.ask_stretch();
             }
             Output::Measure(walk) => self.work.evaluator.measure(walk),

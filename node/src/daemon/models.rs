@@ -26,7 +26,7 @@ use crate::storage::identity::peer_of;
 use crate::storage::log::Store;
 
 /// The digest of a model after certified heights. Voters sign it.
-pub(super) struct Named {
+pub(super) struct NamedModel {
     pub(super) certified: Height,
     pub(super) chain: ChainDigest,
     pub(super) digest: ModelDigest,
@@ -49,8 +49,8 @@ pub(super) struct Models {
     pub(super) following: Option<(Manifest, Fetch)>,
     pub(super) next: Option<Arc<Next>>,
     /// Digests of models after certified heights, from the evaluator.
-    pub(super) digests: mpsc::Receiver<Named>,
-    pub(super) named: mpsc::Sender<Named>,
+    pub(super) digests: mpsc::Receiver<NamedModel>,
+    pub(super) named: mpsc::Sender<NamedModel>,
     /// Certified heights of the last model that was due for a signature.
     pub(super) named_then: u64,
     pub(super) retain_heights: u64,
@@ -227,7 +227,7 @@ impl Daemon {
             let foundation = foundation.encode();
             let digest = model_digest(&foundation, &state.hash());
             // If the channel is full, the loop is far behind. Then the model is not signed.
-            let _ = named.try_send(Named { certified, chain, digest });
+            let _ = named.try_send(NamedModel { certified, chain, digest });
             let path = |part| fetch::path_of(&directory, certified, part);
             let written =
                 crate::storage::file::write_atomically(&path(Part::Foundation), &foundation)

@@ -3,7 +3,7 @@
 //! | path | what |
 //! |---|---|
 //! | `/` | the page; it needs no other site |
-//! | `/view.json` | what the page shows ([`View`]) |
+//! | `/view.json` | what the page shows ([`RunView`]) |
 //! | `/metrics` | numbers for Prometheus |
 //!
 //! Nothing can be changed here. But every program that reaches the address can read it. So the default is the loopback
@@ -30,7 +30,7 @@ use tokio::sync::Semaphore;
 use crate::daemon::api::Handle;
 use crate::daemon::metrics;
 use crate::daemon::snapshot::Snapshot;
-use crate::daemon::view::View;
+use crate::daemon::view::RunView;
 
 /// The page.
 const PAGE: &str = include_str!("page.html");
@@ -154,12 +154,12 @@ async fn view(handles: &[Handle]) -> Option<String> {
 }
 
 /// What all nodes of this process see together.
-pub(crate) async fn view_of_all(handles: &[Handle]) -> Option<View> {
+pub(crate) async fn view_of_all(handles: &[Handle]) -> Option<RunView> {
     let mut views = Vec::with_capacity(handles.len());
     for handle in handles {
         views.extend(handle.snapshot().await.map(|snapshot| snapshot.view));
     }
-    View::of_all(views)
+    RunView::of_all(views)
 }
 
 /// The metrics of the first node.

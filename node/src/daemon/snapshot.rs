@@ -7,7 +7,7 @@ use crate::daemon::Daemon;
 use crate::daemon::api::{Cause, MemberLine, Status};
 use crate::daemon::line::{NodeLine, Passes};
 use crate::daemon::status::name_of;
-use crate::daemon::view::View;
+use crate::daemon::view::RunView;
 
 /// A run, as a node sees it at one moment. Each part has the keys of one `--json` output or route. They agree, because the later parts
 /// are made from the earlier ones.
@@ -20,7 +20,7 @@ pub struct Snapshot {
     /// `rumormill peers`.
     pub members: Vec<MemberLine>,
     /// The page and the terminal.
-    pub view: View,
+    pub view: RunView,
     /// Before the start: the number of founders that are present, and the number that is needed.
     pub gathering: Option<(usize, usize)>,
     /// How far the download of the run's model is.

@@ -13,7 +13,7 @@ use crate::daemon::course::{Course, Point};
 
 /// A run, as a node sees it now.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct View {
+pub struct RunView {
     /// The run's name.
     pub name: String,
     /// Its model.
@@ -100,7 +100,7 @@ impl Daemon {
         by_rounds.filter(|_| !ends_by_time).into_iter().chain(by_time).reduce(f64::min)
     }
 
-    pub(super) fn view(&self, status: &Status, members: &[MemberLine]) -> View {
+    pub(super) fn view(&self, status: &Status, members: &[MemberLine]) -> RunView {
         let (manifest, roster) = (self.protocol.manifest(), self.protocol.state().roster());
         let Status { round, rounds, certified, counts, .. } = *status;
         let seconds = self.life.started.elapsed().as_secs_f64();
@@ -129,7 +129,7 @@ impl Daemon {
             let (here, other) = (here?, places.binary_search(&other).ok()?);
             Some((here.min(other), here.max(other)))
         });
-        View {
+        RunView {
             name: manifest.name.clone(),
             model: manifest.model.clone(),
             data: manifest.data.clone(),
@@ -149,9 +149,9 @@ impl Daemon {
     }
 }
 
-impl View {
+impl RunView {
     /// The view of several nodes of one run on this machine.
-    pub(crate) fn of_all(views: impl IntoIterator<Item = View>) -> Option<View> {
+    pub(crate) fn of_all(views: impl IntoIterator<Item = RunView>) -> Option<RunView> {
         let mut views = views.into_iter();
         let mut all = views.next()?;
         for view in views {

@@ -71,7 +71,7 @@ impl Behaviour {
         relay_client: Option<relay::client::Behaviour>,
     ) -> Result<Self, NetworkError> {
         let local = keypair.public().to_peer_id();
-        let exchange = exchange::Limits {
+        let exchange = exchange::LinkLimits {
             frame_len_max: config.frame_len_max,
             queue_frames_max: config.queue_len_max,
             queue_bytes_max: config.queue_bytes_max,

@@ -17,11 +17,11 @@ use crate::storage::log::{Store, StoreError};
 /// Maximum number of bytes of frames that wait for the disk. Further frames are dropped, and the protocol is told.
 const WAITING_MAX: usize = 64 << 20;
 
-type Task<T> = Box<dyn FnOnce(&mut Store) -> Option<T> + Send>;
+type DiskTask<T> = Box<dyn FnOnce(&mut Store) -> Option<T> + Send>;
 
 enum DiskJob<T> {
     Append(Box<Entry>),
-    Run(Task<T>),
+    Run(DiskTask<T>),
 }
 
 /// A message from the log's thread.

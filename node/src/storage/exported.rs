@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ndarray::{Array1, Array2, Array3, ArrayD, ArrayView1, Axis, Ix1, Ix2, Ix4};
-use rumormill::data::{Features, Head};
+use rumormill::data::{Features, TableHead};
 use safetensors::SafeTensors;
 use serde::de::DeserializeOwned;
 
@@ -19,7 +19,7 @@ pub struct Exported {
     /// The names of the classes. Empty if the model predicts a number.
     pub classes: Vec<String>,
     /// The names of the columns.
-    pub head: Head,
+    pub head: TableHead,
     /// Number of features of a row.
     pub features: usize,
     pub(super) scale: Vec<f64>,

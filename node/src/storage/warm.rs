@@ -6,7 +6,7 @@
 use anyhow::{Result, bail, ensure};
 use ndarray::{Array1, Array2, ArrayView2, Ix2};
 use rumormill::data::kind::Kind;
-use rumormill::data::{Dataset, Features, Head};
+use rumormill::data::{Dataset, Features, TableHead};
 use rumormill::params::Layout;
 
 use super::export::as_in_pytorch;
@@ -72,7 +72,7 @@ pub fn forgotten(earlier: &Exported, dataset: &Dataset) -> Option<String> {
     })
 }
 
-fn kind(head: &Head, column: usize) -> &Kind {
+fn kind(head: &TableHead, column: usize) -> &Kind {
     head.kinds.get(column).unwrap_or(&Kind::Number)
 }
 

@@ -61,14 +61,14 @@ pub(super) fn attention_unit(head: usize, heads: usize) -> Result<Arc<Unit>> {
 }
 
 /// A matrix in memory order: the range of its values, the number of rows, and their length.
-struct Matrix {
+struct MatrixSpan {
     range: Range<usize>,
     rows: usize,
     width: usize,
 }
 
-impl Matrix {
-    fn new(layout: &Layout) -> Result<Matrix> {
+impl MatrixSpan {
+    fn new(layout: &Layout) -> Result<MatrixSpan> {
         let (Some((from, to)), Some(&width)) = (layout.contiguous_offsets(), layout.dims().last())
         else {
             bail!("a contiguous matrix was expected")
@@ -77,7 +77,7 @@ impl Matrix {
         if u32::try_from(rows.max(width)).is_err() {
             bail!("a matrix of {rows} rows of {width} values is too large for a launch")
         }
-        Ok(Matrix { range: from..to, rows, width })
+        Ok(MatrixSpan { range: from..to, rows, width })
     }
 
     fn read<'a>(&self, storage: &'a CudaStorage) -> Result<CudaView<'a, f32>> {
@@ -117,7 +117,7 @@ pub(crate) fn value_by_value(
     kernel: &str,
     (other, other_layout): Beside<'_>,
 ) -> Result<()> {
-    let (matrix, of_other) = (Matrix::new(x_layout)?, Matrix::new(other_layout)?);
+    let (matrix, of_other) = (MatrixSpan::new(x_layout)?, MatrixSpan::new(other_layout)?);
     require(matrix.range.len() == of_other.range.len(), "two matrices of one size were expected")?;
     if matrix.is_empty() {
         return Ok(());
@@ -149,7 +149,7 @@ pub(crate) fn row_by_row(
     (bias, bias_layout): Beside<'_>,
     last: Option<u32>,
 ) -> Result<()> {
-    let (matrix, of_bias) = (Matrix::new(x_layout)?, Matrix::new(bias_layout)?);
+    let (matrix, of_bias) = (MatrixSpan::new(x_layout)?, MatrixSpan::new(bias_layout)?);
     require(matrix.width == of_bias.range.len(), "a bias as long as a row was expected")?;
     if matrix.is_empty() {
         return Ok(());
@@ -171,8 +171,8 @@ pub(crate) fn add_bias_and(
     (bias, bias_layout): Beside<'_>,
     (other, other_layout): Beside<'_>,
 ) -> Result<()> {
-    let matrix = Matrix::new(x_layout)?;
-    let (of_bias, of_other) = (Matrix::new(bias_layout)?, Matrix::new(other_layout)?);
+    let matrix = MatrixSpan::new(x_layout)?;
+    let (of_bias, of_other) = (MatrixSpan::new(bias_layout)?, MatrixSpan::new(other_layout)?);
     let fit = matrix.width == of_bias.range.len() && matrix.range.len() == of_other.range.len();
     require(fit, "a bias as long as a row and two matrices of one size were expected")?;
     if matrix.is_empty() {
@@ -192,8 +192,8 @@ pub(crate) fn layer_norm(
     (bias, bias_layout): Beside<'_>,
     epsilon: f32,
 ) -> Result<()> {
-    let matrix = Matrix::new(x_layout)?;
-    let (of_weight, of_bias) = (Matrix::new(weight_layout)?, Matrix::new(bias_layout)?);
+    let matrix = MatrixSpan::new(x_layout)?;
+    let (of_weight, of_bias) = (MatrixSpan::new(weight_layout)?, MatrixSpan::new(bias_layout)?);
     let fit = matrix.width == of_weight.range.len() && matrix.width == of_bias.range.len();
     require(fit, "a weight and a bias as long as a row were expected")?;
     if matrix.is_empty() {
@@ -218,7 +218,7 @@ pub(crate) fn rms_norm(
     (weight, weight_layout): Beside<'_>,
     epsilon: f32,
 ) -> Result<CudaStorage> {
-    let (matrix, of_weight) = (Matrix::new(x_layout)?, Matrix::new(weight_layout)?);
+    let (matrix, of_weight) = (MatrixSpan::new(x_layout)?, MatrixSpan::new(weight_layout)?);
     require(matrix.width == of_weight.range.len(), "a weight as long as a row was expected")?;
     let device = x.device();
     let mut out = room(device, matrix.range.len())?;
@@ -250,7 +250,7 @@ pub(crate) fn rotate(
     positions: &Tensor,
     [cosines, sines]: [&Tensor; 2],
 ) -> Result<()> {
-    let matrix = Matrix::new(x_layout)?;
+    let matrix = MatrixSpan::new(x_layout)?;
     let half = head / 2;
     let fit = positions.elem_count() == matrix.rows
         && cosines.shape() == sines.shape()
@@ -311,7 +311,7 @@ pub(crate) fn attention(
     head: usize,
     reach: Reach,
 ) -> Result<CudaStorage> {
-    let [of_q, of_k, of_v] = [Matrix::new(q.1)?, Matrix::new(k.1)?, Matrix::new(v.1)?];
+    let [of_q, of_k, of_v] = [MatrixSpan::new(q.1)?, MatrixSpan::new(k.1)?, MatrixSpan::new(v.1)?];
     let (heads, key_heads) = (of_q.width / head, of_k.width / head);
     let fit = of_q.rows == of_k.rows
         && of_k.rows == of_v.rows
@@ -368,7 +368,7 @@ pub(crate) fn attention(
 /// For every row, the negative logarithm of the target's probability, and 1 if the target is the most likely class,
 /// else 0. If the target is outside the row, the loss is NaN.
 pub(crate) fn cross_entropy((logits, layout): Beside<'_>, targets: &[u32]) -> Result<CudaStorage> {
-    let matrix = Matrix::new(layout)?;
+    let matrix = MatrixSpan::new(layout)?;
     require(matrix.rows == targets.len(), "as many targets as rows were expected")?;
     let device = logits.device();
     let mut out = room(device, 2 * matrix.rows)?;
@@ -383,7 +383,7 @@ pub(crate) fn cross_entropy((logits, layout): Beside<'_>, targets: &[u32]) -> Re
 
 /// One mean for each of these ranges of rows, scaled to length √width.
 pub(crate) fn pool((x, layout): Beside<'_>, rows: &[Range<usize>]) -> Result<CudaStorage> {
-    let matrix = Matrix::new(layout)?;
+    let matrix = MatrixSpan::new(layout)?;
     let fit = rows.iter().all(|rows| rows.start <= rows.end && rows.end <= matrix.rows);
     require(fit, "rows that are there were expected")?;
     let device = x.device();

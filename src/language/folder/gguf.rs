@@ -7,7 +7,9 @@ use std::path::Path;
 
 use candle_core::quantized::GgmlDType;
 
-use super::{Dtype, Folder, FolderError, Place, Stored, Weights, ends_in, halves_of_heads, hash};
+use super::{
+    Dtype, Folder, FolderError, Stored, TensorPlace, WeightFile, ends_in, halves_of_heads, hash,
+};
 use crate::config::Config;
 use crate::gguf::config::{config_json, name_in_transformers, turns_neighbors};
 use crate::gguf::tokenizer::{tokenizer_config_json, tokenizer_json};
@@ -35,8 +37,8 @@ pub(super) fn open(path: &Path, mut file: Box<dyn OpenFile>) -> Result<Folder, F
         GgufError::Read(source) => FolderError::Read { path: path.into(), source },
         GgufError::Damaged(problem) => fail(problem),
     })?;
-    let weights = Weights { path: path.into(), file: RefCell::new(file) };
-    let place = |stored: &crate::gguf::Stored, paired| Place {
+    let weights = WeightFile { path: path.into(), file: RefCell::new(file) };
+    let place = |stored: &crate::gguf::Stored, paired| TensorPlace {
         file: 0,
         stored: Stored {
             dtype: Dtype::F32,
@@ -104,9 +106,9 @@ impl Folder {
     }
 }
 
-impl Weights {
+impl WeightFile {
     /// The values of a tensor in a GGUF file, with its rows in the order of transformers.
-    pub(super) fn matrix(&self, place: &Place) -> Result<Packed, FolderError> {
+    pub(super) fn matrix(&self, place: &TensorPlace) -> Result<Packed, FolderError> {
         let fail = |problem: String| FolderError::File { path: self.path.clone(), problem };
         let Some(Blocks { dtype, is_nonlinear, paired }) = place.blocks else {
             return Err(fail("holds no packed tensors".into()));

@@ -14,7 +14,7 @@ use super::heads::backward::LOGITS_MAX;
 use super::{LanguageModel, PASS_TOKENS, Pass, Passes, Rows};
 use crate::block::Trace;
 use crate::config::Config;
-use crate::gradient::Gradient;
+use crate::gradient::TensorGradients;
 use crate::load::Core;
 use crate::model::{self, Batch, Half};
 use crate::op;
@@ -111,7 +111,7 @@ impl LanguageModel {
 impl Passes<'_> {
     /// Writes the gradient of the mean loss over some training rows to `out`, and returns the loss. The source has one end.
     pub(super) fn differentiate(&self, batch: &[u32], out: &mut [f32]) -> Result<f64> {
-        let mut gradient = Gradient::new(&self.core.tensors, out);
+        let mut gradient = TensorGradients::new(&self.core.tensors, out);
         let labels = batch.iter().map(|row| self.texts.train.labels[*row as usize].into());
         let labels: Vec<usize> = labels.collect();
         let rows = self.rows(Split::Train, batch);
@@ -165,7 +165,7 @@ impl Passes<'_> {
         rows: &Rows<'_>,
         run: TracedPasses,
         mut slopes: Vec<Tensor>,
-        gradient: &mut Gradient<'_>,
+        gradient: &mut TensorGradients<'_>,
     ) -> Result<()> {
         let batches: Vec<_> = run.passes.into_iter().map(|pass| pass.batch).collect();
         let lowest = lowest(self.core);
@@ -202,7 +202,7 @@ impl Passes<'_> {
         &self,
         rows: &Rows<'_>,
         passes: impl Iterator<Item = (&'b Arc<Batch>, Tensor)>,
-        gradient: &mut Gradient<'_>,
+        gradient: &mut TensorGradients<'_>,
     ) -> Result<()> {
         let model = &self.view.ends[0].model;
         let tables = match self.core.config.is_decoder() {

@@ -9,7 +9,7 @@ use crate::data::Texts;
 use crate::load::Core;
 use crate::model::{self, Batch, Model};
 use crate::op;
-use crate::view::{self, Source, View};
+use crate::view::{self, Source, WeightView};
 use rumormill::objective::Split;
 
 /// Approximate number of tokens in a pass. A pass needs several times the memory of its hidden states, and one pass
@@ -95,7 +95,7 @@ pub(super) struct Passes<'a> {
     pub(super) core: &'a Core,
     pub(super) texts: &'a Texts,
     /// It has begun with the source.
-    pub(super) view: &'a View,
+    pub(super) view: &'a WeightView,
     pub(super) source: Source<'a>,
 }
 

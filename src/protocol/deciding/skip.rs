@@ -14,7 +14,7 @@ use super::super::run_state::RunState;
 use super::super::{Offence, Output, Rules};
 use super::Deciding;
 use crate::agreement::Decision;
-use crate::header::{Header, Trust, named};
+use crate::header::{Header, KnownVoters, named};
 use crate::height::{ChainDigest, MODEL_EVERY, ModelDigest};
 use crate::id::{Height, NodeId};
 
@@ -60,7 +60,7 @@ pub(super) struct Skips {
 /// The headers that this node has followed beyond its history.
 #[derive(Debug)]
 struct Route {
-    trust: Trust,
+    trust: KnownVoters,
     headers: Vec<Header>,
     /// The newest model that voters name in these headers, and the number of certified heights before it.
     model: Option<(u64, ModelDigest)>,
@@ -204,7 +204,7 @@ impl Deciding {
         let (own_height, rules) = (self.certified(), &run.rules);
         let route = self.skips.route.take().filter(|route| route.trust.height().0 >= own_height);
         let mut route = route.unwrap_or_else(|| {
-            let trust = Trust::new(Height(own_height), self.state.voting());
+            let trust = KnownVoters::new(Height(own_height), self.state.voting());
             Route { trust, headers: Vec::new(), model: None }
         });
         // If the last header names no model, the neighbor has more headers.

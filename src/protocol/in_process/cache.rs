@@ -16,7 +16,7 @@ use crate::round::{RoundUpdate, SlotOrder};
 
 /// Results shared by the protocols of one run and process.
 #[derive(Clone, Debug, Default)]
-pub struct Cache(Arc<Mutex<Store>>);
+pub struct Cache(Arc<Mutex<Results>>);
 
 /// Number of heights and rounds whose results are kept. These are more than a node may still change.
 const HEIGHTS_MAX: usize = 24;
@@ -40,7 +40,7 @@ struct Dealt {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::protocol) struct Store {
+pub(in crate::protocol) struct Results {
     pub(in crate::protocol) segments: VerifiedSegments,
     pub(in crate::protocol) first_state: Option<Arc<RunState>>,
     slot_orders: BTreeMap<u64, Vec<Dealt>>,
@@ -52,12 +52,12 @@ pub(in crate::protocol) struct Store {
 }
 
 impl Cache {
-    pub(in crate::protocol) fn lock(&self) -> MutexGuard<'_, Store> {
+    pub(in crate::protocol) fn lock(&self) -> MutexGuard<'_, Results> {
         self.0.lock().expect("nobody panics with the cache in hand")
     }
 }
 
-impl Store {
+impl Results {
     /// The order of slots of a round.
     pub(in crate::protocol) fn slot_order(
         &mut self,

@@ -12,11 +12,11 @@ use crate::message::{Exchange, Frame};
 
 /// A frame of an exchange as a value.
 #[derive(Clone, Debug)]
-pub struct Passed(Arc<Parts>);
+pub struct Passed(Arc<FrameContent>);
 
 /// The content of a frame. It is behind one pointer, because queues also hold small values.
 #[derive(Clone, Debug)]
-struct Parts {
+struct FrameContent {
     /// Everything but the segments.
     rest: Exchange,
     segments: Vec<SegmentRef>,
@@ -31,11 +31,11 @@ impl Passed {
             + varint_len(segments.len())
             + segments.iter().map(SegmentRef::encoded_len).sum::<usize>();
         let Frame::Exchange(rest) = frame else { unreachable!("made above") };
-        Passed(Arc::new(Parts { rest, segments, encoded_len }))
+        Passed(Arc::new(FrameContent { rest, segments, encoded_len }))
     }
 
     pub(in crate::protocol) fn into_parts(self) -> (Exchange, Vec<SegmentRef>) {
-        let Parts { rest, segments, .. } = Arc::unwrap_or_clone(self.0);
+        let FrameContent { rest, segments, .. } = Arc::unwrap_or_clone(self.0);
         (rest, segments)
     }
 

@@ -26,7 +26,7 @@ pub(super) struct Link {
     oldest: u64,
     pub(super) exchanges: Exchanges,
     pub(super) frames: LinkFrames,
-    pub(super) records: Records,
+    pub(super) records: KnownRecords,
     pub(super) news: LinkNews,
     pub(super) history: History,
 }
@@ -62,7 +62,7 @@ pub(super) struct LinkFrames {
 
 /// Which records the two nodes hold, as far as they have told each other. All of it is bounded by heights × roster.
 #[derive(Default)]
-pub(super) struct Records {
+pub(super) struct KnownRecords {
     /// Bytes of each segment that the neighbor holds: by height, by origin.
     pub(super) peer_has: BTreeMap<u64, Vec<u32>>,
     /// Bytes of each segment that the neighbor knows to be held here.
@@ -158,7 +158,7 @@ impl Link {
                 round_trip_s: None,
             },
             frames: LinkFrames { send_full: true, ..LinkFrames::default() },
-            records: Records::default(),
+            records: KnownRecords::default(),
             news: LinkNews::default(),
             history: History::default(),
         }

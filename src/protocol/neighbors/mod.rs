@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::deciding::Deciding;
 use super::run::Run;
-use super::{LINKS_MAX, Output, Stats};
+use super::{EdgeCount, LINKS_MAX, Output, Stats};
 use crate::clock::PoissonClock;
 use crate::id::{Height, NodeId, Origin};
 use crate::message::{Frame, Start};
@@ -269,12 +269,11 @@ impl Neighbors {
         !awaits && self.cut_off.values().all(is_gone) && self.all.values().all(same)
     }
 
-    /// For every neighbor: how often this node's clock for the edge fired, and how many of the exchanges that it began
-    /// were completed. DADAO's constants hold for the realized rate.
-    pub fn edges(&self) -> impl Iterator<Item = (NodeId, u64, u64)> + '_ {
+    /// The exchanges with every neighbor. DADAO's constants hold for the realized rate.
+    pub fn edges(&self) -> impl Iterator<Item = EdgeCount> + '_ {
         self.all.iter().map(|(peer, link)| {
             let (fired, completed) = link.realised();
-            (*peer, fired, completed)
+            EdgeCount { peer: *peer, fired, completed }
         })
     }
 

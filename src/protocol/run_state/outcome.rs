@@ -126,7 +126,7 @@ fn next_pace(rules: &Rules, ledger: &Ledger) -> Pace {
     let report = |origin: u16| {
         let segment = ledger.segment(Origin(origin))?;
         let times = segment.bytes.get(segment.records(limits) + 1..)?.first_chunk()?;
-        Some(pace::Report { gradient: segment.gradient, times: *times })
+        Some(pace::PaceReport { gradient: segment.gradient, times: *times })
     };
     let reports: Vec<_> = (0..ledger.roster_len() as u16).map(report).collect();
     Pace::next(&rules.manifest, &reports)
@@ -143,8 +143,8 @@ fn next_step(state: &RunState, rules: &Rules, records: &Records<'_>) -> f64 {
         (false, true) => after,
         (false, false) => return after,
     };
-    let said = records.reports().filter_map(|report| report.first().copied());
-    step::next(settings.step, after, said).clamp(STEP_MIN.min(most), most)
+    let strides = records.reports().filter_map(|report| report.first().copied());
+    step::next(settings.step, after, strides).clamp(STEP_MIN.min(most), most)
 }
 
 /// When the run ends, by the losses and times that members have reported.
@@ -157,7 +157,8 @@ fn next_stopping(state: &RunState, rules: &Rules, records: &Records<'_>, pace: &
         manifest,
         settings.height,
         median,
-        [settings.pace.usual, pace.usual],
+        settings.pace.usual,
+        pace.usual,
     )
 }
 

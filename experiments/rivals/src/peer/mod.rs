@@ -23,6 +23,7 @@ use self::session::{Handled, Method, PeerSession};
 use super::{acid, dadao, monna};
 use rumormill::id::{NodeId, Origin, RunId};
 use rumormill::manifest::PROTOCOL_VERSION;
+use rumormill::protocol::EdgeCount;
 use rumormill::time::Time;
 
 /// How the step size changes over a run.
@@ -357,7 +358,7 @@ impl Peer {
 
     /// For every neighbor: how often this end's clock fired, and how many exchanges that this node began were
     /// completed. Both are zero if the other end runs the clock.
-    pub fn edges(&self) -> Vec<(NodeId, u64, u64)> {
+    pub fn edges(&self) -> Vec<EdgeCount> {
         self.method.edges()
     }
 

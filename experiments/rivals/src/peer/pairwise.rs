@@ -32,6 +32,7 @@ use crate::onebyte::{self, Stream, TrackedLb8};
 use crate::{acid, dadao};
 use rumormill::clock::PoissonClock;
 use rumormill::id::NodeId;
+use rumormill::protocol::EdgeCount;
 use rumormill::time::Time;
 
 /// Maximum number of an edge clock's events that are made up for when a link comes back.
@@ -140,9 +141,12 @@ impl Method for Pairwise {
         self.time.as_secs_f64().min(self.settings.duration)
     }
 
-    fn edges(&self) -> Vec<(NodeId, u64, u64)> {
+    fn edges(&self) -> Vec<EdgeCount> {
         let begun = |link: &EdgeState| if link.clock.is_some() { link.completed } else { 0 };
-        self.links.iter().map(|(node, link)| (*node, link.fired, begun(link))).collect()
+        let links = self.links.iter();
+        links
+            .map(|(&peer, link)| EdgeCount { peer, fired: link.fired, completed: begun(link) })
+            .collect()
     }
 
     fn deadline(&self, session: &PeerSession) -> Option<Time> {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::frame::VectorFrame;
 use super::{PATIENCE, PeerEvent, PeerOutput, PeerStats};
 use rumormill::id::NodeId;
+use rumormill::protocol::EdgeCount;
 use rumormill::time::Time;
 
 /// The part of a node that differs between algorithms.
@@ -18,7 +19,7 @@ pub(super) trait Method: Send {
         None
     }
     /// See [`Peer::edges`](super::Peer::edges).
-    fn edges(&self) -> Vec<(NodeId, u64, u64)> {
+    fn edges(&self) -> Vec<EdgeCount> {
         Vec::new()
     }
     /// Sends what a neighbor has missed, after the hello.

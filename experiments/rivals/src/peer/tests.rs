@@ -326,7 +326,7 @@ fn arbitrary_bytes_neither_panic_nor_count_as_exchanges() {
         network.handle(0, PeerInput::Frame { from, bytes });
     }
     assert!(network.offences.len() > 4_000);
-    assert!(network.peers[0].edges().iter().all(|edge| edge.2 == 0));
+    assert!(network.peers[0].edges().iter().all(|edge| edge.completed == 0));
 }
 
 #[test]

@@ -144,7 +144,7 @@ async fn watch_progress(nodes: Vec<watch::Receiver<VectorProgress>>, duration: f
     };
     let style = "{bar:32} {pos}/{len} gradients per node  {msg}  {elapsed}";
     bar.set_style(ProgressStyle::with_template(style).expect("a valid template"));
-    let mut said = Instant::now();
+    let mut printed_at = Instant::now();
     loop {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let progress = nodes.iter().map(|node| node.borrow().clone());
@@ -157,8 +157,8 @@ async fn watch_progress(nodes: Vec<watch::Receiver<VectorProgress>>, duration: f
         let message = format!("{gradients} gradients, {exchanges} exchanges");
         bar.set_position(time as u64);
         bar.set_message(message.clone());
-        if !terminal && said.elapsed() > Duration::from_secs(5) {
-            said = Instant::now();
+        if !terminal && printed_at.elapsed() > Duration::from_secs(5) {
+            printed_at = Instant::now();
             eprintln!("{time:.0}/{duration:.0}  {message}");
         }
     }

@@ -18,8 +18,8 @@ use libp2p::swarm::{
 use libp2p::{Stream, StreamProtocol};
 
 use super::frame::{FrameDecoder, FrameError};
-use super::outbox::{Outbox, Taken};
-use super::{Limits, PROTOCOL};
+use super::outbox::{Outbox, TakenFrames};
+use super::{LinkLimits, PROTOCOL};
 
 /// Reads and writes the two streams of one connection.
 ///
@@ -27,7 +27,7 @@ use super::{Limits, PROTOCOL};
 /// that. Instead the behaviour closes the connection, so that both ends see the link end. Only the opening itself is
 /// retried, before any frame is sent.
 pub(in super::super) struct Handler {
-    limits: Arc<Limits>,
+    limits: Arc<LinkLimits>,
     outbox: Arc<Outbox>,
     outbound: Outbound,
     inbound: Inbound,
@@ -91,7 +91,7 @@ const WRITE_LEN: usize = 16 * 1024;
 const STEPS_PER_POLL: usize = 16;
 
 impl Handler {
-    pub(super) fn new(limits: Arc<Limits>, outbox: Arc<Outbox>) -> Self {
+    pub(super) fn new(limits: Arc<LinkLimits>, outbox: Arc<Outbox>) -> Self {
         Self {
             openings_left: limits.openings_max,
             surplus_left: limits.surplus_streams_max,
@@ -159,8 +159,8 @@ impl Handler {
                     buffer.clear();
                     *written = 0;
                     match self.outbox.take(buffer, WRITE_LEN, cx) {
-                        Taken::Frames(_) => *needs_flush = true,
-                        Taken::Nothing | Taken::Finished if *needs_flush => {
+                        TakenFrames::Frames(_) => *needs_flush = true,
+                        TakenFrames::Nothing | TakenFrames::Finished if *needs_flush => {
                             if Pin::new(stream).poll_flush(cx)?.is_pending() {
                                 return Ok(false);
                             }
@@ -170,8 +170,8 @@ impl Handler {
                             *buffer = Vec::new();
                             return Ok(true);
                         }
-                        Taken::Nothing => return Ok(false),
-                        Taken::Finished => {
+                        TakenFrames::Nothing => return Ok(false),
+                        TakenFrames::Finished => {
                             let Outbound::Open { stream, .. } =
                                 std::mem::replace(&mut self.outbound, Outbound::Closed)
                             else {

@@ -51,7 +51,7 @@ const SIMULTANEOUS: Duration = Duration::from_secs(5);
 
 /// Limits per connection.
 #[derive(Debug, Clone)]
-pub(super) struct Limits {
+pub(super) struct LinkLimits {
     pub(super) frame_len_max: usize,
     pub(super) queue_frames_max: usize,
     pub(super) queue_bytes_max: usize,
@@ -67,7 +67,7 @@ pub(super) struct Limits {
 /// The exchange protocol of a swarm.
 pub(super) struct Behaviour {
     local: PeerId,
-    limits: Arc<Limits>,
+    limits: Arc<LinkLimits>,
     /// Handlers' queues of connections that are not established yet.
     starting: BTreeMap<ConnectionId, Arc<Outbox>>,
     peers: BTreeMap<PeerId, PeerState>,
@@ -186,7 +186,7 @@ struct Ranking {
 }
 
 impl Behaviour {
-    pub(super) fn new(local: PeerId, limits: Limits) -> Self {
+    pub(super) fn new(local: PeerId, limits: LinkLimits) -> Self {
         Self {
             local,
             limits: Arc::new(limits),

@@ -29,7 +29,7 @@ struct Queue {
 
 /// The result of taking frames from the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(super) enum TakenFrames {
     /// This many frames were appended to the buffer.
     Frames(usize),
     /// There is nothing to write now. The task is woken when there is.
@@ -61,7 +61,12 @@ impl Outbox {
     }
 
     /// Moves frames to the end of `buffer` until it holds `len_min` bytes or no frame is left.
-    pub(super) fn take(&self, buffer: &mut Vec<u8>, len_min: usize, cx: &Context<'_>) -> Taken {
+    pub(super) fn take(
+        &self,
+        buffer: &mut Vec<u8>,
+        len_min: usize,
+        cx: &Context<'_>,
+    ) -> TakenFrames {
         let mut queue = self.lock();
         let mut taken = 0;
         while buffer.len() < len_min {
@@ -73,12 +78,12 @@ impl Outbox {
             taken += 1;
         }
         if taken > 0 {
-            Taken::Frames(taken)
+            TakenFrames::Frames(taken)
         } else if queue.finishing {
-            Taken::Finished
+            TakenFrames::Finished
         } else {
             queue.waker = Some(cx.waker().clone());
-            Taken::Nothing
+            TakenFrames::Nothing
         }
     }
 
@@ -123,7 +128,7 @@ mod tests {
         outbox.push(vec![2; 10]).unwrap();
         assert_eq!(outbox.push(vec![3; 10]), Err((2, 20)));
         let mut buffer = Vec::new();
-        assert_eq!(outbox.take(&mut buffer, 1000, &cx()), Taken::Frames(2));
+        assert_eq!(outbox.take(&mut buffer, 1000, &cx()), TakenFrames::Frames(2));
         assert_eq!(outbox.push(vec![3; 10]), Err((2, 20)));
         outbox.flushed();
         outbox.push(vec![3; 10]).unwrap();
@@ -144,7 +149,7 @@ mod tests {
         outbox.finish();
         assert!(outbox.push(vec![2]).is_err());
         let mut buffer = Vec::new();
-        assert_eq!(outbox.take(&mut buffer, 1000, &cx()), Taken::Frames(1));
-        assert_eq!(outbox.take(&mut Vec::new(), 1000, &cx()), Taken::Finished);
+        assert_eq!(outbox.take(&mut buffer, 1000, &cx()), TakenFrames::Frames(1));
+        assert_eq!(outbox.take(&mut Vec::new(), 1000, &cx()), TakenFrames::Finished);
     }
 }

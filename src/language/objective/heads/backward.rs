@@ -5,7 +5,7 @@ use std::ops::Range;
 use candle_core::{Result, Tensor};
 
 use super::{PROTOTYPE_SCALE, Passes, Rows, Targets, write_logits};
-use crate::gradient::Gradient;
+use crate::gradient::TensorGradients;
 use crate::kernel;
 use crate::model::Table;
 use crate::op::{self, backward::change};
@@ -23,7 +23,7 @@ impl<'a> Passes<'a> {
         &self,
         rows: Rows<'a>,
         labels: &[usize],
-        gradient: &mut Gradient<'_>,
+        gradient: &mut TensorGradients<'_>,
     ) -> Result<f64> {
         let rows = self.with_prototypes(rows);
         if self.core.keeps_vectors() {
@@ -71,7 +71,7 @@ impl<'a> Passes<'a> {
         &self,
         vectors: &[Box<[f32]>],
         labels: &[usize],
-        gradient: &mut Gradient<'_>,
+        gradient: &mut TensorGradients<'_>,
     ) -> Result<(f64, Vec<f32>)> {
         let (width, classes) = (self.core.config.hidden, self.core.classes);
         let scale = PROTOTYPE_SCALE / width as f32;
@@ -118,7 +118,7 @@ impl<'a> Passes<'a> {
         &self,
         rows: &Rows<'_>,
         labels: &[usize],
-        gradient: &mut Gradient<'_>,
+        gradient: &mut TensorGradients<'_>,
     ) -> Result<f64> {
         let answers = &self.core.answers;
         let words = self.answer_words()?.swap_remove(0);
@@ -165,7 +165,7 @@ impl<'a> Passes<'a> {
     pub(in super::super) fn predict_back(
         &self,
         rows: &Rows<'_>,
-        gradient: &mut Gradient<'_>,
+        gradient: &mut TensorGradients<'_>,
     ) -> Result<f64> {
         let run = self.run(rows)?;
         let model = &self.view.ends[0].model;
@@ -287,7 +287,7 @@ fn output_back(
     x: &Tensor,
     targets: &[u32],
     shares: &[f32],
-    gradient: &mut Gradient<'_>,
+    gradient: &mut TensorGradients<'_>,
     by_x: &mut Vec<f32>,
 ) -> Result<f64> {
     let all = Logits::new(output, vocabulary, x, targets)?;
