@@ -12,7 +12,7 @@
 //! H_i = H · gradient / gradient_i        at most H, at least 1; 1 for a member that has reported nothing
 //! ```
 //!
-//! So a round lasts equally long for all members, and a slow one takes fewer steps.
+//! So a round lasts equally long for all members, and a slow one takes fewer steps. Its path counts only as far as it led.
 //!
 //! If exchanges take almost no time, several members measure each slot. Their mean is less noisy, and the additional bytes
 //! do not make the round longer. If some members only run forwards, the others measure their slots, too.
@@ -24,7 +24,7 @@ use crate::slope::Gradient;
 
 /// Number of steps in the first heights. They are few, because the step size is not known well there, and because all
 /// members are audited.
-const FIRST: u16 = 4;
+pub(crate) const FIRST: u16 = 4;
 
 /// How many times longer than an exchange the steps of a round take.
 const EXCHANGES: f64 = 4.0;

@@ -13,7 +13,8 @@ use crate::audit::{self, Target};
 use crate::digest::SetDigest;
 use crate::id::{Height, Round};
 use crate::keys::Signature;
-use crate::lb8;
+use crate::slope::Gradient;
+use crate::{lb8, pace};
 
 /// How the trailing model moves to another round.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,14 +133,19 @@ impl Training {
             let slots = slots.collect::<Option<Vec<_>>>()?.into();
             let owner = *deciding.state().roster().id(origin)?;
             let path = path_of(run, round, origin, settings, rows);
+            let start = bytes;
+            bytes += positions.len();
+            // Probes see only the start of a path. Its slopes say little about the mean along a long one.
+            if gradient == Gradient::Probe && path.is_some_and(|path| path.steps > pace::FIRST) {
+                continue;
+            }
             let walk = Walk { round: Round(round), slots, owner, rows, gradient, path };
             // The member had closed all earlier rounds, or all but the last one. Nobody knows which, so both models are
             // tried.
             for to in round.saturating_sub(open.into())..=round {
                 let (walk, records) = (walk.clone(), audited.clone());
-                repetitions.push(Repetition { start: bytes, walk, to, records });
+                repetitions.push(Repetition { start, walk, to, records });
             }
-            bytes += positions.len();
         }
         repetitions.sort_by_key(|repetition| repetition.to);
         let bytes = vec![lb8::ABSTAIN; bytes];
