@@ -23,7 +23,7 @@ use crate::voters::VoteRule;
 /// The version of protocol and manifest. In its runs, members can take local steps ([`crate::pace`]), votes last
 /// ([`crate::voters`]), the end can come early ([`crate::stopping`]), and members that left make room
 /// ([`crate::roster`]).
-pub const PROTOCOL_VERSION: u16 = 18;
+pub const PROTOCOL_VERSION: u16 = 19;
 
 /// The version of release 0.1.0, whose runs go on. The versions between it and [`PROTOCOL_VERSION`] were never released.
 pub const OLDEST_VERSION: u16 = 15;
@@ -732,6 +732,6 @@ mod tests {
     fn only_released_versions_are_accepted() {
         let accepts =
             |version: &u16| Manifest { version: *version, ..Manifest::template() }.check().is_ok();
-        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 18]);
+        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19]);
     }
 }

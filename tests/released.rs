@@ -64,10 +64,10 @@ fn an_old_log_has_the_same_history_and_the_same_model() {
         (
             "0.2.0",
             [
-                "21a2fbe9eed6c31115498da0828369f639d385e50e1827ab82032defb93761e7",
+                "3d0a01fab3b9cca1658c73fab5f00393f5c3767bd93d8f60e72064720e753d03",
                 "certified  10 of 113 heights",
-                "dc957bbe6abcf88aa03796d578eec500ff17bdbc4f2984fbab1f38b0d8e75665",
-                "0e7264bcc62d8adce7af8de7e0d93894daef25128a576368e2965b11055bb376",
+                "2d6ba88b0fd506e87c921c2019ff37b223052986d85d8ed9c078d97e389139ba",
+                "f503342ea98de586ef3b63764dd858e311034ccd27b06fe019b419683c701b8f",
             ],
         ),
     ];

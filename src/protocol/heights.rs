@@ -45,6 +45,8 @@ impl Protocol {
         for height in self.deciding.open() {
             let is_complete = match ends_early {
                 true => height == lowest && !self.deciding.is_complete(height),
+                // Records that cannot be signed yet would be lost.
+                false if self.neighbors.is_recalling_of(&self.run, &self.deciding, height) => false,
                 false => self.training.completes(&self.run, &self.deciding, height, now),
             };
             if is_complete {

@@ -74,6 +74,9 @@ pub struct Protocol {
     times: Times,
 }
 
+/// A resting node exchanges at most as often as with rounds of this many seconds. A guess.
+const RESTING_ROUND_S: f64 = 0.5;
+
 /// When the run started and ended at this node.
 #[derive(Debug, Default)]
 struct Times {
@@ -193,7 +196,11 @@ impl Protocol {
 
     /// Begins an exchange on every edge whose clock has fired.
     fn fire_edges(&mut self, now: Time, out: &mut Vec<Output>) {
-        let tempo: Tempo = self.training.tempo(&self.run, &self.deciding);
+        let mut tempo: Tempo = self.training.tempo(&self.run, &self.deciding);
+        if self.is_resting() {
+            // Exchanges without news would be most of a resting run's traffic.
+            tempo.round_s = tempo.round_s.max(RESTING_ROUND_S);
+        }
         self.neighbors.spread_news(&self.run, &self.deciding, tempo, now, out);
         for peer in self.neighbors.due(now) {
             if self.neighbors.fire(&self.run, &self.deciding, peer, tempo, now, out) {
@@ -206,11 +213,15 @@ impl Protocol {
     pub fn deadline(&self) -> Option<Time> {
         let is_started = self.times.started_at.is_some();
         let training = self.training.deadline(&self.run, &self.deciding, is_started);
+        let completing = self
+            .training
+            .complete_due(&self.run, &self.deciding)
+            .filter(|_| !self.situation().is_recalling);
         let deciding =
             self.times.rests_until.or_else(|| self.deciding.view_due(&self.run, self.situation()));
         let neighbors =
             self.neighbors.deadline().into_iter().chain(self.neighbors.recall_due(&self.run));
-        neighbors.chain(training).chain(deciding).min()
+        neighbors.chain(training).chain(completing).chain(deciding).min()
     }
 
     fn offend(&mut self, peer: NodeId, offence: Offence, out: &mut Vec<Output>) {

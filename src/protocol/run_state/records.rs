@@ -8,6 +8,7 @@ use crate::keys::Signature;
 use crate::lb8;
 use crate::ledger::Ledger;
 use crate::round::Walks;
+use crate::slope::Gradient;
 
 /// The records that a node holds of a height, with what says which of them count.
 #[derive(Clone, Copy)]
@@ -23,6 +24,7 @@ pub(in crate::protocol) struct Records<'a> {
 #[derive(Clone, Copy)]
 pub(in crate::protocol) struct OwnRecords<'a> {
     pub(in crate::protocol) origin: Origin,
+    pub(in crate::protocol) gradient: Gradient,
     pub(in crate::protocol) counts: &'a [u16],
     pub(in crate::protocol) bytes: &'a [u8],
 }
@@ -36,6 +38,12 @@ impl<'a> Records<'a> {
         let part =
             own.or_else(held).map_or(&[][..], |(counts, bytes)| round_part(counts, bytes, within));
         &part[..part.len().min(self.settings.walk_len)]
+    }
+
+    /// How a member has measured, if it has any records here.
+    pub(in crate::protocol) fn gradient(&self, origin: Origin) -> Option<Gradient> {
+        let own = self.own.filter(|own| own.origin == origin).map(|own| own.gradient);
+        own.or_else(|| Some(self.ledger.segment(origin)?.gradient))
     }
 
     /// The bytes of a round by member, without the excluded ones.

@@ -43,7 +43,7 @@ impl Training {
     }
 
     /// When the lowest open height counts as complete although some members were not seen to go on.
-    pub(super) fn complete_due(&self, run: &Run, deciding: &Deciding) -> Option<Time> {
+    pub(in crate::protocol) fn complete_due(&self, run: &Run, deciding: &Deciding) -> Option<Time> {
         let height = deciding.certified();
         let is_open = !deciding.is_complete(height)
             && !self.is_measuring_before(run, run.rules.first_round(height + 1));

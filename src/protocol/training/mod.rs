@@ -81,8 +81,7 @@ impl Training {
         is_started: bool,
     ) -> Option<Time> {
         let patience = self.patience_due(run, deciding).filter(|_| is_started);
-        let due = patience.into_iter().chain(self.complete_due(run, deciding));
-        due.chain(self.grace_due()).chain(self.worker.due).min()
+        patience.into_iter().chain(self.grace_due()).chain(self.worker.due).min()
     }
 
     /// Ends the rounds of a height whose records are decided, and applies them.

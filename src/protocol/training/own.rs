@@ -42,7 +42,7 @@ impl Own {
     /// These records as those of this node, for [`Deciding::records`].
     pub(super) fn as_own<'a>(&'a self, deciding: &Deciding, me: &NodeId) -> Option<OwnRecords<'a>> {
         let Own { counts, bytes, .. } = self;
-        Some(OwnRecords { origin: deciding.origin(me)?, counts, bytes })
+        Some(OwnRecords { gradient: self.gradient, origin: deciding.origin(me)?, counts, bytes })
     }
 }
 

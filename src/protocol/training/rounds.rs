@@ -14,12 +14,14 @@ use super::Training;
 use crate::digest::ChainDigest;
 use crate::direction::Frames;
 use crate::id::{Height, Round};
+use crate::lb8;
 use crate::params::{Update, scaled};
 use crate::round::{
     Candidates, GROWTH_ROUNDS, RoundUpdate, SlotOrder, Stride, Walks, growth, mean_update,
     round_update,
 };
 use crate::selection::{RoundRecords, Rule};
+use crate::slope::Gradient;
 
 /// The smallest part of a round's slots that stands for all of them. With fewer, updates are shorter.
 const FILLED_MIN: f64 = 0.25;
@@ -155,24 +157,38 @@ fn reach(rules: &Rules) -> u64 {
 }
 
 /// How long the update of a round is.
-fn stride(rules: &Rules, round: u64, settings: &HeightSettings) -> Stride {
-    let manifest = &rules.manifest;
+fn stride(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -> Stride {
+    let (manifest, settings) = (&rules.manifest, records.settings);
     let step = settings.step_in(round);
     if !manifest.has_local_steps() {
         return Stride::Length(step);
     }
     // If fewer slots are expected to be filled, each record stands for several.
     let slots = f64::from(manifest.slots_per_round);
-    let expected: u32 = settings.quotas.iter().sum();
+    let mut expected: u32 = settings.quotas.iter().sum();
+    if expected < manifest.slots_per_round {
+        // Members that missed a round may be back. Then no record stands for them.
+        let bytes = records.parts(within).flat_map(|(_, part)| part);
+        expected = expected.max(bytes.filter(|&&byte| byte != lb8::ABSTAIN).count() as u32);
+    }
     let is_known = settings.height >= 2;
     let part = if is_known { (f64::from(expected) / slots).clamp(FILLED_MIN, 1.0) } else { 1.0 };
     Stride::Path(step * f64::from(settings.pace.usual) / part)
 }
 
-/// The decoded records of a round, with all walks scaled down to the usual size.
-fn levelled(records: &Records<'_>, within: usize) -> Walks {
-    let mut walks = records.walks(within);
+/// The decoded records of a round, with all walks scaled down to the usual size. A path with fewer steps than usual counts
+/// only as far as it led. Drawn out to the usual length, it would overshoot wherever the loss is curved.
+fn levelled(rules: &Rules, records: &Records<'_>, within: usize) -> Walks {
+    let (mut walks, pace) = (records.walks(within), &records.settings.pace);
     walks.level();
+    if rules.manifest.has_local_steps() {
+        walks.scale(|origin| match records.gradient(origin) {
+            Some(Gradient::Backprop) => {
+                f64::from(pace.steps(origin.index())) / f64::from(pace.usual)
+            }
+            _ => 1.0,
+        });
+    }
     walks
 }
 
@@ -270,11 +286,12 @@ impl Training {
     fn derive_update(&mut self, run: &Run, deciding: &Deciding, round: u64) -> Option<RoundUpdate> {
         let manifest = &run.rules.manifest;
         let settings = deciding.settings(run.rules.height_of(round))?;
-        let stride = stride(&run.rules, round, settings);
+        let (records, within) = self.records_of(run, deciding, round)?;
+        let stride = stride(&run.rules, round, &records, within);
         if manifest.selection == Rule::Mean {
             let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
             let (records, within) = self.records_of(run, deciding, round)?;
-            let walks = levelled(&records, within);
+            let walks = levelled(&run.rules, &records, within);
             return Some(mean_update(&slot_order, stride, &walks, settings.roster_len));
         }
         let mut window: Vec<&RoundRecords> = Vec::new();
@@ -309,7 +326,7 @@ impl Training {
         let settings = deciding.settings(run.rules.height_of(round))?;
         let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
         let (records, within) = self.records_of(run, deciding, round)?;
-        Some(levelled(&records, within).by_slot(&slot_order).into())
+        Some(levelled(&run.rules, &records, within).by_slot(&slot_order).into())
     }
 
     /// What the rounds of a height add to the model.
