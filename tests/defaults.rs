@@ -1,6 +1,6 @@
 //! Tests what a run decides by itself: when it ends, which model counts, and where that model goes.
 
-use crate::support::{Home, Running};
+use crate::support::{Home, Running, wait_until};
 
 const NODE: &str = "node --json --no-mdns --no-page --listen 127.0.0.1:0 --data-dir a";
 
@@ -60,6 +60,73 @@ fn after_a_killed_run_predict_does_not_take_the_model_before() {
     running.end();
     assert!(home.run("predict --data clean.csv", 1).stderr.contains("\"clean\", left no model"));
     home.run("predict --data clean.csv --model noisy", 0);
+}
+
+#[test]
+fn a_stopped_node_keeps_its_model_and_replaces_it_when_it_goes_on() {
+    let home = Home::new();
+    home.run("init --members 1 --data clean.csv --rounds 1000000", 0);
+    let models = [(); 2].map(|()| {
+        let node = Running::start(&mut home.command(&format!("{NODE} --export model")));
+        node.wait_for("INFO round");
+        node.signal("HUP");
+        assert_eq!(node.end().code, 0);
+        assert_eq!(home.run("models", 0).stdout.lines().count(), 1);
+        std::fs::read(home.path("rumormill/models/clean/model.safetensors")).unwrap()
+    });
+    assert!(models[0] != models[1] && !home.path("model").exists());
+}
+
+#[test]
+fn stopped_child_processes_leave_their_results_and_a_model() {
+    let home = Home::new();
+    let line = "local --json --processes --nodes 2 --data clean.csv --rounds 10000000";
+    let running = Running::start(&mut home.command(line));
+    wait_until("a child has started", || home.path("rumormill/models/clean").exists());
+    running.signal("TERM");
+    let ended = running.end();
+    assert!(ended.code == 5 && ended.json()["per_node"][1]["stopped"] == true, "{ended:#?}");
+    home.run("predict --data clean.csv", 0);
+}
+
+#[test]
+fn eval_shows_the_classes_of_the_last_local_run_and_of_a_later_node() {
+    let home = Home::new();
+    let local = home.run("local --json --no-page --nodes 2 --data clean.csv", 0).json();
+    let shown = home.run("eval --json", 0).json();
+    assert_eq!(shown["state_hash"], local["agreement"]["state_hash"]);
+    assert!(home.run("eval", 0).stdout.contains("precision"));
+
+    home.run("init --members 1 --data noisy.csv --rounds 8", 0);
+    let node = home.run("node --json --no-mdns --no-page --listen 127.0.0.1:0", 0).json();
+    assert_eq!(home.run("eval --json", 0).json()["state_hash"], node["state_hash"]);
+    assert_eq!(home.run("eval --json --model clean", 0).json(), shown);
+}
+
+#[test]
+fn labels_that_are_numbers_or_texts_get_a_question() {
+    let home = Home::new();
+    let write = |name: &str, label: fn(usize) -> String| {
+        let rows = (0..440).map(|row| {
+            format!("{},{}\n", row % 2 + row * usize::from(name == "n.csv"), label(row))
+        });
+        std::fs::write(home.path(name), rows.fold("x,y\n".to_owned(), |text, row| text + &row))
+            .unwrap();
+    };
+    write("n.csv", |row| (row % 210).to_string());
+    write("t.csv", |row| format!("the sentence number {row}"));
+    assert!(home.run("local --data n.csv", 1).stderr.contains("did you mean --task regression?"));
+    home.run("init --data n.csv --model softmax --rounds 8", 0);
+    assert!(home.run("local --data t.csv", 1).stderr.contains("different texts"));
+}
+
+/// Each member misses rounds, and takes another number of steps.
+#[test]
+fn two_members_with_unsteady_speeds_learn() {
+    let line =
+        "local --json --no-page --nodes 2 --gradient backprop --gradient-rate 20 --rounds 2000";
+    let result = Home::new().run(line, 0).json();
+    assert!(result["accuracy"]["mean"].as_f64() > Some(0.8), "{result}");
 }
 
 #[test]

@@ -73,9 +73,15 @@ pub enum AssembleError {
         /// The row, counted from 1, without a line of names.
         row: usize,
     },
+    /// Labels that are texts of their own, and no classes.
+    #[error(
+        "most labels are different texts; a language model learns from texts: name one with --weights; otherwise name the \
+         column of labels with --label-column"
+    )]
+    Texts,
     /// No row fell into one of the two parts.
     #[error(
-        "{0} rows are too few to hold some out, or their labels are too different; name the column of labels with --label-column, a language model for texts with --weights, or a file of held-out rows with --test"
+        "{0} rows are too few, or too alike, to hold some out; name a file of held-out rows with --test"
     )]
     Holdout(usize),
 }
@@ -158,11 +164,14 @@ impl Dataset {
 
 /// Whether most labels are different numbers.
 fn are_targets(labels: &[String]) -> bool {
+    different(labels).is_some_and(|all| all.iter().all(|label| label.parse::<f64>().is_ok()))
+}
+
+/// The different labels, if they are more than half of all.
+fn different(labels: &[String]) -> Option<BTreeSet<&String>> {
     const ROWS_MIN: usize = 20;
     let distinct: BTreeSet<&String> = labels.iter().collect();
-    labels.len() >= ROWS_MIN
-        && 2 * distinct.len() > labels.len()
-        && distinct.iter().all(|label| label.parse::<f64>().is_ok())
+    (labels.len() >= ROWS_MIN && 2 * distinct.len() > labels.len()).then_some(distinct)
 }
 
 /// Both tables with scaled features, and with labels as text.
@@ -188,7 +197,11 @@ impl ScaledTables {
             }
             None => {
                 let rows = train.labels.len();
-                holdout::split(train, has_classes).ok_or(AssembleError::Holdout(rows))?
+                let failure = match has_classes && different(&train.labels).is_some() {
+                    true => AssembleError::Texts,
+                    false => AssembleError::Holdout(rows),
+                };
+                holdout::split(train, has_classes).ok_or(failure)?
             }
         };
         let about = Raw {

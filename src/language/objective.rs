@@ -1,5 +1,6 @@
 //! The objective: losses of texts under weights that are written in place.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use candle_core::{Result as CandleResult, Tensor};
@@ -14,8 +15,9 @@ use rumormill::data::Dataset;
 use rumormill::data::conversation::Example;
 use rumormill::id::{NodeId, Round, RunId};
 use rumormill::objective::device::Device;
-use rumormill::objective::{Confusion, Evaluation, Objective, Scratch, Split};
+use rumormill::objective::{Confusion, Evaluation, Objective, Scratch, Split, parts};
 use rumormill::params::{End, Mark, State, TensorSpec, Update};
+use rumormill::progress;
 use rumormill::sample::minibatch;
 
 pub(super) mod backward;
@@ -189,7 +191,7 @@ impl LanguageModel {
         assert!(self.core.spec.task == LanguageTask::Classify, "only a classifier has classes");
         self.with_passes(Source::new(state), &mut Scratch::default(), |passes| {
             let mut all = Vec::new();
-            for rows in self.pieces(Split::Test) {
+            for rows in progress::through("the texts", self.pieces(Split::Test).into_iter()) {
                 for mut logits in passes.logits(passes.rows(Split::Test, &rows))? {
                     kernel::softmax(&mut logits, self.core.classes, 1.0, kernel::Reach::ALL);
                     all.extend(logits.chunks_exact(self.core.classes).map(<[f32]>::to_vec));
@@ -219,11 +221,17 @@ impl LanguageModel {
     }
 
     /// The quality of a source with one end.
-    fn quality_of(&self, passes: Passes<'_>, split: Split) -> CandleResult<Evaluation> {
+    fn quality_of(
+        &self,
+        passes: Passes<'_>,
+        split: Split,
+        hurry: Option<Arc<AtomicBool>>,
+    ) -> CandleResult<Evaluation> {
         let (mut total, mut count, mut confusion) = (Sum::default(), 0, Confusion::default());
-        for rows in self.pieces(split) {
+        let pieces = self.pieces(split);
+        for rows in parts(pieces.len(), hurry).map(|piece| &pieces[piece]) {
             count += rows.len();
-            for sum in passes.measure(split, &rows, &mut confusion)? {
+            for sum in passes.measure(split, rows, &mut confusion)? {
                 total.loss += sum.loss;
                 total.right += sum.right;
                 total.count += sum.count;
@@ -289,8 +297,10 @@ impl Objective for LanguageModel {
         {
             return evaluation.clone();
         }
-        let evaluation =
-            self.with_passes(Source::new(state), scratch, |passes| self.quality_of(passes, split));
+        let hurry = scratch.hurry.clone();
+        let evaluation = self.with_passes(Source::new(state), scratch, |passes| {
+            self.quality_of(passes, split, hurry)
+        });
         *known = Some((hash, split, evaluation.clone()));
         evaluation
     }

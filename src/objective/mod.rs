@@ -14,6 +14,7 @@ use std::any::Any;
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub use crate::params::TensorSpec;
@@ -267,5 +268,34 @@ pub struct Scratch {
     pub room: Room,
     /// How long objectives waited for other nodes of the process.
     pub waited: Duration,
+    /// If there is one, [`Objective::quality`] may leave out the remaining rows as soon as it is set.
+    pub hurry: Option<Arc<AtomicBool>>,
     table: table_model::Buffers,
+}
+
+/// The numbers of the parts of an evaluation, with reports of the progress. If it can be hurried, the parts are spread over the
+/// whole table from the beginning. The first one always comes.
+pub fn parts(count: usize, hurry: Option<Arc<AtomicBool>>) -> impl Iterator<Item = usize> {
+    let mut order = Vec::from_iter(0..count);
+    if hurry.is_some() {
+        order.sort_by_key(|part| part.reverse_bits());
+    }
+    let is_hurried = move || hurry.as_ref().is_some_and(|hurry| hurry.load(Ordering::Relaxed));
+    crate::progress::through("the rows", order.into_iter())
+        .take_while(move |part| *part == 0 || !is_hurried())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hurried_evaluation_has_parts_from_the_whole_table() {
+        assert!(parts(5, None).eq(0..5));
+        let hurry = Arc::new(AtomicBool::new(false));
+        let hurried = parts(100, Some(Arc::clone(&hurry)))
+            .inspect(|part| hurry.store(*part == 96, Ordering::Relaxed));
+        assert_eq!(Vec::from_iter(hurried), [0, 64, 32, 96]);
+        assert!(parts(100, Some(hurry)).eq([0]));
+    }
 }

@@ -88,6 +88,9 @@ fn in_model(args: &RunArgs, defaults: &RunArgs, file: &RunFile) -> Result<Option
                 LanguageSpec { lora: args.language.lora.unwrap_or(ours.lora), head, ..asked };
             differs("weights with its flags", Some(asked), ours)
         }
+        _ if args.language != defaults.language => {
+            differs("lora or another flag", Some("for language models"), has)
+        }
         _ => None,
     })
 }

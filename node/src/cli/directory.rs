@@ -22,6 +22,7 @@ use crate::storage::file::{write_atomically, write_secret};
 use crate::storage::identity::{FILE_NAME, Identity, peer_of};
 use crate::storage::log::{LOG_NAME, Logged};
 use crate::storage::resume::begins_at;
+use crate::storage::running;
 
 /// The data directory that the user has named, or the default one of a run. `run` is the short form of its identity.
 pub(super) fn directory_or_default(named: Option<&Path>, run: &str) -> Result<PathBuf> {
@@ -45,7 +46,8 @@ pub(super) fn existing_directory(named: Option<&Path>) -> Result<PathBuf> {
     }
     let home = home()?;
     let entries = std::fs::read_dir(&home).into_iter().flatten().flatten();
-    let used = entries.map(|entry| entry.path().join(LOG_NAME));
+    let running = running::nodes(&home).into_iter().map(|(directory, _)| directory);
+    let used = entries.map(|entry| entry.path()).chain(running).map(|path| path.join(LOG_NAME));
     let used = used.filter_map(|log| Some((log.metadata().ok()?.modified().ok()?, log)));
     let last = used.max().and_then(|(_, log)| Some(log.parent()?.to_owned()));
     last.with_context(|| {

@@ -202,38 +202,48 @@ fn network(config: NetworkConfig) -> Result<Network, String> {
     network.map_err(|error| error.to_string())
 }
 
-/// Whether two programs on this machine find each other by multicast, and which runs are on this network.
-async fn local_network(heard: &mut BTreeSet<IpAddr>) -> Finding {
-    let listen: Vec<Multiaddr> = vec!["/ip4/0.0.0.0/tcp/0".parse().expect("a valid address")];
-    let config = || NetworkConfig { kad: None, nat: false, ..NetworkConfig::default() };
-    let mut announcer = network(NetworkConfig { listen, ..config() })?;
-    let mut searcher = network(config())?;
-    let wanted = announcer.local_peer_id();
-    let mut is_found = false;
+/// Listens for nodes of the local network, and notes their addresses. Returns whether any was heard.
+async fn hears_nodes(heard: &mut BTreeSet<IpAddr>) -> Result<bool, String> {
+    let mut searcher =
+        network(NetworkConfig { kad: None, nat: false, ..NetworkConfig::default() })?;
     let listening = async {
         loop {
-            let event = tokio::select! {
-                event = searcher.next_event() => event,
-                _ = announcer.next_event() => continue,
-            };
-            match event {
-                NetworkEvent::Discovered { peer, .. } if peer == wanted => is_found = true,
-                NetworkEvent::Discovered { addresses, .. } if heard.len() < SURVEYED_MAX => {
-                    heard.extend(addresses.iter().filter_map(ip_of))
-                }
-                _ => {}
+            if let NetworkEvent::Discovered { addresses, .. } = searcher.next_event().await
+                && heard.len() < SURVEYED_MAX
+            {
+                heard.extend(addresses.iter().filter_map(ip_of));
             }
         }
     };
     let _ = tokio::time::timeout(SEARCH_TIME, listening).await;
-    if !is_found {
+    Ok(!heard.is_empty())
+}
+
+/// Whether two programs on this machine find each other by multicast.
+async fn hears_itself() -> Result<bool, String> {
+    let listen: Vec<Multiaddr> = vec!["/ip4/0.0.0.0/tcp/0".parse().expect("a valid address")];
+    let mut announcer =
+        network(NetworkConfig { listen, kad: None, nat: false, ..NetworkConfig::default() })?;
+    let mut own = BTreeSet::new();
+    tokio::select! {
+        found = hears_nodes(&mut own) => found,
+        never = async { loop { announcer.next_event().await; } } => never,
+    }
+}
+
+/// Whether multicast works, and which runs are on this network. Nodes would take an announcement for a peer, so one is made only
+/// if there are none.
+async fn local_network(heard: &mut BTreeSet<IpAddr>) -> Finding {
+    if !hears_nodes(heard).await? && !hears_itself().await? {
         return Err("multicast is blocked, so nodes of this network do not find each other by \
                     themselves: allow UDP port 5353 (mDNS) in this machine's firewall and turn off \
                     'client isolation' in the router, or join by address or ticket"
             .into());
     }
-    drop((announcer, searcher));
-    let runs = runs_nearby().await.map_err(|error| format!("{error:#}"))?;
+    let runs = match heard.is_empty() {
+        true => Vec::new(),
+        false => runs_nearby().await.map_err(|error| format!("{error:#}"))?,
+    };
     Ok(match runs.len() {
         0 => "multicast works; no run was found here".into(),
         runs => format!("multicast works; runs found: {runs} (`rumormill join` lists them)"),

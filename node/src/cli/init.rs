@@ -80,7 +80,7 @@ pub(super) fn create(args: &InitArgs) -> Result<RunFile> {
         run.audits = run.audits.or(Some(AUDITS));
     }
     let key = Identity::generate();
-    let prepared = run.prepare(Founders::Minimum(members), 1, GradientChoice::Auto)?;
+    let prepared = run.prepare(Founders::Minimum(members), 1, 1, GradientChoice::Auto)?;
     let mut file = RunFile {
         node: NodeSettings { inputs: with_whole_paths(&run.inputs), ..NodeSettings::default() },
         run: Manifest {

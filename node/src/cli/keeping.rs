@@ -1,14 +1,15 @@
-//! Writes the model of a run at its end: under a name, and into the folder of `--export`.
+//! Writes the model of a run at its end or its stop: under a name, and into the folder of `--export`.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
 use rumormill::data::Dataset;
 use rumormill::objective::ModelSpec;
 
 use crate::cli::directory::home;
+use crate::cli::eval::describe;
 use crate::cli::model::export_folder;
 use crate::config::busy::busy;
 use crate::config::language::folder_bytes;
@@ -22,11 +23,20 @@ use crate::storage::models::{About, RunFolder};
 const KEPT_BYTES_MAX: u64 = 600_000_000;
 
 /// What is needed to write the model of a run.
+#[derive(Clone)]
 pub(super) struct Keeper {
     pub(super) file: RunFile,
     pub(super) dataset: Arc<Dataset>,
     pub(super) export: Option<PathBuf>,
+    /// Whether this is a run of `local`. It cannot go on after a stop, and leaves no data directory.
+    pub(super) is_local: bool,
 }
+
+/// The folder in which a node's model gets its name. It is made once the node has started.
+pub(super) type NodeFolder = Arc<OnceLock<Option<RunFolder>>>;
+
+/// The file of a data directory that has the name of the finished run's model.
+const NAME_FILE: &str = "model-name";
 
 impl Keeper {
     /// Makes the folder in which the model gets its name. Returns `None` if there is no place for it.
@@ -49,19 +59,32 @@ impl Keeper {
         bytes.is_some_and(|bytes| bytes <= KEPT_BYTES_MAX)
     }
 
-    /// For a node: writes the model if the run is finished. A node that was stopped goes on with the same command instead. The
-    /// model gets a name if there is a data directory, which remembers that.
-    pub(super) fn when_finished(self, directory: Option<&Path>) -> (OnModel, Receiver<Result<()>>) {
-        let (written, was_written) = channel();
-        let note =
-            directory.map(|directory| directory.join("model-name")).filter(|note| !note.exists());
+    /// The folder for the model of a node: that of its last stop, or a new one. `None` if the final model has its name already.
+    pub(super) fn folder_of_node(&self, directory: &Path) -> Option<RunFolder> {
+        if directory.join(NAME_FILE).exists() {
+            return None;
+        }
+        let run = self.file.run.run_id().to_string();
+        let earlier = home().ok().and_then(|home| RunFolder::of_unfinished(&home, &run));
+        earlier.or_else(|| self.new_folder())
+    }
+
+    /// For a node: writes the model when the run is finished, or when the node is stopped after some rounds.
+    pub(super) fn for_node(
+        self,
+        folder: NodeFolder,
+        directory: &Path,
+    ) -> (OnModel, Receiver<Result<()>>) {
+        let ((written, was_written), note) = (channel(), directory.join(NAME_FILE));
+        let is_local = self.is_local;
         let write = move |model: &FinalModel<'_>| {
-            let folder = note.as_ref().and_then(|_| self.new_folder());
-            self.write(folder.as_ref(), model)?;
-            note.zip(folder).map_or(Ok(()), |(note, folder)| write_atomically(&note, folder.name()))
+            let folder = folder.get().and_then(Option::as_ref);
+            self.write(folder, model)?;
+            let named = folder.filter(|_| model.is_finished);
+            named.map_or(Ok(()), |folder| write_atomically(&note, folder.name()))
         };
         let on_model = move |model: FinalModel<'_>| {
-            if model.is_finished {
+            if model.is_finished || model.round > 0 || is_local {
                 let _ = written.send(write(&model));
             }
         };
@@ -76,13 +99,23 @@ impl Keeper {
                 export_folder(path, &self.file, &self.dataset, round, state)
             })
         };
-        let exported = self.export.iter().try_for_each(|path| {
+        // The folder must still be new when the node goes on.
+        let goes_on = !(model.is_finished || self.is_local);
+        let exported = self.export.iter().filter(|_| !goes_on).try_for_each(|path| {
             write(path).map(|()| eprintln!("the model is in {}", path.display()))
         });
         let Some(folder) = folder else { return exported };
         let run = &self.file.run;
         let quality = Measure::new(&run.model).quality(test.accuracy, test.loss);
-        let about = About { data: run.data.clone(), model: run.model.clone(), quality, ended: 0 };
+        let rows = format!("held-out rows of {}", run.data);
+        let about = About {
+            data: run.data.clone(),
+            model: run.model.clone(),
+            quality,
+            ended: 0,
+            unfinished_run: goes_on.then(|| run.run_id().to_string()),
+            held_out: self.is_local.then(|| describe(&rows, &self.dataset, &run.model, model)),
+        };
         if !self.is_kept() {
             return exported.and(folder.finish(about));
         }

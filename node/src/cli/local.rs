@@ -9,9 +9,8 @@ use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
 use rumormill::data::shard::Shards;
 use rumormill::fault::Fault;
-use rumormill::learner::Task;
 use rumormill::manifest::Founders;
-use rumormill::objective::{Evaluation, Scratch, Split};
+use rumormill::objective::Split;
 use rumormill::protocol::Config;
 use rumormill_topology::Topology;
 
@@ -25,7 +24,6 @@ use crate::cli::local_args::{
 use crate::cli::models::with_earlier_model;
 use crate::cli::report::Summary;
 use crate::cli::running::{AbortOnDrop, run_nodes};
-use crate::config::busy::busy;
 use crate::config::fault::{Lab, cast, sends_too_much};
 use crate::config::prepared::{Prepared, cores, round_s};
 use crate::config::run_file::RunFile;
@@ -82,8 +80,8 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     if lies && settings.shards == Shards::Public && identities.len() >= 4 {
         settings.audits = settings.audits.or(Some(AUDITS));
     }
-    let began = Instant::now();
-    let mut prepared = settings.prepare(founders, topology.node_count(), required(args))?;
+    let processes = if args.processes { identities.len() } else { 0 };
+    let mut prepared = settings.prepare(founders, identities.len(), processes, required(args))?;
     let faults = match cast(&args.faulty, &topology, &prepared.manifest) {
         Ok(faults) => faults,
         Err(problem) => return Err(usage(problem)),
@@ -93,8 +91,13 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     let gradients = gradients(args, &prepared, topology.node_count())?;
     let shares = edge_shares(args, &topology)?;
 
-    let before =
-        busy("judging the base model", || judge_base(args, &mut prepared, identities.len(), began));
+    if args.baseline {
+        prepared.manifest.time_limit_ms = prepared.manifest.time_limit_ms.div_ceil(2);
+    }
+    // If a time limit has no room for all held-out rows, some suffice for the base model.
+    let times = prepared.judging_s.zip(prepared.manifest.time_limit_s());
+    let is_long = times.is_some_and(|(judging_s, limit_s)| judging_s > 0.02 * limit_s);
+    let before = prepared.judge_base(if is_long { Split::Glance } else { Split::Test });
     announce(args, &topology, &prepared);
     let results = (!args.processes).then(|| Arc::new(Results::open(args, &prepared)));
     let runtime = runtime(&topology)?;
@@ -145,7 +148,7 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
             "next: train your own table with --data FILE, or with friends by `rumormill share`"
         );
     }
-    for warning in summary.warnings(args.edge_rate.is_some()) {
+    for warning in summary.warnings(args) {
         eprintln!("warning: {warning}");
     }
     Ok(match summary.agreement.identical {
@@ -168,44 +171,17 @@ impl Results {
             node: args.run.node_settings(),
             faults: None,
         };
-        let keeper =
-            Keeper { file, dataset: Arc::clone(&prepared.dataset), export: args.export.clone() };
+        let keeper = Keeper {
+            file,
+            dataset: Arc::clone(&prepared.dataset),
+            export: args.export.clone(),
+            is_local: true,
+        };
         if !keeper.is_kept() && args.export.is_none() {
             eprintln!("this model is large, so only --export FOLDER would keep it");
         }
         Results { folder: keeper.new_folder(), keeper }
     }
-}
-
-/// Time for starting the nodes, their last decision, and writing the model. Measured with eight nodes on two busy cores.
-const START_AND_END_S: f64 = 0.3;
-
-/// Measures the base model on the held-out rows. A time limit is shortened by the time that the final model needs for the same.
-/// If that is much, some of the rows suffice for the base model.
-fn judge_base(
-    args: &LocalArgs,
-    prepared: &mut Prepared,
-    nodes: usize,
-    began: Instant,
-) -> Evaluation {
-    let Task { objective, base, .. } = &prepared.task;
-    let judge = |split| objective.quality(base, split, &mut Scratch::default());
-    let Some(limit_s) = prepared.manifest.time_limit_s() else { return judge(Split::Test) };
-    // Child processes read data and model again.
-    let again_s = if args.processes { began.elapsed().as_secs_f64() } else { 0.0 };
-    let started = Instant::now();
-    let glance = judge(Split::Glance);
-    let rows = objective.held_out_rows().unwrap_or(glance.count);
-    let all_s = started.elapsed().as_secs_f64() * rows as f64 / glance.count.max(1) as f64;
-    let before =
-        if rows > glance.count && all_s < 0.02 * limit_s { judge(Split::Test) } else { glance };
-    // The nodes of a process share the evaluation of a large model.
-    let evaluations =
-        if prepared.spec.is_built_in() || args.processes { nodes.div_ceil(cores()) } else { 1 };
-    let other_s =
-        started.elapsed().as_secs_f64() + again_s + all_s * evaluations as f64 + START_AND_END_S;
-    prepared.limit_time(if args.baseline { limit_s / 2.0 } else { limit_s }, other_s);
-    before
 }
 
 fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
@@ -383,18 +359,16 @@ async fn watch(handles: Vec<Handle>) {
             handles.iter().map(|handle| handle.progress.borrow().clone()).collect();
         let slots: u64 = progress.iter().map(|node| node.slots).sum();
         let rate = slots as f64 / started.elapsed().as_secs_f64();
-        let message = if progress[0].finished.is_some() {
-            bar.set_position(bar.length().unwrap_or(1));
-            "judging the model on the held-out rows".into()
-        } else {
-            let Some(Snapshot { view, .. }) = handles[0].snapshot().await else { return };
-            bar.set_length(if view.rounds > 0 { view.rounds } else { u64::MAX });
-            bar.set_position(view.round);
-            let quality = view.quality().map(|quality| quality + ", ").unwrap_or_default();
-            let left =
-                view.seconds_left.map(|left| format!(", {} left", span(left))).unwrap_or_default();
-            format!("{}  {quality}{rate:.0} slopes/s{left}", view.progress())
-        };
+        if progress[0].finished.is_some() {
+            return;
+        }
+        let Some(Snapshot { view, .. }) = handles[0].snapshot().await else { return };
+        bar.set_length(if view.rounds > 0 { view.rounds } else { u64::MAX });
+        bar.set_position(view.round);
+        let quality = view.quality().map(|quality| quality + ", ").unwrap_or_default();
+        let left =
+            view.seconds_left.map(|left| format!(", {} left", span(left))).unwrap_or_default();
+        let message = format!("{}  {quality}{rate:.0} slopes/s{left}", view.progress());
         bar.set_message(message.clone());
         if !terminal && printed_at.elapsed() > Duration::from_secs(2) {
             printed_at = Instant::now();

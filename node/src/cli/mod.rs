@@ -8,6 +8,7 @@ mod continued;
 mod contradiction;
 mod directory;
 mod doctor;
+mod eval;
 mod init;
 mod invite;
 mod join;
@@ -88,7 +89,7 @@ enum Command {
     Fault(ask::FaultArgs),
     Checkpoint(model::CheckpointArgs),
     Export(model::ExportArgs),
-    Eval(model::EvalArgs),
+    Eval(eval::EvalArgs),
     Predict(predict::PredictArgs),
     Models(models::ModelsArgs),
     #[cfg(feature = "language")]
@@ -185,7 +186,7 @@ pub fn main() -> ExitCode {
         Command::Fault(args) => ask::fault(args),
         Command::Checkpoint(args) => model::run_checkpoint(args),
         Command::Export(args) => model::run_export(args),
-        Command::Eval(args) => model::run_eval(args),
+        Command::Eval(args) => eval::run(args),
         Command::Predict(args) => predict::run(args),
         Command::Models(args) => models::run(args),
         #[cfg(feature = "language")]

@@ -1,19 +1,17 @@
-//! Commands on the model of a data directory: `checkpoint`, `export`, `eval`, `verify`.
+//! Commands on the model of a data directory: `checkpoint`, `export`, `verify`.
 //!
 //! They only read the log. So they may run while the node runs. Their model is the one after the last certified height.
 //! They derive it in the same way as the node.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use rumormill::data::Dataset;
-use rumormill::data::source::DataFormat;
 use rumormill::direction::Frames;
 use rumormill::id::RunId;
 use rumormill::keys::Keys;
-use rumormill::objective::{Evaluation, ModelSpec, Scratch, Split};
+use rumormill::objective::ModelSpec;
 use rumormill::params::{State, Update};
 use rumormill::protocol::{Change, Config, Entry, Protocol};
 use serde_json::json;
@@ -23,9 +21,7 @@ use crate::config::prepared::Prepared;
 use crate::config::run_file::RunFile;
 use crate::console::{report, usage};
 use crate::daemon::api::{Answer, Request};
-use crate::daemon::classes::ClassReport;
 use crate::daemon::control;
-use crate::daemon::view::Measure;
 use crate::storage::checkpoint::{self, Checkpoint, CheckpointId, path_in};
 use crate::storage::export;
 use crate::storage::file::newest;
@@ -78,26 +74,6 @@ pub(super) struct ExportArgs {
     /// File to write; for a language model, a new folder (default: model.safetensors or model.onnx)
     #[arg(long, value_name = "PATH")]
     out: Option<PathBuf>,
-}
-
-/// Measure the model on held-out rows, or on other data of the same form
-#[derive(Clone, Debug, clap::Args)]
-pub(super) struct EvalArgs {
-    #[command(flatten)]
-    source: ModelSource,
-    /// Other data. If the run's data are a .csv or .libsvm file: such a file, of which all rows are used. Otherwise: a
-    /// folder of idx files, of which the held-out rows are used
-    #[arg(long)]
-    data: Option<String>,
-    /// Format of the data file, overriding its suffix: csv, libsvm, idx
-    #[arg(long, requires = "data")]
-    format: Option<DataFormat>,
-    /// The command that computes the model, if the run was made with --program
-    #[arg(long, value_name = "COMMAND", conflicts_with = "data")]
-    program: Option<crate::program::Program>,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
 }
 
 /// Replay a ledger from the base model. Checks every signature, every height, the digest chain and the checkpoint, and
@@ -187,7 +163,7 @@ fn apply(state: &mut State, frames: &Frames, changes: &[Change]) {
 }
 
 /// Loads the model for a command.
-fn model(source: &ModelSource) -> Result<(RunFile, Prepared, CheckpointId, State)> {
+pub(super) fn model(source: &ModelSource) -> Result<(RunFile, Prepared, CheckpointId, State)> {
     let directory = &existing_directory(source.data_dir.as_deref())?;
     if let Some(path) = &source.checkpoint {
         let file = run_file(&newest(directory))?;
@@ -287,62 +263,6 @@ pub(super) fn run_export(args: &ExportArgs) -> Result<u8> {
         id.round
     );
     Ok(0)
-}
-
-/// Runs `rumormill eval`.
-pub(super) fn run_eval(args: &EvalArgs) -> Result<u8> {
-    let (mut file, mut prepared, id, state) = model(&args.source)?;
-    if args.program.is_some() {
-        file.node.inputs.program.clone_from(&args.program);
-        prepared = file.prepare()?;
-    }
-    prepared.works()?;
-    let mut scratch = Scratch::default();
-    let (name, evaluation, judged) = match &args.data {
-        None => {
-            let held_out = prepared.task.objective.quality(&state, Split::Test, &mut scratch);
-            (format!("held-out rows of {}", file.run.data), held_out, Arc::clone(&prepared.dataset))
-        }
-        Some(data) => {
-            let dataset = file.other_data(data, args.format)?;
-            let ours = &prepared.dataset;
-            if (dataset.features, dataset.classes) != (ours.features, ours.classes) {
-                bail!(
-                    "{data} has {} features and {} classes, but the data of the run have {} and {}",
-                    dataset.features,
-                    dataset.classes,
-                    ours.features,
-                    ours.classes
-                );
-            }
-            let dataset = Arc::new(dataset);
-            let (objective, _) = file.model(&dataset)?;
-            (data.clone(), objective.quality(&state, Split::Test, &mut scratch), dataset)
-        }
-    };
-    prepared.works()?;
-    let confusion = ClassReport::new(&judged.class_names, &evaluation.confusion);
-    let rmse = judged.target.map(|(scale, _)| evaluation.loss.sqrt() / scale);
-    let Evaluation { loss, accuracy, count, .. } = evaluation;
-
-    let mut object = json!({
-        "data": name, "rows": count, "loss": loss, "accuracy": accuracy,
-        "round": id.round, "state_hash": hex::encode(state.hash()),
-    });
-    if let Some(rmse) = rmse {
-        object["rmse"] = json!(rmse);
-    }
-    if let Some(confusion) = &confusion {
-        object["per_class"] = json!(confusion);
-    }
-    let text = format!(
-        "{name}: {} over {count} rows, after {} rounds\n{}{}",
-        Measure::new(&file.run.model).quality(accuracy, loss),
-        id.round,
-        rmse.map(|rmse| format!("root mean square error: {rmse:.4}\n")).unwrap_or_default(),
-        confusion.map(|confusion| confusion.to_text()).unwrap_or_default(),
-    );
-    report(args.json, &object, &text)
 }
 
 /// Runs `rumormill verify`.

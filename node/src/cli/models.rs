@@ -31,7 +31,7 @@ enum ModelsCommand {
 pub(super) fn run(args: &ModelsArgs) -> Result<u8> {
     let home = home()?;
     if let Some(ModelsCommand::Rm { names }) = &args.command {
-        names.iter().try_for_each(|name| remove(&home, name))?;
+        remove(&home, names)?;
         return Ok(0);
     }
     let models = kept(&home);

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 use rumormill::protocol::{EdgeRate, GradientClock};
 
 use crate::cli::local_args::{Cast, config, shares_of};
+use crate::cli::running::run_together;
 use crate::config::prepared::Prepared;
 use crate::config::run_file::RunFile;
 use crate::daemon::line::NodeLine;
@@ -137,6 +138,17 @@ fn spawn(
         }
         children.0.push(command.spawn().context("cannot start a child process")?);
     }
+    // A child stops when its input is closed.
+    let inputs: Vec<_> = children.0.iter_mut().map(|child| child.stdin.take()).collect();
+    let results = async { tokio::task::spawn_blocking(|| results(children)).await? };
+    let stop = move || drop(inputs);
+    let mut ended =
+        crate::cli::runtime()?.block_on(run_together(std::iter::once(results), stop))?;
+    ended.pop().context("one task has one result")
+}
+
+/// Waits for the last line of each child.
+fn results(mut children: Children) -> Result<Vec<NodeLine>> {
     let mut lines = Vec::new();
     for (index, child) in children.0.iter_mut().enumerate() {
         let mut text = String::new();

@@ -247,6 +247,10 @@ impl Summary {
         let gradients =
             total(if is_record_set { |node| node.accepted } else { |node| node.probes });
         let each = |bytes| (gradients > 0).then(|| total(bytes) as f64 / gradients as f64);
+        // Nodes that were stopped may have different models. That of the first one is kept.
+        let is_stopped = is_record_set && honest.iter().any(|node| node.stopped);
+        let kept =
+            |value: fn(&NodeLine) -> f64| if is_stopped { value(first) } else { mean(value) };
         let accuracies = || honest.iter().map(|node| node.accuracy);
         Summary {
             algorithm: args.algorithm.name().into(),
@@ -266,10 +270,10 @@ impl Summary {
             step: first.step,
             accuracy: Spread {
                 min: accuracies().fold(f64::INFINITY, f64::min),
-                mean: mean(|node| node.accuracy),
+                mean: kept(|node| node.accuracy),
                 max: accuracies().fold(f64::NEG_INFINITY, f64::max),
             },
-            loss: Loss { mean: mean(|node| node.loss), before: None },
+            loss: Loss { mean: kept(|node| node.loss), before: None },
             agreement: Sameness { identical, digest, state_hash },
             wire: Wire {
                 payload_bytes_per_gradient: each(|node| node.accepted_bytes)
@@ -295,8 +299,8 @@ impl Summary {
         self.names.iter().map(|name| name.chars().count()).fold(4, usize::max).min(32)
     }
 
-    /// Warnings for the user. `has_rate` says that the user chose how often edges fire.
-    pub(super) fn warnings(&self, has_rate: bool) -> Vec<String> {
+    /// Warnings for the user.
+    pub(super) fn warnings(&self, args: &LocalArgs) -> Vec<String> {
         let mut honest = self.per_node.iter().filter(|node| !node.faulty);
         let diverged = honest.any(|node| node.out_of_range || !node.loss.is_finite());
         let diverged = diverged.then(|| {
@@ -309,11 +313,15 @@ impl Summary {
                 Measure::Reward => format!("reward fell from {:.4} to {:.4}", -before, -self.loss.mean),
                 _ => format!("loss rose from {before:.4} to {:.4}", self.loss.mean),
             };
+            let advice = match args.run.rounds {
+                Some(_) => "without --rounds and --step, a run ends with its best model",
+                None => "more rows help most",
+            };
             format!(
-                "the held-out {change}: the model has learned its training rows by heart, or its steps were too long; \
-                 without --rounds and --step, a run ends with its best model"
+                "the held-out {change}: the model has learned its training rows by heart, or its steps were too long; {advice}"
             )
         });
+        let has_rate = args.edge_rate.is_some() || !args.algorithm.is_record_set();
         let slow = self.slow_edges().filter(|_| has_rate);
         diverged.into_iter().chain(rose).chain(slow).collect()
     }
@@ -390,7 +398,8 @@ impl Summary {
             rate,
             100.0 * self.idle_fraction
         );
-        let Summary { rounds, stopped_early, best_round, .. } = *self;
+        let Summary { rounds, best_round, .. } = *self;
+        let stopped_early = self.stopped_early && self.stopped_at().is_none();
         text.extend(RunLength { rounds, stopped_early, best_round }.note().map(|note| note + "\n"));
         if let (Some(before), Some(step)) = (self.loss.before, self.step) {
             let change = match self.measure {

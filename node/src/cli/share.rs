@@ -102,12 +102,15 @@ fn make_run(args: &ShareArgs) -> Result<RunFile> {
         lab: false,
         run: args.settings.clone(),
     })?;
+    let start = match members {
+        1 => "at once".into(),
+        _ => format!("as soon as {members} nodes are present"),
+    };
     eprintln!(
-        "made a new run, {}: {} on {}; it starts as soon as {} nodes are present",
+        "made a new run, {}: {} on {}; it starts {start}",
         args.run.display(),
         file.run.model,
         file.run.data,
-        members
     );
     Ok(file)
 }
@@ -129,7 +132,10 @@ async fn tell(
     let found = handle.progress.wait_for(|progress| progress.addresses.iter().any(is_enough));
     // Without such an address, the ticket has those of the local network.
     let patience = if has_relay { RELAY_TIME } else { SEARCH_TIME };
-    let _ = tokio::time::timeout(patience, found).await;
+    if matches!(tokio::time::timeout(patience, found).await, Ok(Err(_))) {
+        // The node has ended.
+        return Ok(());
+    }
     let addresses = handle.progress.borrow().addresses.clone();
     let line = command(&run, &addresses, secret)?;
     eprintln!("\nSend this line to your friends:\n");

@@ -54,11 +54,20 @@ pub(super) async fn interrupt() {
 async fn hangup() {
     #[cfg(unix)]
     {
+        use std::io::{IsTerminal, stderr, stdout};
         use tokio::signal::unix::{SignalKind, signal};
+        // A closed terminal is none any more, so this is asked before.
+        let (is_stdout_terminal, is_stderr_terminal) =
+            (stdout().is_terminal(), stderr().is_terminal());
         if !ignores_hangup()
             && let Ok(mut hangup) = signal(SignalKind::hangup())
             && hangup.recv().await.is_some()
         {
+            // The next line on that terminal would end the program before it has written its model.
+            if let Ok(nowhere) = std::fs::File::options().write(true).open("/dev/null") {
+                let _ = is_stdout_terminal.then(|| rustix::stdio::dup2_stdout(&nowhere));
+                let _ = is_stderr_terminal.then(|| rustix::stdio::dup2_stderr(&nowhere));
+            }
             return;
         }
     }

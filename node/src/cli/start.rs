@@ -13,7 +13,7 @@ use crate::cli::directory::{
     check_admission, check_new_folder, check_owner, check_run_file, checkpoints_of,
     directory_or_default, guest, home, keep_base, keep_run_file, share_data,
 };
-use crate::cli::keeping::Keeper;
+use crate::cli::keeping::{Keeper, NodeFolder};
 use crate::cli::options::{Options, neighbors, network_config, protocol_config};
 use crate::cli::running::{AbortOnDrop, run_nodes};
 use crate::cli::runtime;
@@ -228,9 +228,10 @@ async fn start(
         file: file.clone(),
         dataset: Arc::clone(&prepared.dataset),
         export: args.export.clone(),
+        is_local: args.with_parent,
     };
-    // Of the processes of a local run, the first one names the model.
-    let (on_model, was_written) = keeper.when_finished((args.index == 0).then_some(&directory));
+    let folder = NodeFolder::default();
+    let (on_model, was_written) = keeper.clone().for_node(Arc::clone(&folder), &directory);
     let peer = identity.peer_id().to_string();
     let curves = format!("{}-{}", run.short(), &peer[peer.len().saturating_sub(6)..]);
     let setup = Setup {
@@ -261,6 +262,8 @@ async fn start(
     };
     let has_run_key = run_key.is_some();
     let (daemon, handle) = Daemon::new(setup)?;
+    // Of the processes of a local run, the first one names the model.
+    folder.get_or_init(|| (args.index == 0).then(|| keeper.folder_of_node(&directory)).flatten());
     #[cfg(unix)]
     let _socket = crate::daemon::control::Socket::open(&directory, handle.clone())
         .inspect_err(|error| {

@@ -85,18 +85,23 @@ enum KeyPress {
 /// Shows views until there is none any more, or the user leaves.
 fn show(help: &str, mut look: impl FnMut() -> Option<RunView>) -> Result<KeyPress> {
     let mut terminal = ratatui::try_init().context("cannot use this terminal")?;
-    let shown = loop {
-        let Some(view) = look() else { break Ok(KeyPress::Stay) };
-        if let Err(error) = terminal.draw(|frame| draw(frame, &view, help)) {
-            break Err(error.into());
+    // The library never returns from reading a closed terminal, so nothing may wait for this thread.
+    let (sender, keys) = std::sync::mpsc::sync_channel(0);
+    std::thread::spawn(move || while sender.send(wish().unwrap_or(KeyPress::Leave)).is_ok() {});
+    let last = loop {
+        let Some(view) = look() else { break KeyPress::Stay };
+        if terminal.draw(|frame| draw(frame, &view, help)).is_err() {
+            break KeyPress::Stay;
         }
-        match wish() {
-            Ok(KeyPress::Stay) => {}
-            left => break left,
+        if let Ok(key @ (KeyPress::Leave | KeyPress::Stop)) = keys.recv_timeout(2 * PAUSE) {
+            break key;
         }
     };
-    ratatui::restore();
-    shown
+    if ratatui::try_restore().is_err() {
+        // Dropping it would complain on the closed terminal, and panic.
+        std::mem::forget(terminal);
+    }
+    Ok(last)
 }
 
 /// Waits for a pause, or until the user presses a key.

@@ -19,18 +19,24 @@ pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
     let (mut finished, mut last_line) = (false, None);
     loop {
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let Some(Snapshot { status, view, gathering, fetching, other_runs, .. }) =
-            handle.snapshot().await
+        let Some(Snapshot { status, view, gathering, other_runs, .. }) = handle.snapshot().await
         else {
             return;
         };
-        let fetching = fetching.map(|part| format!("the model of the run is being fetched{part}"));
-        let (peers, waits_for) = (status.peers.len(), fetching.or(view.waits.clone()));
+        let (peers, waits_for) = (status.peers.len(), view.waits.clone());
         explained |= peers > 0;
         let waits = gathering.is_some() || waits_for.is_some();
         if !explained && waits && started.elapsed() >= NO_PEER_WARNING {
             explained = true;
-            tracing::warn!("{}", no_peer_warning(&handle.progress.borrow(), other_runs));
+            match status.members {
+                0 | 1 => {
+                    tracing::warn!("{}", no_peer_warning(&handle.progress.borrow(), other_runs))
+                }
+                _ => tracing::warn!(
+                    "no member answers at its last address. Check that one of them runs, and the relay if the run has one; \
+                     `rumormill doctor` checks this machine"
+                ),
+            }
         }
         if stays && view.is_finished {
             if !std::mem::replace(&mut finished, true) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anyhow::{Result, bail};
 use rumormill::cross_validation::{SMALL_TABLE, choose};
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
@@ -41,6 +42,31 @@ pub(super) fn model(args: &RunArgs, named: ModelSpec, dataset: &Arc<Dataset>) ->
         }
         named => named,
     }
+}
+
+/// With more classes that are all numbers, the labels may be numbers to predict.
+const NUMBERED_CLASSES_MAX: usize = 100;
+
+/// With fewer rows per class, they are.
+const ROWS_PER_CLASS_MIN: usize = 5;
+
+/// Asks whether the labels are meant as classes, unless the user has chosen a model.
+pub(super) fn question_classes(args: &RunArgs, dataset: &Dataset) -> Result<()> {
+    let (classes, rows) = (dataset.classes, dataset.train.rows() + dataset.test.rows());
+    let are_numbers = dataset.class_names.iter().all(|class| class.parse::<f64>().is_ok());
+    if classes <= NUMBERED_CLASSES_MAX || !are_numbers || args.from.is_some() {
+        return Ok(());
+    }
+    let question = format!(
+        "the labels of {} are {classes} different numbers in {rows} rows: did you mean --task regression?",
+        dataset.name
+    );
+    if rows < ROWS_PER_CLASS_MIN * classes && args.model.is_none() && args.inputs.weights.is_none()
+    {
+        bail!("{question} If they are classes, name a model, such as --model softmax");
+    }
+    eprintln!("warning: {question}");
+    Ok(())
 }
 
 /// Whether cross-validation chooses the model of a table. The built-in data show the network, with a model that is quick.
@@ -92,14 +118,22 @@ impl Length {
             ModelSpec::Language(_) | ModelSpec::Program { .. } => {
                 (rows / 5).min(8 * batch as usize)
             }
+            ModelSpec::Cnn if args.seconds.is_some() => (rows / 5).min(2 * batch as usize),
             // Its penalty was chosen, so it can learn from all rows.
             _ if is_small && is_chosen(args) => 0,
+            // An earlier model knows these rows by heart, so they would let no further round count.
+            ModelSpec::Mlp { l2, .. } | ModelSpec::Regression { l2, .. }
+                if is_small && args.from.is_some() && *l2 > 0.0 =>
+            {
+                0
+            }
             _ => (rows / 5).min((rows / 10).clamp(200, 2000)),
         };
         let validation_rows =
             if validation_rows < VALIDATION_ROWS_MIN { 0 } else { validation_rows as u32 };
-        let is_deep =
-            spec.is_built_in() && spec.has_hidden_layers() && (!is_small || is_chosen(args));
+        let is_deep = spec.is_built_in()
+            && spec.has_hidden_layers()
+            && (!is_small || is_chosen(args) || validation_rows == 0 && args.from.is_some());
         let gradients = match () {
             () if args.seconds.is_some() && (validation_rows > 0 || has_reward) => ENDLESS,
             () if is_deep && !is_small && args.inputs.data != DIGITS => DEEP_GRADIENTS,

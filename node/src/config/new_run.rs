@@ -23,7 +23,9 @@ use rumormill::step::{LocalStepsChoice, StepChoice};
 use crate::config::busy::busy;
 use crate::config::defaults::{self, Length};
 use crate::config::gradient::GradientChoice;
-use crate::config::prepared::{Loaded, Prepared, base_hash, cores, model, round_s, task};
+use crate::config::prepared::{
+    JUDGING_SHARE, Loaded, Prepared, base_hash, cores, model, round_s, task,
+};
 use crate::config::program;
 use crate::config::run_args::RunArgs;
 use crate::storage::exported::Exported;
@@ -32,8 +34,15 @@ use crate::storage::warm;
 /// The part of a time limit that the search for a step size may take.
 const SEARCH_SHARE: f64 = 0.15;
 
+/// Time for starting the nodes, their last decision, and writing the model. Measured with eight nodes on two busy cores.
+const START_AND_END_S: f64 = 0.3;
+
+/// The work that is under way when the time is up takes as long as this number of gradients. Measured with `cnn` and MiniLM.
+const LAST_GRADIENTS: f64 = 4.0;
+
 impl RunArgs {
-    /// Makes a run for these founders. `nodes` of its nodes share this machine, and measure by `choice`.
+    /// Makes a run for these founders. `nodes` of its nodes share this machine, and measure by `choice`. Of them, `processes`
+    /// have a process of their own. These load data and model again, which a time limit must include.
     ///
     /// # Errors
     /// A setting is invalid, the data cannot be read, or the nodes cannot measure by `choice` ([`GradientChoice::decide`]).
@@ -41,6 +50,7 @@ impl RunArgs {
         &self,
         founders: Founders,
         nodes: usize,
+        processes: usize,
         choice: GradientChoice,
     ) -> Result<Prepared> {
         let began = Instant::now();
@@ -51,6 +61,7 @@ impl RunArgs {
             Some(session) => program::load_new(self, &session)?,
             None => self.load_files()?,
         };
+        let loading_s = began.elapsed().as_secs_f64();
         let length = Length::new(self, &loaded.spec, &loaded.task);
         let manifest = self.manifest(founders, &loaded, &length)?;
         let Loaded { dataset, spec, task, .. } = loaded;
@@ -63,7 +74,15 @@ impl RunArgs {
         choice.decide(&*task.objective, manifest.batch as usize, nodes)?;
         let (gradient, _) =
             GradientChoice::Auto.decide(&*task.objective, manifest.batch as usize, 1)?;
-        let mut run = Prepared { manifest, dataset, spec, task, shards: self.shards, walk_s: 0.0 };
+        let mut run = Prepared {
+            manifest,
+            dataset,
+            spec,
+            task,
+            shards: self.shards,
+            walk_s: 0.0,
+            judging_s: None,
+        };
         busy("measuring how fast this machine is", || self.measure(&mut run, gradient))?;
         let gradient_s = round_s(&run.spec, run.walk_s, nodes);
         let limit_s = defaults::time_limit_s(self, &run.spec, gradient_s);
@@ -101,7 +120,13 @@ impl RunArgs {
         run.manifest.scale_exponent = exponent.unwrap_or(run.manifest.scale_exponent);
         run.manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
         if let Some(limit_s) = limit_s {
-            run.limit_time(limit_s, began.elapsed().as_secs_f64());
+            let all_s = *run.judging_s.insert(run.time_judging());
+            let turns = processes.div_ceil(cores()) as f64;
+            let again_s = turns * (loading_s + 2.0 * round_s(&run.spec, run.walk_s, 1));
+            let end_s = START_AND_END_S + LAST_GRADIENTS * gradient_s;
+            let other_s = began.elapsed().as_secs_f64() + again_s + end_s;
+            let most_s = (limit_s - other_s).max(0.0) * JUDGING_SHARE / (1.0 + JUDGING_SHARE);
+            run.limit_time(limit_s, other_s + most_s.min(all_s * turns.max(1.0)));
         }
         run.works()?;
         run.manifest.check()?;
@@ -119,6 +144,7 @@ impl RunArgs {
         let source = self.inputs.source(&named);
         let dataset =
             Arc::new(busy("reading the data", || source.load(&crate::config::language::look))?);
+        defaults::question_classes(self, &dataset)?;
         let spec = busy("choosing a model", || defaults::model(self, named, &dataset));
         let (objective, mut base) =
             busy("preparing model and data", || model(&spec, &dataset, self.seed, &self.inputs))?;

@@ -1,6 +1,7 @@
 //! A run that is ready to start: manifest, data and model.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use rumormill::data::Dataset;
@@ -8,9 +9,10 @@ use rumormill::data::shard::Shards;
 use rumormill::learner::Task;
 use rumormill::manifest::Manifest;
 use rumormill::objective::device::Device;
-use rumormill::objective::{ModelSpec, Objective, TableModel};
+use rumormill::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::params::State;
 
+use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
 
 /// A run that is ready to start.
@@ -28,6 +30,8 @@ pub struct Prepared {
     pub shards: Shards,
     /// Seconds that one core of this machine needs for one member's part of a round.
     pub walk_s: f64,
+    /// Seconds that this machine needs to judge a model on all held-out rows, if a time limit had to allow for that.
+    pub judging_s: Option<f64>,
 }
 
 /// The data and the model of a run.
@@ -80,15 +84,29 @@ impl Prepared {
     }
 
     /// Gives the training what is left of `limit_s` after other work, and at least a tenth.
-    pub fn limit_time(&mut self, limit_s: f64, other_s: f64) {
+    pub(super) fn limit_time(&mut self, limit_s: f64, other_s: f64) {
         if other_s > limit_s {
             eprintln!(
-                "warning: preparing and judging the model takes about {:.1} s more than the time limit allows; raise --seconds",
+                "warning: preparing the run takes about {:.1} s more than the time limit allows; raise --seconds",
                 other_s - limit_s
             );
         }
         self.manifest.time_limit_ms =
             (1000.0 * (limit_s - other_s).max(0.1 * limit_s)).ceil() as u64;
+    }
+
+    /// Judges the base model on held-out rows.
+    pub fn judge_base(&self, split: Split) -> Evaluation {
+        let Task { objective, base, .. } = &self.task;
+        busy("judging the base model", || objective.quality(base, split, &mut Scratch::default()))
+    }
+
+    /// How long all held-out rows take, by the time for some of them.
+    pub(super) fn time_judging(&self) -> f64 {
+        let started = Instant::now();
+        let judged = self.judge_base(Split::Glance).count;
+        let rows = self.task.objective.held_out_rows().unwrap_or(judged);
+        started.elapsed().as_secs_f64() * rows as f64 / judged.max(1) as f64
     }
 
     /// About how many bytes a node sends per round: each slope once, and a signed record from each member.
@@ -109,6 +127,9 @@ impl Prepared {
         crate::config::memory::peak().unwrap_or(0) + nodes * node
     }
 }
+
+/// With a time limit, judging the final model takes at most this part of the training's time.
+pub(crate) const JUDGING_SHARE: f64 = 0.2;
 
 /// The most seconds of one core that a member's exchanges take in a round.
 const EXCHANGE_S: f64 = 0.01;

@@ -257,7 +257,15 @@ impl RunFile {
                 self.run.base_hash
             );
         }
-        Ok(Prepared { manifest: self.run.clone(), dataset, spec, task, shards, walk_s: 0.0 })
+        Ok(Prepared {
+            manifest: self.run.clone(),
+            dataset,
+            spec,
+            task,
+            shards,
+            walk_s: 0.0,
+            judging_s: None,
+        })
     }
 }
 

@@ -18,6 +18,9 @@ use rumormill::step::Distance;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
+use crate::config::prepared::JUDGING_SHARE;
+use crate::daemon::judging::Judge;
+
 /// Maximum number of waiting commands. One measurement is under way at a time, and a round brings one list of changes.
 const COMMANDS_MAX: usize = 1024;
 
@@ -96,10 +99,15 @@ impl Evaluator {
             .name("evaluator".into())
             .spawn(move || {
                 within(task.threads, move || {
+                    let limit = manifest
+                        .time_limit_s()
+                        .map(|limit_s| Duration::from_secs_f64(JUDGING_SHARE * limit_s));
+                    let judge = Judge { objective: Arc::downgrade(&task.objective), limit };
                     let learner = Learner::new(task, &manifest);
                     let finds_step = manifest.step_auto;
                     let value_attack = None;
-                    EvaluatorThread { learner, value_attack, finds_step }.work(&inbox, &results);
+                    EvaluatorThread { learner, judge, value_attack, finds_step }
+                        .work(&inbox, &results);
                 });
             })
             .expect("the system can start a thread");
@@ -233,6 +241,7 @@ fn within(_: usize, work: impl FnOnce()) {
 
 struct EvaluatorThread {
     learner: Learner,
+    judge: Judge,
     /// How the node lies about its slopes, if it does.
     value_attack: Option<Box<ValueAttack>>,
     /// Whether the members find the step size, instead of the user.
@@ -332,12 +341,9 @@ impl EvaluatorThread {
     }
 
     fn report(&mut self) -> ModelReport {
-        // Training is over, so another thread leaves this evaluator's pool and uses all cores.
-        let test =
-            std::thread::scope(|scope| scope.spawn(|| self.learner.quality(Split::Test)).join());
-        let test = test.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        let state = self.learner.state();
-        ModelReport { state_hash: state.hash(), test, out_of_range: self.learner.is_out_of_range() }
+        let state_hash = self.learner.state().hash();
+        let test = self.judge.judge(&mut self.learner, state_hash);
+        ModelReport { state_hash, test, out_of_range: self.learner.is_out_of_range() }
     }
 }
 

@@ -48,6 +48,7 @@ mod curve;
 mod ending;
 pub mod evaluator;
 pub mod fetch;
+mod judging;
 pub mod line;
 pub mod metrics;
 mod misbehave;
@@ -70,6 +71,9 @@ const LEAVE_WAIT: Duration = Duration::from_secs(30);
 
 /// Minimum time between two messages about catching up.
 const CATCH_UP_NEWS: Duration = Duration::from_secs(5);
+
+/// Number of models that a late node fetches before it measures, unless its line is too slow.
+const FETCHES_USUAL_MAX: u32 = 2;
 
 /// Number of network events that are handled before the loop looks at its other sources again.
 const EVENTS_PER_TURN: usize = 32;
@@ -200,6 +204,7 @@ impl Daemon {
                 certified_then: protocol.certified(),
                 layout,
                 fetch: None,
+                fetches: 0,
                 following: None,
                 next: None,
                 digests,
@@ -498,6 +503,14 @@ impl Daemon {
                 let dim = self.models.layout.dim() as u64;
                 self.models.fetch =
                     Some(Fetch::new(from, certified, model, handovers, len_max, dim));
+                self.models.fetches += 1;
+                if self.models.fetches == FETCHES_USUAL_MAX + 1 && self.protocol.stats().slots == 0
+                {
+                    warn!(
+                        "the run goes on faster than this node can fetch its models; this line may be too slow for it. \
+                         A lower --gradient-rate on the other nodes slows the run down"
+                    );
+                }
                 self.ask_stretch();
             }
             Output::Measure(walk) => self.work.evaluator.measure(walk),

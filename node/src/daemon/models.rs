@@ -45,6 +45,8 @@ pub(super) struct Models {
     pub(super) layout: Layout,
     /// The download of the model with which the node begins anew.
     pub(super) fetch: Option<Fetch>,
+    /// Number of downloads since the node's start.
+    pub(super) fetches: u32,
     /// The run that this node follows, and the download of its base model.
     pub(super) following: Option<(Manifest, Fetch)>,
     pub(super) next: Option<Arc<Next>>,

@@ -223,9 +223,8 @@ impl Daemon {
                     reservation_hint(&reason),
                 );
             }
-            // Peers that were found by themselves come and go. The user need not care, unless the node is alone.
             NetworkEvent::DialFailed { peer: Some(peer), reason, retry_in, .. }
-                if !self.network.is_named(peer) && !self.peers.links.is_empty() =>
+                if self.may_be_away(peer) =>
             {
                 debug!(%peer, reason, "cannot reach a peer");
                 self.give_up(peer, retry_in);
@@ -278,6 +277,15 @@ impl Daemon {
             }
         }
         Ok(())
+    }
+
+    /// Whether the user need not care that a peer cannot be reached. Members leave a finished run, and fixed neighbors start one
+    /// after another. Peers that were found by themselves come and go, which matters only if the node is alone.
+    fn may_be_away(&self, peer: PeerId) -> bool {
+        let is_fixed = matches!(self.peers.neighbors, Peering::Only(_));
+        self.protocol.is_finished()
+            || (is_fixed && self.life.started.elapsed() < GONE)
+            || !(self.network.is_named(peer) || self.peers.links.is_empty())
     }
 
     /// The node of this peer, if this node talks to it.

@@ -211,6 +211,7 @@ impl Daemon {
     pub(super) fn waits_long_for(&self) -> Option<String> {
         let is_usual = self.spare_voters().is_some()
             && !self.protocol.awaits_company()
+            && self.models.fetch.is_none()
             && self.tracker.moved.elapsed()
                 < self.allowance.usual_rest(4 * self.models.layout.dim()).max(USUAL_WAIT);
         self.waits_for().filter(|_| !is_usual)
@@ -218,6 +219,9 @@ impl Daemon {
 
     /// What the node waits for, if it cannot go on.
     pub(super) fn waits_for(&self) -> Option<String> {
+        if let Some(fetch) = &self.models.fetch {
+            return Some(format!("the model of the run is being fetched{}", fetch.progress()));
+        }
         if self.protocol.awaits_company() {
             return Some(
                 "no other member has answered since this node was started again. It decides alone, \
@@ -245,7 +249,7 @@ impl Daemon {
             (_, false) => format!("{missing} of these voters: {}", names.join(", ")),
         };
         if self.peers.links.is_empty() {
-            text += ". If the run has ended without this node, start one of them again with --stay";
+            text += ". No node is reachable: check the network, or start a voter with --stay if the run has ended meanwhile";
         }
         Some(text)
     }

@@ -23,8 +23,6 @@ pub struct Snapshot {
     pub view: RunView,
     /// Before the start: the number of founders that are present, and the number that is needed.
     pub gathering: Option<(usize, usize)>,
-    /// How far the download of the run's model is.
-    pub fetching: Option<String>,
     /// Nodes of other runs that it has met.
     pub other_runs: usize,
 }
@@ -36,9 +34,8 @@ impl Daemon {
         let members = self.member_lines(&line);
         let view = self.view(&status, &members);
         let gathering = self.protocol.deciding().gathering(self.now());
-        let fetching = self.models.fetch.as_ref().map(|fetch| fetch.progress());
         let other_runs = self.peers.other_runs.len();
-        Snapshot { status, line, members, view, gathering, fetching, other_runs }
+        Snapshot { status, line, members, view, gathering, other_runs }
     }
 
     pub(super) fn status(&self) -> Status {

@@ -38,6 +38,21 @@ pub struct About {
     pub quality: String,
     /// When the run ended, in seconds since 1970.
     pub ended: u64,
+    /// The identity of the run, if its node was stopped before the end. That node replaces the model when it goes on.
+    #[serde(default)]
+    pub unfinished_run: Option<String>,
+    /// What `eval` prints. Only a local run has it, because it leaves no data directory.
+    #[serde(default)]
+    pub held_out: Option<HeldOut>,
+}
+
+/// A model's quality on held-out rows.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct HeldOut {
+    /// For programs.
+    pub object: serde_json::Value,
+    /// For people.
+    pub text: String,
 }
 
 /// The folder of a run.
@@ -48,8 +63,7 @@ pub struct RunFolder {
 }
 
 impl RunFolder {
-    /// A new folder for a run on these data. What killed runs have left is removed, and so are the oldest runs if there are
-    /// too many.
+    /// A new folder for a run on these data. What killed runs have left is removed.
     ///
     /// # Errors
     /// The system refused.
@@ -66,7 +80,7 @@ impl RunFolder {
             }
         };
         adopt(home, &all);
-        remove_old(&all);
+        remove_killed(&all);
         let stem = Path::new(data).file_name().unwrap_or_default().to_string_lossy();
         let letters = stem.split('.').next().unwrap_or_default().chars();
         let stem: String =
@@ -89,6 +103,16 @@ impl RunFolder {
         Ok(RunFolder { path, _lock: lock })
     }
 
+    /// The folder that a stopped node of this run has left, unless another node uses it.
+    pub fn of_unfinished(home: &Path, run: &str) -> Option<RunFolder> {
+        let is_ours = |model: &KeptModel| model.about.unfinished_run.as_deref() == Some(run);
+        kept(home).into_iter().filter(is_ours).find_map(|KeptModel { path, .. }| {
+            let lock = DirectoryLock::acquire(&path).ok()?;
+            link(&path, &home.join("local"));
+            Some(RunFolder { path, _lock: lock })
+        })
+    }
+
     /// The name of the run's model.
     pub fn name(&self) -> String {
         name_of(&self.path)
@@ -100,20 +124,28 @@ impl RunFolder {
     /// Those of `write`, or the system refused.
     pub fn fill(&self, write: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
         let unfinished = self.path.join("unfinished");
+        // A killed node may have left some.
+        let _ = std::fs::remove_dir_all(&unfinished);
         write(&unfinished)?;
         for file in std::fs::read_dir(&unfinished)?.collect::<io::Result<Vec<_>>>()? {
-            std::fs::rename(file.path(), self.path.join(file.file_name()))?;
+            let target = self.path.join(file.file_name());
+            if target.is_dir() {
+                std::fs::remove_dir_all(&target)?;
+            }
+            std::fs::rename(file.path(), target)?;
         }
         Ok(std::fs::remove_dir(unfinished)?)
     }
 
-    /// Notes that the run has ended.
+    /// Notes that the run has ended. The oldest runs are removed if there are too many now.
     ///
     /// # Errors
     /// The system refused.
     pub fn finish(&self, about: About) -> Result<()> {
         let ended = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        write_atomically(&self.path.join(ABOUT), serde_json::to_vec(&About { ended, ..about })?)
+        write_atomically(&self.path.join(ABOUT), serde_json::to_vec(&About { ended, ..about })?)?;
+        self.path.parent().into_iter().for_each(remove_old);
+        Ok(())
     }
 }
 
@@ -149,15 +181,19 @@ pub fn last_without_model(home: &Path) -> Option<String> {
     (!is_whole && DirectoryLock::acquire(&last).is_ok()).then(|| name_of(&last))
 }
 
-/// Removes the model with this name.
+/// Removes the models with these names.
 ///
 /// # Errors
-/// There is none, or the system refused.
-pub fn remove(home: &Path, name: &str) -> Result<()> {
-    let Some(run) = kept(home).into_iter().find(|run| run.name() == name) else {
-        bail!("there is no model {name:?}; `rumormill models` lists them");
-    };
-    std::fs::remove_dir_all(&run.path).with_context(|| run.path.display().to_string())
+/// A name is unknown; then nothing is removed. Or the system refused.
+pub fn remove(home: &Path, names: &[String]) -> Result<()> {
+    let all = kept(home);
+    if let Some(name) = names.iter().find(|name| all.iter().all(|run| run.name() != **name)) {
+        bail!("there is no model {name:?}, so none was removed; `rumormill models` lists them");
+    }
+    let mut named = all.iter().filter(|run| names.contains(&run.name()));
+    named.try_for_each(|run| {
+        std::fs::remove_dir_all(&run.path).with_context(|| run.path.display().to_string())
+    })
 }
 
 fn name_of(path: &Path) -> String {
@@ -180,25 +216,29 @@ fn ended(all: &Path) -> Vec<KeptModel> {
     runs
 }
 
-/// Removes folders of runs that were killed, and the oldest runs beyond the limits.
-fn remove_old(all: &Path) {
+/// Removes folders of runs that were killed. One that stays is tried again next time.
+fn remove_killed(all: &Path) {
     let folders = std::fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
     let is_dead = |path: &PathBuf| {
         let has = |name| path.join(name).exists();
         // Without a lock, people have made it.
         has(LOCK_FILE_NAME) && !has(ABOUT) && !has(MODEL) && DirectoryLock::acquire(path).is_ok()
     };
-    let mut old: Vec<PathBuf> = folders.filter(is_dead).collect();
+    folders.filter(is_dead).for_each(|path| drop(std::fs::remove_dir_all(path)));
+}
+
+/// Removes the oldest runs beyond the limits.
+fn remove_old(all: &Path) {
     let mut bytes = 0;
     for (number, run) in ended(all).into_iter().enumerate() {
         bytes += run.bytes;
-        if number >= RUNS_MAX || (number > 0 && bytes > BYTES_MAX) {
+        let is_beyond = number >= RUNS_MAX || (number > 0 && bytes > BYTES_MAX);
+        // A node that goes on holds the lock.
+        if is_beyond && DirectoryLock::acquire(&run.path).is_ok() {
             eprintln!("there are too many models, so the old one {:?} is removed", run.name());
-            old.push(run.path);
+            let _ = std::fs::remove_dir_all(run.path);
         }
     }
-    // A folder that stays is tried again next time.
-    old.iter().for_each(|path| drop(std::fs::remove_dir_all(path)));
 }
 
 /// Takes over the folder of the last run of an older program.
@@ -256,8 +296,12 @@ mod tests {
             ["data/my table.csv", "data/my table.csv", ""].map(|data| ended_run(home, data));
         assert_eq!(names, ["my-table", "my-table-2", "model"]);
         assert_eq!(kept(home).len(), 3);
-        remove(home, "my-table").unwrap();
-        assert!(remove(home, "my-table").is_err() && remove(home, "../models").is_err());
+        let remove = |names: &[&str]| {
+            remove(home, &Vec::from_iter(names.iter().map(|name| name.to_string())))
+        };
+        assert!(remove(&["my-table", "../models"]).is_err());
+        remove(&["my-table"]).unwrap();
+        assert!(remove(&["my-table"]).is_err());
         assert_eq!(kept(home).len(), 2);
     }
 

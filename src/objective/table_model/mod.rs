@@ -256,6 +256,10 @@ impl Objective for TableModel {
         self.evaluate(&state.to_vec(), split, scratch)
     }
 
+    fn held_out_rows(&self) -> Option<usize> {
+        Some(self.dataset.test.rows())
+    }
+
     fn validation_loss(
         &self,
         state: &State,

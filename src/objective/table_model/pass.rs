@@ -9,7 +9,7 @@ use super::goal::Goal;
 use super::layer::{self, Layer};
 use super::{Sparse, TableModel, kernel};
 use crate::data::{Features, Table};
-use crate::objective::{Confusion, Evaluation, Scratch, Split};
+use crate::objective::{Confusion, Evaluation, Scratch, Split, parts};
 
 /// Rows that pass through the layers together: without convolutions, and with them.
 const BLOCK_ROWS: [usize; 2] = [256, 64];
@@ -45,6 +45,9 @@ struct Pass<'a> {
     is_sparse: bool,
     buffers: &'a mut Buffers,
 }
+
+/// Maximum number of rows of a [`Split::Glance`] at a model with convolutions.
+const GLANCE_ROWS: usize = 500;
 
 impl TableModel {
     /// The mean losses over rows of the training table, at two parameter vectors.
@@ -94,12 +97,21 @@ impl TableModel {
     /// Loss and accuracy over all rows of a table.
     pub fn evaluate(&self, params: &[f32], split: Split, scratch: &mut Scratch) -> Evaluation {
         let table = if split == Split::Train { &self.dataset.train } else { &self.dataset.test };
-        let (count, mut confusion) = (table.rows(), Confusion::default());
+        // Only convolutions take long.
+        let is_slow = self.convolutions.is_some();
+        let stride = if is_slow { split.stride(table.rows(), GLANCE_ROWS) } else { 1 };
+        let rows = Vec::from_iter((0..table.rows() as u32).step_by(stride));
+        let blocks = Vec::from_iter(rows.chunks(self.block_rows()));
+        let order = parts(blocks.len(), scratch.hurry.clone().filter(|_| is_slow));
         let mut pass = Pass { table, is_sparse: self.is_exact(), ..self.pass(params, scratch) };
-        let sum = pass.sum(&Vec::from_iter(0..count as u32), |goal, outputs| {
-            goal.count(outputs, &mut confusion);
-            goal.loss(outputs)
-        });
+        let (mut sum, mut count, mut confusion) = (0.0, 0, Confusion::default());
+        for block in order.map(|block| blocks[block]) {
+            count += block.len();
+            pass.forward(block, |goal, outputs| {
+                goal.count(outputs, &mut confusion);
+                sum += goal.loss(outputs);
+            });
+        }
         let accuracy = match &*table.targets {
             [] => confusion.accuracy(count),
             targets => {

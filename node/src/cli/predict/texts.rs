@@ -12,6 +12,7 @@ use rumormill_language::{Conversations, Folder, Sampling, Trained};
 
 use super::{PredictArgs, write};
 use crate::cli::chat::Writer;
+use crate::config::busy::busy;
 use crate::config::inputs::YesOrNo;
 use crate::config::language::look;
 
@@ -46,7 +47,7 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
         return Ok(0);
     };
     let count = texts.len();
-    let probabilities = trained.probabilities(&folder, texts)?;
+    let probabilities = busy("classifying the texts", || trained.probabilities(&folder, texts))?;
     let mut lines = csv::Writer::from_writer(Vec::new());
     lines.write_record(["prediction", "probability"])?;
     let (mut right, mut predicted) = (0, Vec::new());
@@ -120,12 +121,15 @@ fn complete(writer: &Writer, prompts: &[Vec<u32>], args: &PredictArgs) -> Result
     let mut lines = csv::Writer::from_writer(Vec::new());
     lines.write_record(["completion"])?;
     let mut texts = Vec::new();
-    for prompts in prompts.chunks(BATCH) {
-        for completion in writer.complete(prompts, &sampling)? {
-            lines.write_record([&completion.text])?;
-            texts.push(completion.text);
+    busy("writing answers", || {
+        for prompts in rumormill::progress::through("the texts", prompts.chunks(BATCH)) {
+            for completion in writer.complete(prompts, &sampling)? {
+                lines.write_record([&completion.text])?;
+                texts.push(completion.text);
+            }
         }
-    }
+        anyhow::Ok(())
+    })?;
     write(lines, args)?;
     Ok(texts)
 }
