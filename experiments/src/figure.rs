@@ -5,6 +5,7 @@ use plotters::coord::Shift;
 use plotters::prelude::*;
 
 use crate::sim::plot::{Drawn, with_prefix};
+use crate::statistics::extent;
 
 /// A panel's size in pixels, with its labels.
 const PANEL: (u32, u32) = (560, 320);
@@ -102,12 +103,8 @@ fn draw_panel(
     curves: &[Curve],
 ) -> Drawn {
     let points = || curves.iter().flat_map(|curve| curve.line(column));
-    let range = |part: fn((f64, f64)) -> f64| {
-        points().map(part).fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), value| {
-            (low.min(value), high.max(value))
-        })
-    };
-    let ((left, right), (low, high)) = (range(|point| point.0), range(|point| point.1));
+    let (left, right) = extent(points().map(|(x, _)| x));
+    let (low, high) = extent(points().map(|(_, y)| y));
     if left > right {
         return Ok(());
     }

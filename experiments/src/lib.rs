@@ -33,6 +33,7 @@ pub mod sim;
 pub mod simulation;
 pub mod soak;
 pub mod spread;
+mod statistics;
 pub mod sweep;
 pub mod trainer;
 pub mod vectors;

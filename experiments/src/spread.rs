@@ -14,6 +14,8 @@ use rumormill_topology::Topology;
 use rumormill_topology::family::{Family, Parameters, generate};
 use rumormill_topology::rate::{RateScheme, edge_rates};
 
+use crate::statistics::{mean, variance};
+
 /// A mean and its standard error.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Estimate {
@@ -25,10 +27,8 @@ pub struct Estimate {
 
 impl Estimate {
     fn new(samples: &[f64]) -> Estimate {
-        let n = samples.len() as f64;
-        let mean = samples.iter().sum::<f64>() / n;
-        let variance = samples.iter().map(|x| (x - mean).powi(2)).sum::<f64>() / (n - 1.0).max(1.0);
-        Estimate { mean, error: (variance / n).sqrt() }
+        let error = (variance(samples) / samples.len() as f64).sqrt();
+        Estimate { mean: mean(samples.iter().copied()), error }
     }
 }
 

@@ -12,6 +12,7 @@ use crate::sim::plan::Plan;
 use crate::sim::scenario::Scenario;
 use crate::sim::trace::Sample;
 use crate::sim::{SeedRun, Seeds, Usage, simulate};
+use crate::statistics::{extent, mean};
 
 /// Arguments of `sweep`.
 #[derive(Args, Clone, Debug)]
@@ -39,12 +40,13 @@ struct Variant {
 }
 
 impl Variant {
-    fn last(&self, value: fn(&Sample) -> f64) -> Vec<f64> {
-        self.outcomes.iter().filter_map(|outcome| outcome.samples.last()).map(value).collect()
+    /// A value of the last sample of every seed.
+    fn last(&self, value: fn(&Sample) -> f64) -> impl Iterator<Item = f64> {
+        self.outcomes.iter().filter_map(|outcome| outcome.samples.last()).map(value)
     }
 
     /// Time, bytes, loss and highest loss: means over the seeds, sample by sample, up to the end of the shortest run.
-    fn means(&self) -> Vec<[f64; 4]> {
+    fn means(&self) -> impl Iterator<Item = [f64; 4]> {
         let samples = self.outcomes.iter().map(|outcome| outcome.samples.len()).min().unwrap_or(0);
         let columns: [fn(&Sample) -> f64; 4] = [
             |sample| sample.time_s,
@@ -52,16 +54,10 @@ impl Variant {
             |sample| sample.loss,
             |sample| sample.loss_max,
         ];
-        let mean_at = |sample: usize, value: fn(&Sample) -> f64| {
-            mean(
-                &self
-                    .outcomes
-                    .iter()
-                    .map(|outcome| value(&outcome.samples[sample]))
-                    .collect::<Vec<f64>>(),
-            )
-        };
-        (0..samples).map(|sample| columns.map(|value| mean_at(sample, value))).collect()
+        (0..samples).map(move |index| {
+            let of_seeds = || self.outcomes.iter().map(|outcome| &outcome.samples[index]);
+            columns.map(|value| mean(of_seeds().map(value)))
+        })
     }
 }
 
@@ -104,11 +100,7 @@ pub fn run(args: &SweepArgs) -> Result<bool> {
         let curves = curves.map(|(variant, tone)| Curve {
             name: variant.name.clone(),
             tone,
-            points: variant
-                .means()
-                .into_iter()
-                .map(|[time, bytes, _, worst]| [bytes, time, worst])
-                .collect(),
+            points: variant.means().map(|[time, bytes, _, worst]| [bytes, time, worst]).collect(),
         });
         let row = Condition { title, curves: curves.collect() };
         let svg = figure::draw(axes, "held-out loss, worst node", &[row])?;
@@ -119,28 +111,22 @@ pub fn run(args: &SweepArgs) -> Result<bool> {
     Ok(variants.iter().all(good))
 }
 
-fn mean(values: &[f64]) -> f64 {
-    values.iter().sum::<f64>() / values.len() as f64
-}
-
 fn table(variants: &[Variant]) -> String {
     let mut text =
         "| variant | time, s | gradients | sent, MB | accuracy, % | loss | least and most |\n\
                     |---|---|---|---|---|---|---|\n"
             .to_owned();
     for variant in variants {
-        let loss = variant.last(|sample| sample.loss);
+        let (least, most) = extent(variant.last(|sample| sample.loss));
         let _ = writeln!(
             text,
-            "| {} | {:.1} | {:.0} | {:.2} | {:.2} | {:.4} | {:.4}, {:.4} |",
+            "| {} | {:.1} | {:.0} | {:.2} | {:.2} | {:.4} | {least:.4}, {most:.4} |",
             variant.name,
-            mean(&variant.last(|sample| sample.time_s)),
-            mean(&variant.last(|sample| sample.work as f64)),
-            mean(&variant.last(|sample| sample.bytes as f64)) / 1e6,
-            100.0 * mean(&variant.last(|sample| sample.accuracy)),
-            mean(&loss),
-            loss.iter().copied().fold(f64::INFINITY, f64::min),
-            loss.iter().copied().fold(f64::NEG_INFINITY, f64::max),
+            mean(variant.last(|sample| sample.time_s)),
+            mean(variant.last(|sample| sample.work as f64)),
+            mean(variant.last(|sample| sample.bytes as f64)) / 1e6,
+            100.0 * mean(variant.last(|sample| sample.accuracy)),
+            mean(variant.last(|sample| sample.loss)),
         );
     }
     text

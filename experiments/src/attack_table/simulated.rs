@@ -12,6 +12,7 @@ use super::{AttackCell, AttackTable, Field, placement};
 use crate::sim::plan::Plan;
 use crate::sim::scenario::Scenario;
 use crate::sim::{Assessment, Usage, Verdict, simulate};
+use crate::statistics::mean_if_any;
 
 /// Model seconds between two samples of trust. They cover a few heights, so that no round is missed.
 const LOOK_S: f64 = 4.0;
@@ -104,9 +105,9 @@ impl Field for Simulator {
         };
         let trust =
             |nodes: &[&Assessment]| nodes.iter().filter_map(|node| node.trust).collect::<Vec<_>>();
-        let weights: Vec<f64> = faulty.iter().filter_map(|node| node.weight).collect();
-        let usual: Vec<f64> = honest.iter().filter_map(|node| node.weight).collect();
-        let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len().max(1) as f64;
+        let weight =
+            |nodes: &[&Assessment]| mean_if_any(nodes.iter().filter_map(|node| node.weight));
+        let usual = weight(&honest).filter(|usual| *usual > 0.0);
         Ok(Row {
             accuracy: outcome.worst_accuracy(),
             identical: matches!(outcome.verdict, Verdict::Agreed),
@@ -115,8 +116,7 @@ impl Field for Simulator {
             last_excluded_round: faulty.iter().filter_map(|node| node.excluded_from).max(),
             honest_score: honest.iter().filter_map(|node| node.audit_score).reduce(f64::min),
             faulty_score: faulty.iter().filter_map(|node| node.audit_score).reduce(f64::max),
-            selected: (mean(&usual) > 0.0 && !weights.is_empty())
-                .then(|| mean(&weights) / mean(&usual)),
+            selected: weight(&faulty).zip(usual).map(|(weight, usual)| weight / usual),
             trust_auc: area_under_roc(&trust(&honest), &trust(&faulty)),
             ..Row::new(cell, fault, fault_free)
         })

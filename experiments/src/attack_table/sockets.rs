@@ -12,6 +12,7 @@ use super::table::Row;
 use super::{AttackCell, AttackTable, Field};
 use crate::sim::Usage;
 use crate::sim::scenario::Auditors;
+use crate::statistics::mean_if_any;
 
 /// The daemon's program.
 pub(super) struct Sockets {
@@ -109,11 +110,7 @@ impl Field for Sockets {
         }
         let result = result(command)?;
         let faulty = result["faulty"].as_array().map_or(&[][..], Vec::as_slice);
-        let all =
-            |key: &str| faulty.iter().filter_map(|node| node[key].as_f64()).collect::<Vec<_>>();
-        let mean = |values: Vec<f64>| {
-            (!values.is_empty()).then(|| values.iter().sum::<f64>() / values.len() as f64)
-        };
+        let all = |key: &'static str| faulty.iter().filter_map(move |node| node[key].as_f64());
         let honest = (table.nodes - cell.faulty) as f64;
         let honest_excluded = result["honest_excluded_fraction"].as_f64().unwrap_or(0.0) * honest;
         let rounds = faulty.iter().filter_map(|node| node["excluded_from_round"].as_u64());
@@ -123,8 +120,8 @@ impl Field for Sockets {
             excluded: rounds.clone().count(),
             honest_excluded: honest_excluded.round() as usize,
             last_excluded_round: rounds.max(),
-            faulty_score: all("audit_score").into_iter().reduce(f64::max),
-            selected: mean(all("selected_fraction")),
+            faulty_score: all("audit_score").reduce(f64::max),
+            selected: mean_if_any(all("selected_fraction")),
             // `local` does not print the trust and the audit scores of honest nodes.
             ..Row::new(cell, fault, fault_free)
         })

@@ -9,6 +9,7 @@ use rumormill::selection::Rule;
 use serde::Serialize;
 
 use super::AttackCell;
+use crate::statistics::{mean, mean_if_any};
 
 /// The result of one run.
 #[derive(Clone, Debug, Serialize)]
@@ -74,13 +75,11 @@ const CSV_HEADINGS: &str = "attack,factor,rule,fraction,seed,accuracy,fault_free
 /// The probability that a value of `above` exceeds a value of `below`. Ties count half.
 pub(super) fn area_under_roc(above: &[f64], below: &[f64]) -> Option<f64> {
     let pairs = above.iter().flat_map(|a| below.iter().map(move |b| a.total_cmp(b)));
-    let points = pairs.map(|order| match order {
+    mean_if_any(pairs.map(|order| match order {
         std::cmp::Ordering::Greater => 1.0,
         std::cmp::Ordering::Equal => 0.5,
         std::cmp::Ordering::Less => 0.0,
-    });
-    let count = above.len() * below.len();
-    (count > 0).then(|| points.sum::<f64>() / count as f64)
+    }))
 }
 
 pub(super) fn csv(rows: &[Row]) -> String {
@@ -140,13 +139,12 @@ fn lines(rows: &[Row]) -> Vec<Line<'_>> {
 
 impl Line<'_> {
     fn mean(&self, value: impl Fn(&Row) -> f64) -> f64 {
-        self.rows.iter().map(|row| value(row)).sum::<f64>() / self.rows.len() as f64
+        mean(self.rows.iter().copied().map(value))
     }
 
     /// The mean over the rows that have the value.
     fn mean_of(&self, value: impl Fn(&Row) -> Option<f64>) -> Option<f64> {
-        let values: Vec<f64> = self.rows.iter().filter_map(|row| value(row)).collect();
-        (!values.is_empty()).then(|| values.iter().sum::<f64>() / values.len() as f64)
+        mean_if_any(self.rows.iter().copied().filter_map(value))
     }
 
     /// Accuracy lost to the attack, in percentage points.

@@ -15,10 +15,11 @@ use rumormill::time::Time;
 use rumormill_rivals::acid::{self, Constants};
 use rumormill_topology::family::Family;
 
-use super::{Claims, mean, spread};
+use super::{Claims, spread};
 use crate::event::{self, Clocked, Clocks};
 use crate::graph::Graph;
 use crate::problem::normal;
+use crate::statistics::mean;
 
 /// Communications per node to cut the squared consensus error a million times: plain, A2CiD2.
 const REFERENCE: [(Family, usize, f64, f64); 8] = [

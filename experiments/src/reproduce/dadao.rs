@@ -18,11 +18,12 @@ use rumormill_rivals::model::Curvature;
 use rumormill_rivals::onebyte::{Exact, ScalarCodec, TrackedLb8};
 use rumormill_topology::family::Family;
 
-use super::{Claims, mean, spread_percent};
+use super::{Claims, spread_percent};
 use crate::event::{self, Clocked, Clocks, Descent, Effort, Finish};
 use crate::graph::Graph;
 use crate::network::{Agents, OneByte, dense};
 use crate::problem::{LeastSquares, Problem};
+use crate::statistics::mean;
 
 /// Errors at which events are counted.
 const GOALS: [f64; 3] = [1e-3, 1e-6, 1e-9];

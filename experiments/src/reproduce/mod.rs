@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
+use crate::statistics::mean;
+
 /// What to reproduce.
 #[derive(Subcommand)]
 pub enum What {
@@ -252,14 +254,4 @@ fn spread_percent(values: impl Iterator<Item = f64> + Clone) -> f64 {
 fn spread(values: impl Iterator<Item = f64> + Clone) -> f64 {
     let center = mean(values.clone());
     mean(values.map(|value| (value - center).powi(2))).sqrt()
-}
-
-/// The mean of some numbers; NaN when there are none.
-fn mean(values: impl IntoIterator<Item = f64>) -> f64 {
-    let (mut sum, mut count) = (0.0, 0.0);
-    for value in values {
-        sum += value;
-        count += 1.0;
-    }
-    sum / count
 }

@@ -20,9 +20,10 @@ use rumormill_rivals::rule::VectorRule::{
 };
 use rumormill_topology::family::{Family, Parameters, generate};
 
-use super::{Claims, mean, spread};
+use super::{Claims, spread};
 use crate::attack::Attack;
 use crate::robust::{Arena, ArenaResult, Defense, ImageTask, Threat, run};
+use crate::statistics::mean;
 
 const SETUP: Arena =
     Arena { nodes: 26, faulty: 5, batch: 25, beta: 0.99, step: 0.75, span: 50, hidden: &[100] };

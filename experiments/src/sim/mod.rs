@@ -28,6 +28,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::json;
 
+use crate::statistics::{mean, variance};
 use plan::Plan;
 use scenario::{Algorithm, Scenario};
 use trace::Sample;
@@ -291,11 +292,8 @@ const RESULT: [Column; 9] = [
 
 /// Mean and standard deviation over seeds; `None` without numbers.
 fn mean_and_spread(values: &[f64]) -> Option<(f64, f64)> {
-    let count = values.len() as f64;
-    let mean = values.iter().sum::<f64>() / count;
-    let squares = values.iter().map(|value| (value - mean).powi(2)).sum::<f64>();
-    let spread = (squares / (count - 1.0).max(1.0)).sqrt();
-    mean.is_finite().then_some((mean, spread))
+    let mean = mean(values.iter().copied());
+    mean.is_finite().then(|| (mean, variance(values).sqrt()))
 }
 
 /// The finite values of a column at the end of the runs.

@@ -13,6 +13,8 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use plotters::coord::Shift;
 use plotters::prelude::*;
 
+use crate::statistics::{extent, mean};
+
 /// A panel's size in pixels.
 const PANEL: (u32, u32) = (420, 330);
 
@@ -81,13 +83,10 @@ impl PlotData {
 }
 
 /// The mean of several lines, point by point, up to the end of the shortest.
-fn mean(lines: &[Vec<(f64, f64)>]) -> Vec<(f64, f64)> {
-    let count = lines.len() as f64;
+fn mean_line(lines: &[Vec<(f64, f64)>]) -> Vec<(f64, f64)> {
     let len = lines.iter().map(Vec::len).min().unwrap_or(0);
-    let mean_at = |k: usize, part: fn(&(f64, f64)) -> f64| {
-        lines.iter().map(|line| part(&line[k])).sum::<f64>() / count
-    };
-    (0..len).map(|k| (mean_at(k, |point| point.0), mean_at(k, |point| point.1))).collect()
+    let at = |k: usize| lines.iter().map(move |line| line[k]);
+    (0..len).map(|k| (mean(at(k).map(|(x, _)| x)), mean(at(k).map(|(_, y)| y)))).collect()
 }
 
 /// One quantity in one color.
@@ -209,8 +208,7 @@ fn draw_panel(
         points.filter(|(x, y)| x.is_finite() && y.is_finite()).collect()
     };
     let points = || lines.iter().flatten().flat_map(|line| scaled(line));
-    let range = points()
-        .fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), (_, y)| (low.min(y), high.max(y)));
+    let range = extent(points().map(|(_, y)| y));
     if range.0 > range.1 {
         let style = ("sans-serif", 14).into_font().color(&BLACK.mix(0.6));
         panel.draw(&Text::new("no finite values", (150, PANEL.1 as i32 / 2), style))?;
@@ -250,7 +248,7 @@ fn draw_panel(
             }
         }
         let thick = series.color.stroke_width(2);
-        chart.draw_series(LineSeries::new(scaled(&mean(lines)), thick))?;
+        chart.draw_series(LineSeries::new(scaled(&mean_line(lines)), thick))?;
     }
     Ok(())
 }
@@ -258,9 +256,7 @@ fn draw_panel(
 /// Whether positive values differ so much that a logarithmic axis shows more.
 fn spans_decades(lines: &[Vec<Vec<(f64, f64)>>]) -> bool {
     let values = lines.iter().flatten().flatten().map(|point| point.1);
-    let positive = values.filter(|value| *value > 0.0 && value.is_finite());
-    let (low, high) = positive
-        .fold((f64::INFINITY, 0.0f64), |(low, high), value| (low.min(value), high.max(value)));
+    let (low, high) = extent(values.filter(|value| *value > 0.0 && value.is_finite()));
     high > 30.0 * low
 }
 
