@@ -4,7 +4,7 @@ use anyhow::{Result, anyhow};
 use plotters::coord::Shift;
 use plotters::prelude::*;
 
-use crate::sim::plot::{Drawn, with_prefix};
+use crate::sim::plot::with_prefix;
 use crate::statistics::extent;
 
 /// A panel's size in pixels, with its labels.
@@ -67,36 +67,40 @@ pub(crate) struct Condition {
 /// # Errors
 /// If the drawing library fails.
 pub(crate) fn draw(axes: [&str; 2], measure: &str, rows: &[Condition]) -> Result<String> {
-    let mut svg = String::new();
-    let size = (2 * PANEL.0, rows.len().max(1) as u32 * (PANEL.1 + HEAD));
-    let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
-    let drawn = draw_on(&root, axes, measure, rows);
-    drawn.map_err(|error| anyhow!("cannot draw the comparison: {error}"))?;
-    drop(root);
-    Ok(svg)
+    let rows_len = rows.len().max(1);
+    let drawn = svg((2 * PANEL.0, rows_len as u32 * (PANEL.1 + HEAD)), |root| {
+        for (area, row) in root.split_evenly((rows_len, 1)).iter().zip(rows) {
+            let (head, body) = area.split_vertically(HEAD);
+            head.draw(&Text::new(row.title.clone(), (16, 12), ("sans-serif", 18).into_font()))?;
+            for (column, panel) in body.split_evenly((1, 2)).iter().enumerate() {
+                draw_panel(root, panel, axes[column], measure, column, &row.curves)?;
+            }
+        }
+        Ok(())
+    });
+    drawn.map_err(|error| anyhow!("cannot draw the comparison: {error}"))
 }
 
-fn draw_on(
-    root: &DrawingArea<SVGBackend<'_>, Shift>,
-    axes: [&str; 2],
-    measure: &str,
-    rows: &[Condition],
-) -> Drawn {
+/// A figure, or a part of it.
+pub(crate) type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
+
+/// The result of drawing.
+pub(crate) type Drawn<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+/// Draws on a white area of `size` pixels. Returns the SVG text.
+pub(crate) fn svg(size: (u32, u32), draw: impl FnOnce(&Area<'_>) -> Drawn) -> Drawn<String> {
+    let mut text = String::new();
+    let root = SVGBackend::with_string(&mut text, size).into_drawing_area();
     root.fill(&WHITE)?;
-    for (area, row) in root.split_evenly((rows.len().max(1), 1)).iter().zip(rows) {
-        let (head, body) = area.split_vertically(HEAD);
-        head.draw(&Text::new(row.title.clone(), (16, 12), ("sans-serif", 18).into_font()))?;
-        for (column, panel) in body.split_evenly((1, 2)).iter().enumerate() {
-            draw_panel(root, panel, axes[column], measure, column, &row.curves)?;
-        }
-    }
+    draw(&root)?;
     root.present()?;
-    Ok(())
+    drop(root);
+    Ok(text)
 }
 
 fn draw_panel(
-    root: &DrawingArea<SVGBackend<'_>, Shift>,
-    panel: &DrawingArea<SVGBackend<'_>, Shift>,
+    root: &Area<'_>,
+    panel: &Area<'_>,
     x_title: &str,
     y_title: &str,
     column: usize,

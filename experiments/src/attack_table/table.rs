@@ -9,6 +9,7 @@ use rumormill::selection::Rule;
 use serde::Serialize;
 
 use super::AttackCell;
+use crate::figure::svg;
 use crate::statistics::{mean, mean_if_any};
 
 /// The result of one run.
@@ -201,22 +202,19 @@ pub(super) fn heat_map(rows: &[Row]) -> Result<String> {
     }
     columns.sort_by(|a, b| a.0.name().cmp(b.0.name()).then(a.1.total_cmp(&b.1)));
     let (wide, high, left, top) = (64, 26, 150, 64);
-    let size = (left + wide * columns.len() as u32 + 20, top + high * attacks.len() as u32 + 40);
-    let mut svg = String::new();
-    let draw = |svg: &mut String| -> std::result::Result<(), Box<dyn std::error::Error>> {
-        let root = SVGBackend::with_string(svg, size).into_drawing_area();
-        root.fill(&WHITE)?;
+    let size = (left + wide * columns.len() as i32 + 20, top + high * attacks.len() as i32 + 40);
+    let drawn = svg((size.0 as u32, size.1 as u32), |root| {
         let text = |position: (i32, i32), what: &str, size: i32| {
             root.draw(&Text::new(what.to_owned(), position, ("sans-serif", size)))
         };
         text((8, 8), "Points of accuracy lost to the attack (worst honest node)", 15)?;
         for (index, (rule, fraction)) in columns.iter().enumerate() {
-            let x = left as i32 + wide as i32 * index as i32 + 4;
+            let x = left + wide * index as i32 + 4;
             text((x, 32), rule.name(), 11)?;
             text((x, 46), &format!("{fraction} %"), 12)?;
         }
         for (row, attack) in attacks.iter().enumerate() {
-            let y = top as i32 + high as i32 * row as i32;
+            let y = top + high * row as i32;
             text((8, y + 7), attack, 13)?;
             for (index, column) in columns.iter().enumerate() {
                 let is_cell = |line: &&Line<'_>| {
@@ -227,17 +225,15 @@ pub(super) fn heat_map(rows: &[Row]) -> Result<String> {
                 let shade = (lost / 20.0).clamp(0.0, 1.0);
                 let fade = |to: f64| (255.0 - shade * (255.0 - to)) as u8;
                 let color = RGBColor(fade(200.0), fade(60.0), fade(40.0));
-                let x = left as i32 + wide as i32 * index as i32;
-                let cell = [(x, y), (x + wide as i32 - 2, y + high as i32 - 2)];
+                let x = left + wide * index as i32;
+                let cell = [(x, y), (x + wide - 2, y + high - 2)];
                 root.draw(&Rectangle::new(cell, color.filled()))?;
                 text((x + 14, y + 7), &format!("{lost:.1}"), 13)?;
             }
         }
-        root.present()?;
         Ok(())
-    };
-    draw(&mut svg).map_err(|error| anyhow!("heat map: {error}"))?;
-    Ok(svg)
+    });
+    drawn.map_err(|error| anyhow!("heat map: {error}"))
 }
 
 #[cfg(test)]

@@ -10,9 +10,9 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use plotters::coord::Shift;
 use plotters::prelude::*;
 
+use crate::figure::{Area, Drawn, svg};
 use crate::statistics::{extent, mean};
 
 /// A panel's size in pixels.
@@ -110,14 +110,9 @@ struct Panel<'a> {
 pub fn figures(csv: &str) -> Result<Vec<(&'static str, String)>> {
     let trace = PlotData::parse(csv)?;
     let figure = |title: &str, log: bool, panels: &[Panel<'_>]| {
-        let mut svg = String::new();
         let size = (PANEL.0 * panels.len() as u32, PANEL.1 + HEAD);
-        let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
-        let drawn = draw(&root, &trace, title, log, panels);
-        drawn.map_err(|error| anyhow!("{title}: {error}"))?;
-        root.present().map_err(|error| anyhow!("{title}: {error}"))?;
-        drop(root);
-        Ok::<_, anyhow::Error>(svg)
+        let drawn = svg(size, |root| draw(root, &trace, title, log, panels));
+        drawn.map_err(|error| anyhow!("{title}: {error}"))
     };
     if trace.each == "nodes" {
         let one = |column| [Series { name: "mean of nodes", column, color: BLUE_LINE }];
@@ -154,16 +149,7 @@ pub fn figures(csv: &str) -> Result<Vec<(&'static str, String)>> {
     ])
 }
 
-pub(crate) type Drawn = Result<(), Box<dyn std::error::Error>>;
-
-fn draw(
-    root: &DrawingArea<SVGBackend<'_>, Shift>,
-    trace: &PlotData,
-    title: &str,
-    log: bool,
-    panels: &[Panel<'_>],
-) -> Drawn {
-    root.fill(&WHITE)?;
+fn draw(root: &Area<'_>, trace: &PlotData, title: &str, log: bool, panels: &[Panel<'_>]) -> Drawn {
     let (head, areas) = root.split_vertically(HEAD);
     head.draw(&Text::new(title.to_owned(), (16, 10), ("sans-serif", 19).into_font()))?;
     legend(&head, trace, panels[0].series)?;
@@ -178,7 +164,7 @@ fn draw(
     Ok(())
 }
 
-fn legend(head: &DrawingArea<SVGBackend<'_>, Shift>, trace: &PlotData, series: &[Series]) -> Drawn {
+fn legend(head: &Area<'_>, trace: &PlotData, series: &[Series]) -> Drawn {
     let mut left = 16;
     for Series { name, color, .. } in series {
         head.draw(&PathElement::new(vec![(left, 46), (left + 24, 46)], color.stroke_width(3)))?;
@@ -194,7 +180,7 @@ fn legend(head: &DrawingArea<SVGBackend<'_>, Shift>, trace: &PlotData, series: &
 }
 
 fn draw_panel(
-    panel: &DrawingArea<SVGBackend<'_>, Shift>,
+    panel: &Area<'_>,
     x_title: &str,
     y_title: &str,
     log: bool,
