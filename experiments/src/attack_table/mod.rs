@@ -101,6 +101,8 @@ pub struct AttackTable {
 /// One combination of attack, rule, share of faulty nodes and seed.
 #[derive(Clone, Copy)]
 struct AttackCell<'a> {
+    /// The settings that all cells share.
+    table: &'a AttackTable,
     attack: Option<&'a NamedAttack>,
     rule: Rule,
     /// Share of faulty nodes, in percent.
@@ -112,24 +114,17 @@ struct AttackCell<'a> {
 /// Runs cells of the table: the simulator, or real nodes over sockets.
 trait Field: Sync {
     /// The accuracy on held-out rows when the cell's honest nodes run alone: that of the worst node.
-    fn fault_free(&self, table: &AttackTable, cell: &AttackCell<'_>) -> Result<f64>;
+    fn fault_free(&self, cell: &AttackCell<'_>) -> Result<f64>;
 
     /// Runs the cell, with faulty nodes if there is a fault.
-    fn run(
-        &self,
-        table: &AttackTable,
-        cell: &AttackCell<'_>,
-        fault: Option<Fault>,
-        fault_free: f64,
-    ) -> Result<Row>;
+    fn run(&self, cell: &AttackCell<'_>, fault: Option<Fault>, fault_free: f64) -> Result<Row>;
 
     /// Refuses a cell that cannot run, before any cell runs.
-    fn check(&self, table: &AttackTable, cell: &AttackCell<'_>, fault: Option<Fault>)
-    -> Result<()>;
+    fn check(&self, cell: &AttackCell<'_>, fault: Option<Fault>) -> Result<()>;
 }
 
 impl AttackTable {
-    fn cells<'a>(&self, attacks: &'a [NamedAttack]) -> Vec<AttackCell<'a>> {
+    fn cells<'a>(&'a self, attacks: &'a [NamedAttack]) -> Vec<AttackCell<'a>> {
         let mut cells = Vec::new();
         for &fraction in &self.fractions {
             let faulty = (fraction / 100.0 * self.nodes as f64).round() as usize;
@@ -138,7 +133,8 @@ impl AttackTable {
                 if faulty == 0 { vec![None] } else { attacks.iter().map(Some).collect() };
             for &rule in &self.rules {
                 for &attack in &attacks {
-                    let of_seed = |seed| AttackCell { attack, rule, fraction, faulty, seed };
+                    let of_seed =
+                        |seed| AttackCell { table: self, attack, rule, fraction, faulty, seed };
                     cells.extend((1..=self.seeds).map(of_seed));
                 }
             }
@@ -150,7 +146,7 @@ impl AttackTable {
     fn worst(&self, field: &dyn Field, cell: &AttackCell<'_>, fault_free: f64) -> Result<Row> {
         let mut worst: Option<Row> = None;
         for fault in NamedAttack::faults(cell.attack) {
-            let row = field.run(self, cell, fault, fault_free)?;
+            let row = field.run(cell, fault, fault_free)?;
             let is_worse =
                 |before: &Row| (row.identical, row.accuracy) < (before.identical, before.accuracy);
             if worst.as_ref().is_none_or(is_worse) {
@@ -183,27 +179,21 @@ impl AttackTable {
         // Finds all wrong input before any cell runs.
         for cell in &cells {
             for fault in NamedAttack::faults(cell.attack) {
-                field.check(self, cell, fault)?;
+                field.check(cell, fault)?;
             }
         }
-        let references: Vec<AttackCell<'_>> = {
-            let mut all: Vec<AttackCell<'_>> = cells
-                .iter()
-                .map(|cell| AttackCell { attack: None, fraction: 0.0, ..*cell })
-                .collect();
-            all.sort_by_key(|cell| (cell.rule.name(), cell.faulty, cell.seed));
-            all.dedup_by_key(|cell| (cell.rule, cell.faulty, cell.seed));
-            all
-        };
+        let mut references: Vec<AttackCell<'_>> =
+            cells.iter().map(|cell| AttackCell { attack: None, fraction: 0.0, ..*cell }).collect();
+        // Cells with the same key share their fault-free run.
+        let key = |cell: &AttackCell<'_>| (cell.rule.name(), cell.faulty, cell.seed);
+        references.sort_by_key(key);
+        references.dedup_by_key(|cell| key(cell));
         // Real nodes use all cores already.
         let threads = if self.sockets { 1 } else { cores() };
-        let fault_free =
-            parallel(threads, &references, |reference| field.fault_free(self, reference))?;
+        let fault_free = parallel(threads, &references, |reference| field.fault_free(reference))?;
         let rows = parallel(threads, &cells, |cell| {
-            let same = |other: &AttackCell<'_>| {
-                (other.rule, other.faulty, other.seed) == (cell.rule, cell.faulty, cell.seed)
-            };
-            let index = references.iter().position(same).context("every cell has a reference")?;
+            let index = references.iter().position(|reference| key(reference) == key(cell));
+            let index = index.context("every cell has a reference")?;
             let row = self.worst(&*field, cell, fault_free[index])?;
             eprintln!("{}", table::csv_line(&row));
             Ok(row)

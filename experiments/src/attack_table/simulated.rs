@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use rumormill::fault::Fault;
 
 use super::table::{Row, area_under_roc};
-use super::{AttackCell, AttackTable, Field, placement};
+use super::{AttackCell, Field, placement};
 use crate::sim::plan::Plan;
 use crate::sim::scenario::Scenario;
 use crate::sim::{Assessment, Usage, Verdict, simulate};
@@ -26,7 +26,8 @@ pub(super) fn name_of(choice: impl ValueEnum) -> String {
 }
 
 /// The scenario of a cell. `fault` is the text of its `[[fault]]` table.
-fn plan(table: &AttackTable, cell: &AttackCell<'_>, nodes: usize, fault: &str) -> Result<Plan> {
+fn plan(cell: &AttackCell<'_>, nodes: usize, fault: &str) -> Result<Plan> {
+    let table = cell.table;
     let mut text = format!(
         "nodes = {nodes}\nsample_s = {LOOK_S:?}\n[task]\ndata = {:?}\nmodel = {:?}\nshards = {:?}\n\
          [graph]\nfamily = {:?}\n[run]\nrounds = {}\ngradient = {:?}\nstep = {:?}\n\
@@ -55,47 +56,32 @@ fn plan(table: &AttackTable, cell: &AttackCell<'_>, nodes: usize, fault: &str) -
     Ok(Plan::new(scenario, Path::new("attack-table"))?)
 }
 
-fn with_faults(table: &AttackTable, cell: &AttackCell<'_>, fault: Option<Fault>) -> Result<Plan> {
-    let Some(Fault { kind, factor }) = fault else { return plan(table, cell, table.nodes, "") };
-    let honest = plan(table, cell, table.nodes, "")?;
+fn with_faults(cell: &AttackCell<'_>, fault: Option<Fault>) -> Result<Plan> {
+    let honest = plan(cell, cell.table.nodes, "")?;
+    let Some(Fault { kind, factor }) = fault else { return Ok(honest) };
     let wrong = |problem: String| Usage(format!("attack-table: {problem}"));
     let topology = honest.topology(cell.seed).map_err(wrong)?;
     let faulty = placement::worst(&topology, cell.faulty).ok_or_else(|| {
-        let family = &table.family;
+        let family = &cell.table.family;
         wrong(format!("no {} nodes can go and leave the others of {family} connected", cell.faulty))
     })?;
     let factor = factor.map_or(String::new(), |factor| format!("factor = {factor:?}\n"));
-    plan(
-        table,
-        cell,
-        table.nodes,
-        &format!("[[fault]]\nnodes = {faulty:?}\nkind = \"{kind}\"\n{factor}"),
-    )
+    let fault = format!("[[fault]]\nnodes = {faulty:?}\nkind = \"{kind}\"\n{factor}");
+    plan(cell, cell.table.nodes, &fault)
 }
 
 impl Field for Simulator {
-    fn fault_free(&self, table: &AttackTable, cell: &AttackCell<'_>) -> Result<f64> {
-        let plan = plan(table, cell, table.nodes - cell.faulty, "")?;
+    fn fault_free(&self, cell: &AttackCell<'_>) -> Result<f64> {
+        let plan = plan(cell, cell.table.nodes - cell.faulty, "")?;
         Ok(simulate(&plan, &[cell.seed])?[0].worst_accuracy())
     }
 
-    fn check(
-        &self,
-        table: &AttackTable,
-        cell: &AttackCell<'_>,
-        fault: Option<Fault>,
-    ) -> Result<()> {
-        with_faults(table, cell, fault).map(drop)
+    fn check(&self, cell: &AttackCell<'_>, fault: Option<Fault>) -> Result<()> {
+        with_faults(cell, fault).map(drop)
     }
 
-    fn run(
-        &self,
-        table: &AttackTable,
-        cell: &AttackCell<'_>,
-        fault: Option<Fault>,
-        fault_free: f64,
-    ) -> Result<Row> {
-        let plan = with_faults(table, cell, fault)?;
+    fn run(&self, cell: &AttackCell<'_>, fault: Option<Fault>, fault_free: f64) -> Result<Row> {
+        let plan = with_faults(cell, fault)?;
         let outcome = simulate(&plan, &[cell.seed])?.pop().context("one seed has one outcome")?;
         let is_faulty = |node: &&Assessment| plan.lies[node.node].is_some();
         let (faulty, honest): (Vec<&Assessment>, Vec<&Assessment>) =

@@ -41,7 +41,8 @@ impl Sockets {
         Ok(Sockets { program })
     }
 
-    fn local(&self, table: &AttackTable, cell: &AttackCell<'_>, nodes: usize) -> Command {
+    fn local(&self, cell: &AttackCell<'_>, nodes: usize) -> Command {
+        let table = cell.table;
         let mut command = Command::new(&self.program);
         let rows: [(&str, String); 11] = [
             ("--nodes", nodes.to_string()),
@@ -87,31 +88,25 @@ fn worst_accuracy(result: &Value) -> Result<f64> {
 }
 
 impl Field for Sockets {
-    fn fault_free(&self, table: &AttackTable, cell: &AttackCell<'_>) -> Result<f64> {
-        worst_accuracy(&result(self.local(table, cell, table.nodes - cell.faulty))?)
+    fn fault_free(&self, cell: &AttackCell<'_>) -> Result<f64> {
+        worst_accuracy(&result(self.local(cell, cell.table.nodes - cell.faulty))?)
     }
 
-    fn check(&self, _: &AttackTable, _: &AttackCell<'_>, _: Option<Fault>) -> Result<()> {
+    fn check(&self, _: &AttackCell<'_>, _: Option<Fault>) -> Result<()> {
         // `rumormill local` checks all input before it starts a node.
         Ok(())
     }
 
-    fn run(
-        &self,
-        table: &AttackTable,
-        cell: &AttackCell<'_>,
-        fault: Option<Fault>,
-        fault_free: f64,
-    ) -> Result<Row> {
-        let mut command = self.local(table, cell, table.nodes);
-        command.args(["--audits", &table.audits.to_string()]);
+    fn run(&self, cell: &AttackCell<'_>, fault: Option<Fault>, fault_free: f64) -> Result<Row> {
+        let mut command = self.local(cell, cell.table.nodes);
+        command.args(["--audits", &cell.table.audits.to_string()]);
         if let Some(fault) = fault {
             command.args(["--faulty", &format!("{}:{fault}", cell.faulty)]);
         }
         let result = result(command)?;
         let faulty = result["faulty"].as_array().map_or(&[][..], Vec::as_slice);
         let all = |key: &'static str| faulty.iter().filter_map(move |node| node[key].as_f64());
-        let honest = (table.nodes - cell.faulty) as f64;
+        let honest = (cell.table.nodes - cell.faulty) as f64;
         let honest_excluded = result["honest_excluded_fraction"].as_f64().unwrap_or(0.0) * honest;
         let rounds = faulty.iter().filter_map(|node| node["excluded_from_round"].as_u64());
         Ok(Row {

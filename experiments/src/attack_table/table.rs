@@ -7,17 +7,19 @@ use plotters::prelude::*;
 use rumormill::fault::Fault;
 use rumormill::selection::Rule;
 use serde::Serialize;
+use smart_default::SmartDefault;
 
 use super::AttackCell;
 use crate::figure::svg;
 use crate::statistics::{mean, mean_if_any};
 
 /// The result of one run.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, SmartDefault, Serialize)]
 pub(super) struct Row {
     pub(super) attack: String,
     /// The given factor, or the worst one that the search found.
     pub(super) factor: Option<f64>,
+    #[default(Rule::Mean)]
     pub(super) rule: Rule,
     /// Share of faulty nodes, in percent.
     pub(super) fraction: f64,
@@ -44,28 +46,16 @@ pub(super) struct Row {
 
 impl Row {
     /// A row that names the cell and has no results yet.
-    pub(super) fn new(
-        cell: &AttackCell<'_>,
-        fault: Option<Fault>,
-        fault_free_accuracy: f64,
-    ) -> Row {
+    pub(super) fn new(cell: &AttackCell<'_>, fault: Option<Fault>, fault_free: f64) -> Row {
         Row {
             attack: cell.attack.map_or("none".into(), |attack| attack.name.clone()),
             factor: fault.and_then(|fault| fault.factor),
             rule: cell.rule,
             fraction: cell.fraction,
             seed: cell.seed,
-            accuracy: 0.0,
-            fault_free_accuracy,
-            identical: false,
-            excluded: 0,
+            fault_free_accuracy: fault_free,
             faulty: cell.faulty,
-            honest_excluded: 0,
-            last_excluded_round: None,
-            honest_score: None,
-            faulty_score: None,
-            selected: None,
-            trust_auc: None,
+            ..Row::default()
         }
     }
 }
