@@ -4,13 +4,12 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use clap::ValueEnum;
 use rumormill::fault::Fault;
 
 use super::table::{Row, area_under_roc};
 use super::{AttackCell, Field, placement};
 use crate::sim::plan::Plan;
-use crate::sim::scenario::Scenario;
+use crate::sim::scenario::{Scenario, name_of};
 use crate::sim::{Assessment, Usage, Verdict, simulate};
 use crate::statistics::mean_if_any;
 
@@ -19,11 +18,6 @@ const LOOK_S: f64 = 4.0;
 
 /// Runs a cell in one thread, in model time.
 pub(super) struct Simulator;
-
-/// The name of a choice on the command line and in scenarios.
-pub(super) fn name_of(choice: impl ValueEnum) -> String {
-    choice.to_possible_value().map_or(String::new(), |value| value.get_name().to_owned())
-}
 
 /// The scenario of a cell. `fault` is the text of its `[[fault]]` table.
 fn plan(cell: &AttackCell<'_>, nodes: usize, fault: &str) -> Result<Plan> {

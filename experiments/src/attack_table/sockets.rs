@@ -7,11 +7,10 @@ use anyhow::{Context, Result, bail};
 use rumormill::fault::Fault;
 use serde_json::Value;
 
-use super::simulated::name_of;
 use super::table::Row;
 use super::{AttackCell, AttackTable, Field};
 use crate::sim::Usage;
-use crate::sim::scenario::Auditors;
+use crate::sim::scenario::{Auditors, name_of};
 use crate::statistics::mean_if_any;
 
 /// The daemon's program.

@@ -9,6 +9,7 @@ use clap::ValueEnum;
 
 use super::cell::{Cell, LinkName, Method};
 use crate::figure::{self, Condition, Curve};
+use crate::sim::scenario::name_of;
 
 /// A finished cell.
 #[derive(Clone, Debug, PartialEq)]
@@ -59,24 +60,9 @@ impl Finished {
 
     /// The line of the CSV file.
     pub fn to_line(&self) -> String {
-        let Cell {
-            data,
-            model,
-            links,
-            liars,
-            straggler,
-            nodes,
-            seconds,
-            batch,
-            seed,
-            method,
-            part,
-        } = &self.cell;
-        let model = model.to_string().replace(',', COMMA);
-        let name = |value: Option<clap::builder::PossibleValue>| {
-            value.map_or_else(String::new, |value| value.get_name().to_owned())
-        };
-        let (links, method) = (name(links.to_possible_value()), name(method.to_possible_value()));
+        let Cell { data, liars, straggler, nodes, seconds, batch, seed, part, .. } = &self.cell;
+        let model = self.cell.model.to_string().replace(',', COMMA);
+        let (links, method) = (name_of(self.cell.links), name_of(self.cell.method));
         let step = self.step.map_or("auto".into(), |step| step.to_string());
         let [bytes, _, accuracy] = self.end();
         let point = |[bytes, time, accuracy]: &[f64; 3]| format!("{bytes:.0}:{time}:{accuracy}");
@@ -91,26 +77,9 @@ impl Finished {
 
     fn parse(line: &str) -> Result<Finished> {
         let cells: Vec<&str> = line.split(',').collect();
-        let [
-            data,
-            model,
-            links,
-            liars,
-            straggler,
-            nodes,
-            seconds,
-            batch,
-            seed,
-            method,
-            part,
-            rest @ ..,
-        ] = &cells[..]
-        else {
-            anyhow::bail!("it has {} cells, not 16", cells.len());
-        };
-        let [step, wall_s, _, _, curve] = rest else {
-            anyhow::bail!("it has {} cells, not 16", cells.len());
-        };
+        ensure!(cells.len() == 16, "it has {} cells, not 16", cells.len());
+        let by_column: BTreeMap<&str, &str> = HEADER.split(',').zip(cells).collect();
+        let cell = |column: &str| by_column[column];
         let choice = |problem: String| anyhow::anyhow!(problem);
         let point = |text: &str| -> Result<[f64; 3]> {
             let numbers = text.split(':').map(str::parse).collect::<Result<Vec<f64>, _>>()?;
@@ -118,21 +87,21 @@ impl Finished {
         };
         Ok(Finished {
             cell: Cell {
-                data: (*data).to_owned(),
-                model: model.replace(COMMA, ",").parse()?,
-                links: LinkName::from_str(links, false).map_err(choice)?,
-                liars: liars.parse()?,
-                straggler: straggler.parse()?,
-                nodes: nodes.parse()?,
-                seconds: seconds.parse()?,
-                batch: batch.parse()?,
-                seed: seed.parse()?,
-                method: Method::from_str(method, false).map_err(choice)?,
-                part: part.parse()?,
+                data: cell("data").to_owned(),
+                model: cell("model").replace(COMMA, ",").parse()?,
+                links: LinkName::from_str(cell("links"), false).map_err(choice)?,
+                liars: cell("liars_percent").parse()?,
+                straggler: cell("straggler").parse()?,
+                nodes: cell("nodes").parse()?,
+                seconds: cell("seconds").parse()?,
+                batch: cell("batch").parse()?,
+                seed: cell("seed").parse()?,
+                method: Method::from_str(cell("method"), false).map_err(choice)?,
+                part: cell("part").parse()?,
             },
-            step: step.parse().ok(),
-            wall_s: wall_s.parse()?,
-            points: curve.split_whitespace().map(point).collect::<Result<_>>()?,
+            step: cell("step").parse().ok(),
+            wall_s: cell("wall_s").parse()?,
+            points: cell("curve").split_whitespace().map(point).collect::<Result<_>>()?,
         })
     }
 }

@@ -451,6 +451,11 @@ pub enum Auditors {
     Frame,
 }
 
+/// The name of a choice on the command line and in files.
+pub(crate) fn name_of(choice: impl clap::ValueEnum) -> String {
+    choice.to_possible_value().map_or(String::new(), |value| value.get_name().to_owned())
+}
+
 /// Reads a number or a text.
 fn step<'de, D: Deserializer<'de>>(deserializer: D) -> Result<StepChoice, D::Error> {
     let text = match toml::Value::deserialize(deserializer)? {
