@@ -189,10 +189,11 @@ pub fn prepare(args: &SimArgs) -> Result<(Plan, Vec<u64>), Usage> {
         let problem = "seeds is empty; name one at least";
         return Err(Usage(format!("{}: {problem}", args.scenario.display())));
     }
+    // Some problems depend on the seed. Building its network finds them.
     for &seed in &seeds {
         match plan.scenario.algorithm {
-            Algorithm::Rumormill => records::check(&plan, seed)?,
-            _ => vectors::check(&plan, seed)?,
+            Algorithm::Rumormill => drop(records::network(&plan, seed)?),
+            _ => drop(vectors::network(&plan, seed)?),
         }
     }
     Ok((plan, seeds))

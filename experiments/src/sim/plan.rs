@@ -159,6 +159,11 @@ impl Plan {
         Ok(plan)
     }
 
+    /// A problem of this scenario, with the name of its file.
+    pub(super) fn usage(&self, problem: String) -> Usage {
+        Usage(format!("{}: {problem}", self.path.display()))
+    }
+
     /// The graph of a seed.
     ///
     /// # Errors
@@ -216,6 +221,12 @@ impl Plan {
             speeds[straggler.node] /= straggler.factor;
         }
         speeds
+    }
+
+    /// The time that every node needs for a forward pass of a quarter of a minibatch.
+    pub(super) fn pass_times(&self, seed: u64) -> impl Iterator<Item = Time> {
+        let pass_s = self.scenario.compute.pass_ms / 1000.0;
+        self.speeds(seed).into_iter().map(move |speed| Time::from_secs_f64(pass_s / speed))
     }
 
     /// When nodes start and stop, and when links between them are cut.
@@ -282,6 +293,19 @@ impl Plan {
     pub fn honest(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.nodes).filter(|&node| self.lies[node].is_none())
     }
+}
+
+/// The neighbors of a node, each with the part that its edge has in `parts`.
+pub(super) fn neighbor_parts(node: usize, topology: &Topology, parts: &[f64]) -> Vec<(usize, f64)> {
+    let edges = topology.edges().iter().zip(parts);
+    let own = edges.filter(|(edge, _)| edge.a == node || edge.b == node);
+    own.map(|(edge, part)| (edge.a + edge.b - node, *part)).collect()
+}
+
+/// The seed of a node's clocks.
+pub(super) fn clock_seed(seed: u64, node: usize) -> [u8; 32] {
+    let input = [seed.to_le_bytes(), (node as u64).to_le_bytes()].concat();
+    blake3::derive_key("rumormill v1 simulated clock", &input)
 }
 
 fn read_graph(path: &Path) -> Result<Topology, String> {

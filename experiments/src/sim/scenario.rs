@@ -206,22 +206,18 @@ pub struct Partition {
 }
 
 /// How fast nodes compute.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, SmartDefault, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Compute {
     /// Milliseconds that a node of average speed needs for a forward pass of a quarter of a minibatch. A probe takes
     /// this long per slot, and a backward pass of a whole minibatch twelve times as long.
+    #[default(5.0)]
     pub pass_ms: f64,
     /// Twice `pass_ms`, as older scenarios say it.
     pub probe_ms: Option<f64>,
     /// Ratio of the fastest node's speed to the slowest node's. Speeds are drawn log-uniformly within it.
+    #[default(1.0)]
     pub spread: f64,
-}
-
-impl Default for Compute {
-    fn default() -> Compute {
-        Compute { pass_ms: 5.0, probe_ms: None, spread: 1.0 }
-    }
 }
 
 /// A node whose speed differs from the drawn one.

@@ -2,6 +2,11 @@
 
 use std::fmt::Write as _;
 
+use rumormill_rivals::model::narrow;
+
+use crate::attack;
+use crate::statistics::mean;
+
 /// The state of the network at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Sample {
@@ -90,30 +95,24 @@ impl Sampler {
     /// parameters.
     pub fn add(&mut self, params: Vec<f64>, evaluate: impl FnOnce(&[f32]) -> (f64, f64)) {
         let same = self.params.iter().position(|other| *other == params);
-        let quality = same.map(|index| self.quality[index]).unwrap_or_else(|| {
-            let view: Vec<f32> = params.iter().map(|&value| value as f32).collect();
-            evaluate(&view)
-        });
+        let quality = same.map_or_else(|| evaluate(&narrow(&params)), |index| self.quality[index]);
         self.params.push(params);
         self.quality.push(quality);
     }
 
-    /// Writes the gathered results into a sample. Without any node there are no numbers.
-    pub fn finish(&self, sample: &mut Sample) {
-        let count = self.quality.len() as f64;
+    /// A sample that has the gathered results only. Without any node there are no numbers.
+    pub fn finish(&self) -> Sample {
         let losses = self.quality.iter().map(|quality| quality.0);
         let accuracies = self.quality.iter().map(|quality| quality.1);
-        sample.up = self.quality.len();
-        sample.loss = losses.clone().sum::<f64>() / count;
-        sample.accuracy = accuracies.clone().sum::<f64>() / count;
-        // `f64::max` would drop NaN.
-        sample.loss_max = losses.fold(f64::NEG_INFINITY, |most, loss| match loss > most {
-            _ if most.is_nan() || loss.is_nan() => f64::NAN,
-            true => loss,
-            false => most,
-        });
-        sample.accuracy_min = accuracies.fold(f64::INFINITY, f64::min);
-        sample.consensus = self.consensus();
+        Sample {
+            up: self.quality.len(),
+            loss: mean(losses.clone()),
+            accuracy: mean(accuracies.clone()),
+            loss_max: losses.fold(f64::NEG_INFINITY, max_or_nan),
+            accuracy_min: accuracies.fold(f64::INFINITY, f64::min),
+            consensus: self.consensus(),
+            ..Sample::default()
+        }
     }
 
     fn consensus(&self) -> f64 {
@@ -121,21 +120,18 @@ impl Sampler {
         if self.params.iter().all(|params| params == first) {
             return 0.0;
         }
-        let count = self.params.len() as f64;
-        let mut mean = vec![0.0f64; first.len()];
-        for params in &self.params {
-            mean.iter_mut().zip(params).for_each(|(sum, value)| *sum += value);
-        }
-        mean.iter_mut().for_each(|sum| *sum /= count);
+        let mean = attack::mean(&self.params.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let distance = |params: &Vec<f64>| {
             let squares = params.iter().zip(&mean).map(|(p, m)| (p - m).powi(2));
             squares.sum::<f64>().sqrt()
         };
-        self.params.iter().map(distance).fold(0.0, |most, distance| match distance.is_nan() {
-            true => f64::NAN,
-            false => f64::max(most, distance),
-        })
+        self.params.iter().map(distance).fold(0.0, max_or_nan)
     }
+}
+
+/// The larger number, or NaN if one of both is NaN. `f64::max` would drop NaN.
+fn max_or_nan(most: f64, value: f64) -> f64 {
+    if value > most || value.is_nan() { value } else { most }
 }
 
 #[cfg(test)]
@@ -152,8 +148,7 @@ mod tests {
                 (f64::from(params[0]), 0.5)
             });
         }
-        let mut sample = Sample::default();
-        gathering.finish(&mut sample);
+        let sample = gathering.finish();
         assert_eq!(evaluated, 2);
         assert_eq!((sample.loss, sample.loss_max, sample.consensus), (1.0, 3.0, 2.0));
     }

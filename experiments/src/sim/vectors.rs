@@ -6,7 +6,6 @@
 //!
 //! Faulty nodes lie about their gradients and otherwise follow the algorithm: see [`Lie`].
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -23,7 +22,7 @@ use rumormill_rivals::peer::{self, Peer, Precision, Settings, StepSchedule};
 use rumormill_rivals::{acid, monna};
 use rumormill_topology::{Topology, spectrum};
 
-use super::plan::Plan;
+use super::plan::{Plan, clock_seed, neighbor_parts};
 use super::scenario::Algorithm;
 use super::trace::{Sample, Sampler};
 use super::{SeedRun, Usage, Verdict};
@@ -151,13 +150,7 @@ fn members(plan: &Plan, seed: u64, topology: &Topology) -> Result<Vec<Box<dyn Ri
     let ids: Vec<NodeId> = (0..plan.nodes as u64).map(|node| Keys::simulated(node).id()).collect();
     let step = plan.scenario.vector.step;
     let rival = |me: usize| -> Option<Box<dyn Rival>> {
-        let ends = topology.edges().iter();
-        let neighbors = ends.filter_map(|edge| match me {
-            _ if edge.a == me => Some(edge.b),
-            _ if edge.b == me => Some(edge.a),
-            _ => None,
-        });
-        let seat = Seat { me, members: ids.clone(), neighbors: neighbors.collect() };
+        let seat = Seat { me, members: ids.clone(), neighbors: topology.neighbors(me) };
         let x = x.clone();
         Some(match plan.scenario.algorithm {
             Algorithm::DataParallel => Box::new(DataParallel::new(seat, x, step)),
@@ -225,24 +218,17 @@ fn peers(
         }
     };
     let member = |me: usize| -> Result<Box<dyn Rival>, String> {
-        let mut edges = BTreeMap::new();
-        for (edge, part) in topology.edges().iter().zip(&parts) {
-            if edge.a == me || edge.b == me {
-                edges.insert(ids[edge.a + edge.b - me], part * total);
-            }
-        }
-        let mut clock = seed.to_le_bytes().to_vec();
-        clock.extend((me as u64).to_le_bytes());
+        let edges = neighbor_parts(me, topology, &parts).into_iter();
         let peer = Peer::new(Settings {
             run: RunId([0; 32]),
             me: ids[me],
             members: ids.to_vec(),
-            edges,
+            edges: edges.map(|(other, part)| (ids[other], part * total)).collect(),
             algorithm,
             unit: Time::from_secs_f64(vector.unit_ms / 1000.0),
             duration: ENDLESS,
             precision: Precision::F32,
-            clock_seed: blake3::derive_key("rumormill v1 simulated clock", &clock),
+            clock_seed: clock_seed(seed, me),
             start: x.to_vec(),
         });
         peer.map(|peer| Box::new(peer) as Box<dyn Rival>).map_err(|error| error.to_string())
@@ -276,33 +262,22 @@ fn curvature(plan: &Plan, seed: u64) -> Result<(f64, f64), String> {
 }
 
 /// The network of a seed, with all planned actions.
-fn network(plan: &Plan, seed: u64) -> Result<Driver, Usage> {
-    let wrong = |problem: String| Usage(format!("{}: {problem}", plan.path.display()));
+pub(super) fn network(plan: &Plan, seed: u64) -> Result<Driver, Usage> {
+    let wrong = |problem| plan.usage(problem);
     let topology = plan.topology(seed).map_err(wrong)?;
     let members = members(plan, seed, &topology).map_err(wrong)?;
-    let pass_s = plan.scenario.compute.pass_ms / 1000.0;
-    let nodes =
-        members.into_iter().zip(plan.speeds(seed)).enumerate().map(|(node, (member, speed))| {
-            (Keys::simulated(node as u64).id(), Time::from_secs_f64(pass_s / speed), member)
-        });
+    let nodes = (0..).zip(plan.pass_times(seed)).zip(members);
+    let nodes = nodes.map(|((node, time), member)| (Keys::simulated(node).id(), time, member));
     let edges = topology.edges().iter().map(|edge| (edge.a, edge.b)).collect();
     let mut driver = Driver::new(nodes.collect(), edges, plan.scenario.link.model(), seed);
     plan.actions().into_iter().for_each(|(time, action)| driver.plan(time, action));
     Ok(driver)
 }
 
-/// Checks what depends on the seed.
-///
-/// # Errors
-/// If the seed's network cannot run.
-pub fn check(plan: &Plan, seed: u64) -> Result<(), Usage> {
-    network(plan, seed).map(drop)
-}
-
 /// Runs a seed. `watch` gets every sample.
 ///
 /// # Errors
-/// As [`check`].
+/// If the seed's network cannot run.
 pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<SeedRun> {
     let mut driver = network(plan, seed)?;
     let mut gradients = Oracle::new(plan, seed);
@@ -338,7 +313,5 @@ fn sample(driver: &Driver, time_s: f64, gradients: &mut Oracle<'_>) -> Sample {
     }
     let rounds = up.filter_map(Rival::round).min();
     let (work, bytes) = (driver.gradients, driver.links.bytes);
-    let mut sample = Sample { time_s, work, bytes, rounds, ..Sample::default() };
-    gathering.finish(&mut sample);
-    sample
+    Sample { time_s, work, bytes, rounds, ..gathering.finish() }
 }
