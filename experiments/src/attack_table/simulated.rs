@@ -3,14 +3,14 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use rumormill::fault::Fault;
 
 use super::table::{Row, area_under_roc};
 use super::{AttackCell, Field, placement};
 use crate::sim::plan::Plan;
 use crate::sim::scenario::{Scenario, name_of};
-use crate::sim::{Assessment, Usage, Verdict, simulate};
+use crate::sim::{Assessment, Usage, Verdict, simulate_seed};
 use crate::statistics::mean_if_any;
 
 /// Model seconds between two samples of trust. They cover a few heights, so that no round is missed.
@@ -67,7 +67,7 @@ fn with_faults(cell: &AttackCell<'_>, fault: Option<Fault>) -> Result<Plan> {
 impl Field for Simulator {
     fn fault_free(&self, cell: &AttackCell<'_>) -> Result<f64> {
         let plan = plan(cell, cell.table.nodes - cell.faulty, "")?;
-        Ok(simulate(&plan, &[cell.seed])?[0].worst_accuracy())
+        Ok(simulate_seed(&plan, cell.seed)?.worst_accuracy())
     }
 
     fn check(&self, cell: &AttackCell<'_>, fault: Option<Fault>) -> Result<()> {
@@ -76,7 +76,7 @@ impl Field for Simulator {
 
     fn run(&self, cell: &AttackCell<'_>, fault: Option<Fault>, fault_free: f64) -> Result<Row> {
         let plan = with_faults(cell, fault)?;
-        let outcome = simulate(&plan, &[cell.seed])?.pop().context("one seed has one outcome")?;
+        let outcome = simulate_seed(&plan, cell.seed)?;
         let is_faulty = |node: &&Assessment| plan.lies[node.node].is_some();
         let (faulty, honest): (Vec<&Assessment>, Vec<&Assessment>) =
             outcome.assessments.iter().partition(is_faulty);

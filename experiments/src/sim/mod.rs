@@ -204,18 +204,32 @@ pub fn prepare(args: &SimArgs) -> Result<(Plan, Vec<u64>), Usage> {
 /// # Errors
 /// If the input is wrong in a way that [`prepare`] did not find.
 pub fn simulate(plan: &Plan, seeds: &[u64]) -> Result<Vec<SeedRun>> {
-    let mut outcomes = Vec::with_capacity(seeds.len());
-    for &seed in seeds {
-        let mut progress = Ticker::new(seed);
-        let mut watch = |sample: &Sample| progress.show(sample);
-        let outcome = match plan.scenario.algorithm {
-            Algorithm::Rumormill => records::run(plan, seed, &mut watch)?,
-            _ => vectors::run(plan, seed, &mut watch)?,
-        };
-        progress.end(&outcome);
-        outcomes.push(outcome);
-    }
-    Ok(outcomes)
+    seeds.iter().map(|&seed| simulate_seed(plan, seed)).collect()
+}
+
+/// Runs a scenario for one seed. Logs progress on stderr now and then, and the verdict at the end.
+///
+/// # Errors
+/// As [`simulate`].
+pub fn simulate_seed(plan: &Plan, seed: u64) -> Result<SeedRun> {
+    let (began, mut printed_at) = (Instant::now(), Instant::now());
+    let mut watch = |sample: &Sample| {
+        if printed_at.elapsed() > Duration::from_secs(2) {
+            printed_at = Instant::now();
+            let Sample { time_s, rounds, accuracy, loss, .. } = sample;
+            let rounds = rounds.map_or(String::new(), |rounds| format!(", round {rounds}"));
+            eprintln!("seed {seed}: {time_s:.1} s{rounds}, accuracy {accuracy:.3}, loss {loss:.4}");
+        }
+    };
+    let outcome = match plan.scenario.algorithm {
+        Algorithm::Rumormill => records::run(plan, seed, &mut watch)?,
+        _ => vectors::run(plan, seed, &mut watch)?,
+    };
+    let (word, detail) = (outcome.verdict.word(), outcome.verdict.detail());
+    let detail = if detail.is_empty() { String::new() } else { format!(" ({detail})") };
+    let (time_s, wall_s) = (outcome.last().time_s, began.elapsed().as_secs_f64());
+    eprintln!("seed {seed}: {word}{detail} at {time_s:.1} model seconds, after {wall_s:.1} s");
+    Ok(outcome)
 }
 
 /// Runs the command. Returns whether every seed ended as it should.
@@ -238,42 +252,6 @@ pub fn run(args: &SimArgs) -> Result<bool> {
         write(args, out, &plan, &outcomes, &table)?;
     }
     Ok(outcomes.iter().all(|outcome| outcome.verdict.is_good()))
-}
-
-/// Logs progress on stderr now and then.
-struct Ticker {
-    seed: u64,
-    began: Instant,
-    printed_at: Instant,
-}
-
-impl Ticker {
-    fn new(seed: u64) -> Ticker {
-        Ticker { seed, began: Instant::now(), printed_at: Instant::now() }
-    }
-
-    fn show(&mut self, sample: &Sample) {
-        if self.printed_at.elapsed() > Duration::from_secs(2) {
-            self.printed_at = Instant::now();
-            let rounds = sample.rounds.map_or(String::new(), |rounds| format!(", round {rounds}"));
-            eprintln!(
-                "seed {}: {:.1} s{rounds}, accuracy {:.3}, loss {:.4}",
-                self.seed, sample.time_s, sample.accuracy, sample.loss
-            );
-        }
-    }
-
-    fn end(&self, outcome: &SeedRun) {
-        let detail = outcome.verdict.detail();
-        let detail = if detail.is_empty() { String::new() } else { format!(" ({detail})") };
-        eprintln!(
-            "seed {}: {}{detail} at {:.1} model seconds, after {:.1} s",
-            self.seed,
-            outcome.verdict.word(),
-            outcome.last().time_s,
-            self.began.elapsed().as_secs_f64()
-        );
-    }
 }
 
 /// A column of the result table: heading, number of digits, value.
