@@ -160,7 +160,6 @@ impl Driver {
 
     fn act(&mut self, action: Action, gradient_of: GradientOf<'_>) {
         let before = self.open();
-        let mut started = None;
         match action {
             Action::Partition(group) => self.cuts.push(group),
             Action::Heal => drop(self.cuts.drain(..1.min(self.cuts.len()))),
@@ -171,16 +170,13 @@ impl Driver {
             }
             Action::Start(node) => {
                 self.nodes[node].is_up = true;
-                started = Some(node);
+                self.handle(node, PeerInput::Wake, gradient_of);
+                if let Some(gradient) = self.nodes[node].held.take() {
+                    self.handle(node, PeerInput::Gradient(gradient), gradient_of);
+                }
             }
             // These algorithms keep no log.
             Action::Copy(_) | Action::UseCopy(_) => {}
-        }
-        if let Some(node) = started {
-            self.handle(node, PeerInput::Wake, gradient_of);
-            if let Some(gradient) = self.nodes[node].held.take() {
-                self.handle(node, PeerInput::Gradient(gradient), gradient_of);
-            }
         }
         let after = self.open();
         for &(a, b) in before.difference(&after) {

@@ -13,7 +13,7 @@ use rumormill::time::Time;
 use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
 use super::all_reduce::AllReduce;
-use super::{LocalSgd, Rival, Seat, add, ask};
+use super::{Rival, Seat, Trip, add, ask};
 
 /// Inner steps H. The paper has 500 in runs of 88,000 steps; runs here have some hundred.
 const INNER: u32 = 20;
@@ -25,39 +25,25 @@ const OUTER: (f64, f64) = (0.7, 0.9);
 #[derive(Clone, Debug)]
 pub struct Diloco {
     mean: AllReduce,
-    local: LocalSgd,
-    /// The parameters during inner steps.
-    inner: Vec<f64>,
-    /// θ, equal at all nodes.
-    shared: Vec<f64>,
+    /// The inner steps. They begin from θ, which is equal at all nodes. Its version is the round.
+    trip: Trip,
     velocity: Vec<f64>,
-    round: u64,
 }
 
 impl Diloco {
     /// A node at its start.
     pub fn new(seat: Seat, x: Vec<f64>, step: f64) -> Diloco {
-        Diloco {
-            mean: AllReduce::new(seat),
-            local: LocalSgd::new(step, INNER),
-            shared: x.clone(),
-            velocity: vec![0.0; x.len()],
-            inner: x,
-            round: 0,
-        }
+        let velocity = vec![0.0; x.len()];
+        Diloco { mean: AllReduce::new(seat), trip: Trip::new(x, step, INNER), velocity }
     }
 }
 
 impl Rival for Diloco {
     fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         let mean = match input {
-            PeerInput::Wake => return ask(&self.inner, out),
+            PeerInput::Wake => return ask(&self.trip.inner, out),
             PeerInput::Gradient(gradient) => {
-                if !self.local.take(&mut self.inner, &gradient) {
-                    return ask(&self.inner, out);
-                }
-                let moved = self.shared.iter().zip(&self.inner).map(|(shared, x)| shared - x);
-                self.mean.begin(moved.collect(), out)
+                self.trip.take(&gradient, out).and_then(|(_, moved)| self.mean.begin(moved, out))
             }
             PeerInput::Frame { bytes, .. } => self.mean.on_frame(&bytes, out),
             _ => None,
@@ -66,19 +52,18 @@ impl Rival for Diloco {
             let (step, momentum) = OUTER;
             self.velocity.iter_mut().for_each(|v| *v *= momentum);
             add(&mut self.velocity, 1.0, &moved);
-            add(&mut self.shared, -step, &moved);
-            add(&mut self.shared, -step * momentum, &self.velocity);
-            self.inner.copy_from_slice(&self.shared);
-            self.round += 1;
-            ask(&self.inner, out);
+            let mut shared = std::mem::take(&mut self.trip.base);
+            add(&mut shared, -step, &moved);
+            add(&mut shared, -step * momentum, &self.velocity);
+            self.trip.begin(self.trip.version + 1, shared, out);
         }
     }
 
     fn x(&self) -> &[f64] {
-        &self.shared
+        &self.trip.base
     }
 
     fn round(&self) -> Option<u64> {
-        Some(self.round)
+        Some(self.trip.version.into())
     }
 }

@@ -9,7 +9,7 @@
 use rumormill::time::Time;
 use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
-use super::{LocalSgd, Rival, Seat, add, ask, read};
+use super::{Rival, Seat, Trip, add, ask, read};
 
 /// Local steps per round. The paper's best settings have 10 to 1,200.
 const LOCAL: u32 = 20;
@@ -18,30 +18,17 @@ const LOCAL: u32 = 20;
 #[derive(Clone, Debug)]
 pub struct FedAvg {
     seat: Seat,
-    local: LocalSgd,
-    /// The parameters during local steps.
-    inner: Vec<f64>,
-    /// The last model of the server.
-    shared: Vec<f64>,
+    /// The local steps. They begin from the last model of the server. Its version is the round.
+    trip: Trip,
     /// Server: the sum of the models that have arrived, and their number.
     arrived: (Vec<f64>, usize),
-    round: u64,
 }
 
 impl FedAvg {
     /// A node at its start.
     pub fn new(seat: Seat, x: Vec<f64>, step: f64) -> FedAvg {
         let arrived = (vec![0.0; x.len()], 0);
-        let local = LocalSgd::new(step, LOCAL);
-        FedAvg { seat, local, shared: x.clone(), inner: x, arrived, round: 0 }
-    }
-
-    /// Begins a round at a node.
-    fn begin(&mut self, model: Vec<f64>, out: &mut Vec<PeerOutput>) {
-        self.inner.copy_from_slice(&model);
-        self.shared = model;
-        self.round += 1;
-        ask(&self.inner, out);
+        FedAvg { seat, trip: Trip::new(x, step, LOCAL), arrived }
     }
 
     /// Adds a model at the server. The last one ends the round.
@@ -53,7 +40,7 @@ impl FedAvg {
             let mean: Vec<f64> = sum.iter().map(|sum| sum / *count as f64).collect();
             self.arrived = (vec![0.0; mean.len()], 0);
             self.seat.broadcast(0, &mean, out);
-            self.begin(mean, out);
+            self.trip.begin(self.trip.version + 1, mean, out);
         }
     }
 }
@@ -61,17 +48,17 @@ impl FedAvg {
 impl Rival for FedAvg {
     fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
-            PeerInput::Wake => ask(&self.inner, out),
-            PeerInput::Gradient(gradient) => match self.local.take(&mut self.inner, &gradient) {
-                false => ask(&self.inner, out),
-                true if self.seat.is_server() => self.collect(&self.inner.clone(), out),
-                true => self.seat.send(0, 0, &self.inner, out),
+            PeerInput::Wake => ask(&self.trip.inner, out),
+            PeerInput::Gradient(gradient) => match self.trip.take(&gradient, out) {
+                None => {}
+                Some(_) if self.seat.is_server() => self.collect(&self.trip.inner.clone(), out),
+                Some(_) => self.seat.send(0, 0, &self.trip.inner, out),
             },
             PeerInput::Frame { bytes, .. } => {
                 let (_, model) = read(&bytes);
                 match self.seat.is_server() {
                     true => self.collect(&model, out),
-                    false => self.begin(model, out),
+                    false => self.trip.begin(self.trip.version + 1, model, out),
                 }
             }
             _ => {}
@@ -79,10 +66,10 @@ impl Rival for FedAvg {
     }
 
     fn x(&self) -> &[f64] {
-        &self.shared
+        &self.trip.base
     }
 
     fn round(&self) -> Option<u64> {
-        Some(self.round)
+        Some(self.trip.version.into())
     }
 }

@@ -10,7 +10,7 @@
 use rumormill::time::Time;
 use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
-use super::{LocalSgd, Rival, Seat, Trip, add, ask, read};
+use super::{Rival, Seat, Trip, add, ask, read};
 
 /// Local steps per change, as in [`fedavg`](super::fedavg).
 const LOCAL: u32 = 20;
@@ -36,7 +36,7 @@ impl FedBuff {
     /// A node at its start.
     pub fn new(seat: Seat, x: Vec<f64>, step: f64) -> FedBuff {
         let (model, buffer) = (x.clone(), (vec![0.0; x.len()], 0));
-        let trip = Trip::new(x, LocalSgd::new(step, LOCAL));
+        let trip = Trip::new(x, step, LOCAL);
         FedBuff { seat, trip, model, version: 0, buffer }
     }
 
@@ -60,7 +60,7 @@ impl FedBuff {
 impl Rival for FedBuff {
     fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
-            PeerInput::Wake => ask(&self.trip.x, out),
+            PeerInput::Wake => ask(&self.trip.inner, out),
             PeerInput::Gradient(gradient) => {
                 let Some((version, change)) = self.trip.take(&gradient, out) else { return };
                 if self.seat.is_server() {
@@ -86,7 +86,7 @@ impl Rival for FedBuff {
     fn x(&self) -> &[f64] {
         match self.seat.is_server() {
             true => &self.model,
-            false => &self.trip.base.0,
+            false => &self.trip.base,
         }
     }
 }

@@ -12,7 +12,7 @@
 use rumormill::time::Time;
 use rumormill_rivals::peer::{PeerInput, PeerOutput};
 
-use super::{LocalSgd, Rival, Seat, Trip, add, ask, read};
+use super::{Rival, Seat, Trip, add, ask, read};
 
 /// Local steps per change, as in [`fedavg`](super::fedavg).
 const LOCAL: u32 = 20;
@@ -42,7 +42,7 @@ impl FedFix {
     /// A node at its start.
     pub fn new(seat: Seat, x: Vec<f64>, step: f64) -> FedFix {
         let model = x.clone();
-        let trip = Trip::new(x, LocalSgd::new(step, LOCAL));
+        let trip = Trip::new(x, step, LOCAL);
         FedFix { seat, trip, model, version: 0, next: None, arrived: Vec::new() }
     }
 
@@ -76,7 +76,7 @@ impl Rival for FedFix {
                 Some(_) => {}
                 None => {
                     self.next = Some(now + INTERVAL);
-                    ask(&self.trip.x, out);
+                    ask(&self.trip.inner, out);
                 }
             },
             PeerInput::Gradient(gradient) => {
@@ -104,7 +104,7 @@ impl Rival for FedFix {
     fn x(&self) -> &[f64] {
         match self.seat.is_server() {
             true => &self.model,
-            false => &self.trip.base.0,
+            false => &self.trip.base,
         }
     }
 }

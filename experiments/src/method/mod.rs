@@ -167,37 +167,39 @@ impl LocalSgd {
     }
 }
 
-/// Local steps from a version of a server's model. The server gets the change.
+/// Local steps from a version of a model that all nodes share.
 #[derive(Clone, Debug)]
 struct Trip {
     local: LocalSgd,
     /// The parameters during local steps.
-    x: Vec<f64>,
-    /// The model from which the steps began, and its version.
-    base: (Vec<f64>, u32),
+    inner: Vec<f64>,
+    /// The model from which the steps began.
+    base: Vec<f64>,
+    /// The version of `base`.
+    version: u32,
 }
 
 impl Trip {
-    fn new(x: Vec<f64>, local: LocalSgd) -> Trip {
-        Trip { local, base: (x.clone(), 0), x }
+    /// Trips of `count` steps of size `step`. The first one begins at `x`, which is version 0.
+    fn new(x: Vec<f64>, step: f64, count: u32) -> Trip {
+        Trip { local: LocalSgd::new(step, count), base: x.clone(), version: 0, inner: x }
     }
 
     /// Begins steps from a version of the model.
     fn begin(&mut self, version: u32, model: Vec<f64>, out: &mut Vec<PeerOutput>) {
-        self.x.copy_from_slice(&model);
-        self.base = (model, version);
-        ask(&self.x, out);
+        self.inner.copy_from_slice(&model);
+        (self.base, self.version) = (model, version);
+        ask(&self.inner, out);
     }
 
     /// Takes a step. After the last one, it returns the version and the change, which is the model before minus the
     /// model after.
     fn take(&mut self, gradient: &[f64], out: &mut Vec<PeerOutput>) -> Option<(u32, Vec<f64>)> {
-        if !self.local.take(&mut self.x, gradient) {
-            ask(&self.x, out);
+        if !self.local.take(&mut self.inner, gradient) {
+            ask(&self.inner, out);
             return None;
         }
-        let (base, version) = &self.base;
-        Some((*version, base.iter().zip(&self.x).map(|(base, x)| base - x).collect()))
+        Some((self.version, self.base.iter().zip(&self.inner).map(|(base, x)| base - x).collect()))
     }
 }
 
