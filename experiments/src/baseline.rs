@@ -64,20 +64,12 @@ pub fn synchronous(
     let mut next = x.clone();
     let mut gradient = vec![0.0; problem.dim()];
     let mut course = LearningCurve::default();
-    let (mut time, mut due) = (0.0, 0.0);
-    let (mut gradients, mut exchanges) = (0, 0);
-    loop {
-        if time >= due {
-            let nodes = x.iter().map(Vec::as_slice);
-            if !course.look(plan, Effort { time, gradients, edges: exchanges }, nodes, loss) {
-                return course;
-            }
-            due = plan.next(time);
-        }
+    let mut now = Effort::default();
+    while course.look(plan, now, x.iter().map(Vec::as_slice), loss) {
         for (node, (next, x)) in next.iter_mut().zip(&x).enumerate() {
             problem.gradient(node, x, &mut gradient);
             for ((next, x), g) in next.iter_mut().zip(x).zip(&gradient) {
-                *next = x - step(time) * g;
+                *next = x - step(now.time) * g;
             }
         }
         for &(i, j) in edges {
@@ -89,10 +81,11 @@ pub fn synchronous(
             }
         }
         std::mem::swap(&mut x, &mut next);
-        time += 1.0;
-        gradients += x.len() as u64;
-        exchanges += edges.len() as u64;
+        now.time += 1.0;
+        now.gradients += x.len() as u64;
+        now.edges += edges.len() as u64;
     }
+    course
 }
 
 #[cfg(test)]

@@ -81,10 +81,24 @@ pub trait Clocked {
     fn error(&self) -> f64;
     /// A node's parameters as of its last event.
     fn x(&self, node: usize) -> &[f64];
+
+    /// A clock fired. The event is counted in `effort`.
+    fn on_event(&mut self, time: Time, event: Firing, effort: &mut Effort) {
+        match event {
+            Firing::Gradient(node) => {
+                self.on_gradient(time, node);
+                effort.gradients += 1;
+            }
+            Firing::Edge(edge) => {
+                self.on_edge(time, edge);
+                effort.edges += 1;
+            }
+        }
+    }
 }
 
 /// Counts at the moment an error was first reached.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Effort {
     /// Gradient events so far.
     pub gradients: u64,
@@ -117,8 +131,6 @@ pub struct Descent {
     pub end: Finish,
     /// The counts at the end.
     pub last: Effort,
-    /// The error at the end; finite unless the run diverged.
-    pub error: f64,
     /// (time, gradients, edges, error) at about equal spans of time.
     pub trace: Vec<(Effort, f64)>,
 }
@@ -133,7 +145,7 @@ pub fn run(
     time_max: f64,
 ) -> Descent {
     let start = network.error();
-    let mut now = Effort { gradients: 0, edges: 0, time: 0.0 };
+    let mut now = Effort::default();
     let mut marks: Vec<Option<Effort>> = vec![None; goals.len()];
     let mut trace = vec![(now, start)];
     let mut reached = 0;
@@ -141,25 +153,15 @@ pub fn run(
         let (time, event) = clocks.next_event();
         now.time = time.as_secs_f64();
         if now.time > time_max {
-            let error = network.error();
-            return Descent { marks, end: Finish::OutOfTime, last: now, error, trace };
+            return Descent { marks, end: Finish::OutOfTime, last: now, trace };
         }
-        match event {
-            Firing::Gradient(node) => {
-                network.on_gradient(time, node);
-                now.gradients += 1;
-            }
-            Firing::Edge(edge) => {
-                network.on_edge(time, edge);
-                now.edges += 1;
-            }
-        }
+        network.on_event(time, event, &mut now);
         let error = network.error();
         if now.time >= trace.len() as f64 * time_max / TRACE_POINTS {
             trace.push((now, error));
         }
         if error.is_nan() || error > start * DIVERGED {
-            return Descent { marks, end: Finish::Diverged, last: now, error, trace };
+            return Descent { marks, end: Finish::Diverged, last: now, trace };
         }
         while reached < goals.len() && error <= goals[reached] {
             marks[reached] = Some(now);
@@ -167,7 +169,7 @@ pub fn run(
         }
         if reached == goals.len() && !goals.is_empty() {
             trace.push((now, error));
-            return Descent { marks, end: Finish::Reached, last: now, error, trace };
+            return Descent { marks, end: Finish::Reached, last: now, trace };
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! For problems on which a look (a measurement of all nodes) costs more than an event.
 
-use crate::event::{Clocked, Clocks, Effort, Firing};
+use crate::event::{Clocked, Clocks, Effort};
 
 /// The state of a network at one moment.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -53,7 +53,7 @@ impl LearningCurve {
         self.points.last().expect("a course has a look at the start")
     }
 
-    /// Measures the nodes and adds a point. Returns whether the course goes on.
+    /// Measures the nodes and adds a point, if a look is due. Returns whether the course goes on.
     pub fn look<'a>(
         &mut self,
         plan: &Looks,
@@ -61,18 +61,15 @@ impl LearningCurve {
         nodes: impl Iterator<Item = &'a [f64]> + Clone,
         loss: &mut dyn FnMut(&[f64]) -> f64,
     ) -> bool {
+        let due = |last: &CurvePoint| last.time + plan.every.max(plan.share * last.time);
+        if time < self.points.last().map_or(0.0, due) {
+            return true;
+        }
         let worst = nodes.clone().map(&mut *loss).fold(f64::NEG_INFINITY, f64::max);
         let mean = loss(&crate::attack::mean(&nodes.collect::<Vec<_>>()));
         self.points.push(CurvePoint { time, gradients, edges, mean, worst });
         // `fold` with `max` drops NaN, but the mean shows it.
         worst > plan.goal && mean.is_finite() && worst.is_finite() && time < plan.time_max
-    }
-}
-
-impl Looks {
-    /// The time of the next look.
-    pub fn next(&self, time: f64) -> f64 {
-        time + self.every.max(self.share * time)
     }
 }
 
@@ -85,27 +82,13 @@ pub fn follow(
     loss: &mut dyn FnMut(&[f64]) -> f64,
 ) -> LearningCurve {
     let mut course = LearningCurve::default();
-    let (mut gradients, mut edges) = (0, 0);
-    let mut due = 0.0;
+    let mut now = Effort::default();
     loop {
         let (time, event) = clocks.next_event();
-        let now = time.as_secs_f64();
-        if now >= due {
-            let xs = (0..nodes).map(|node| network.x(node));
-            if !course.look(plan, Effort { time: now, gradients, edges }, xs, loss) {
-                return course;
-            }
-            due = plan.next(now);
+        now.time = time.as_secs_f64();
+        if !course.look(plan, now, (0..nodes).map(|node| network.x(node)), loss) {
+            return course;
         }
-        match event {
-            Firing::Gradient(node) => {
-                network.on_gradient(time, node);
-                gradients += 1;
-            }
-            Firing::Edge(edge) => {
-                network.on_edge(time, edge);
-                edges += 1;
-            }
-        }
+        network.on_event(time, event, &mut now);
     }
 }
