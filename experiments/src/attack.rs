@@ -41,6 +41,11 @@ pub fn deviation(vectors: &[&[f64]], mean: &[f64]) -> Vec<f64> {
     sums
 }
 
+/// The center plus `factor` directions.
+pub fn moved(center: &[f64], direction: &[f64], factor: f64) -> Vec<f64> {
+    center.iter().zip(direction).map(|(c, d)| c + factor * d).collect()
+}
+
 impl Attack {
     /// The vector per unit of factor that is added to the mean of the honest vectors.
     pub fn direction(self, honest: &[&[f64]], mean: &[f64]) -> Vec<f64> {
@@ -53,8 +58,7 @@ impl Attack {
     /// The attack vector for a factor.
     pub fn vector(self, honest: &[&[f64]], factor: f64) -> Vec<f64> {
         let mean = mean(honest);
-        let direction = self.direction(honest, &mean);
-        mean.iter().zip(&direction).map(|(m, d)| m + factor * d).collect()
+        moved(&mean, &self.direction(honest, &mean), factor)
     }
 
     /// The factor that moves nearest-neighbor averaging farthest from the honest mean.

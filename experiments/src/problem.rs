@@ -178,30 +178,20 @@ pub struct Sharded<'a> {
     shards: Vec<Vec<u32>>,
     /// `m_i n / m`.
     weights: Vec<f64>,
-    /// Rows per gradient; `None` takes the whole shard.
-    batch: Option<usize>,
-    /// Working memory of a gradient, with the generator that draws minibatches.
-    scratch: RefCell<(Scratch, ChaCha8Rng, Vec<u32>)>,
+    /// Working memory of a gradient.
+    scratch: RefCell<Scratch>,
 }
 
 impl<'a> Sharded<'a> {
-    /// The model on these shards. With `batch`, each gradient is over this many rows, drawn with replacement under
-    /// `seed`.
+    /// The model on these shards. Each gradient is over a whole shard.
     ///
     /// # Panics
     /// If a shard is empty.
-    pub fn new(
-        model: &'a TableModel,
-        shards: Vec<Vec<u32>>,
-        batch: Option<usize>,
-        seed: u64,
-    ) -> Sharded<'a> {
+    pub fn new(model: &'a TableModel, shards: Vec<Vec<u32>>) -> Sharded<'a> {
         assert!(shards.iter().all(|shard| !shard.is_empty()), "every node has rows");
-        let dim = model.dim();
         let mean = shards.iter().map(Vec::len).sum::<usize>() as f64 / shards.len() as f64;
         let weights = shards.iter().map(|shard| shard.len() as f64 / mean).collect();
-        let scratch = (Scratch::default(), ChaCha8Rng::seed_from_u64(seed), Vec::new());
-        Sharded { model, dim, shards, weights, batch, scratch: RefCell::new(scratch) }
+        Sharded { model, dim: model.dim(), shards, weights, scratch: RefCell::default() }
     }
 
     /// μ and L over all nodes; `None` if the model is not convex.
@@ -216,7 +206,7 @@ impl<'a> Sharded<'a> {
 
     /// The mean loss over some rows, and its gradient.
     pub fn loss(&self, x: &[f64], rows: &[u32], gradient: &mut [f64]) -> f64 {
-        self.model.gradient(x, rows, gradient, &mut self.scratch.borrow_mut().0)
+        self.model.gradient(x, rows, gradient, &mut self.scratch.borrow_mut())
     }
 }
 
@@ -230,16 +220,7 @@ impl Problem for Sharded<'_> {
     }
 
     fn gradient(&self, node: usize, x: &[f64], out: &mut [f64]) {
-        let (scratch, rng, rows) = &mut *self.scratch.borrow_mut();
-        let shard = &self.shards[node];
-        match self.batch {
-            None => self.model.gradient(x, shard, out, scratch),
-            Some(batch) => {
-                rows.clear();
-                rows.extend((0..batch).map(|_| shard[below(rng, shard.len())]));
-                self.model.gradient(x, rows, out, scratch)
-            }
-        };
+        self.loss(x, &self.shards[node], out);
         out.iter_mut().for_each(|slope| *slope *= self.weights[node]);
     }
 }

@@ -19,11 +19,12 @@ use rand_chacha::rand_core::SeedableRng;
 
 use rumormill::data::Dataset;
 use rumormill::id::Origin;
-use rumormill::objective::{Objective, Scratch, Split, TableModel};
+use rumormill::objective::{Scratch, Split, TableModel};
+use rumormill_rivals::model::narrow;
 use rumormill_rivals::monna::{Config, Node, distance};
 use rumormill_rivals::rule::VectorRule;
 
-use crate::attack::{self, Attack, Gram, combine};
+use crate::attack::{self, Attack, Gram, combine, moved};
 use crate::problem::{below, uniform};
 
 /// The nodes of a run, and how they train.
@@ -99,34 +100,25 @@ pub struct ArenaResult {
 pub struct ImageTask {
     model: TableModel,
     flipped: TableModel,
-    labels: Vec<u16>,
-    classes: usize,
     hidden: &'static [usize],
-    features: usize,
 }
 
 impl ImageTask {
     /// The task of training a perceptron on a data set.
     pub fn new(dataset: Dataset, hidden: &'static [usize]) -> ImageTask {
-        let (labels, classes) = (dataset.train.labels.clone(), dataset.classes);
-        let features = dataset.features;
         let mut flipped = dataset.clone();
-        let last = (classes - 1) as u16;
+        let last = (dataset.classes - 1) as u16;
         flipped.train.labels.iter_mut().for_each(|label| *label = last - *label);
         let model = TableModel::mlp(dataset.into(), hidden, 0.0);
         let flipped = TableModel::mlp(flipped.into(), hidden, 0.0);
-        ImageTask { model, flipped, labels, classes, hidden, features }
-    }
-
-    fn dim(&self) -> usize {
-        self.model.tensors().iter().map(|tensor| tensor.len()).sum()
+        ImageTask { model, flipped, hidden }
     }
 
     /// Starting parameters as in the reference: weights and biases uniform within ±1/√inputs.
     fn start(&self, rng: &mut ChaCha8Rng) -> Vec<f64> {
-        let mut inputs = self.features;
-        let mut start = Vec::with_capacity(self.dim());
-        for &outputs in self.hidden.iter().chain([&self.classes]) {
+        let mut inputs = self.model.dataset().features;
+        let mut start = Vec::with_capacity(self.model.dim());
+        for &outputs in self.hidden.iter().chain([&self.model.dataset().classes]) {
             let limit = 1.0 / (inputs as f64).sqrt();
             let count = (inputs + 1) * outputs;
             start.extend((0..count).map(|_| (2.0 * uniform(rng) - 1.0) * limit));
@@ -138,8 +130,9 @@ impl ImageTask {
     /// Each node draws its shares of labels from Dirichlet(1) (normalized exponentials). Then it draws rows with
     /// replacement, as many as in an even split.
     fn shards(&self, nodes: usize, rng: &mut ChaCha8Rng) -> Vec<Vec<u32>> {
-        let mut by_label: Vec<Vec<u32>> = vec![Vec::new(); self.classes];
-        for (row, label) in (0..).zip(&self.labels) {
+        let (labels, classes) = (&self.model.dataset().train.labels, self.model.dataset().classes);
+        let mut by_label: Vec<Vec<u32>> = vec![Vec::new(); classes];
+        for (row, label) in (0..).zip(labels) {
             by_label[usize::from(*label)].push(row);
         }
         let shard = |_| {
@@ -151,22 +144,21 @@ impl ImageTask {
                     mark -= share;
                     mark < 0.0
                 });
-                let of_label = &by_label[label.unwrap_or(self.classes - 1)];
+                let of_label = &by_label[label.unwrap_or(classes - 1)];
                 of_label[below(rng, of_label.len())]
             };
-            (0..self.labels.len() / nodes).map(draw).collect()
+            (0..labels.len() / nodes).map(draw).collect()
         };
         (0..nodes).map(shard).collect()
     }
 
     /// Test accuracy in percent.
     fn accuracy(&self, x: &[f64], scratch: &mut Scratch) -> f64 {
-        let x: Vec<f32> = x.iter().map(|&value| value as f32).collect();
-        100.0 * self.model.evaluate(&x, Split::Test, scratch).accuracy
+        100.0 * self.model.evaluate(&narrow(x), Split::Test, scratch).accuracy
     }
 }
 
-/// Trains for `rounds` rounds. After every span, `progress` gets the round, the accuracy and the consensus distance.
+/// Trains for `rounds` rounds.
 ///
 /// # Errors
 /// If training diverges or a rule refuses its vectors.
@@ -177,7 +169,6 @@ pub fn run(
     rounds: usize,
     fault: Threat,
     scheme: Defense<'_>,
-    progress: &mut dyn FnMut(usize, f64, f64),
 ) -> Result<ArenaResult> {
     let mut group = Group::new(task, setup, seed, fault)?;
     let mut course =
@@ -189,11 +180,8 @@ pub fn run(
         group.mix(step, scheme)?;
         course.seconds += (cpu_seconds() - begin) / rounds as f64;
         if (round + 1) % setup.span == 0 {
-            let accuracy = task.accuracy(group.nodes[0].x(), &mut group.scratch);
-            let consensus = group.consensus();
-            progress(round + 1, accuracy, consensus);
-            course.accuracy.push(accuracy);
-            course.consensus.push(consensus);
+            course.accuracy.push(task.accuracy(group.nodes[0].x(), &mut group.scratch));
+            course.consensus.push(group.consensus());
         }
     }
     let differ = !matches!(scheme, Defense::Average | Defense::Selection);
@@ -381,10 +369,6 @@ impl Threat {
             Threat::Searched(_) | Threat::Adaptive(_) => attack::search(16, score).0,
         }
     }
-}
-
-fn moved(center: &[f64], direction: &[f64], factor: f64) -> Vec<f64> {
-    center.iter().zip(direction).map(|(c, d)| c + factor * d).collect()
 }
 
 /// The other honest nodes whose half steps a node holds when the round closes.

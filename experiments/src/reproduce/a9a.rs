@@ -87,7 +87,7 @@ pub fn reproduce(data: &Path, seed: u64) -> Result<Claims> {
     ensure!(dataset.classes == 2, "{name} has {} classes, not 2", dataset.classes);
     let shards = Shards::Iid.split(&dataset.train.labels, NODES, seed)?;
     let model = TableModel::new(&ModelSpec::Logistic { l2: MU, bias: false }, dataset.into())?;
-    let problem = Sharded::new(&model, shards, None, seed);
+    let problem = Sharded::new(&model, shards);
     let curvature = problem.curvature().context("the logistic loss is convex")?;
     let mut report = Claims::default();
     report.notes.push(format!(

@@ -106,10 +106,11 @@ pub fn reproduce(data: &Path, seeds: Range<u64>, steps: usize) -> Result<Claims>
     for seed in seeds {
         for (row, outcomes) in ROWS.iter().zip(&mut outcomes) {
             let (scheme, fault) = (scheme_name(row.scheme), fault_name(row.fault));
-            let mut progress = |step: usize, accuracy: f64, consensus: f64| {
+            let outcome = run(&task, SETUP, seed, steps, row.fault, row.scheme)?;
+            let spans = outcome.accuracy.iter().zip(&outcome.consensus);
+            for (step, (accuracy, consensus)) in (span..).step_by(span).zip(spans) {
                 csv.push(format!("{scheme},{fault},{seed},{step},{accuracy:.2},{consensus:.4e}"));
-            };
-            let outcome = run(&task, SETUP, seed, steps, row.fault, row.scheme, &mut progress)?;
+            }
             ends.push(format!(
                 "{scheme},{fault},{seed},{:.2},{:.4}",
                 outcome.worst, outcome.seconds
@@ -274,8 +275,7 @@ pub fn rules(data: &Path, seeds: Range<u64>) -> Result<Claims> {
         for fault in faults {
             let mut worst = Vec::new();
             for seed in seeds.clone() {
-                let outcome =
-                    run(&task, RULES, seed, RULES_STEPS, fault, scheme, &mut |_, _, _| {})?;
+                let outcome = run(&task, RULES, seed, RULES_STEPS, fault, scheme)?;
                 let end = outcome.accuracy[outcome.accuracy.len() - 1];
                 csv.push(format!(
                     "{name},{on},{},{seed},{RULES_STEPS},{end:.2},{:.2}",
