@@ -130,7 +130,7 @@ pub fn run(what: What) -> Result<bool> {
         report.write(folder)?;
     }
     println!("{report}");
-    Ok(report.claims.iter().all(|claim| claim.reproduced))
+    Ok(report.reproduced == report.claims.len())
 }
 
 /// Runs every reproduction. Each writes to its own folder.
@@ -159,38 +159,27 @@ fn all(AllArgs { instances, a9a, mnist, seeds, streams, out }: AllArgs) -> Resul
     Ok(good)
 }
 
-/// A claim and its verdict.
-#[derive(Clone, Debug)]
-pub struct Claim {
-    /// What is claimed.
-    pub claim: String,
-    /// Our result.
-    pub ours: String,
-    /// The result of the paper or the reference program.
-    pub reference: String,
-    /// Whether our result agrees, within the tolerance that the claim names.
-    pub reproduced: bool,
-    /// Why the claim was not reproduced, if the reason is known.
-    pub why_not: Option<String>,
-}
-
 /// All claims of a reproduction, with the raw numbers.
 #[derive(Clone, Debug, Default)]
 pub struct Claims {
     /// The conditions of the results: instances, streams, conventions.
     pub notes: Vec<String>,
-    /// The claims, in the order in which they were checked.
-    pub claims: Vec<Claim>,
+    /// The claims with their numbers and verdicts, in the order in which they were checked.
+    claims: Vec<String>,
+    /// Number of claims that were reproduced.
+    reproduced: usize,
     /// CSV files: name and lines. The first line is the header.
     pub files: Vec<(&'static str, Vec<String>)>,
 }
 
 impl Claims {
+    /// Adds a claim. `reference` is the result of the paper or the reference program. `reproduced` says whether our
+    /// result agrees, within the tolerance that the claim names.
     fn claim(
         &mut self,
-        claim: impl Into<String>,
-        ours: impl Into<String>,
-        reference: impl Into<String>,
+        claim: impl fmt::Display,
+        ours: impl fmt::Display,
+        reference: impl fmt::Display,
         reproduced: bool,
     ) {
         self.explained(claim, ours, reference, reproduced, "");
@@ -199,35 +188,26 @@ impl Claims {
     /// Adds a claim, with the reason to give if it is not reproduced. An empty reason means that none is known.
     fn explained(
         &mut self,
-        claim: impl Into<String>,
-        ours: impl Into<String>,
-        reference: impl Into<String>,
+        claim: impl fmt::Display,
+        ours: impl fmt::Display,
+        reference: impl fmt::Display,
         reproduced: bool,
-        why_not: impl Into<String>,
+        why_not: impl AsRef<str>,
     ) {
-        let claim = Claim {
-            claim: claim.into(),
-            ours: ours.into(),
-            reference: reference.into(),
-            reproduced,
-            why_not: Some(why_not.into()).filter(|why| !reproduced && !why.is_empty()),
+        let verdict = match (reproduced, why_not.as_ref()) {
+            (true, _) => "reproduced",
+            (false, "") => "NOT REPRODUCED",
+            (false, why) => &format!("NOT REPRODUCED: {why}"),
         };
+        let claim = format!("{claim}\n    ours {ours}   reference {reference}   {verdict}");
         eprintln!("{claim}");
         self.claims.push(claim);
+        self.reproduced += usize::from(reproduced);
     }
 
     fn write(&self, folder: &Path) -> Result<()> {
         let files = self.files.iter().map(|(name, lines)| (*name, lines.join("\n") + "\n"));
         crate::data::write_all(folder, files.chain([("claims.txt", format!("{self}\n"))]))
-    }
-}
-
-impl fmt::Display for Claim {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Claim { claim, ours, reference, .. } = self;
-        let verdict = if self.reproduced { "reproduced" } else { "NOT REPRODUCED" };
-        write!(f, "{claim}\n    ours {ours}   reference {reference}   {verdict}")?;
-        self.why_not.iter().try_for_each(|why| write!(f, ": {why}"))
     }
 }
 
@@ -239,8 +219,7 @@ impl fmt::Display for Claims {
         for claim in &self.claims {
             writeln!(f, "{claim}")?;
         }
-        let reproduced = self.claims.iter().filter(|claim| claim.reproduced).count();
-        write!(f, "{reproduced} of {} claims reproduced", self.claims.len())
+        write!(f, "{} of {} claims reproduced", self.reproduced, self.claims.len())
     }
 }
 
