@@ -172,8 +172,8 @@ pub fn reproduce(streams: u64) -> Claims {
         let plain = averaging(&graph, Constants::PLAIN, streams, false);
         let unmixed = averaging(&graph, accelerated, streams, true);
         let mixed = averaging(&graph, accelerated, streams, false);
-        let mut claim = |name: &str, count: &Count, reference: f64, fewer_is_fine: bool| {
-            let Count { mean, deviation } = count;
+        let mut claim = |name: &str, counts: &[f64], reference: f64, fewer_is_fine: bool| {
+            let (mean, deviation) = (mean(counts.iter().copied()), spread(counts.iter().copied()));
             csv.push(format!("{family},{nodes},{name},{mean},{deviation},{reference}"));
             let errors = (mean - reference) / (deviation / REFERENCE_SEEDS.sqrt());
             let off = mean / reference - 1.0;
@@ -203,28 +203,19 @@ pub fn reproduce(streams: u64) -> Claims {
     report
 }
 
-/// Communications per node, over several streams.
-struct Count {
-    mean: f64,
-    /// Standard deviation of a single stream's count.
-    deviation: f64,
-}
-
-/// Communications per node until the squared consensus error is a millionth of the first.
-fn averaging(graph: &Graph, constants: Constants, streams: u64, unmixed: bool) -> Count {
-    let counts: Vec<f64> = (0..streams)
-        .map(|stream| {
-            let training = AcidTraining::default();
-            let mut network = Averaging::new(graph, constants, stream, training, DIM_AVERAGED);
-            network.unmixed = unmixed;
-            let goal = network.error() * 1e-6;
-            let mut clocks = Clocks::new(stream, graph, 0.0);
-            let outcome = event::run(&mut network, &mut clocks, &[goal], 1e6);
-            let edges = outcome.marks[0].map_or(f64::NAN, |mark| mark.edges as f64);
-            2.0 * edges / graph.nodes as f64
-        })
-        .collect();
-    Count { mean: mean(counts.iter().copied()), deviation: spread(counts.iter().copied()) }
+/// Communications per node until the squared consensus error is a millionth of the first, for each stream.
+fn averaging(graph: &Graph, constants: Constants, streams: u64, unmixed: bool) -> Vec<f64> {
+    let count = |stream| {
+        let training = AcidTraining::default();
+        let mut network = Averaging::new(graph, constants, stream, training, DIM_AVERAGED);
+        network.unmixed = unmixed;
+        let goal = network.error() * 1e-6;
+        let mut clocks = Clocks::new(stream, graph, 0.0);
+        let outcome = event::run(&mut network, &mut clocks, &[goal], 1e6);
+        let edges = outcome.marks[0].map_or(f64::NAN, |mark| mark.edges as f64);
+        2.0 * edges / graph.nodes as f64
+    };
+    (0..streams).map(count).collect()
 }
 
 /// Checks the claim "On the ring graph, adding A2CiD2 has the same effect as doubling the communication rate".

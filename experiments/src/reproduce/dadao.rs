@@ -13,7 +13,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
-use rumormill_rivals::dadao::{Constants, Rates};
+use rumormill_rivals::dadao::{Constants, Node, Rates};
 use rumormill_rivals::model::Curvature;
 use rumormill_rivals::onebyte::{Exact, ScalarCodec, TrackedLb8};
 use rumormill_topology::family::Family;
@@ -72,8 +72,7 @@ const REFERENCE: [Reference; 5] = [
 
 struct Instance {
     problem: LeastSquares,
-    mu: f64,
-    smoothness: f64,
+    curvature: Curvature,
     start: Vec<Vec<f64>>,
     optimum: Vec<f64>,
 }
@@ -104,8 +103,8 @@ fn instances(path: Option<&Path>, notes: &mut Vec<String>) -> Result<Vec<Instanc
         return (0..3)
             .map(|seed| {
                 let (problem, start) = LeastSquares::generate(seed, 16, 2, 100);
-                let Curvature { mu, smoothness } = problem.curvature();
-                instance(problem, mu, smoothness, start)
+                let curvature = problem.curvature();
+                instance(problem, curvature, start)
             })
             .collect();
     };
@@ -127,81 +126,69 @@ fn instances(path: Option<&Path>, notes: &mut Vec<String>) -> Result<Vec<Instanc
                 && A.iter().zip(&b).all(|(a, b)| !a.is_empty() && a.len() == b.len())
                 && A.iter().flatten().chain(&x0).all(|row| row.len() == x0[0].len());
             ensure!(shapes, "{shown}: A, b and x0 are not of 16 nodes of one dimension");
-            instance(LeastSquares::new(&A, &b), mu, L, x0)
+            instance(LeastSquares::new(&A, &b), Curvature { mu, smoothness: L }, x0)
         })
         .collect()
 }
 
-fn instance(
-    problem: LeastSquares,
-    mu: f64,
-    smoothness: f64,
-    start: Vec<Vec<f64>>,
-) -> Result<Instance> {
+fn instance(problem: LeastSquares, curvature: Curvature, start: Vec<Vec<f64>>) -> Result<Instance> {
     let optimum = problem.minimizer().context("an instance has no unique minimizer")?;
-    Ok(Instance { problem, mu, smoothness, start, optimum })
+    Ok(Instance { problem, curvature, start, optimum })
 }
 
-/// The settings of a run.
-#[derive(Clone)]
-struct RatedGraph {
-    /// Probabilities of the edges.
+/// An instance on a graph, ready to run.
+struct Setup<'a> {
+    instance: &'a Instance,
+    /// The graph with its running rates.
     graph: Graph,
-    /// `β~` is computed for the lowest rate times this margin.
-    margin: f64,
-    /// The edges run at the lowest rate times this factor.
-    rate: f64,
+    constants: Constants,
 }
 
-impl RatedGraph {
-    fn uniform(family: Family) -> RatedGraph {
-        RatedGraph { graph: Graph::uniform(family, 16), margin: 1.0, rate: 1.0 }
+impl<'a> Setup<'a> {
+    /// The paper's settings: the edges run at the lowest rate. `graph` has the probabilities of the edges.
+    fn new(instance: &'a Instance, graph: &Graph) -> Result<Setup<'a>> {
+        Setup::rated(instance, graph, 1.0, 1.0)
     }
 
-    /// The graph with its running rates, and constants that are computed for the *lowest* rate times the margin.
-    fn rated(&self, instance: &Instance) -> Result<(Graph, Constants)> {
-        let chi = self.graph.chi();
+    /// `β~` is computed for the *lowest* rate times `margin`. The edges run at the lowest rate times `rate`.
+    fn rated(instance: &'a Instance, graph: &Graph, margin: f64, rate: f64) -> Result<Setup<'a>> {
+        let (chi, Curvature { mu, smoothness }) = (graph.chi(), instance.curvature);
         let least = chi.rate_min();
-        let rates = Rates { chi: chi.scaled(least), margin: self.margin };
-        let constants = Constants::new(instance.mu, instance.smoothness, rates)?;
-        Ok((self.graph.clone().scaled(least * self.rate), constants))
+        let constants = Constants::new(mu, smoothness, Rates { chi: chi.scaled(least), margin })?;
+        Ok(Setup { instance, graph: graph.clone().scaled(least * rate), constants })
     }
 
-    fn dense(&self, instance: &Instance, stream: u64, goals: &[f64]) -> Result<Descent> {
-        let (graph, constants) = self.rated(instance)?;
-        let Instance { problem, start, optimum, .. } = instance;
-        let mut network = Agents::new(problem, &graph, dense(&constants, start), optimum);
-        Ok(event::run(&mut network, &mut Clocks::new(stream, &graph, 1.0), goals, TIME_MAX))
+    fn dense_network(&self) -> Agents<'_, LeastSquares, Node> {
+        let Instance { problem, start, optimum, .. } = self.instance;
+        Agents::new(problem, &self.graph, dense(&self.constants, start), optimum)
+    }
+
+    fn dense(&self, stream: u64, goals: &[f64]) -> Descent {
+        let mut clocks = Clocks::new(stream, &self.graph, 1.0);
+        event::run(&mut self.dense_network(), &mut clocks, goals, TIME_MAX)
     }
 
     /// Runs one-byte DADAO: all clocks are `d` times faster, and nodes send symbols instead of vectors.
-    fn one_byte<C: ScalarCodec + Clone>(
-        &self,
-        instance: &Instance,
-        stream: u64,
-        goals: &[f64],
-        codec: &C,
-    ) -> Result<Descent> {
-        let (graph, constants) = self.rated(instance)?;
-        let Instance { problem, start, optimum, .. } = instance;
+    fn one_byte<C: ScalarCodec + Clone>(&self, stream: u64, goals: &[f64], codec: &C) -> Descent {
+        let Instance { problem, start, optimum, .. } = self.instance;
         let faster = problem.dim() as f64;
-
-        let nodes = OneByte::all(stream, &constants, start, codec);
-        let mut network = Agents::new(problem, &graph, nodes, optimum);
-        let fast = graph.clone().scaled(faster);
-        Ok(event::run(&mut network, &mut Clocks::new(stream, &fast, faster), goals, TIME_MAX))
+        let nodes = OneByte::all(stream, &self.constants, start, codec);
+        let mut network = Agents::new(problem, &self.graph, nodes, optimum);
+        let fast = self.graph.clone().scaled(faster);
+        event::run(&mut network, &mut Clocks::new(stream, &fast, faster), goals, TIME_MAX)
     }
 }
 
-/// The mean mark at goal `k` over all runs; `None` if a run missed the goal.
-fn mean_mark(outcomes: &[Descent], k: usize) -> Option<(f64, f64, f64)> {
-    let marks: Vec<Effort> =
-        outcomes.iter().map(|outcome| outcome.marks[k]).collect::<Option<_>>()?;
-    Some((
-        mean(marks.iter().map(|mark| mark.gradients as f64)),
-        mean(marks.iter().map(|mark| mark.edges as f64)),
-        mean(marks.iter().map(|mark| mark.time)),
-    ))
+/// The mean of a value at goal `k` over all runs; `None` if a run missed the goal.
+fn mean_at(outcomes: &[Descent], k: usize, value: fn(Effort) -> f64) -> Option<f64> {
+    let values = outcomes.iter().map(|outcome| outcome.marks[k].map(value));
+    values.collect::<Option<Vec<f64>>>().map(mean)
+}
+
+/// The mean gradients and communications at goal `k`.
+fn mean_counts(outcomes: &[Descent], k: usize) -> Option<(f64, f64)> {
+    let gradients = mean_at(outcomes, k, |mark| mark.gradients as f64);
+    gradients.zip(mean_at(outcomes, k, |mark| mark.edges as f64))
 }
 
 fn pair(value: Option<(f64, f64)>) -> String {
@@ -230,10 +217,12 @@ pub fn reproduce(path: Option<&Path>, streams: u64) -> Result<Claims> {
     }
     report.files.push(("counts.csv", csv));
     barbell(&instances, streams, &mut report)?;
-    margin(&instances, streams, &mut report)?;
-    accuracy(&instances, &mut report)?;
-    one_byte(&instances, streams, &mut report)?;
-    speed(&instances[0], &mut report)?;
+    let ring = Graph::uniform(Family::Ring, 16);
+    margin(&instances[0], &ring, streams, &mut report)?;
+    accuracy(&instances, &ring, &mut report)?;
+    let setup = Setup::new(&instances[0], &ring)?;
+    one_byte(&setup, streams, &mut report);
+    speed(&setup, &mut report);
     Ok(report)
 }
 
@@ -244,13 +233,12 @@ fn counts(
     report: &mut Claims,
     csv: &mut Vec<String>,
 ) -> Result<()> {
-    let setup = RatedGraph::uniform(reference.family);
+    let graph = Graph::uniform(reference.family, 16);
     let name = reference.family;
     let mut all = Vec::new();
     for (index, instance) in instances.iter().enumerate() {
-        let outcomes = (0..streams)
-            .map(|stream| setup.dense(instance, stream, &GOALS))
-            .collect::<Result<Vec<_>>>()?;
+        let setup = Setup::new(instance, &graph)?;
+        let outcomes: Vec<_> = (0..streams).map(|stream| setup.dense(stream, &GOALS)).collect();
         for (stream, outcome) in outcomes.iter().enumerate() {
             for (goal, mark) in GOALS.iter().zip(&outcome.marks) {
                 if let Some(Effort { gradients, edges, time }) = mark {
@@ -262,10 +250,7 @@ fn counts(
         }
         all.push(outcomes);
     }
-    let compare = |report: &mut Claims,
-                   claim: String,
-                   ours: Option<(f64, f64)>,
-                   theirs: (f64, f64)| {
+    let compare = |report: &mut Claims, claim, ours: Option<(f64, f64)>, theirs: (f64, f64)| {
         let good = ours.is_some_and(|ours| within(ours.0, theirs.0) && within(ours.1, theirs.1));
         let off = ours.map_or(String::new(), |ours| {
             let percent = |a: f64, b: f64| 100.0 * (a / b - 1.0);
@@ -280,58 +265,53 @@ fn counts(
         spread_percent(marks.map(|mark| mark.edges as f64)),
     ));
     for (k, goal) in GOALS.iter().enumerate().take(2) {
-        let ours = mean_mark(&all[0], k).map(|mark| (mark.0, mark.1));
+        let ours = mean_counts(&all[0], k);
         let claim = format!("{name}: to {goal:e}, instance 0, within 5 %");
         compare(report, claim, ours, reference.first[k]);
     }
     let theirs = [reference.first[2], reference.others[0], reference.others[1]];
     let theirs = (mean(theirs.iter().map(|pair| pair.0)), mean(theirs.iter().map(|pair| pair.1)));
-    let marks: Option<Vec<_>> = all.iter().map(|outcomes| mean_mark(outcomes, 2)).collect();
+    let marks: Option<Vec<_>> = all.iter().map(|outcomes| mean_counts(outcomes, 2)).collect();
     let ours =
         marks.map(|marks| (mean(marks.iter().map(|m| m.0)), mean(marks.iter().map(|m| m.1))));
     compare(report, format!("{name}: to 1e-9, mean of instances 0-2, within 5 %"), ours, theirs);
     Ok(())
 }
 
-/// The mean mark over all instances and streams, for the single goal 1e-9.
-fn everywhere(
-    setup: &RatedGraph,
-    instances: &[Instance],
-    streams: u64,
-) -> Result<Option<(f64, f64, f64)>> {
+/// The mean counts over all setups and streams, for the single goal 1e-9.
+fn everywhere(setups: &[Setup<'_>], streams: u64) -> Option<(f64, f64)> {
     let mut outcomes = Vec::new();
-    for instance in instances {
-        for stream in 0..streams {
-            outcomes.push(setup.dense(instance, 1000 + stream, &[1e-9])?);
-        }
+    for setup in setups {
+        outcomes.extend((0..streams).map(|stream| setup.dense(1000 + stream, &[1e-9])));
     }
-    Ok(mean_mark(&outcomes, 0))
+    mean_counts(&outcomes, 0)
+}
+
+/// All instances on one graph, with the paper's settings.
+fn setups<'a>(instances: &'a [Instance], graph: &Graph) -> Result<Vec<Setup<'a>>> {
+    instances.iter().map(|instance| Setup::new(instance, graph)).collect()
 }
 
 fn barbell(instances: &[Instance], streams: u64, report: &mut Claims) -> Result<()> {
-    let uniform = everywhere(&RatedGraph::uniform(Family::Barbell), instances, streams)?;
-    let uniform = uniform.map(|mark| (mark.0, mark.1));
+    let uniform = everywhere(&setups(instances, &Graph::uniform(Family::Barbell, 16))?, streams);
     let good = uniform.is_some_and(|ours| within(ours.0, 4212.0) && within(ours.1, 32549.0));
     let claim = "barbell, uniform rates: to 1e-9, mean of instances, within 5 %";
     report.claim(claim, pair(uniform), "4212/32549", good);
 
-    let setup = RatedGraph { graph: Graph::optimal(Family::Barbell, 16), margin: 1.0, rate: 1.0 };
-    let optimal = everywhere(&setup, instances, streams)?.map(|mark| (mark.0, mark.1));
+    let optimal = everywhere(&setups(instances, &Graph::optimal(Family::Barbell, 16))?, streams);
     let good = optimal.is_some_and(|ours| ours.1 <= 9.1e3);
     let claim = "barbell, optimal rates: at most 9.1e3 communications to 1e-9";
     report.claim(claim, pair(optimal), "4254/8545", good);
     Ok(())
 }
 
-fn margin(instances: &[Instance], streams: u64, report: &mut Claims) -> Result<()> {
-    let setup = RatedGraph { margin: 2.0, rate: 0.5, ..RatedGraph::uniform(Family::Ring) };
-    let ours = everywhere(&setup, &instances[..1], streams)?.map(|mark| (mark.0, mark.1));
+fn margin(instance: &Instance, ring: &Graph, streams: u64, report: &mut Claims) -> Result<()> {
+    let ours = everywhere(&[Setup::rated(instance, ring, 2.0, 0.5)?], streams);
     let good = ours.is_some_and(|ours| ours.0 <= 5.2e3 && ours.1 <= 6.5e3);
     let claim = "cycle, beta~ at 2R and half the rate: at most 5.2e3/6.5e3 to 1e-9, instance 0";
     report.claim(claim, pair(ours), "4988/6214", good);
 
-    let setup = RatedGraph { rate: 0.5, ..RatedGraph::uniform(Family::Ring) };
-    let outcome = setup.dense(&instances[0], 7, &[1e-9])?;
+    let outcome = Setup::rated(instance, ring, 1.0, 0.5)?.dense(7, &[1e-9]);
     let good = outcome.end == Finish::Diverged;
     let ours = format!("{:?} at time {:.0}", outcome.end, outcome.last.time);
     report.claim("cycle, beta~ at R and half the rate: diverges", ours, "diverges", good);
@@ -339,66 +319,41 @@ fn margin(instances: &[Instance], streams: u64, report: &mut Claims) -> Result<(
 }
 
 /// Compares the accuracy. The reference program has `f32` constants and stalls at 1e-11 on some instances.
-fn accuracy(instances: &[Instance], report: &mut Claims) -> Result<()> {
+fn accuracy(instances: &[Instance], ring: &Graph, report: &mut Claims) -> Result<()> {
     let goals = [1e-11, 1e-12, 1e-20];
-    let worst: Option<f64> = instances
-        .iter()
-        .map(|instance| {
-            let outcome = RatedGraph::uniform(Family::Ring).dense(instance, 3, &goals)?;
-            Ok(outcome.marks[2].map(|mark| mark.time))
-        })
-        .collect::<Result<Vec<_>>>()?
-        .into_iter()
-        .try_fold(0.0, |worst: f64, time| time.map(|time| worst.max(time)));
+    let time = |setup: &Setup<'_>| setup.dense(3, &goals).marks[2].map(|mark| mark.time);
+    let times: Option<Vec<f64>> = setups(instances, ring)?.iter().map(time).collect();
+    let worst = times.map(|times| times.into_iter().fold(0.0, f64::max));
     let ours = worst.map_or("not reached".into(), |time| format!("1e-20 by time {time:.0}"));
     let claim = "cycle: converges far below 1e-12, every instance";
     report.claim(claim, ours, "stalls at 1e-11 (f32 flow, n = 4)", worst.is_some());
     Ok(())
 }
 
-fn one_byte(instances: &[Instance], streams: u64, report: &mut Claims) -> Result<()> {
-    let setup = RatedGraph::uniform(Family::Ring);
-    let goals = [1e-9];
-    let instance = &instances[0];
-    let streams = 0..streams;
-    let dense =
-        streams.clone().map(|s| setup.dense(instance, s, &goals)).collect::<Result<Vec<_>>>()?;
-    let exact = streams
-        .clone()
-        .map(|s| setup.one_byte(instance, s, &goals, &Exact))
-        .collect::<Result<Vec<_>>>()?;
-    let bytes = streams
-        .map(|s| setup.one_byte(instance, s, &goals, &TrackedLb8::new(6)))
-        .collect::<Result<Vec<_>>>()?;
-    let time = |outcomes: &[Descent]| mean_mark(outcomes, 0).map(|mark| mark.2);
+fn one_byte(setup: &Setup<'_>, streams: u64, report: &mut Claims) {
+    let (goals, lb8) = ([1e-9], TrackedLb8::new(6));
+    let dense: Vec<_> = (0..streams).map(|stream| setup.dense(stream, &goals)).collect();
+    let exact: Vec<_> = (0..streams).map(|stream| setup.one_byte(stream, &goals, &Exact)).collect();
+    let bytes: Vec<_> = (0..streams).map(|stream| setup.one_byte(stream, &goals, &lb8)).collect();
+    let time = |outcomes: &[Descent]| mean_at(outcomes, 0, |mark| mark.time);
     let dense_time = time(&dense);
-    let compare = |report: &mut Claims, claim: &str, outcomes: &[Descent], theirs: &str| {
+    let mut compare = |claim: &str, outcomes: &[Descent], theirs: &str| {
         let good = matches!((dense_time, time(outcomes)), (Some(dense), Some(ours)) if within(ours, dense));
-        let ours = mean_mark(outcomes, 0).map_or("not reached".into(), |mark| {
-            format!("time {:.1}, {:.0}/{:.0}", mark.2, mark.0, mark.1)
-        });
-        report.claim(claim, ours, theirs, good);
+        let counts = pair(mean_counts(outcomes, 0));
+        let ours = time(outcomes).map(|time| format!("time {time:.1}, {counts}"));
+        report.claim(claim, ours.unwrap_or(counts), theirs, good);
     };
     let claim = "cycle, dense: algorithm time to 1e-9, instance 0 (the yardstick of the next two)";
-    compare(report, claim, &dense, "time 278.6");
+    compare(claim, &dense, "time 278.6");
     let claim = "cycle, one exact scalar an event: same time within 5 %";
-    compare(report, claim, &exact, "time 280.2");
+    compare(claim, &exact, "time 280.2");
     let claim = "cycle, one byte an event, innovations coded: same time within 5 %";
-    compare(
-        report,
-        claim,
-        &bytes,
-        "time 277.5 (there the difference was coded, which no end knows)",
-    );
-    Ok(())
+    compare(claim, &bytes, "time 277.5 (there the difference was coded, which no end knows)");
 }
 
-fn speed(instance: &Instance, report: &mut Claims) -> Result<()> {
-    let setup = RatedGraph::uniform(Family::Ring);
-    let (graph, constants) = setup.rated(instance)?;
-    let Instance { problem, start, optimum, .. } = instance;
-    let mut network = Agents::new(problem, &graph, dense(&constants, start), optimum);
-    let mut clocks = Clocks::new(1, &graph, 1.0);
+fn speed(setup: &Setup<'_>, report: &mut Claims) {
+    let mut network = setup.dense_network();
+    let mut clocks = Clocks::new(1, &setup.graph, 1.0);
     const EVENTS: u32 = 1_000_000;
     let begin = Instant::now();
     for _ in 0..EVENTS {
@@ -411,5 +366,4 @@ fn speed(instance: &Instance, report: &mut Claims) -> Result<()> {
     let claim = "events a second, one thread, cycle, dimension 2: at least 100 times the reference";
     let good = rate >= 5.5e4 && network.error().is_finite();
     report.claim(claim, format!("{rate:.2e}"), "200-550", good);
-    Ok(())
 }
