@@ -120,11 +120,9 @@ impl World {
             }
             if !node.has_crashed && crashed < usize::from(self.crashes) {
                 step(index, &mut |next| {
-                    let said = next[index].said.clone();
                     next[index].decision = self.decision();
-                    for word in said {
-                        next[index].decision.remember(word.0, &word.1);
-                        next[index].decision.hear(me, ballot(word));
+                    for word in std::mem::take(&mut next[index].said) {
+                        World::say(&mut next[index], me, word);
                     }
                     next[index].heard.fill(0);
                     next[index].lies.clear();
@@ -163,7 +161,6 @@ impl World {
     }
 
     fn key(nodes: &[HonestVoter]) -> u128 {
-        let mut hasher = blake3::Hasher::new();
         let mut bytes = Vec::with_capacity(256);
         let word = |bytes: &mut Vec<u8>, view: View, word: &Word| {
             let (kind, value) = match word {
@@ -183,8 +180,7 @@ impl World {
             }
             bytes.extend([255, u8::from(node.has_crashed)]);
         }
-        hasher.update(&bytes);
-        let hash = hasher.finalize();
+        let hash = blake3::hash(&bytes);
         u128::from_le_bytes(hash.as_bytes()[..16].try_into().expect("16 bytes"))
     }
 

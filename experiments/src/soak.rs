@@ -47,6 +47,9 @@ pub const FAULTS: [FaultKind; 16] = [
     FaultKind::Flood,
 ];
 
+/// The longest time that a run may take.
+const LIMIT: Time = Time::from_millis(4 * 3_600_000);
+
 /// A kind of trouble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Trouble {
@@ -130,14 +133,10 @@ pub fn audited(seed: u64) -> Result<bool, String> {
 fn troubled(seed: u64, audit_permille: u16, joiners: usize) -> Result<bool, String> {
     let mut rng = KeyedRng::from_seed("rumormill v1 soak", seed, 0);
     let n = 4 + rng.index(9) as usize;
-    let link = LinkModel {
-        latency: Time::from_millis(1 + u64::from(rng.index(20))),
-        jitter: Time::from_millis(u64::from(rng.index(30))),
-        loss: 0.3 * rng.unit_f64(),
-        duplication: 0.3 * rng.unit_f64(),
-        reorder: 0.3 * rng.unit_f64(),
-        ..LinkModel::default()
-    };
+    let mut link = some_link(20, 30, &mut rng);
+    link.loss = 0.3 * rng.unit_f64();
+    link.duplication = 0.3 * rng.unit_f64();
+    link.reorder = 0.3 * rng.unit_f64();
     let mut manifest = some_manifest(n, &mut rng);
     if audit_permille > 0 {
         manifest.audit_permille = audit_permille;
@@ -145,8 +144,7 @@ fn troubled(seed: u64, audit_permille: u16, joiners: usize) -> Result<bool, Stri
         manifest.rounds = u64::from(manifest.rounds_per_height) * 12;
     }
     if joiners > 0 {
-        let founders = (0..(n - joiners) as u64).map(|node| Keys::simulated(node).id());
-        manifest.founders = Founders::Members(founders.collect());
+        manifest.founders = members(n - joiners);
         manifest.rounds = u64::from(manifest.rounds_per_height) * 12;
         manifest.selection = [Rule::Stack, Rule::Nnm, Rule::Median][rng.index(3) as usize];
         manifest.redundancy = 3;
@@ -191,7 +189,7 @@ fn troubled(seed: u64, audit_permille: u16, joiners: usize) -> Result<bool, Stri
         let gone = Some(Time::from_millis(30_000));
         network.plan(Time::from_millis(time), Action::Leave { node, gone });
     }
-    network.run(Time::from_millis(4 * 3_600_000));
+    network.run(LIMIT);
     verdict(&network, 0, seed)?;
     let witness = network.nodes.iter().find_map(|node| node.protocol.as_ref());
     let failed =
@@ -223,16 +221,11 @@ pub fn away(seed: u64) -> Result<(), String> {
     };
     // Some nodes join, and a few of them start late.
     let joiners = rng.index(2) as usize * (n - 4).min(2);
-    let founders = (0..(n - joiners) as u64).map(|node| Keys::simulated(node).id());
-    manifest.founders = Founders::Members(founders.collect());
-    let link = LinkModel {
-        latency: Time::from_millis(1 + u64::from(rng.index(40))),
-        jitter: Time::from_millis(u64::from(rng.index(40))),
-        sigma: 0.8 * rng.unit_f64(),
-        ..LinkModel::default()
-    };
+    manifest.founders = members(n - joiners);
+    let mut link = some_link(40, 40, &mut rng);
+    link.sigma = 0.8 * rng.unit_f64();
     let edges = match rng.index(2) {
-        0 => (0..n).flat_map(|a| (a + 1..n).map(move |b| (a, b))).collect(),
+        0 => edges_of_first(n, n),
         _ => some_graph(n, &mut rng),
     };
     let mut network = network(n, manifest, edges, link, seed, &mut rng);
@@ -257,9 +250,9 @@ pub fn away(seed: u64) -> Result<(), String> {
         }
         // Sometimes the next node leaves before this one is back.
         let back = if rng.index(3) == 0 { Time(gone.0 / 2) } else { gone };
-        time = time + back + Time::from_millis(u64::from(rng.index(3_000)));
+        time = time + back + ms(&mut rng, 3_000);
     }
-    network.run(Time::from_millis(4 * 3_600_000));
+    network.run(LIMIT);
     verdict(&network, 0, seed)
 }
 
@@ -281,7 +274,7 @@ pub fn byzantine(fault: FaultKind, seed: u64) -> Result<(), String> {
     // The faulty nodes are the first ones, and neighbors of all nodes.
     let honest = some_graph(n - faulty, &mut rng);
     let mut edges: Vec<_> = honest.into_iter().map(|(a, b)| (a + faulty, b + faulty)).collect();
-    edges.extend((0..faulty).flat_map(|a| (a + 1..n).map(move |b| (a, b))));
+    edges.extend(edges_of_first(faulty, n));
     let loss = if rng.index(2) == 0 { 0.0 } else { 0.1 };
     let link = LinkModel { loss, ..LinkModel::default() };
     let mut network = network(n, manifest.clone(), edges, link, seed, &mut rng);
@@ -304,7 +297,7 @@ pub fn byzantine(fault: FaultKind, seed: u64) -> Result<(), String> {
         network.plan(Time::from_millis(time_ms), Action::Crash { node, lost_tail: 0 });
         network.plan(Time::from_millis(time_ms + gone), Action::Start(node));
     }
-    network.run(Time::from_millis(4 * 3_600_000));
+    network.run(LIMIT);
     verdict(&network, faulty, seed)
 }
 
@@ -323,7 +316,7 @@ fn some_manifest(n: usize, rng: &mut KeyedRng) -> Manifest {
         step_auto: rng.index(2) == 0,
         window: 1 + rng.index(8),
         scale_exponent: -2,
-        founders: Founders::Members((0..n as u64).map(|i| Keys::simulated(i).id()).collect()),
+        founders: members(n),
         ..Manifest::template()
     };
     if manifest.seed.is_multiple_of(2) {
@@ -332,6 +325,27 @@ fn some_manifest(n: usize, rng: &mut KeyedRng) -> Manifest {
     // In the other half of the runs, members take local steps.
     let (local_steps, local_steps_max) = (5, 15);
     Manifest { staleness: 1, local_steps, local_steps_max, ..manifest }
+}
+
+/// The first `count` nodes as founders.
+fn members(count: usize) -> Founders {
+    Founders::Members((0..count as u64).map(|node| Keys::simulated(node).id()).collect())
+}
+
+/// A random time below `most` milliseconds.
+fn ms(rng: &mut KeyedRng, most: u32) -> Time {
+    Time::from_millis(rng.index(most).into())
+}
+
+/// Links with a random latency and a random jitter.
+fn some_link(latency_ms_max: u32, jitter_ms_max: u32, rng: &mut KeyedRng) -> LinkModel {
+    let latency = Time::from_millis(1) + ms(rng, latency_ms_max);
+    LinkModel { latency, jitter: ms(rng, jitter_ms_max), ..LinkModel::default() }
+}
+
+/// The edges that make the first `count` nodes neighbors of all `n` nodes.
+fn edges_of_first(count: usize, n: usize) -> Vec<(usize, usize)> {
+    (0..count).flat_map(|a| (a + 1..n).map(move |b| (a, b))).collect()
 }
 
 /// A random spanning tree with some more edges.

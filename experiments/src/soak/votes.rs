@@ -11,12 +11,8 @@ use rumormill::ticket::Guest;
 use rumormill::time::Time;
 use rumormill::voters::quorum;
 
-use super::{network, some_manifest, verdict};
-use crate::link::LinkModel;
+use super::{LIMIT, edges_of_first, members, ms, network, some_link, some_manifest, verdict};
 use crate::simulation::{Action, Bookkeeper, Simulation};
-
-/// The longest time that a run may take.
-const LIMIT: Time = Time::from_millis(4 * 3_600_000);
 
 /// A run of 20 to 60 heights on a complete graph.
 fn long_run(n: usize, founders: Founders, seed: u64, rng: &mut KeyedRng) -> Simulation<Bookkeeper> {
@@ -30,13 +26,8 @@ fn long_run(n: usize, founders: Founders, seed: u64, rng: &mut KeyedRng) -> Simu
         founders,
         ..some_manifest(n, rng)
     };
-    let link = LinkModel {
-        latency: Time::from_millis(1 + u64::from(rng.index(40))),
-        jitter: Time::from_millis(u64::from(rng.index(40))),
-        ..LinkModel::default()
-    };
-    let edges = (0..n).flat_map(|a| (a + 1..n).map(move |b| (a, b))).collect();
-    let mut network = network(n, manifest, edges, link, seed, rng);
+    let link = some_link(40, 40, rng);
+    let mut network = network(n, manifest, edges_of_first(n, n), link, seed, rng);
     // The simulation keeps one base model per node, but these nodes have several logs.
     network.nodes.iter_mut().for_each(|node| node.config.catch_up = CatchUp::History);
     network
@@ -46,16 +37,8 @@ fn long_run(n: usize, founders: Founders, seed: u64, rng: &mut KeyedRng) -> Simu
 const RUN_KEY: u64 = 1_000;
 const TICKET_KEY: u64 = 1_001;
 
-fn members(count: usize) -> Founders {
-    Founders::Members((0..count as u64).map(|node| Keys::simulated(node).id()).collect())
-}
-
 fn shuffled(n: usize, rng: &mut KeyedRng) -> Vec<usize> {
     rng.permutation(n as u32).into_iter().map(|node| node as usize).collect()
-}
-
-fn ms(rng: &mut KeyedRng, most: u32) -> Time {
-    Time::from_millis(rng.index(most).into())
 }
 
 /// Two to seven founders stop in the evening, in any order. On most mornings all return. On the last one, only as many
