@@ -441,10 +441,11 @@ impl Flow {
     }
 }
 
-/// Checks whether edges fire as often as the constants assume. Below about 0.7 of the assumed rate DADAO hardly
-/// converges, and below 0.6 it diverges (measured with margin 1).
+/// Measures whether edges fire as often as the constants assume. At 0.9 and 0.8 of the assumed rate a run needs 1–5 %
+/// more events. At 0.7 it hardly converges, and at 0.6 it diverges (measured on a cycle of 16 nodes with margin 1).
+/// The remedies are a lower gradient rate, a higher margin or a new χ₁.
 ///
-/// The realized rate is an exponentially weighted count over `events` expected events. The first verdict comes after
+/// The realized rate is an exponentially weighted count over `events` expected events. The first ratio comes after
 /// twice that span. Its relative standard deviation is then `1/√(2·events)`.
 #[derive(Clone, Debug)]
 pub struct RateGuard {
@@ -456,25 +457,9 @@ pub struct RateGuard {
     weight: f64,
 }
 
-/// Whether the edges fire often enough. The number is the ratio of the realized to the expected rate.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum RateVerdict {
-    /// Too early to tell.
-    Starting,
-    /// At least [`RATE_RATIO_MIN`].
-    Fine(f64),
-    /// Below [`RATE_RATIO_MIN`]: lower the gradient rate, raise the margin or recompute χ₁.
-    Low(f64),
-}
-
-/// The smallest ratio of realized to assumed edge rate that raises no alarm. Measured on a cycle of 16 nodes with
-/// margin 1: at 0.9 and 0.8 the run needs 1–5 % more events, at 0.7 it hardly converges, at 0.6 it diverges.
-pub const RATE_RATIO_MIN: f64 = 0.85;
-
 impl RateGuard {
     /// A guard for clocks that together should fire `rate_expected` times per unit of time. It judges over `events`
-    /// expected events; fewer events make it react faster. 200 events give a standard deviation of 5 %. Then about one
-    /// verdict in 700 is a false alarm.
+    /// expected events; fewer events make it react faster. 200 events give a standard deviation of 5 %.
     ///
     /// # Panics
     /// If either is not positive and finite.
@@ -490,16 +475,15 @@ impl RateGuard {
         self.time = self.time.max(time);
     }
 
-    /// The verdict on the realized rate as of `time`.
-    pub fn verdict(&self, time: Time) -> RateVerdict {
+    /// The ratio of the realized to the expected rate as of `time`; `None` if it is too early to tell.
+    pub fn ratio(&self, time: Time) -> Option<f64> {
         let age = time.since(self.start).as_secs_f64();
         if age < 2.0 * self.span {
-            return RateVerdict::Starting;
+            return None;
         }
         // The window reaches back before the start, where no events were counted.
         let expected = self.rate_expected * self.span * -(-age / self.span).exp_m1();
-        let ratio = self.weight_at(time) / expected;
-        if ratio < RATE_RATIO_MIN { RateVerdict::Low(ratio) } else { RateVerdict::Fine(ratio) }
+        Some(self.weight_at(time) / expected)
     }
 
     fn weight_at(&self, time: Time) -> f64 {
@@ -637,16 +621,16 @@ mod tests {
     }
 
     #[test]
-    fn the_guard_reports_a_low_rate_and_only_that() {
-        // Events at a regular pace have no noise, so the ratio is exact.
-        for (spacing_ms, expect_low) in [(100, false), (110, false), (130, true), (200, true)] {
+    fn the_guard_reports_the_realized_share_of_the_rate() {
+        // Events at a regular pace have no noise, so the ratio is exact up to half an event of 200.
+        for spacing_ms in [100, 110, 130, 200] {
             let mut guard = RateGuard::new(10.0, 200.0, Time::ZERO);
-            assert_eq!(guard.verdict(Time::from_millis(1_000)), RateVerdict::Starting);
+            assert_eq!(guard.ratio(Time::from_millis(1_000)), None);
             for k in 1..2_000 {
                 guard.on_edge(Time::from_millis(spacing_ms * k));
             }
-            let verdict = guard.verdict(Time::from_millis(spacing_ms * 2_000));
-            assert_eq!(matches!(verdict, RateVerdict::Low(_)), expect_low, "{verdict:?}");
+            let ratio = guard.ratio(Time::from_millis(spacing_ms * 2_000)).unwrap();
+            assert!((ratio - 100.0 / spacing_ms as f64).abs() < 0.005, "{spacing_ms}: {ratio}");
         }
     }
 }

@@ -431,12 +431,9 @@ impl Pairwise {
         let time = self.time;
         let Some(guard) = &mut self.guard else { return };
         guard.on_edge(time);
-        match guard.verdict(time) {
-            dadao::RateVerdict::Low(ratio) if ratio < RATE_RATIO_MIN => {
-                self.guard = None;
-                session.out.push(PeerOutput::Event(PeerEvent::RateLow { ratio }));
-            }
-            _ => {}
+        if let Some(ratio) = guard.ratio(time).filter(|ratio| *ratio < RATE_RATIO_MIN) {
+            self.guard = None;
+            session.out.push(PeerOutput::Event(PeerEvent::RateLow { ratio }));
         }
     }
 
