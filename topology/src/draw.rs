@@ -5,8 +5,6 @@
 //! 1710.04626). Larger graphs are projected from a few pivots (Brandes and Pich 2006). The same graph always gives the
 //! same picture. If edges have rates, their width shows the rate.
 
-use std::fmt::Write;
-
 use nalgebra::DMatrix;
 
 use crate::format::escape_xml;
@@ -40,22 +38,16 @@ pub fn svg(topology: &Topology) -> String {
             None => (0.15 * radius).max(0.5),
         };
         let title = edge_title(topology, edge);
-        add(
-            &mut text,
-            format_args!(
-                "<line x1=\"{x1:.2}\" y1=\"{y1:.2}\" x2=\"{x2:.2}\" y2=\"{y2:.2}\" \
+        text += &format!(
+            "<line x1=\"{x1:.2}\" y1=\"{y1:.2}\" x2=\"{x2:.2}\" y2=\"{y2:.2}\" \
              stroke-width=\"{width:.2}\"><title>{title}</title></line>\n"
-            ),
         );
     }
     text += "</g>\n<g fill=\"#1f6fb2\" stroke=\"white\">\n";
     for (&(x, y), name) in places.iter().zip(topology.names()) {
         let title = escape_xml(name);
-        add(
-            &mut text,
-            format_args!(
-                "<circle cx=\"{x:.2}\" cy=\"{y:.2}\" r=\"{radius:.2}\"><title>{title}</title></circle>\n"
-            ),
+        text += &format!(
+            "<circle cx=\"{x:.2}\" cy=\"{y:.2}\" r=\"{radius:.2}\"><title>{title}</title></circle>\n"
         );
     }
     text += "</g>\n";
@@ -68,7 +60,7 @@ pub fn svg(topology: &Topology) -> String {
             let width = 8.0 * shortened(name).chars().count() as f64;
             let (x, y) = ((x + radius + 2.0).min(side - width), y - radius - 2.0);
             let label = escape_xml(&shortened(name));
-            add(&mut text, format_args!("<text x=\"{x:.2}\" y=\"{y:.2}\">{label}</text>\n"));
+            text += &format!("<text x=\"{x:.2}\" y=\"{y:.2}\">{label}</text>\n");
         }
         text += "</g>\n";
     }
@@ -78,10 +70,6 @@ pub fn svg(topology: &Topology) -> String {
 /// Maximum number of nodes for which names are written.
 pub const LABELED_NODES_MAX: usize = 150;
 const LABEL_LEN_MAX: usize = 16;
-
-fn add(text: &mut String, arguments: std::fmt::Arguments<'_>) {
-    text.write_fmt(arguments).expect("writing to a string cannot fail");
-}
 
 fn shortened(name: &str) -> String {
     match name.chars().nth(LABEL_LEN_MAX) {
@@ -93,7 +81,7 @@ fn shortened(name: &str) -> String {
 fn edge_title(topology: &Topology, edge: &Edge) -> String {
     let mut title = format!("{} – {}", topology.name(edge.a), topology.name(edge.b));
     for (name, value) in edge.attributes().known() {
-        add(&mut title, format_args!(", {name} {value}"));
+        title += &format!(", {name} {value}");
     }
     escape_xml(&title)
 }
