@@ -34,7 +34,7 @@ use nalgebra::{DMatrix, DVector};
 use thiserror::Error;
 
 use crate::graph::Topology;
-use crate::spectrum::{self, Spectrum, SpectrumError};
+use crate::spectrum::{self, Spectrum, SpectrumError, add_scaled, dot};
 
 /// The source of the edge rates. The name in parentheses is its text form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::Display, strum::VariantArray)]
@@ -137,36 +137,19 @@ pub struct OptimalRates {
 pub fn optimal(topology: &Topology) -> Result<OptimalRates, RateError> {
     let nodes = topology.node_count();
     if nodes > OPTIMAL_NODES_MAX {
-        return Err(RateError::TooLarge { nodes, max: OPTIMAL_NODES_MAX });
+        return Err(RateError::TooLarge { nodes });
     }
     let uniform = spectrum::uniform(topology)?;
     let edges = topology.edge_count();
+    let even = vec![1.0 / edges as f64; edges];
     let mut search = Search::new(topology);
-    search.run(vec![1.0 / edges as f64; edges]);
-    let mut found = search.best;
-    normalize(&mut found.probabilities);
-    let best = spectrum::weighted(topology, &found.probabilities)?;
-    if best.rate_min() < uniform.rate_min() {
-        let gap = best.rate_min() / found.rate_bound - 1.0;
-        return Ok(OptimalRates {
-            probabilities: found.probabilities,
-            spectrum: best,
-            uniform,
-            gap: gap.max(0.0),
-        });
-    }
-    Ok(OptimalRates {
-        probabilities: vec![1.0 / edges as f64; edges],
-        spectrum: uniform,
-        uniform,
-        gap: (uniform.rate_min() / found.rate_bound - 1.0).max(0.0),
-    })
-}
-
-struct Best {
-    probabilities: Vec<f64>,
-    /// A lower bound of R for all probabilities.
-    rate_bound: f64,
+    search.run(even.clone());
+    normalize(&mut search.best);
+    let best = spectrum::weighted(topology, &search.best)?;
+    let (probabilities, spectrum) =
+        if best.rate_min() < uniform.rate_min() { (search.best, best) } else { (even, uniform) };
+    let gap = (spectrum.rate_min() / search.rate_bound - 1.0).max(0.0);
+    Ok(OptimalRates { probabilities, spectrum, uniform, gap })
 }
 
 /// The state of the ascent.
@@ -176,8 +159,11 @@ struct Search<'a> {
     squarings: u32,
     /// Number of evaluations that are still allowed.
     evaluations_left: usize,
-    best: Best,
+    /// The best probabilities so far, and their R.
+    best: Vec<f64>,
     best_rate: f64,
+    /// A lower bound of R for all probabilities.
+    rate_bound: f64,
 }
 
 impl<'a> Search<'a> {
@@ -186,13 +172,14 @@ impl<'a> Search<'a> {
             topology,
             squarings: SQUARINGS_FIRST,
             evaluations_left: evaluations_max(topology.node_count()),
-            best: Best { probabilities: Vec::new(), rate_bound: 0.0 },
+            best: Vec::new(),
             best_rate: f64::INFINITY,
+            rate_bound: 0.0,
         }
     }
 
     fn run(&mut self, mut probabilities: Vec<f64>) {
-        self.best.probabilities.clone_from(&probabilities);
+        self.best.clone_from(&probabilities);
         while self.squarings <= SQUARINGS_LAST && !self.is_done() {
             probabilities = self.ascend(probabilities);
             self.squarings += 1;
@@ -200,7 +187,7 @@ impl<'a> Search<'a> {
     }
 
     fn is_done(&self) -> bool {
-        self.evaluations_left == 0 || self.best_rate <= self.best.rate_bound * (1.0 + GAP_WANTED)
+        self.evaluations_left == 0 || self.best_rate <= self.rate_bound * (1.0 + GAP_WANTED)
     }
 
     fn beta(&self) -> f64 {
@@ -273,10 +260,10 @@ impl<'a> Search<'a> {
     fn visit(&mut self, probabilities: &[f64]) -> SearchPoint {
         let here = self.evaluate(probabilities);
         self.evaluations_left = self.evaluations_left.saturating_sub(1);
-        self.best.rate_bound = self.best.rate_bound.max(here.rate_bound);
+        self.rate_bound = self.rate_bound.max(here.rate_bound);
         if here.rate < self.best_rate {
             self.best_rate = here.rate;
-            self.best.probabilities = probabilities.to_vec();
+            self.best = probabilities.to_vec();
         }
         here
     }
@@ -472,16 +459,6 @@ fn normalize(probabilities: &mut [f64]) {
     probabilities.iter_mut().for_each(|p| *p /= sum);
 }
 
-fn dot(one: &[f64], other: &[f64]) -> f64 {
-    one.iter().zip(other).map(|(a, b)| a * b).sum()
-}
-
-fn add_scaled(vector: &mut [f64], scale: f64, other: &[f64]) {
-    for (entry, other) in vector.iter_mut().zip(other) {
-        *entry += scale * other;
-    }
-}
-
 /// Maximum number of evaluations. The time of an evaluation is proportional to n³.
 fn evaluations_max(nodes: usize) -> usize {
     (EVALUATIONS_WORK / (nodes * nodes * nodes)).clamp(EVALUATIONS_MIN, EVALUATIONS_MAX)
@@ -536,14 +513,12 @@ pub enum RateError {
     },
     /// The graph has more than [`OPTIMAL_NODES_MAX`] nodes.
     #[error(
-        "optimal rates of {nodes} nodes would take too long; at most {max} are allowed, use \
+        "optimal rates of {nodes} nodes would take too long; at most {OPTIMAL_NODES_MAX} are allowed, use \
          uniform rates"
     )]
     TooLarge {
         /// Number of nodes in the graph.
         nodes: usize,
-        /// The maximum.
-        max: usize,
     },
     /// The requested rate is not finite and positive.
     #[error(
@@ -600,7 +575,7 @@ mod tests {
             search.run(vec![1.0 / edges as f64; edges]);
             let evaluations = evaluations_max(100) - search.evaluations_left;
             assert!(evaluations < 1000, "{family}: {evaluations}");
-            assert!(search.best_rate < 1.01 * search.best.rate_bound, "{family}");
+            assert!(search.best_rate < 1.01 * search.rate_bound, "{family}");
         }
     }
 

@@ -432,11 +432,11 @@ fn draw(ends: &[(u32, f64)], mark: f64) -> u32 {
     ends[ends.len() - 1].0
 }
 
-fn dot(one: &[f64], other: &[f64]) -> f64 {
+pub(crate) fn dot(one: &[f64], other: &[f64]) -> f64 {
     one.iter().zip(other).map(|(a, b)| a * b).sum()
 }
 
-fn add_scaled(vector: &mut [f64], scale: f64, other: &[f64]) {
+pub(crate) fn add_scaled(vector: &mut [f64], scale: f64, other: &[f64]) {
     for (entry, other) in vector.iter_mut().zip(other) {
         *entry += scale * other;
     }
