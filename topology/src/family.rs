@@ -91,7 +91,7 @@ pub fn generate(
         return Err(FamilyError::Size { family, nodes, expected: "at least one node" });
     }
     if nodes > NODES_MAX {
-        return Err(TopologyError::TooManyNodes { max: NODES_MAX }.into());
+        return Err(TopologyError::TooManyNodes.into());
     }
     let edges = match family {
         Family::Complete => complete(nodes)?,
@@ -350,7 +350,7 @@ fn draw_connected(
         Family::RandomGeometric => "raise the radius above √(ln n / (π n))",
         _ => "raise the degree",
     };
-    Err(FamilyError::Disconnected { family, nodes, attempts: ATTEMPTS_MAX, remedy })
+    Err(FamilyError::Disconnected { family, nodes, remedy })
 }
 
 fn check_probability(family: Family, probability: f64) -> Result<f64, FamilyError> {
@@ -363,7 +363,7 @@ fn check_probability(family: Family, probability: f64) -> Result<f64, FamilyErro
 
 fn require_edges(edges: usize) -> Result<(), FamilyError> {
     if edges > EDGES_MAX {
-        return Err(TopologyError::TooManyEdges { max: EDGES_MAX }.into());
+        return Err(TopologyError::TooManyEdges.into());
     }
     Ok(())
 }
@@ -438,14 +438,12 @@ pub enum FamilyError {
         parameter: &'static str,
     },
     /// No drawn graph was connected.
-    #[error("no {family} graph of {nodes} nodes was connected in {attempts} draws; {remedy}")]
+    #[error("no {family} graph of {nodes} nodes was connected in {ATTEMPTS_MAX} draws; {remedy}")]
     Disconnected {
         /// The family.
         family: Family,
         /// The requested number of nodes.
         nodes: usize,
-        /// Number of draws.
-        attempts: usize,
         /// What the user can change.
         remedy: &'static str,
     },

@@ -206,6 +206,8 @@ pub struct TopologyBuilder {
     indices: BTreeMap<String, usize>,
     edges: BTreeMap<(usize, usize), Attributes>,
     merged: Option<Merged>,
+    /// Whether a reader took a bare number at an edge as its rate. The user is then warned.
+    pub(crate) has_bare_rates: bool,
 }
 
 #[derive(Debug)]
@@ -227,7 +229,7 @@ impl TopologyBuilder {
     /// [`TopologyError::TooManyNodes`].
     pub fn numbered(nodes: usize) -> Result<Self, TopologyError> {
         if nodes > NODES_MAX {
-            return Err(TopologyError::TooManyNodes { max: NODES_MAX });
+            return Err(TopologyError::TooManyNodes);
         }
         let mut builder = Self::new();
         for i in 0..nodes {
@@ -262,7 +264,7 @@ impl TopologyBuilder {
             return Err(TopologyError::EmptyName { index: self.names.len() });
         }
         if name.len() > NAME_LEN_MAX {
-            return Err(TopologyError::LongName { len: name.len(), max: NAME_LEN_MAX });
+            return Err(TopologyError::LongName { len: name.len() });
         }
         if let Some(character) = name.chars().find(|&c| is_unspeakable(c)) {
             return Err(TopologyError::NameCharacter { name: name.to_owned(), character });
@@ -271,7 +273,7 @@ impl TopologyBuilder {
             return Err(TopologyError::DuplicateNode { name: name.to_owned() });
         }
         if self.names.len() == NODES_MAX {
-            return Err(TopologyError::TooManyNodes { max: NODES_MAX });
+            return Err(TopologyError::TooManyNodes);
         }
         let index = self.names.len();
         self.names.push(name.to_owned());
@@ -316,7 +318,7 @@ impl TopologyBuilder {
         let ends = (from.min(to), from.max(to));
         let attributes = match self.edges.get(&ends) {
             None if self.edges.len() == EDGES_MAX => {
-                return Err(TopologyError::TooManyEdges { max: EDGES_MAX });
+                return Err(TopologyError::TooManyEdges);
             }
             None => attributes,
             Some(earlier) => {
@@ -338,15 +340,13 @@ impl TopologyBuilder {
         if self.names.is_empty() {
             return Err(TopologyError::Empty);
         }
-        let warnings = self
-            .merged
-            .iter()
-            .map(|merged| Warning::MergedEdges {
-                count: merged.count,
-                a: self.names[merged.first.0].clone(),
-                b: self.names[merged.first.1].clone(),
-            })
-            .collect();
+        let merged = self.merged.map(|Merged { first: (a, b), count }| Warning::MergedEdges {
+            count,
+            a: self.names[a].clone(),
+            b: self.names[b].clone(),
+        });
+        let guessed = self.has_bare_rates.then_some(Warning::NumbersReadAsRates);
+        let warnings = merged.into_iter().chain(guessed).collect();
         let mut graph = UnGraph::with_capacity(self.names.len(), self.edges.len());
         for name in self.names {
             graph.add_node(name);
@@ -458,17 +458,11 @@ pub enum TopologyError {
     #[error("no nodes: a topology needs at least one")]
     Empty,
     /// The graph has more than [`NODES_MAX`] nodes.
-    #[error("more than {max} nodes; split the network or keep only the part you run")]
-    TooManyNodes {
-        /// The bound.
-        max: usize,
-    },
+    #[error("more than {NODES_MAX} nodes; split the network or keep only the part you run")]
+    TooManyNodes,
     /// The graph has more than [`EDGES_MAX`] edges.
-    #[error("more than {max} edges; choose a sparser graph")]
-    TooManyEdges {
-        /// The bound.
-        max: usize,
-    },
+    #[error("more than {EDGES_MAX} edges; choose a sparser graph")]
+    TooManyEdges,
     /// A node has no name.
     #[error("node {index} (counted from 0) has an empty name; give every node a name")]
     EmptyName {
@@ -476,12 +470,10 @@ pub enum TopologyError {
         index: usize,
     },
     /// A name is longer than [`NAME_LEN_MAX`].
-    #[error("a node name of {len} bytes; at most {max} are allowed, shorten it")]
+    #[error("a node name of {len} bytes; at most {NAME_LEN_MAX} are allowed, shorten it")]
     LongName {
         /// Length of the name in bytes.
         len: usize,
-        /// The bound.
-        max: usize,
     },
     /// A name contains a control character.
     #[error("node name {name:?} holds {character:?}; remove control characters from names")]
@@ -661,6 +653,6 @@ mod tests {
     #[test]
     fn too_many_nodes_are_refused_before_they_are_made() {
         let error = TopologyBuilder::numbered(usize::MAX).unwrap_err();
-        assert_eq!(error, TopologyError::TooManyNodes { max: NODES_MAX });
+        assert_eq!(error, TopologyError::TooManyNodes);
     }
 }

@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::{NumbersAsRates, ParseError, Parsed, Source};
+use super::{ParseError, Parsed, Source};
 use crate::graph::{Attributes, EDGES_MAX, NODES_MAX, Topology, TopologyBuilder, TopologyError};
 
 pub(super) fn detect(content: &str) -> bool {
@@ -82,8 +82,8 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
                 .map_err(|error| source.refuse(entry.offset, error))?;
         }
     }
-    let guessed = as_rates && corner != "rate";
-    source.finish(builder, if guessed { NumbersAsRates::Yes } else { NumbersAsRates::No })
+    builder.has_bare_rates = as_rates && corner != "rate";
+    source.finish(builder)
 }
 
 struct Entry {
@@ -135,7 +135,7 @@ fn read_entries<'a>(
             return Err(source.expected(end, format!("{nodes} cells in the row, got {column}")));
         }
         if entries.len() > 2 * EDGES_MAX {
-            return Err(source.refuse(start, TopologyError::TooManyEdges { max: EDGES_MAX }));
+            return Err(source.refuse(start, TopologyError::TooManyEdges));
         }
         row += 1;
     }

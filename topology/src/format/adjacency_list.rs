@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Format, NumbersAsRates, ParseError, Parsed, Source};
+use super::{Format, ParseError, Parsed, Source};
 use crate::graph::{Attributes, TopologyBuilder};
 
 /// Whether the text begins with comments, one of them networkx' time of writing.
@@ -34,7 +34,7 @@ pub(super) fn is_complete(content: &str) -> bool {
 }
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
-    source.finish(nodes_and_edges(source)?.builder, NumbersAsRates::No)
+    source.finish(nodes_and_edges(source)?.builder)
 }
 
 struct Lines {

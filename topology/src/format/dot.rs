@@ -4,8 +4,8 @@
 //! defaults such as `edge [rate=2]`. Subgraphs are read as parts of the graph. Ports are ignored. In a quoted name,
 //! `\"` is a quote and `\\` is one backslash. (Graphviz itself keeps both characters.) Directed graphs are refused.
 
-use super::{NumbersAsRates, ParseError, Parsed, Source, set_attribute};
-use crate::graph::{Attributes, Topology, TopologyBuilder};
+use super::{ParseError, Parsed, Source, set_attribute};
+use crate::graph::{Attributes, EDGES_MAX, Topology, TopologyBuilder, TopologyError};
 
 pub(super) fn detect(content: &str) -> bool {
     let mut lexer = Lexer { content, offset: 0 };
@@ -32,7 +32,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let mut parser = Parser::new(source, lexer)?;
     parser.header()?;
     parser.statements()?;
-    source.finish(parser.builder, NumbersAsRates::No)
+    source.finish(parser.builder)
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -199,14 +199,10 @@ impl<'a> Parser<'a> {
     }
 
     fn text(&mut self, expected: &str) -> Result<(String, usize), ParseError> {
-        if !matches!(self.token.kind, TokenKind::Id(_) | TokenKind::Quoted(_)) {
+        let (TokenKind::Id(text) | TokenKind::Quoted(text)) = &mut self.token.kind else {
             return Err(self.source.expected(self.token.offset, expected));
-        }
-        let Token { kind: TokenKind::Id(text) | TokenKind::Quoted(text), offset } = self.take()?
-        else {
-            unreachable!("the token was checked above");
         };
-        Ok((text, offset))
+        Ok((std::mem::take(text), self.take()?.offset))
     }
 
     fn header(&mut self) -> Result<(), ParseError> {
@@ -298,17 +294,14 @@ impl<'a> Parser<'a> {
             let next = self.group()?;
             for &a in &group {
                 edges.extend(next.iter().map(|&b| (a, b, dash.offset)));
-                if edges.len() > crate::graph::EDGES_MAX {
-                    let max = crate::graph::EDGES_MAX;
-                    let error = crate::graph::TopologyError::TooManyEdges { max };
-                    return Err(self.source.refuse(dash.offset, error));
+                if edges.len() > EDGES_MAX {
+                    return Err(self.source.refuse(dash.offset, TopologyError::TooManyEdges));
                 }
             }
             group = next;
         }
-        let mut attributes = if edges.is_empty() { Attributes::default() } else { self.default() };
-        let is_node = edges.is_empty();
-        self.lists_of(&mut attributes, is_node)?;
+        let mut attributes = self.default();
+        self.lists_of(&mut attributes, edges.is_empty())?;
         for (a, b, offset) in edges {
             self.builder
                 .add_edge(a, b, attributes)

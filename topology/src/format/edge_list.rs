@@ -17,10 +17,10 @@
 //!   edges may use only these names.
 //! - A file with a header line such as `source,target,weight` is read as a table.
 
-use super::adjacency::plain_number;
+use super::adjacency::{lines, plain_number};
 use super::edge_table;
 use super::json::{members_of, quote};
-use super::{NumbersAsRates, ParseError, Parsed, Source, set_attribute};
+use super::{ParseError, Parsed, Source, set_attribute};
 use crate::graph::{Attributes, Topology, TopologyBuilder, TopologyError};
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
@@ -43,29 +43,22 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
 /// Reads the list. `separator` alone separates the parts, if it is given.
 fn read_with(source: &Source<'_>, separator: Option<char>) -> Result<Parsed, ParseError> {
     let mut builder = TopologyBuilder::new();
-    let mut as_rates = NumbersAsRates::No;
     let mut counted = false;
-    let mut line_start = 0;
-    for raw in source.content.split_inclusive('\n') {
-        let mut line = Line { source, rest: raw.trim_end(), offset: line_start, separator };
-        line_start += raw.len();
+    for (offset, text) in lines(source.content) {
+        let mut line = Line { source, rest: text.trim_end(), offset, separator };
         let Some(first) = line.name()? else { continue };
         let second = line.name()?;
         if second.as_ref().is_some_and(|token| token.name == "->" && !token.quoted) {
             return Err(source.directed(line.offset));
         }
         let Some(second) = second else {
-            let count = first.name.parse::<usize>();
-            if let (0, false, false, Ok(count)) =
-                (builder.node_count(), first.quoted, counted, count)
-            {
-                builder = TopologyBuilder::numbered(count)
-                    .map_err(|error| source.refuse(first.offset, error))?;
-                counted = true;
-            } else {
-                builder
-                    .add_node(&first.name)
-                    .map_err(|error| source.refuse(first.offset, error))?;
+            let refuse = |error| source.refuse(first.offset, error);
+            match first.name.parse() {
+                Ok(count) if builder.node_count() == 0 && !first.quoted && !counted => {
+                    builder = TopologyBuilder::numbered(count).map_err(refuse)?;
+                    counted = true;
+                }
+                _ => drop(builder.add_node(&first.name).map_err(refuse)?),
             }
             continue;
         };
@@ -77,10 +70,10 @@ fn read_with(source: &Source<'_>, separator: Option<char>) -> Result<Parsed, Par
         };
         let a = node(&first).map_err(|error| source.refuse(first.offset, error))?;
         let b = node(&second).map_err(|error| source.refuse(second.offset, error))?;
-        let attributes = line.attributes(&mut as_rates)?;
+        let attributes = line.attributes(&mut builder)?;
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(first.offset, error))?;
     }
-    source.finish(builder, as_rates)
+    source.finish(builder)
 }
 
 struct ListToken {
@@ -155,7 +148,7 @@ impl<'a> Line<'a> {
     }
 
     /// Reads the rest of the line: nothing, a rate, or a dictionary.
-    fn attributes(&mut self, as_rates: &mut NumbersAsRates) -> Result<Attributes, ParseError> {
+    fn attributes(&mut self, builder: &mut TopologyBuilder) -> Result<Attributes, ParseError> {
         let mut attributes = Attributes::default();
         match self.rest.bytes().next() {
             None | Some(b'#' | b'%') => return Ok(attributes),
@@ -166,7 +159,7 @@ impl<'a> Line<'a> {
                 let rate = plain_number(number.trim(), self.separator.unwrap_or(','))
                     .parse()
                     .map_err(|_| self.source.expected(start, "a rate or a {…} of attributes"))?;
-                *as_rates = NumbersAsRates::Yes;
+                builder.has_bare_rates = true;
                 attributes.rate = Some(rate);
             }
         }

@@ -13,7 +13,7 @@
 //! - Cells are separated by commas, semicolons, tabs or blanks, as in the header. An empty cell is an unknown value.
 
 use super::adjacency::{Cell, cells, lines, plain_number};
-use super::{NumbersAsRates, ParseError, Parsed, Source, set_attribute};
+use super::{ParseError, Parsed, Source, set_attribute};
 use crate::graph::{Attributes, TopologyBuilder};
 
 /// The names of the columns that hold the two ends of an edge.
@@ -40,9 +40,8 @@ pub(super) fn detect(content: &str) -> bool {
 pub(super) fn read(source: &Source<'_>) -> Option<Result<Parsed, ParseError>> {
     let header = TableHeader::new(source.content)?;
     let mut builder = TopologyBuilder::new();
-    let mut as_rates = NumbersAsRates::No;
     for (start, line) in rows(source.content).skip(1) {
-        if let Err(error) = header.add_edge(source, start, line, &mut builder, &mut as_rates) {
+        if let Err(error) = header.add_edge(source, start, line, &mut builder) {
             return Some(Err(error));
         }
     }
@@ -50,7 +49,7 @@ pub(super) fn read(source: &Source<'_>) -> Option<Result<Parsed, ParseError>> {
     if header.ends.iter().any(is_node) {
         return None;
     }
-    Some(source.finish(builder, as_rates))
+    Some(source.finish(builder))
 }
 
 /// The lines that have cells and are no comments, with their byte offsets.
@@ -92,10 +91,7 @@ impl TableHeader {
             return None;
         }
         let has_rate = place("rate").is_some();
-        let column = |(i, name): (usize, &std::borrow::Cow<'_, str>)| match name
-            .to_ascii_lowercase()
-            .as_str()
-        {
+        let column = |i: usize| match names[i].to_ascii_lowercase().as_str() {
             _ if i == a => ColumnRole::A,
             _ if i == b => ColumnRole::B,
             "rate" => ColumnRole::Attribute("rate"),
@@ -105,7 +101,7 @@ impl TableHeader {
             "type" => ColumnRole::Type,
             _ => ColumnRole::Ignored,
         };
-        let columns = names.iter().enumerate().map(column).collect();
+        let columns = (0..names.len()).map(column).collect();
         Some(Self { separator, ends: [a, b].map(|i| names[i].to_string()), columns })
     }
 
@@ -115,7 +111,6 @@ impl TableHeader {
         start: usize,
         line: &str,
         builder: &mut TopologyBuilder,
-        as_rates: &mut NumbersAsRates,
     ) -> Result<(), ParseError> {
         let (mut a, mut b) = (None, None);
         let mut attributes = Attributes::default();
@@ -130,6 +125,10 @@ impl TableHeader {
             let mut node = || {
                 builder.node_or_add(&cell.text).map_err(|error| source.refuse(cell.offset, error))
             };
+            let mut set = |name: &str| {
+                set_attribute(&mut attributes, name, &plain_number(&cell.text, self.separator))
+                    .map_err(|()| source.expected(cell.offset, format!("a number for {name}")))
+            };
             match column {
                 ColumnRole::A => a = Some(node()?),
                 ColumnRole::B => b = Some(node()?),
@@ -138,10 +137,10 @@ impl TableHeader {
                 }
                 ColumnRole::Type | ColumnRole::Ignored => {}
                 _ if cell.text.is_empty() => {}
-                ColumnRole::Attribute(name) => self.set(source, &cell, &mut attributes, name)?,
+                ColumnRole::Attribute(name) => set(name)?,
                 ColumnRole::Weight => {
-                    *as_rates = NumbersAsRates::Yes;
-                    self.set(source, &cell, &mut attributes, "rate")?;
+                    builder.has_bare_rates = true;
+                    set("rate")?;
                 }
             }
         }
@@ -150,17 +149,6 @@ impl TableHeader {
             return Err(source.expected(start, expected));
         };
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(start, error))
-    }
-
-    fn set(
-        &self,
-        source: &Source<'_>,
-        cell: &Cell<'_>,
-        attributes: &mut Attributes,
-        name: &str,
-    ) -> Result<(), ParseError> {
-        set_attribute(attributes, name, &plain_number(&cell.text, self.separator))
-            .map_err(|()| source.expected(cell.offset, format!("a number for {name}")))
     }
 }
 

@@ -19,7 +19,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{NumbersAsRates, ParseError, Parsed, Source, set_attribute};
+use super::{ParseError, Parsed, Source, set_attribute};
 use crate::graph::{Attributes, NODES_MAX, TopologyBuilder, TopologyError};
 
 /// Whether a few plain keys and `graph [` begin the text.
@@ -45,8 +45,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let mut nodes = Vec::new();
     records(source, "node", |record| {
         if nodes.len() == NODES_MAX {
-            let error = TopologyError::TooManyNodes { max: NODES_MAX };
-            return Err(source.refuse(record.offset, error));
+            return Err(source.refuse(record.offset, TopologyError::TooManyNodes));
         }
         nodes.push((
             record.offset,
@@ -70,7 +69,6 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         }
     }
 
-    let mut as_rates = NumbersAsRates::No;
     records(source, "edge", |record| {
         let end = |key| {
             let id = record.required(source, key)?;
@@ -83,7 +81,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         for (key, value) in &record.fields {
             let key = match *key {
                 "weight" if !record.fields.contains_key("rate") => {
-                    as_rates = NumbersAsRates::Yes;
+                    builder.has_bare_rates = true;
                     "rate"
                 }
                 key => key,
@@ -94,7 +92,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         }
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(record.offset, error))
     })?;
-    source.finish(builder, as_rates)
+    source.finish(builder)
 }
 
 /// A node or an edge with those of its fields that have a meaning here.

@@ -4,8 +4,8 @@
 //! then the upper triangle of the adjacency matrix column by column. The `>>graph6<<` header and the newline are
 //! optional.
 
-use super::{NumbersAsRates, ParseError, Parsed, Source};
-use crate::graph::{Attributes, NODES_MAX, TopologyBuilder, TopologyError};
+use super::{ParseError, Parsed, Source};
+use crate::graph::{Attributes, TopologyBuilder};
 
 pub(super) const HEADER: &str = ">>graph6<<";
 
@@ -17,40 +17,27 @@ pub(super) fn detect(content: &str) -> bool {
 }
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
-    let content = source.content.trim_end();
-    let start = content.len() - content.trim_start().len();
-    let start = if content[start..].starts_with(HEADER) { start + HEADER.len() } else { start };
-    let line = &content.as_bytes()[start..];
-    if let Some(index) = line.iter().position(|byte| !(63..=126).contains(byte)) {
-        return Err(source.expected(start + index, "characters from ? to ~ on one line"));
-    }
-    let Some((nodes, used)) = size(line) else {
-        return Err(source.expected(content.len(), "the number of nodes"));
-    };
-    if nodes > NODES_MAX {
-        return Err(source.refuse(start, TopologyError::TooManyNodes { max: NODES_MAX }));
-    }
-    let (data, expected) = (&line[used..], data_len(nodes));
+    let (mut builder, start, data) = nodes_and_data(source, after_header(source, HEADER))?;
+    let nodes = builder.node_count();
+    let expected = data_len(nodes);
     if data.len() != expected {
-        let offset = start + used + data.len().min(expected);
+        let offset = start + data.len().min(expected);
         let expected = format!("{expected} characters for the edges of {nodes} nodes in graph6");
         return Err(source.expected_but(offset, expected, format!("{}", data.len())));
     }
 
-    let mut builder =
-        TopologyBuilder::numbered(nodes).map_err(|error| source.refuse(start, error))?;
     // The bit's place in the triangle, where the row is smaller than the column.
     let (mut row, mut column) = (0, 1);
     for (index, byte) in data.iter().enumerate() {
         for bit in (0..6).rev() {
             let is_set = (byte - 63) >> bit & 1 == 1;
             if is_set && column >= nodes {
-                return Err(source.expected(start + used + index, "zero bits after the last edge"));
+                return Err(source.expected(start + index, "zero bits after the last edge"));
             }
             if is_set {
                 builder
                     .add_edge(row, column, Attributes::default())
-                    .map_err(|error| source.refuse(start + used + index, error))?;
+                    .map_err(|error| source.refuse(start + index, error))?;
             }
             row += 1;
             if row == column {
@@ -58,11 +45,34 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
             }
         }
     }
-    source.finish(builder, NumbersAsRates::No)
+    source.finish(builder)
+}
+
+/// The text without the blanks around it, and without the header if it has one.
+pub(super) fn after_header<'a>(source: &Source<'a>, header: &str) -> &'a str {
+    let line = source.content.trim_end().trim_start();
+    line.strip_prefix(header).unwrap_or(line)
+}
+
+/// Reads the number of nodes, with which `line` begins. Returns these nodes, and the characters for the edges with
+/// their offset.
+pub(super) fn nodes_and_data<'a>(
+    source: &Source<'_>,
+    line: &'a str,
+) -> Result<(TopologyBuilder, usize, &'a [u8]), ParseError> {
+    let (start, line) = (source.content.trim_end().len() - line.len(), line.as_bytes());
+    if let Some(index) = line.iter().position(|byte| !(63..=126).contains(byte)) {
+        return Err(source.expected(start + index, "characters from ? to ~ on one line"));
+    }
+    let Some((nodes, used)) = size(line) else {
+        return Err(source.expected(start + line.len(), "the number of nodes"));
+    };
+    let builder = TopologyBuilder::numbered(nodes).map_err(|error| source.refuse(start, error))?;
+    Ok((builder, start + used, &line[used..]))
 }
 
 /// The number of nodes, and the length of its code: one character, `~` and three, or `~~` and six.
-pub(super) fn size(line: &[u8]) -> Option<(usize, usize)> {
+fn size(line: &[u8]) -> Option<(usize, usize)> {
     let number = |digits: &[u8]| {
         digits.iter().fold(0usize, |number, byte| number << 6 | usize::from(byte - 63))
     };

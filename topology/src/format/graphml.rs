@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roxmltree::{Document, Node, ParsingOptions};
 
-use super::{NumbersAsRates, ParseError, Parsed, Source, set_attribute};
+use super::{ParseError, Parsed, Source, line_start, set_attribute};
 use crate::graph::{Attributes, NAME_LEN_MAX, Topology, TopologyBuilder, TopologyError};
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
@@ -22,7 +22,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         source.expected_but(offset, "well-formed XML", format!("fault: {found}"))
     })?;
     let root = document.root_element();
-    if !root.has_tag_name_local("graphml") {
+    if !root.has_tag_name("graphml") {
         return Err(source.expected(root.range().start, "a graphml element"));
     }
 
@@ -30,17 +30,17 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let mut defaults = Attributes::default();
     let mut graphs = Vec::new();
     for child in root.children().filter(Node::is_element) {
-        if child.has_tag_name_local("graph") {
+        if child.has_tag_name("graph") {
             graphs.push(child);
         }
         // Without `for`, a key is for all elements.
-        if child.has_tag_name_local("key")
+        if child.has_tag_name("key")
             && matches!(child.attribute("for"), None | Some("edge" | "all"))
         {
             let id = required(source, child, "id")?;
             let name = child.attribute("attr.name").unwrap_or(id);
             names_of_keys.insert(id, name);
-            let default = child.children().find(|node| node.has_tag_name_local("default"));
+            let default = child.children().find(|node| node.has_tag_name("default"));
             if let Some(default) = default {
                 set(source, default, &mut defaults, name)?;
             }
@@ -53,13 +53,12 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     };
 
     let has_rates = names_of_keys.values().any(|name| *name == "rate");
-    let mut as_rates = NumbersAsRates::No;
     let mut builder = TopologyBuilder::new();
     let mut places = BTreeMap::new();
     let names = igraph_names(graph).or_else(|| yed_names(graph));
     let elements = || graph.children().filter(Node::is_element);
-    for node in elements().filter(|node| node.has_tag_name_local("node")) {
-        if let Some(inner) = node.children().find(|child| child.has_tag_name_local("graph")) {
+    for node in elements().filter(|node| node.has_tag_name("node")) {
+        if let Some(inner) = node.children().find(|child| child.has_tag_name("graph")) {
             return Err(source.expected(inner.range().start, "a flat graph without nested ones"));
         }
         let offset = node.range().start;
@@ -73,10 +72,10 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     }
     for element in elements() {
         let offset = element.range().start;
-        if element.has_tag_name_local("hyperedge") {
+        if element.has_tag_name("hyperedge") {
             return Err(source.expected(offset, "edges between two nodes"));
         }
-        if !element.has_tag_name_local("edge") {
+        if !element.has_tag_name("edge") {
             continue;
         }
         refuse_directed(source, graph, element)?;
@@ -87,10 +86,10 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         };
         let (a, b) = (end("source")?, end("target")?);
         let mut attributes = defaults;
-        for data in element.children().filter(|child| child.has_tag_name_local("data")) {
+        for data in element.children().filter(|child| child.has_tag_name("data")) {
             match data.attribute("key").and_then(|key| names_of_keys.get(key)) {
                 Some(&"weight") if !has_rates => {
-                    as_rates = NumbersAsRates::Yes;
+                    builder.has_bare_rates = true;
                     set(source, data, &mut attributes, "rate")?;
                 }
                 Some(name) => set(source, data, &mut attributes, name)?,
@@ -99,13 +98,13 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         }
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;
     }
-    source.finish(builder, as_rates)
+    source.finish(builder)
 }
 
 /// The names from igraph's data with the key `v_name`. igraph itself uses n0, n1, … as ids. The names are used only if
 /// every node has one.
 fn igraph_names<'a>(graph: Node<'a, '_>) -> Option<Vec<&'a str>> {
-    let nodes = graph.children().filter(|node| node.has_tag_name_local("node"));
+    let nodes = graph.children().filter(|node| node.has_tag_name("node"));
     nodes
         .map(|node| {
             let mut children = node.children();
@@ -116,11 +115,11 @@ fn igraph_names<'a>(graph: Node<'a, '_>) -> Option<Vec<&'a str>> {
 
 /// The labels that yEd shows, if every node has one and no two are the same.
 fn yed_names<'a>(graph: Node<'a, '_>) -> Option<Vec<&'a str>> {
-    let nodes = graph.children().filter(|node| node.has_tag_name_local("node"));
+    let nodes = graph.children().filter(|node| node.has_tag_name("node"));
     let names: Option<Vec<_>> = nodes
         .map(|node| {
             let mut inner = node.descendants();
-            let label = inner.find(|inner| inner.has_tag_name_local("NodeLabel"))?.text()?.trim();
+            let label = inner.find(|inner| inner.has_tag_name("NodeLabel"))?.text()?.trim();
             let is_name = !label.is_empty()
                 && label.len() <= NAME_LEN_MAX
                 && !label.contains(char::is_control);
@@ -144,7 +143,7 @@ fn refuse_directed(
     if !is_directed {
         return Ok(());
     }
-    match edge.descendants().find(|inner| inner.has_tag_name_local("Arrows")) {
+    match edge.descendants().find(|inner| inner.has_tag_name("Arrows")) {
         Some(arrows) => {
             let is_line = |end| matches!(arrows.attribute(end), None | Some("none"));
             if is_line("source") && is_line("target") {
@@ -161,17 +160,6 @@ fn refuse_directed(
 /// Maximum number of XML nodes in a file. It allows the maximum number of edges, each with three data elements, their
 /// texts and the blanks between them. The library keeps about 100 bytes per XML node.
 const XML_NODES_MAX: u32 = 60_000_000;
-
-trait LocalName {
-    /// Whether the element has this name in any namespace.
-    fn has_tag_name_local(&self, name: &str) -> bool;
-}
-
-impl LocalName for Node<'_, '_> {
-    fn has_tag_name_local(&self, name: &str) -> bool {
-        self.tag_name().name() == name
-    }
-}
 
 fn required<'a>(
     source: &Source<'_>,
@@ -197,8 +185,7 @@ fn set(
 }
 
 fn offset_of(content: &str, position: roxmltree::TextPos) -> usize {
-    let rows = content.split_inclusive('\n').take(position.row.saturating_sub(1) as usize);
-    let row_start: usize = rows.map(str::len).sum();
+    let row_start = line_start(content, position.row as usize);
     let column = content[row_start..].char_indices().nth(position.col.saturating_sub(1) as usize);
     column.map_or(content.len(), |(bytes, _)| row_start + bytes)
 }
@@ -237,18 +224,8 @@ pub(super) fn write(topology: &Topology) -> String {
 
 /// Escapes a text for an attribute value or for the content of an element.
 pub(crate) fn escape_xml(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => escaped += "&amp;",
-            '<' => escaped += "&lt;",
-            '>' => escaped += "&gt;",
-            '"' => escaped += "&quot;",
-            '\'' => escaped += "&apos;",
-            _ => escaped.push(c),
-        }
-    }
-    escaped
+    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    text.replace('"', "&quot;").replace('\'', "&apos;")
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{Format, NumbersAsRates, ParseError, Source};
-use crate::graph::Attributes;
+use super::{Format, ParseError, Source, line_start};
+use crate::graph::{Attributes, TopologyBuilder};
 
 pub(super) type Members<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -46,6 +46,12 @@ impl<'a> Source<'a> {
         self.json(raw.get(), "a JSON array")
     }
 
+    /// The elements of the root's array of nodes.
+    pub(super) fn json_nodes(&self, root: &Members<'a>) -> Result<Vec<&'a RawValue>, ParseError> {
+        let missing = || self.expected_but(0, "an object with nodes", "none");
+        self.json_elements(root.get("nodes").ok_or_else(missing)?)
+    }
+
     /// A whole number that is not negative.
     pub(super) fn json_index(&self, raw: &'a RawValue) -> Result<usize, ParseError> {
         self.json(raw.get(), "a node number")
@@ -59,7 +65,7 @@ impl<'a> Source<'a> {
             }
             let message = error.to_string();
             let found = message.split(" at line ").next().unwrap_or_default();
-            let offset = start + offset_in(text, error.line(), error.column());
+            let offset = start + line_start(text, error.line()) + error.column().saturating_sub(1);
             self.expected_but(
                 offset,
                 format!("{expected} in valid JSON"),
@@ -101,29 +107,18 @@ impl<'a> Source<'a> {
     pub(super) fn json_weight(
         &self,
         raw: &'a RawValue,
-        as_rates: &mut NumbersAsRates,
+        builder: &mut TopologyBuilder,
     ) -> Result<Attributes, ParseError> {
         match raw.get().as_bytes().first() {
             Some(b'{') => self.json_attributes(&self.json_members(raw)?),
             Some(b'-' | b'0'..=b'9') => {
-                *as_rates = NumbersAsRates::Yes;
+                builder.has_bare_rates = true;
                 let rate = self.json(raw.get(), "a number for the rate")?;
                 Ok(Attributes { rate: Some(rate), ..Attributes::default() })
             }
             _ => Ok(Attributes::default()),
         }
     }
-}
-
-/// The byte offset of a line and column. Both are counted from 1, the column in bytes.
-fn offset_in(text: &str, line: usize, column: usize) -> usize {
-    let line_start = match line.saturating_sub(2) {
-        _ if line < 2 => 0,
-        newlines => {
-            text.match_indices('\n').nth(newlines).map_or(text.len(), |(offset, _)| offset + 1)
-        }
-    };
-    line_start + column.saturating_sub(1)
 }
 
 /// A text as a JSON string.

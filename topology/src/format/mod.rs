@@ -109,7 +109,7 @@ pub struct Parsed {
 /// ```
 pub fn parse(content: &str, format: Option<Format>) -> Result<Parsed, ParseError> {
     if content.len() > CONTENT_LEN_MAX {
-        return Err(ParseError::TooLong { len: content.len(), max: CONTENT_LEN_MAX });
+        return Err(ParseError::TooLong { len: content.len() });
     }
     let content = content.strip_prefix('\u{FEFF}').unwrap_or(content);
     // Programs of the first Macs end lines so.
@@ -371,12 +371,10 @@ pub enum ParseError {
     )]
     Unrecognized,
     /// The text is longer than [`CONTENT_LEN_MAX`].
-    #[error("{len} bytes of text; at most {max} are read, use a sparser format")]
+    #[error("{len} bytes of text; at most {CONTENT_LEN_MAX} are read, use a sparser format")]
     TooLong {
         /// Length of the text in bytes.
         len: usize,
-        /// The maximum.
-        max: usize,
     },
 }
 
@@ -413,12 +411,8 @@ impl Source<'_> {
         ParseError::Directed { position: Position::new(self.content, offset) }
     }
 
-    fn finish(
-        &self,
-        builder: TopologyBuilder,
-        rates: NumbersAsRates,
-    ) -> Result<Parsed, ParseError> {
-        let (topology, mut warnings) =
+    fn finish(&self, builder: TopologyBuilder) -> Result<Parsed, ParseError> {
+        let (topology, warnings) =
             builder.finish().map_err(|error| self.refuse(self.content.len(), error))?;
         if topology.edge_count() == 0 {
             let (format, nodes) = (self.format, topology.node_count());
@@ -431,18 +425,13 @@ impl Source<'_> {
             };
             return Err(ParseError::NoEdge { format, nodes, help });
         }
-        if rates == NumbersAsRates::Yes {
-            warnings.push(Warning::NumbersReadAsRates);
-        }
         Ok(Parsed { topology, format: self.format, warnings })
     }
 }
 
-/// Whether a bare number at an edge was read as its rate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum NumbersAsRates {
-    No,
-    Yes,
+/// The byte offset at which a line begins. Lines are counted from 1.
+fn line_start(text: &str, line: usize) -> usize {
+    text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum()
 }
 
 /// The first characters at an offset, in quotes.

@@ -7,7 +7,7 @@
 use serde_json::value::RawValue;
 
 use super::json::{members_of, quote};
-use super::{NumbersAsRates, ParseError, Parsed, Source};
+use super::{ParseError, Parsed, Source};
 use crate::graph::{Topology, TopologyBuilder, TopologyError};
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
@@ -17,12 +17,9 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         Some(raw) if raw == "true" => return Err(source.directed(source.offset_of(raw))),
         Some(raw) => return Err(source.expected(source.offset_of(raw), "directed: false")),
     }
-    let Some(nodes) = root.get("nodes") else {
-        return Err(source.expected_but(0, "an object with nodes", "none"));
-    };
     let mut builder = TopologyBuilder::new();
     let mut has_ids = false;
-    for raw in source.json_elements(nodes)? {
+    for raw in source.json_nodes(&root)? {
         let offset = source.offset_of(raw.get());
         let members = source.json_members(raw)?;
         has_ids |= members.contains_key("id");
@@ -47,7 +44,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         let attributes = source.json_attributes(&members)?;
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;
     }
-    source.finish(builder, NumbersAsRates::No)
+    source.finish(builder)
 }
 
 fn find_node<'a>(

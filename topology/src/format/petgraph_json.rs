@@ -11,25 +11,19 @@
 use serde_json::value::RawValue;
 
 use super::json::{members_of, quote};
-use super::{NumbersAsRates, ParseError, Parsed, Source};
+use super::{ParseError, Parsed, Source};
 use crate::graph::{Attributes, Topology, TopologyBuilder, TopologyError};
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let root = source.json_root()?;
-    if let Some(property) = root.get("edge_property") {
-        match property.get() {
-            "\"undirected\"" => {}
-            "\"directed\"" => return Err(source.directed(source.offset_of(property.get()))),
-            other => {
-                let offset = source.offset_of(other);
-                return Err(source.expected(offset, "edge_property \"undirected\""));
-            }
+    match root.get("edge_property").map(|raw| raw.get()) {
+        None | Some("\"undirected\"") => {}
+        Some(raw @ "\"directed\"") => return Err(source.directed(source.offset_of(raw))),
+        Some(raw) => {
+            return Err(source.expected(source.offset_of(raw), "edge_property \"undirected\""));
         }
     }
-    let Some(nodes) = root.get("nodes") else {
-        return Err(source.expected_but(0, "an object with nodes", "none"));
-    };
-    let nodes = source.json_elements(nodes)?;
+    let nodes = source.json_nodes(&root)?;
     let holes = match root.get("node_holes") {
         Some(holes) => read_holes(source, holes, nodes.len())?,
         None => Vec::new(),
@@ -49,7 +43,6 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         numbers.push(Some(node));
     }
 
-    let mut as_rates = NumbersAsRates::No;
     let edges = root.get("edges").map(|edges| source.json_elements(edges)).transpose()?;
     for raw in edges.unwrap_or_default().into_iter().filter(|raw| raw.get() != "null") {
         let offset = source.offset_of(raw.get());
@@ -66,12 +59,12 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         let a = number(a, source.json_index(a)?)?;
         let b = number(b, source.json_index(b)?)?;
         let attributes = match parts.get(2) {
-            Some(weight) => source.json_weight(weight, &mut as_rates)?,
+            Some(weight) => source.json_weight(weight, &mut builder)?,
             None => Attributes::default(),
         };
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;
     }
-    source.finish(builder, as_rates)
+    source.finish(builder)
 }
 
 /// The places of removed nodes, in ascending order.

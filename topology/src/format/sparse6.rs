@@ -11,8 +11,8 @@
 //!
 //! The last character is filled up with ones. The `>>sparse6<<` header and the newline are optional.
 
-use super::{NumbersAsRates, ParseError, Parsed, Source, graph6};
-use crate::graph::{Attributes, NODES_MAX, TopologyBuilder, TopologyError};
+use super::{ParseError, Parsed, Source, graph6};
+use crate::graph::Attributes;
 
 pub(super) const HEADER: &str = ">>sparse6<<";
 
@@ -22,26 +22,14 @@ pub(super) fn detect(content: &str) -> bool {
 }
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
-    let content = source.content.trim_end();
-    let start = content.len() - content.trim_start().len();
-    let start = if content[start..].starts_with(HEADER) { start + HEADER.len() } else { start };
-    let Some(line) = content[start..].strip_prefix(':') else {
+    let line = graph6::after_header(source, HEADER);
+    let Some(line) = line.strip_prefix(':') else {
+        let start = source.content.trim_end().len() - line.len();
         return Err(source.expected(start, "a colon, with which sparse6 begins"));
     };
-    let (start, line) = (start + 1, line.as_bytes());
-    if let Some(index) = line.iter().position(|byte| !(63..=126).contains(byte)) {
-        return Err(source.expected(start + index, "characters from ? to ~ on one line"));
-    }
-    let Some((nodes, used)) = graph6::size(line) else {
-        return Err(source.expected(content.len(), "the number of nodes"));
-    };
-    if nodes > NODES_MAX {
-        return Err(source.refuse(start, TopologyError::TooManyNodes { max: NODES_MAX }));
-    }
-
-    let mut builder =
-        TopologyBuilder::numbered(nodes).map_err(|error| source.refuse(start, error))?;
-    let mut bits = Bits { data: &line[used..], cursor: 0 };
+    let (mut builder, start, data) = graph6::nodes_and_data(source, line)?;
+    let nodes = builder.node_count();
+    let mut bits = Bits { data, cursor: 0 };
     let width = usize::BITS - nodes.saturating_sub(1).leading_zeros();
     let mut v = 0;
     loop {
@@ -51,10 +39,10 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         let Some((next, x)) = step else {
             bits.cursor = group;
             if !bits.is_filling() {
-                let offset = start + used + group / 6;
+                let offset = start + group / 6;
                 return Err(source.expected(offset, "a whole edge; the file is cut off or damaged"));
             }
-            return source.finish(builder, NumbersAsRates::No);
+            return source.finish(builder);
         };
         v = next;
         if x > v {
@@ -62,7 +50,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         } else {
             builder
                 .add_edge(x, v, Attributes::default())
-                .map_err(|error| source.refuse(start + used + group / 6, error))?;
+                .map_err(|error| source.refuse(start + group / 6, error))?;
         }
     }
 }
