@@ -12,7 +12,7 @@
 //! without a common slot gets the median distance of all pairs. `ν` is a tenth of the median distance.
 
 use super::sums::Window;
-use super::{Choice, Momenta, Selection, trust};
+use super::{Choice, Momenta, Selection, trust, upper_median};
 
 /// The geometric median.
 pub(super) struct GeometricMedian;
@@ -40,12 +40,6 @@ impl Selection for GeometricMedian {
     }
 }
 
-/// The upper median; 0 without values.
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(0.0)
-}
-
 /// Squared distances between members, one row per member.
 fn distances(window: &Window, members: &[usize]) -> Vec<Vec<f64>> {
     let row = |&a: &usize| members.iter().map(|&b| window.distance(a, b)).collect();
@@ -53,7 +47,7 @@ fn distances(window: &Window, members: &[usize]) -> Vec<Vec<f64>> {
     let pairs = members.iter().enumerate();
     let pairs = pairs.flat_map(|(index, &a)| members[..index].iter().map(move |&b| (a, b)));
     let known = pairs.map(|(a, b)| window.distance(a, b)).filter(|distance| distance.is_finite());
-    let median = median(known.collect());
+    let median = upper_median(known).unwrap_or(0.0);
     rows.iter_mut().flatten().filter(|d| d.is_infinite()).for_each(|d| *d = median);
     rows
 }
@@ -70,7 +64,7 @@ fn weiszfeld(distances: &[Vec<f64>]) -> Vec<f64> {
         let to_points: Vec<f64> = distances.iter().map(dot).collect();
         let half = dot(&to_points) / 2.0;
         let radii: Vec<f64> = to_points.iter().map(|d| (d - half).max(0.0).sqrt()).collect();
-        let least = SMOOTHING * median(radii.clone());
+        let least = SMOOTHING * upper_median(radii.iter().copied()).unwrap_or(0.0);
         if least <= 0.0 {
             // Most points are in one place, so that place is the median.
             weights = radii.iter().map(|&radius| f64::from(u8::from(radius <= 0.0))).collect();

@@ -123,8 +123,16 @@ pub struct Limits {
 
 /// A rule that turns records into weights and values.
 pub trait Selection: Sync {
-    /// Weighs the origins for the round that is being closed; up to `faulty` of them may lie.
-    fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice;
+    /// Weighs the origins for the round that is being closed; up to `faulty` of them may lie. Unless the rule says
+    /// otherwise, all origins that have a record in the window have the same weight.
+    fn choose(&self, momenta: &Momenta<'_>, _faulty: usize) -> Choice {
+        let mut weights = vec![0.0; momenta.origins];
+        for values in momenta.rounds.iter().flat_map(|round| &round.values().slots).flatten() {
+            weights[values.0.index()] = 1.0;
+        }
+        momenta.excluded.iter().for_each(|origin| weights[origin.index()] = 0.0);
+        Choice { weights, trust: Vec::new() }
+    }
 
     /// Whether the weights depend on rounds before the one that is being closed.
     fn uses_window(&self) -> bool {
@@ -154,21 +162,7 @@ pub trait Selection: Sync {
 /// Every origin has the same weight.
 struct Mean;
 
-impl Selection for Mean {
-    fn choose(&self, momenta: &Momenta<'_>, _faulty: usize) -> Choice {
-        everybody(momenta)
-    }
-}
-
-/// The same weight for all origins that have a record in the window.
-fn everybody(momenta: &Momenta<'_>) -> Choice {
-    let mut weights = vec![0.0; momenta.origins];
-    for values in momenta.rounds.iter().flat_map(|round| &round.values().slots).flatten() {
-        weights[values.0.index()] = 1.0;
-    }
-    momenta.excluded.iter().for_each(|origin| weights[origin.index()] = 0.0);
-    Choice { weights, trust: Vec::new() }
-}
+impl Selection for Mean {}
 
 /// A slot's values that count, in ascending order.
 fn sorted(values: &[(Origin, f64)], weights: &[f64]) -> Vec<f64> {
@@ -178,18 +172,21 @@ fn sorted(values: &[(Origin, f64)], weights: &[f64]) -> Vec<f64> {
     sorted
 }
 
-/// The median of values, and three robust standard deviations. Values farther from the median are outliers. `None`
-/// without values.
-///
-/// Of an even number of values, the median is the higher middle one. For normal values, a standard deviation is
-/// `1.4826 MAD`.
-fn middle_and_spread(values: impl Iterator<Item = f64>) -> Option<(f64, f64)> {
+/// The median; of an even number of values, the higher middle one. `None` without values.
+fn upper_median(values: impl Iterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
-    let middle = *values.get(values.len() / 2)?;
-    values.iter_mut().for_each(|value| *value = (*value - middle).abs());
-    values.sort_by(f64::total_cmp);
-    Some((middle, 3.0 * 1.4826 * values[values.len() / 2]))
+    values.get(values.len() / 2).copied()
+}
+
+/// The upper median of values, and three robust standard deviations. Values farther from the median are outliers.
+/// `None` without values.
+///
+/// For normal values, a standard deviation is `1.4826 MAD`.
+fn middle_and_spread(values: impl Iterator<Item = f64> + Clone) -> Option<(f64, f64)> {
+    let middle = upper_median(values.clone())?;
+    let deviation = upper_median(values.map(|value| (value - middle).abs()))?;
+    Some((middle, 3.0 * 1.4826 * deviation))
 }
 
 #[cfg(test)]

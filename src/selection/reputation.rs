@@ -14,6 +14,8 @@
 
 use bincode::{Decode, Encode};
 
+use super::upper_median;
+
 /// λ, the factor per round: 1/e in a hundred rounds.
 const DECAY: f64 = 0.99;
 
@@ -33,15 +35,8 @@ impl Reputation {
         if self.sums.len() < trust.len() {
             self.sums.resize(trust.len(), (0.0, 0.0));
         }
-        let counts = |origin: usize| counts(origin) && trust[origin] != 0.0;
-        let mut counted: Vec<f64> = trust
-            .iter()
-            .enumerate()
-            .filter(|(index, _)| counts(*index))
-            .map(|(_, &trust)| trust)
-            .collect();
-        counted.sort_by(f64::total_cmp);
-        let usual = counted.get(counted.len() / 2).copied().unwrap_or(0.0).max(0.0);
+        let counted = (0..trust.len()).filter(|&origin| counts(origin) && trust[origin] != 0.0);
+        let usual = upper_median(counted.map(|origin| trust[origin])).unwrap_or(0.0).max(0.0);
         for ((agreed, all), &trust) in self.sums.iter_mut().zip(trust) {
             (*agreed, *all) = (DECAY * *agreed, DECAY * *all);
             // Trust is exactly zero if an origin shared no slot with others.
