@@ -79,12 +79,6 @@ pub struct Moment {
     pub rounds: u64,
 }
 
-impl Moment {
-    fn part(self) -> f64 {
-        self.round as f64 / self.rounds.max(1) as f64
-    }
-}
-
 impl Lie {
     /// A lie of a kind. `None` means the usual strength. The strength has a different meaning for each kind:
     ///
@@ -130,7 +124,8 @@ impl Lie {
             FaultKind::Foe => -self.factor * crowd.mean,
             FaultKind::Mimic => crowd.first,
             FaultKind::Drift => {
-                let ramp = (moment.part() - self.factor) / self.factor.max(f64::MIN_POSITIVE);
+                let part = moment.round as f64 / moment.rounds.max(1) as f64;
+                let ramp = (part - self.factor) / self.factor.max(f64::MIN_POSITIVE);
                 own * (1.0 - 2.0 * ramp.clamp(0.0, 1.0))
             }
             FaultKind::Sleeper => {

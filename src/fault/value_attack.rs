@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::value::{HonestValues, Liar, Lie, Moment};
+use super::value::{HonestValues, Liar, Moment};
 use crate::id::{NodeId, Round, Slot};
 use crate::learner::Learner;
 use crate::objective::Objective;
@@ -46,11 +46,6 @@ pub struct ValueAttack {
 }
 
 impl ValueAttack {
-    /// How it lies.
-    pub fn lie(&self) -> Lie {
-        self.liar.lie
-    }
-
     /// The slopes that the node sends instead of those that it measures.
     pub fn measure(&mut self, learner: &mut Learner, walk: &Walk) -> Vec<f64> {
         let flipped = self.flipped.clone();
@@ -68,7 +63,7 @@ impl ValueAttack {
         mut measure: impl FnMut(Option<&SimulatedMember>) -> Vec<f64>,
     ) -> Vec<f64> {
         let moment = Moment { round: walk.round.0, rounds: self.rounds };
-        if !self.lie().needs_crowd() || self.simulated.is_empty() {
+        if !self.liar.lie.needs_crowd() || self.simulated.is_empty() {
             let crowd = HonestValues::new(std::iter::empty(), self.honest, self.faulty);
             let own = measure(None);
             return own.into_iter().map(|own| self.liar.tell(own, &crowd, moment)).collect();
@@ -111,6 +106,7 @@ impl ValueAttack {
 mod tests {
     use super::*;
     use crate::fault::FaultKind;
+    use crate::fault::value::Lie;
     use crate::slope::Gradient;
 
     #[test]
