@@ -280,6 +280,32 @@ fn embedded(
     }
 }
 
+/// An entry of `added_tokens` in a `tokenizer.json`.
+pub(super) fn added_token(id: usize, content: &str, special: bool) -> Value {
+    json!({
+        "id": id, "content": content, "single_word": false, "lstrip": false, "rstrip": false,
+        "normalized": false, "special": special
+    })
+}
+
+/// The normalizer and the decoder of a `tokenizer.json` for SentencePiece, which writes spaces as `▁`. With
+/// `is_prefixed`, every text gets a space in front.
+pub(super) fn marked_spaces(is_prefixed: bool) -> [Value; 2] {
+    let replace =
+        |old, new| json!({ "type": "Replace", "pattern": { "String": old }, "content": new });
+    let (fallback, fuse) = (json!({ "type": "ByteFallback" }), json!({ "type": "Fuse" }));
+    let mut normalizers = vec![replace(" ", "▁")];
+    let mut decoders = vec![replace("▁", " "), fallback, fuse];
+    if is_prefixed {
+        normalizers.insert(0, json!({ "type": "Prepend", "prepend": "▁" }));
+        decoders.push(json!({ "type": "Strip", "content": " ", "start": 1, "stop": 0 }));
+    }
+    [
+        json!({ "type": "Sequence", "normalizers": normalizers }),
+        json!({ "type": "Sequence", "decoders": decoders }),
+    ]
+}
+
 impl Scored {
     /// The same tokenizer as a `tokenizer.json`: merges of pairs, those with the best score first. Spaces are written as
     /// `▁` there.
@@ -304,33 +330,20 @@ impl Scored {
         }
         merges.sort_by(|a, b| b.0.total_cmp(&a.0).then((a.1, a.2).cmp(&(b.1, b.2))));
         let merges: Vec<[&str; 2]> = merges.into_iter().map(|(.., pair)| pair).collect();
-        let special = |(id, name): (usize, &String)| {
-            json!({
-                "id": id, "content": name, "single_word": false, "lstrip": false, "rstrip": false,
-                "normalized": false, "special": true
-            })
-        };
-        let special: Vec<Value> =
-            names.iter().enumerate().take(BYTES as usize).map(special).collect();
-        let space = json!({ "String": " " });
+        let special = |id: usize| added_token(id, &names[id], true);
+        let special: Vec<Value> = (0..BYTES as usize).map(special).collect();
+        let [normalizer, decoder] = marked_spaces(true);
         let begin = json!({ "SpecialToken": { "id": "<s>", "type_id": 0 } });
         let text = |id: &str| json!({ "Sequence": { "id": id, "type_id": 0 } });
         json!({
             "version": "1.0", "truncation": null, "padding": null, "added_tokens": special,
-            "normalizer": { "type": "Sequence", "normalizers": [
-                { "type": "Prepend", "prepend": "▁" },
-                { "type": "Replace", "pattern": space, "content": "▁" }
-            ] },
+            "normalizer": normalizer,
             "pre_tokenizer": null,
             "post_processor": {
                 "type": "TemplateProcessing", "single": [begin, text("A")], "pair": [begin, text("A"), text("B")],
                 "special_tokens": { "<s>": { "id": "<s>", "ids": [BEGIN], "tokens": ["<s>"] } }
             },
-            "decoder": { "type": "Sequence", "decoders": [
-                { "type": "Replace", "pattern": { "String": "▁" }, "content": " " },
-                { "type": "ByteFallback" }, { "type": "Fuse" },
-                { "type": "Strip", "content": " ", "start": 1, "stop": 0 }
-            ] },
+            "decoder": decoder,
             "model": {
                 "type": "BPE", "dropout": null, "unk_token": "<unk>", "continuing_subword_prefix": null,
                 "end_of_word_suffix": null, "fuse_unk": true, "byte_fallback": true, "ignore_merges": false,

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::Gguf;
+use crate::tokenizer::{added_token, marked_spaces};
 
 /// The words of GPT-2.
 const GPT2: &str = r"'s|'t|'re|'ve|'m|'ll|'d| ?\p{L}+| ?\p{N}+| ?[^\s\p{L}\p{N}]+|\s+(?!\S)|\s+";
@@ -63,12 +64,9 @@ pub(crate) fn tokenizer_json(gguf: &Gguf) -> Result<String, String> {
             USER_DEFINED => false,
             _ => return None,
         };
-        Some(json!({
-            "id": id, "content": token, "single_word": false, "lstrip": false, "rstrip": false,
-            "normalized": false, "special": special
-        }))
+        (!token.is_empty()).then(|| added_token(id, token, special))
     });
-    let added: Vec<Value> = added.filter(|token| token["content"] != "").collect();
+    let added: Vec<Value> = added.collect();
     let marks = [("bos", begins), ("eos", false)].map(|(mark, default)| {
         let is_added = gguf.flag(&format!("tokenizer.ggml.add_{mark}_token")).unwrap_or(default);
         token(gguf, mark).filter(|_| is_added)
@@ -191,23 +189,13 @@ fn sentence_pieces(
     });
     let merges = merges.iter().map(|(_, (left, right))| [&tokens[*left], &tokens[*right]]);
     let merges: Vec<[&String; 2]> = merges.collect();
-    let spaces = json!({ "type": "Replace", "pattern": { "String": " " }, "content": "▁" });
-    let back = json!({ "type": "Replace", "pattern": { "String": "▁" }, "content": " " });
-    let (fallback, fuse) = (json!({ "type": "ByteFallback" }), json!({ "type": "Fuse" }));
     let is_prefixed = gguf.flag("tokenizer.ggml.add_space_prefix").unwrap_or(true);
-    let (normalizers, decoders) = match is_prefixed {
-        true => {
-            let strip = json!({ "type": "Strip", "content": " ", "start": 1, "stop": 0 });
-            let prefix = json!({ "type": "Prepend", "prepend": "▁" });
-            (vec![prefix, spaces], vec![back, fallback, fuse, strip])
-        }
-        false => (vec![spaces], vec![back, fallback, fuse]),
-    };
+    let [normalizer, decoder] = marked_spaces(is_prefixed);
     let unknown = token(gguf, "unknown").map(|(_, token)| token).or(tokens.first().map(|t| &**t));
     Ok(Pieces {
-        normalizer: json!({ "type": "Sequence", "normalizers": normalizers }),
+        normalizer,
         pre_tokenizer: Value::Null,
-        decoder: json!({ "type": "Sequence", "decoders": decoders }),
+        decoder,
         model: json!({
             "merges": merges, "byte_fallback": true, "fuse_unk": true, "unk_token": unknown
         }),
