@@ -228,19 +228,15 @@ fn word<'a>(json: &'a Value, key: &str) -> &'a str {
 
 fn encoder(json: &Value, model_type: String) -> Result<Config, String> {
     let distil = model_type == "distilbert";
-    let keys = match distil {
+    let [hidden, inner, layers, heads, activation] = match distil {
         true => ["dim", "hidden_dim", "n_layers", "n_heads", "activation"],
         false => {
             let names = ["hidden_size", "intermediate_size", "num_hidden_layers"];
             [names[0], names[1], names[2], "num_attention_heads", "hidden_act"]
         }
     };
-    let [hidden, inner, layers, heads, activation] = keys;
     let activation = activation_of(activation, word(json, activation))?;
-    let table = word(json, "position_embedding_type");
-    if !["", "absolute"].contains(&table) {
-        return Err(format!("position_embedding_type {table:?} is not supported (absolute)"));
-    }
+    one_of(json, "position_embedding_type", &["absolute"])?;
     let roberta = model_type.ends_with("roberta");
     let first_position =
         if roberta { (number(json, "pad_token_id", 1.0) as usize).saturating_add(1) } else { 0 };
@@ -276,6 +272,14 @@ fn activation_of(key: &str, name: &str) -> Result<Activation, String> {
     }
 }
 
+/// The word under a key; empty if there is none. Other words than the supported ones are refused.
+fn one_of<'a>(json: &'a Value, key: &str, supported: &[&str]) -> Result<&'a str, String> {
+    match word(json, key) {
+        found if found.is_empty() || supported.contains(&found) => Ok(found),
+        found => Err(format!("{key} {found:?} is not supported ({})", supported.join(", "))),
+    }
+}
+
 /// Refuses a setting that differs from the only supported one.
 fn only(json: &Value, key: &str, supported: bool, family: &str) -> Result<(), String> {
     match json.get(key).and_then(Value::as_bool) {
@@ -291,14 +295,8 @@ fn modernbert(json: &Value, model_type: String) -> Result<Config, String> {
     for key in ["norm_bias", "attention_bias", "mlp_bias"] {
         only(json, key, false, "")?;
     }
-    let activation = word(json, "hidden_activation");
-    if !["gelu", ""].contains(&activation) {
-        return Err(format!("hidden_activation {activation:?} is not supported (gelu)"));
-    }
-    let pooling = word(json, "classifier_pooling");
-    if !["mean", "cls", ""].contains(&pooling) {
-        return Err(format!("classifier_pooling {pooling:?} is not supported (mean, cls)"));
-    }
+    one_of(json, "hidden_activation", &["gelu"])?;
+    let pooling = one_of(json, "classifier_pooling", &["mean", "cls"])?;
     let (hidden, heads) = (size(json, "hidden_size")?, size(json, "num_attention_heads")?);
     let layers = size(json, "num_hidden_layers")?;
     let is_global = match json.get("layer_types").and_then(Value::as_array) {
@@ -387,9 +385,9 @@ fn opt(json: &Value, model_type: String) -> Result<Config, String> {
 }
 
 fn decoder(json: &Value, model_type: String) -> Result<Config, String> {
-    let activation = word(json, "hidden_act");
-    if !["silu", "swish", ""].contains(&activation) {
-        return Err(format!("hidden_act {activation:?} is not supported (silu)"));
+    // An older name of SiLU.
+    if word(json, "hidden_act") != "swish" {
+        one_of(json, "hidden_act", &["silu"])?;
     }
     let (hidden, heads) = (size(json, "hidden_size")?, size(json, "num_attention_heads")?);
     let (theta, stretch) = angles(json)?;

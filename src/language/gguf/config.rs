@@ -119,13 +119,11 @@ pub(crate) fn config_json(gguf: &Gguf, factors: Option<&[f32]>) -> Result<String
         "tie_word_embeddings": !gguf.tensors.contains_key("output.weight"),
         "torch_dtype": "float32",
     });
-    let object = config.as_object_mut().expect("it is written as an object above");
     if model_type == "llama" {
-        object
-            .insert("attention_bias".into(), json!(gguf.tensors.contains_key("blk.0.attn_q.bias")));
+        config["attention_bias"] = json!(gguf.tensors.contains_key("blk.0.attn_q.bias"));
     }
     if let Some(window) = window {
-        object.insert("sliding_window".into(), json!(window as u64));
+        config["sliding_window"] = json!(window as u64);
     }
     let token =
         |name: &str| gguf.number(&format!("tokenizer.ggml.{name}_token_id")).map(|id| id as u64);
@@ -133,17 +131,17 @@ pub(crate) fn config_json(gguf: &Gguf, factors: Option<&[f32]>) -> Result<String
         [("bos_token_id", "bos"), ("eos_token_id", "eos"), ("pad_token_id", "padding")]
     {
         if let Some(id) = token(name) {
-            object.insert(key.into(), json!(id));
+            config[key] = json!(id);
         }
     }
     // Some files name the end of an answer besides that of a text.
     let mut ends: Vec<u64> = ["eos", "eot", "eom"].into_iter().filter_map(token).collect();
     ends.dedup();
     if ends.len() > 1 {
-        object.insert("eos_token_id".into(), json!(ends));
+        config["eos_token_id"] = json!(ends);
     }
     if let Some(scaling) = scaling(gguf, architecture, factors, theta, head)? {
-        object.insert("rope_scaling".into(), scaling);
+        config["rope_scaling"] = scaling;
     }
     Ok(format!("{config:#}\n"))
 }
