@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Cursor};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use candle_core::Device;
 use candle_core::quantized::gguf_file::{self, Value};
@@ -13,6 +13,7 @@ use super::folder::{self, Folder, FolderError};
 use super::gguf::config::{architecture, name_of_matrix, turns_neighbors};
 use super::load::is_classifier;
 use super::model::ADAPTER_SCALE;
+use super::weights::values_of;
 use rumormill::data::source::Look;
 use rumormill::params::State;
 use rumormill::tensors::{Announced, Dtype, TensorsFile, header};
@@ -50,18 +51,13 @@ pub fn adapter_files(
         return Ok(Vec::new());
     }
     let index_of = |name: &str| tensors.iter().position(|tensor| tensor.name == name);
-    let values = |index: usize| {
-        let mut values = vec![0.0; tensors[index].len];
-        state.write_part(index, 0, None, &mut values);
-        values
-    };
     let adapters = tensors.iter().enumerate().filter_map(|(index, tensor)| {
         let name = tensor.name.strip_suffix(".lora_A.weight")?;
         let up = index_of(&format!("{name}.lora_B.weight"))?;
         Some(Adapter {
             name: name.strip_prefix(&folder.prefix).unwrap_or(name).into(),
-            down: values(index),
-            up: values(up),
+            down: values_of(state, index, None),
+            up: values_of(state, up, None),
             inputs: tensor.shape[1],
             outputs: tensors[up].shape[0],
         })
@@ -89,19 +85,13 @@ pub(super) type Read = (String, [Vec<f32>; 2]);
 /// If a file is missing or damaged, or if it has parts that would be ignored.
 pub(super) fn read(path: &Path, look: Look<'_>) -> Result<Vec<Read>, FolderError> {
     const REMEDY: &str = "name the folder `adapter` of an export, or a LoRA folder of PEFT";
-    let required = |name: &str| -> Result<(PathBuf, Vec<u8>), FolderError> {
-        let bytes = folder::file(&path.join(name), look)?;
-        let missing =
-            || FolderError::Missing { folder: path.into(), file: name.into(), remedy: REMEDY };
-        Ok((path.join(name), bytes.ok_or_else(missing)?))
-    };
-    let (config_path, config) = required("adapter_config.json")?;
-    let config: serde_json::Value = serde_json::from_slice(&config).map_err(|error| {
-        FolderError::File { path: config_path.clone(), problem: error.to_string() }
-    })?;
-    check(&config).map_err(|problem| FolderError::File { path: config_path, problem })?;
-    let (path, bytes) = required("adapter_model.safetensors")?;
-    let fail = |problem: String| FolderError::File { path: path.clone(), problem };
+    let (config_name, weights_name) = ("adapter_config.json", "adapter_model.safetensors");
+    let fail = |problem: String| FolderError::File { path: path.join(config_name), problem };
+    let config = folder::required(path, config_name, REMEDY, look)?;
+    let config = serde_json::from_slice(&config).map_err(|error| fail(error.to_string()))?;
+    check(&config).map_err(fail)?;
+    let bytes = folder::required(path, weights_name, REMEDY, look)?;
+    let fail = |problem: String| FolderError::File { path: path.join(weights_name), problem };
     let mut file =
         TensorsFile::open(Cursor::new(bytes)).map_err(|error| fail(error.to_string()))?;
     let names = file.names();
@@ -122,15 +112,11 @@ pub(super) fn read(path: &Path, look: Look<'_>) -> Result<Vec<Read>, FolderError
     };
     let mut adapters = Vec::new();
     for name in names {
+        if name.ends_with(".lora_B.weight") {
+            continue;
+        }
         let Some(stem) = name.strip_suffix(".lora_A.weight") else {
-            match name.ends_with(".lora_B.weight") {
-                true => continue,
-                false => {
-                    return Err(fail(format!(
-                        "has {name}, which is no part of plain LoRA; {MERGE}"
-                    )));
-                }
-            }
+            return Err(fail(format!("has {name}, which is no part of plain LoRA; {MERGE}")));
         };
         let matrix = stem.strip_prefix("base_model.model.").unwrap_or(stem);
         let down = values(&name, 1.0)?;

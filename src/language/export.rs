@@ -11,6 +11,7 @@ use super::folder::{Folder, FolderError, LABELS};
 use super::load::{exported_name, is_classifier};
 use super::model::ADAPTER_SCALE;
 use super::tokenizer::Tokenizer;
+use super::weights::values_of;
 use rumormill::params::{State, Tensor};
 use rumormill::tensors::{Announced, Dtype, header};
 
@@ -162,14 +163,9 @@ fn merge(
     state: &State,
     all: &mut BTreeMap<String, Tuned>,
 ) -> Result<(), ExportError> {
-    let weights = |index: usize| {
-        let mut values = vec![0.0; state.layout().tensors()[index].len];
-        state.write_part(index, 0, None, &mut values);
-        values
-    };
     let mut part = |part: &str| match all.remove(&format!("{name}.{part}.weight")) {
         Some(Tuned { shape, values: TensorValues::Trained(index), .. }) => {
-            Some((shape, weights(index)))
+            Some((shape, values_of(state, index, None)))
         }
         _ => None,
     };
@@ -180,7 +176,7 @@ fn merge(
     let matrix = format!("{name}.weight");
     let shape = vec![outputs, inputs];
     let mut values = match all.get(&matrix) {
-        Some(Tuned { values: TensorValues::Trained(index), .. }) => weights(*index),
+        Some(Tuned { values: TensorValues::Trained(index), .. }) => values_of(state, *index, None),
         _ => {
             let mut values = Vec::new();
             folder.values(&matrix, &shape, &mut values)?;

@@ -195,18 +195,17 @@ impl Folder {
         [plain, name.to_owned(), old].into_iter().find(|name| self.tensors.contains_key(name))
     }
 
+    fn place(&self, stored: &str) -> Result<&TensorPlace, FolderError> {
+        self.tensors.get(stored).ok_or_else(|| no_tensor(&self.path, &self.config, stored))
+    }
+
     /// The function that reads a tensor's numbers.
     ///
     /// # Errors
     /// If the tensor is missing or has another shape or an unsupported number type.
     fn reader_of(&self, stored: &str, shape: &[usize]) -> Result<Reader, FolderError> {
+        let Stored { dtype, shape: found, .. } = &self.place(stored)?.stored;
         let (folder, tensor) = (self.path.clone(), stored.to_owned());
-        let Some(TensorPlace { stored: Stored { dtype, shape: found, .. }, .. }) =
-            self.tensors.get(stored)
-        else {
-            let model_type = self.config.model_type.clone();
-            return Err(FolderError::Tensor { folder, tensor, model_type });
-        };
         if found != shape {
             let (found, expected) = (found.clone(), shape.to_vec());
             return Err(FolderError::Shape { folder, tensor, found, expected });
@@ -266,10 +265,7 @@ impl Folder {
                 Failure::Read(error)
             }
         }
-        let Some(place) = self.tensors.get(name) else {
-            let (folder, model_type) = (self.path.clone(), self.config.model_type.clone());
-            return Err(FolderError::Tensor { folder, tensor: name.into(), model_type }.into());
-        };
+        let place = self.place(name)?;
         let weights = &self.files[place.file];
         if place.blocks.is_some() {
             return weights.matrix(place)?.bytes(take);
@@ -341,7 +337,13 @@ fn absent(folder: &Path, name: &str, remedy: &'static str) -> FolderError {
     FolderError::Missing { folder: folder.into(), file: name.into(), remedy }
 }
 
-fn required(
+fn no_tensor(folder: &Path, config: &Config, tensor: &str) -> FolderError {
+    let model_type = config.model_type.clone();
+    FolderError::Tensor { folder: folder.into(), tensor: tensor.into(), model_type }
+}
+
+/// The bytes of a file that the folder must have.
+pub(super) fn required(
     folder: &Path,
     name: &str,
     remedy: &'static str,
@@ -410,10 +412,7 @@ fn safetensors(path: &Path, look: Look<'_>) -> Result<Folder, FolderError> {
         Kind::Decoder { .. } | Kind::Opt { .. } => "embed_tokens.weight",
     };
     let prefix = PREFIXES.iter().find(|prefix| tensors.contains_key(&format!("{prefix}{first}")));
-    let Some(prefix) = prefix else {
-        let (folder, model_type) = (path.into(), config.model_type);
-        return Err(FolderError::Tensor { folder, tensor: first.into(), model_type });
-    };
+    let prefix = prefix.ok_or_else(|| no_tensor(path, &config, first))?;
     let tokenizer_bytes = required(path, "tokenizer.json", HOLDS, look)?;
     let tokenizer = Tokenizer::from_json(&tokenizer_bytes, config.vocabulary)
         .map_err(|problem| fail("tokenizer.json", problem))?;
@@ -476,11 +475,9 @@ fn llama2c(path: &Path, mut bytes: Vec<u8>, look: Look<'_>) -> Result<Folder, Fo
             "is no llama2.c model: shorter than its header; name a model folder".into(),
         ));
     };
-    let numbers: Vec<i64> =
-        header.as_chunks::<4>().0.iter().map(|b| i64::from(i32::from_le_bytes(*b))).collect();
-    let [dim, hidden, layers, heads, key_heads, vocabulary, positions] = numbers[..] else {
-        return Err(fail("is no llama2.c model".into()));
-    };
+    let number = |index: usize| i64::from(i32::from_le_bytes(header.as_chunks().0[index]));
+    let [dim, hidden, layers, heads, key_heads, vocabulary, positions] =
+        std::array::from_fn(number);
     let plausible = |value: i64| (1..1 << 20).contains(&value);
     let sizes = [dim, hidden, layers, heads, key_heads, vocabulary.abs(), positions];
     if !sizes.into_iter().all(plausible) || dim % heads != 0 || heads % key_heads != 0 {

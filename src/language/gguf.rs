@@ -116,18 +116,16 @@ impl Gguf {
         };
         let begin = header.offset.next_multiple_of(alignment);
         let mut tensors = BTreeMap::new();
-        for Announced { name, dtype, is_nonlinear, shape, bytes, offset } in announced {
-            let from = begin.checked_add(offset);
+        for (name, stored, offset) in announced {
+            let (from, bytes) = (begin.checked_add(offset), stored.range.end);
             let range = from.and_then(|from| Some(from..from.checked_add(bytes)?));
-            match range.filter(|range| range.end <= len) {
-                Some(range) => tensors.insert(name, Stored { dtype, is_nonlinear, shape, range }),
-                None => {
-                    return damaged(format!(
-                        "is cut off: {name} has {bytes} bytes from byte {offset} of the numbers on, the file has \
-                         {len}; fetch it again"
-                    ));
-                }
+            let Some(range) = range.filter(|range| range.end <= len) else {
+                return damaged(format!(
+                    "is cut off: {name} has {bytes} bytes from byte {offset} of the numbers on, the file has {len}; \
+                     fetch it again"
+                ));
             };
+            tensors.insert(name, Stored { range, ..stored });
         }
         Ok(Gguf { values, tensors })
     }
@@ -175,18 +173,6 @@ impl Gguf {
 
 fn damaged<T>(problem: String) -> Result<T, GgufError> {
     Err(GgufError::Damaged(problem))
-}
-
-/// What the header says about a tensor.
-struct Announced {
-    name: String,
-    dtype: GgmlDType,
-    is_nonlinear: bool,
-    shape: Vec<usize>,
-    /// Number of its bytes.
-    bytes: u64,
-    /// Its first byte, counted from the first byte of all numbers.
-    offset: u64,
 }
 
 /// A header that is being read.
@@ -307,7 +293,8 @@ impl<R: Read> HeaderReader<R> {
         Ok(())
     }
 
-    fn tensor(&mut self) -> Result<Announced, GgufError> {
+    /// A tensor's name, its place as if it began at byte 0, and its first byte among those of all numbers.
+    fn tensor(&mut self) -> Result<(String, Stored, u64), GgufError> {
         let name = self.text()?;
         let extents = self.u32()?;
         if !(1..=4).contains(&extents) {
@@ -333,7 +320,7 @@ impl<R: Read> HeaderReader<R> {
             return damaged(format!("{name} has the impossible shape {shape:?}; fetch it again"));
         };
         let shape = shape.into_iter().rev().map(|extent| extent as usize).collect();
-        Ok(Announced { name, dtype, is_nonlinear, shape, bytes, offset: self.u64()? })
+        Ok((name, Stored { dtype, is_nonlinear, shape, range: 0..bytes }, self.u64()?))
     }
 }
 

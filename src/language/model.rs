@@ -169,12 +169,8 @@ fn layer_number(name: &str) -> Option<usize> {
 /// The first layer that depends on a tensor. It is 0 for embeddings, and the number of layers for tensors after the
 /// last layer.
 pub(super) fn layer_of(config: &Config, name: &str) -> usize {
-    match layer_number(name) {
-        // The first layer depends on the embedding. The embedding may also be a decoder's output matrix.
-        None if name.contains("embed") => 0,
-        None => config.layers,
-        Some(layer) => layer,
-    }
+    // The first layer depends on the embedding. The embedding may also be a decoder's output matrix.
+    layer_number(name).unwrap_or(if name.contains("embed") { 0 } else { config.layers })
 }
 
 /// Whether passes read the whole tensor with this name, not only the rows of their tokens, positions or answers. A

@@ -9,11 +9,19 @@ use candle_core::{Result, Tensor};
 use super::kernel::Activation;
 use super::op;
 use super::packed::Packed;
+use rumormill::params::{End, State};
 
 pub(super) mod backward;
 
 /// Factor for the output of an adapter.
 pub(super) const ADAPTER_SCALE: f64 = 2.0;
+
+/// The values of a state's tensor, at one end of a probe or (`None`) as they are.
+pub(super) fn values_of(state: &State, tensor: usize, end: Option<End<'_>>) -> Vec<f32> {
+    let mut values = vec![0.0; state.layout().tensors()[tensor].len];
+    state.write_part(tensor, 0, end, &mut values);
+    values
+}
 
 /// A weight.
 #[derive(Clone)]

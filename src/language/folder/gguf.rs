@@ -94,15 +94,12 @@ impl Folder {
     /// # Errors
     /// If the file cannot be read.
     pub(crate) fn packed(&self, name: &str) -> Result<Option<Packed>, FolderError> {
-        match self.tensors.get(name) {
-            Some(place) if place.stored.shape.len() == 2 => match place.blocks {
-                Some(Blocks { dtype, .. }) if dtype != GgmlDType::F32 => {
-                    self.files[place.file].matrix(place).map(Some)
-                }
-                _ => Ok(None),
-            },
-            _ => Ok(None),
-        }
+        let is_packed = |place: &&TensorPlace| {
+            let is_matrix = place.stored.shape.len() == 2;
+            is_matrix && place.blocks.is_some_and(|blocks| blocks.dtype != GgmlDType::F32)
+        };
+        let place = self.tensors.get(name).filter(is_packed);
+        place.map(|place| self.files[place.file].matrix(place)).transpose()
     }
 }
 

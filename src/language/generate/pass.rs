@@ -16,7 +16,7 @@ use crate::kernel::{self, Reach};
 use crate::model::{self, Batch, Model, Table, TableRows, Weights};
 use crate::op::backward::with_all;
 use crate::recipe;
-use crate::weights::Multiply;
+use crate::weights::{Multiply, values_of};
 use rumormill::params::{End, State};
 
 /// A decoder's weights, by their names without the folder's prefix.
@@ -60,9 +60,7 @@ impl Decoder {
     /// Replaces the tensors that the state holds, and takes its adapters.
     pub(super) fn set(&mut self, state: &State, end: Option<End<'_>>) {
         for (index, tensor) in state.layout().tensors().iter().enumerate() {
-            let mut values = vec![0.0; tensor.len];
-            state.write_part(index, 0, end, &mut values);
-            self.insert(&tensor.name, &tensor.shape, &values);
+            self.insert(&tensor.name, &tensor.shape, &values_of(state, index, end));
         }
     }
 
