@@ -146,7 +146,11 @@ struct Prompt {
     row: Example,
 }
 
+/// The hash of a state, and its evaluation on a split.
+type Known = ([u8; 32], Split, Evaluation);
+
 /// A language model that learns from rewards.
+#[derive(Clone)]
 pub struct RewardedModel {
     model: Arc<LanguageModel>,
     train: Arc<Vec<Prompt>>,
@@ -158,7 +162,7 @@ pub struct RewardedModel {
     /// −1 for a member that learns the opposite.
     sign: f32,
     /// The result of the last evaluation.
-    known: Mutex<Option<([u8; 32], Split, Evaluation)>>,
+    known: Arc<Mutex<Option<Known>>>,
 }
 
 impl RewardedModel {
@@ -199,7 +203,7 @@ impl RewardedModel {
             generator: Arc::new(Mutex::new(Generator::new(folder)?)),
             scorer,
             sign: 1.0,
-            known: Mutex::default(),
+            known: Arc::default(),
         })
     }
 
@@ -374,16 +378,7 @@ impl Objective for RewardedModel {
 
     /// The same model, which learns to avoid what is rewarded.
     fn with_flipped_labels(&self) -> Option<Arc<dyn Objective>> {
-        Some(Arc::new(RewardedModel {
-            model: Arc::clone(&self.model),
-            train: Arc::clone(&self.train),
-            test: Arc::clone(&self.test),
-            spec: self.spec.clone(),
-            generator: Arc::clone(&self.generator),
-            scorer: Arc::clone(&self.scorer),
-            sign: -self.sign,
-            known: Mutex::default(),
-        }))
+        Some(Arc::new(RewardedModel { sign: -self.sign, known: Arc::default(), ..self.clone() }))
     }
 
     fn is_differentiable(&self) -> bool {
