@@ -103,8 +103,8 @@ fn tcp_and_quic(
     let tcp_counts = counts.clone();
     let tcp = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
         .map(move |inner, _| {
-            let inner = Watched::new(inner, silence_max);
-            Counted { inner, counts: tcp_counts.clone(), turn: Turn::default() }
+            let watchdog = Some(Watchdog::new(silence_max));
+            Counted { inner, counts: tcp_counts.clone(), turn: Turn::default(), watchdog }
         })
         .upgrade(upgrade::Version::V1Lazy)
         .authenticate(noise.clone())
@@ -126,29 +126,22 @@ fn tcp_and_quic(
     tcp.or_transport(quic).map(|either, _| either.into_inner()).boxed()
 }
 
-/// A socket that fails if nothing arrives for too long.
-struct Watched<S> {
-    inner: S,
+/// Notices that nothing has arrived at a socket for too long.
+struct Watchdog {
     silence_max: Duration,
     heard: Instant,
     timer: Pin<Box<tokio::time::Sleep>>,
 }
 
-impl<S> Watched<S> {
-    fn new(inner: S, silence_max: Duration) -> Self {
+impl Watchdog {
+    fn new(silence_max: Duration) -> Self {
         let timer = Box::pin(tokio::time::sleep(silence_max));
-        Self { inner, silence_max, heard: Instant::now(), timer }
+        Self { silence_max, heard: Instant::now(), timer }
     }
-}
 
-impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
-    /// Reads before it looks at the clock. If this process was stopped for a while, what arrived meanwhile counts.
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut [u8],
-    ) -> Poll<io::Result<usize>> {
-        let read = Pin::new(&mut self.inner).poll_read(cx, buffer);
+    /// Passes on the result of a read, or fails. The read comes before the look at the clock. So if this process was
+    /// stopped for a while, what arrived meanwhile counts.
+    fn check<T>(&mut self, read: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         if read.is_ready() {
             self.heard = Instant::now();
             return read;
@@ -165,29 +158,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, buffer)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
-    }
-
-    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_close(cx)
-    }
-}
-
 /// A stream whose bytes are counted.
 struct Counted<S> {
     turn: Turn,
     inner: S,
     counts: Arc<ByteCounts>,
+    /// Only a TCP socket has one. QUIC notices silence by itself.
+    watchdog: Option<Watchdog>,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
@@ -196,7 +173,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
         cx: &mut Context<'_>,
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        let len = ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
+        let mut read = Pin::new(&mut self.inner).poll_read(cx, buffer);
+        if let Some(watchdog) = &mut self.watchdog {
+            read = watchdog.check(read, cx);
+        }
+        let len = ready!(read)?;
         self.counts.incoming.fetch_add(len as u64, Ordering::Relaxed);
         Poll::Ready(Ok(len))
     }
@@ -208,7 +189,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<S> {
         cx: &mut Context<'_>,
         buffer: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let Counted { inner, counts, turn } = &mut *self;
+        let Counted { inner, counts, turn, .. } = &mut *self;
         let mut write =
             |cx: &mut Context<'_>, buffer: &[u8]| Pin::new(&mut *inner).poll_write(cx, buffer);
         let len = ready!(match &counts.throttle {
@@ -236,7 +217,7 @@ struct CountedMuxer<M> {
 
 impl<M> CountedMuxer<M> {
     fn counted<S>(&self, inner: S) -> Counted<S> {
-        Counted { inner, counts: self.counts.clone(), turn: Turn::default() }
+        Counted { inner, counts: self.counts.clone(), turn: Turn::default(), watchdog: None }
     }
 }
 
