@@ -1,7 +1,5 @@
 //! The libp2p protocols that a node speaks.
 
-use std::time::Duration;
-
 use libp2p::allow_block_list::{self, AllowedPeers, BlockedPeers};
 use libp2p::connection_limits::{self, ConnectionLimits};
 use libp2p::identity::Keypair;
@@ -18,13 +16,9 @@ use super::fetch::{self, RawCodec};
 use super::relays;
 
 /// The name of this node's protocol family, which other nodes see through identify.
-pub(super) const PROTOCOL_VERSION: &str = "/rumormill/1";
+const PROTOCOL_VERSION: &str = "/rumormill/1";
 pub(super) const AGENT_VERSION: &str = concat!("rumormill/", env!("CARGO_PKG_VERSION"));
 
-/// Connections per peer: the link, one that was replaced, and one that is still closing.
-const CONNECTIONS_PER_PEER_MAX: usize = 3;
-/// Additional exchange streams that a peer may open before it is reported. A guess.
-const SURPLUS_STREAMS_MAX: u32 = 4;
 /// Nodes behind routers for which a node of a run relays.
 const RELAYED_MAX: usize = 128;
 
@@ -59,6 +53,15 @@ pub(super) fn connection_limits(max_peers: u32, max_pending: u32) -> connection_
     connection_limits::Behaviour::new(limits)
 }
 
+/// Tells peers the name of this program, its protocols and its addresses.
+pub(super) fn identify(keypair: &Keypair, agent: &str) -> identify::Behaviour {
+    let config = identify::Config::new(PROTOCOL_VERSION.into(), keypair.public())
+        .with_agent_version(agent.into())
+        .with_push_listen_addr_updates(true)
+        .with_cache_size(0);
+    identify::Behaviour::new(config)
+}
+
 /// The name under which the nodes of one run look for each other.
 fn kad_protocol(run: &str) -> StreamProtocol {
     StreamProtocol::try_from_owned(format!("/rumormill/kad/1/{run}")).expect("it begins with /")
@@ -75,10 +78,6 @@ impl Behaviour {
             frame_len_max: config.frame_len_max,
             queue_frames_max: config.queue_len_max,
             queue_bytes_max: config.queue_bytes_max,
-            opening_timeout: Duration::from_secs(10),
-            openings_max: 3,
-            surplus_streams_max: SURPLUS_STREAMS_MAX,
-            connections_per_peer_max: CONNECTIONS_PER_PEER_MAX,
         };
         let codec = RawCodec {
             request_len_max: config.request_len_max,
@@ -92,10 +91,6 @@ impl Behaviour {
                 .with_request_timeout(fetch::WHOLE_TIME_MAX)
                 .with_max_concurrent_streams(2 * config.requests_max),
         );
-        let identify = identify::Config::new(PROTOCOL_VERSION.into(), keypair.public())
-            .with_agent_version(AGENT_VERSION.into())
-            .with_push_listen_addr_updates(true)
-            .with_cache_size(0);
         // One speaks IPv4, the other one IPv6.
         let mdns = |enable_ipv6: bool| {
             let mdns_config = mdns::Config { enable_ipv6, ..mdns::Config::default() };
@@ -124,7 +119,7 @@ impl Behaviour {
             block: allow_block_list::Behaviour::default(),
             exchange: exchange::Behaviour::new(local, exchange),
             fetch,
-            identify: identify::Behaviour::new(identify),
+            identify: identify(keypair, AGENT_VERSION),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(config.ping_interval())),
             mdns: mdns(false)?,
             mdns6: mdns(true)?,

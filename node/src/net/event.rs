@@ -188,26 +188,14 @@ pub struct Counters {
     pub frames_in: u64,
     /// Frames accepted by `send`.
     pub frames_out: u64,
-    /// Bytes of the frames in `frames_in`, without their length prefixes.
-    pub frame_bytes_in: u64,
-    /// Bytes of the frames in `frames_out`, without their length prefixes.
-    pub frame_bytes_out: u64,
     /// Frames that `send` refused because the queue was full.
     pub frames_dropped_out: u64,
-    /// Frames dropped because their connection was about to be closed.
-    pub frames_dropped_in: u64,
     /// Exchange streams that broke the protocol.
     pub garbage_streams: u64,
     /// Additional exchange streams of one connection, which were dropped.
     pub surplus_streams: u64,
     /// Incoming connections that failed in their handshake: scanners, other protocols, refused peers.
     pub handshakes_failed: u64,
-    /// Dials that failed.
-    pub dials_failed: u64,
-    /// Requests received.
-    pub requests_in: u64,
-    /// Requests sent.
-    pub requests_out: u64,
     /// Peers with a link at present.
     pub peers: usize,
 }

@@ -50,9 +50,6 @@ pub struct Network {
     is_relay: bool,
     bytes: Arc<ByteCounts>,
     handshakes_failed: u64,
-    dials_failed: u64,
-    requests_in: u64,
-    requests_out: u64,
 }
 
 /// An established connection.
@@ -103,20 +100,20 @@ impl Network {
             requests: BTreeMap::new(),
             next_request: 0,
             connections: BTreeMap::new(),
-            relays: Relays::new(),
+            relays: Relays::default(),
             is_relay: false,
             bytes,
             handshakes_failed: 0,
-            dials_failed: 0,
-            requests_in: 0,
-            requests_out: 0,
             config,
         };
         // All addresses are checked before the node listens on any. Otherwise the node would find its own IPv4 port in
         // use when it checks IPv6.
         network.config.listen.iter().try_for_each(refuse_port_in_use)?;
         for address in network.config.listen.clone() {
-            network.listen(address)?;
+            let listening = network.swarm.listen_on(address.clone());
+            let listener =
+                listening.map_err(|error| NetworkError::of_listening(address, &error))?;
+            network.listeners.push(listener);
         }
         for address in network.config.announce.clone() {
             network.swarm.add_external_address(without_peer(address));
@@ -126,13 +123,6 @@ impl Network {
             network.want_address(relay);
         }
         Ok(network)
-    }
-
-    fn listen(&mut self, address: Multiaddr) -> Result<(), NetworkError> {
-        let listening = self.swarm.listen_on(address.clone());
-        self.listeners
-            .push(listening.map_err(|error| NetworkError::of_listening(address, &error))?);
-        Ok(())
     }
 
     /// Waits for the next event. Dropping the future loses no event.
@@ -171,17 +161,16 @@ impl Network {
 
     /// Dials `address` once. `DialFailed` reports a failure.
     pub fn dial(&mut self, address: Multiaddr) {
-        let options = match peer_of(&address) {
-            Some(peer) => self.peer_options(peer, vec![address.clone()]),
-            None => self.address_options(address.clone()),
-        };
-        self.start_dial(options, peer_of(&address), None);
+        match peer_of(&address) {
+            Some(peer) => self.dial_peer(peer, vec![address]),
+            None => self.start_dial(self.address_options(address), None),
+        }
     }
 
     /// Dials a peer once.
     pub fn dial_peer(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
         let options = self.peer_options(peer, addresses);
-        self.start_dial(options, Some(peer), None);
+        self.start_dial(options, None);
     }
 
     /// Connects to the peer, now or when it can be reached, and again whenever the connection is lost. Further calls
@@ -216,12 +205,8 @@ impl Network {
         match peer_of(&address) {
             Some(peer) => self.want_peer(peer, vec![address], AddressSource::User),
             None => {
-                self.redial.want(
-                    DialTarget::Address(address),
-                    Vec::new(),
-                    AddressSource::User,
-                    Instant::now(),
-                );
+                let target = DialTarget::Address(address);
+                self.redial.want(target, Vec::new(), AddressSource::User, Instant::now());
             }
         }
     }
@@ -272,7 +257,6 @@ impl Network {
             None => {
                 let outbound = self.swarm.behaviour_mut().fetch.send_request(&peer, bytes);
                 self.requests.insert(outbound, (id, peer));
-                self.requests_out += 1;
             }
         }
         id
@@ -371,23 +355,13 @@ impl Network {
 
     /// The counts of this network so far.
     pub fn counters(&self) -> Counters {
-        let exchange = self.swarm.behaviour().exchange.counts();
+        let exchange = &self.swarm.behaviour().exchange;
         Counters {
             transport_bytes_in: self.bytes.incoming(),
             transport_bytes_out: self.bytes.outgoing(),
-            frames_in: exchange.frames_in,
-            frames_out: exchange.frames_out,
-            frame_bytes_in: exchange.frame_bytes_in,
-            frame_bytes_out: exchange.frame_bytes_out,
-            frames_dropped_out: exchange.frames_dropped_out,
-            frames_dropped_in: exchange.frames_dropped_in,
-            garbage_streams: exchange.garbage_streams,
-            surplus_streams: exchange.surplus_streams,
             handshakes_failed: self.handshakes_failed,
-            dials_failed: self.dials_failed,
-            requests_in: self.requests_in,
-            requests_out: self.requests_out,
-            peers: self.swarm.behaviour().exchange.links().count(),
+            peers: exchange.links().count(),
+            ..exchange.counts()
         }
     }
 
@@ -439,8 +413,7 @@ impl Network {
                 },
                 DialTarget::Address(address) => self.address_options(address.clone()),
             };
-            let peer = options.get_peer_id();
-            self.start_dial(options, peer, Some(target));
+            self.start_dial(options, Some(target));
         }
     }
 
@@ -471,8 +444,8 @@ impl Network {
         if self.config.nat { options.build() } else { options.allocate_new_port().build() }
     }
 
-    fn start_dial(&mut self, options: DialOpts, peer: Option<PeerId>, target: Option<DialTarget>) {
-        let connection = options.connection_id();
+    fn start_dial(&mut self, options: DialOpts, target: Option<DialTarget>) {
+        let (connection, peer) = (options.connection_id(), options.get_peer_id());
         match self.swarm.dial(options) {
             Ok(()) => {
                 self.dials.insert(connection, target);
@@ -503,7 +476,6 @@ impl Network {
             self.redial.unwant(&DialTarget::Address(address.clone()));
             return;
         }
-        self.dials_failed += 1;
         if let DialError::WrongPeerId { address, .. } | DialError::LocalPeerId { address } = error
             && let Some(target) = &target
             && self.redial.drop_address(target, address, now)

@@ -9,7 +9,7 @@ use super::NetworkConfig;
 use super::address::{
     advertised, is_link_local, is_loopback, is_relayed, reach, with_peer, without_peer,
 };
-use super::behaviour::{PROTOCOL_VERSION, connection_limits};
+use super::behaviour::{connection_limits, identify};
 use super::error::{NetworkError, refuse_port_in_use};
 use super::relays;
 use super::transport;
@@ -71,14 +71,10 @@ impl RelayServer {
         let peers = u32::try_from(4 * reservations).unwrap_or(u32::MAX);
         let mut relay = relay::Behaviour::new(local, relays::limits(reservations));
         relay.set_status(Some(relay::Status::Enable));
-        let identify = identify::Config::new(PROTOCOL_VERSION.into(), keypair.public())
-            .with_agent_version(AGENT_VERSION.into())
-            .with_push_listen_addr_updates(true)
-            .with_cache_size(0);
         let behaviour = RelayBehaviour {
             limits: connection_limits(peers, 4 * config.max_pending),
             relay,
-            identify: identify::Behaviour::new(identify),
+            identify: identify(&keypair, AGENT_VERSION),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(config.ping_interval())),
             autonat: autonat::v2::server::Behaviour::default(),
         };

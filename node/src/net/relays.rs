@@ -55,7 +55,7 @@ pub(super) fn limits(reservations: usize) -> relay::Config {
 }
 
 /// The relays that this node knows, and its reservations.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Relays {
     /// Whether others cannot reach this node directly.
     needed: bool,
@@ -75,10 +75,6 @@ struct Relay {
 }
 
 impl Relays {
-    pub(super) fn new() -> Relays {
-        Relays { needed: false, named: BTreeSet::new(), known: BTreeMap::new() }
-    }
-
     /// Notes that the user has named this relay.
     pub(super) fn name(&mut self, peer: PeerId) {
         self.named.insert(peer);
@@ -180,7 +176,7 @@ mod tests {
     fn a_node_asks_two_relays_only_if_it_must_and_waits_after_a_refusal() {
         let now = Instant::now();
         let relay_address: Multiaddr = "/ip4/198.51.100.7/tcp/7117".parse().unwrap();
-        let mut relays = Relays::new();
+        let mut relays = Relays::default();
         for _ in 0..2 * KNOWN_MAX {
             relays.offer(PeerId::random(), relay_address.clone(), now);
         }

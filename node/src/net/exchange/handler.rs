@@ -6,6 +6,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use libp2p::core::upgrade::ReadyUpgrade;
 use libp2p::futures::{AsyncRead, AsyncWrite};
@@ -17,9 +18,9 @@ use libp2p::swarm::{
 };
 use libp2p::{Stream, StreamProtocol};
 
+use super::PROTOCOL;
 use super::frame::{FrameDecoder, FrameError};
 use super::outbox::{Outbox, TakenFrames};
-use super::{LinkLimits, PROTOCOL};
 
 /// Reads and writes the two streams of one connection.
 ///
@@ -27,7 +28,7 @@ use super::{LinkLimits, PROTOCOL};
 /// that. Instead the behaviour closes the connection, so that both ends see the link end. Only the opening itself is
 /// retried, before any frame is sent.
 pub(in super::super) struct Handler {
-    limits: Arc<LinkLimits>,
+    frame_len_max: usize,
     outbox: Arc<Outbox>,
     outbound: Outbound,
     inbound: Inbound,
@@ -83,6 +84,11 @@ enum Inbound {
     Closed,
 }
 
+/// Attempts to open the outgoing stream, and the time for each.
+const OPENINGS_MAX: u32 = 3;
+const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
+/// Additional streams that a peer may open before it counts as hostile. All of them are dropped. A guess.
+const SURPLUS_STREAMS_MAX: u32 = 4;
 /// Bytes read from a stream at once. The buffer is on the stack, so an idle connection holds none.
 const READ_LEN: usize = 8 * 1024;
 /// Frames are joined into one write up to this length, because yamux splits writes at 16 KiB.
@@ -91,11 +97,11 @@ const WRITE_LEN: usize = 16 * 1024;
 const STEPS_PER_POLL: usize = 16;
 
 impl Handler {
-    pub(super) fn new(limits: Arc<LinkLimits>, outbox: Arc<Outbox>) -> Self {
+    pub(super) fn new(frame_len_max: usize, outbox: Arc<Outbox>) -> Self {
         Self {
-            openings_left: limits.openings_max,
-            surplus_left: limits.surplus_streams_max,
-            limits,
+            openings_left: OPENINGS_MAX,
+            surplus_left: SURPLUS_STREAMS_MAX,
+            frame_len_max,
             outbox,
             outbound: Outbound::Wanted,
             inbound: Inbound::Waiting,
@@ -114,7 +120,7 @@ impl Handler {
     fn on_inbound(&mut self, stream: Stream) {
         match self.inbound {
             Inbound::Waiting => {
-                let decoder = FrameDecoder::new(self.limits.frame_len_max);
+                let decoder = FrameDecoder::new(self.frame_len_max);
                 self.inbound = Inbound::Open { stream, decoder };
                 self.on_opened();
             }
@@ -286,7 +292,7 @@ impl ConnectionHandler for Handler {
             if matches!(self.outbound, Outbound::Wanted) {
                 self.outbound = Outbound::Requested;
                 let protocol = SubstreamProtocol::new(ReadyUpgrade::new(PROTOCOL), ())
-                    .with_timeout(self.limits.opening_timeout);
+                    .with_timeout(OPENING_TIMEOUT);
                 return Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest { protocol });
             }
             let wrote = self.write(cx).unwrap_or_else(|error| {

@@ -35,7 +35,7 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId, StreamProtocol};
 
-use super::LinkStatus;
+use super::{Counters, LinkStatus, NetworkEvent};
 pub(super) use frame::FRAME_LEN_LIMIT;
 pub use frame::FrameError;
 pub use handler::Garbage;
@@ -49,42 +49,30 @@ pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/rumormill/exch
 /// over a slow path.
 const SIMULTANEOUS: Duration = Duration::from_secs(5);
 
+/// Connections per peer: the link, one that was replaced, and one that is still closing. Further ones are refused.
+const CONNECTIONS_PER_PEER_MAX: usize = 3;
+
 /// Limits per connection.
 #[derive(Debug, Clone)]
 pub(super) struct LinkLimits {
     pub(super) frame_len_max: usize,
     pub(super) queue_frames_max: usize,
     pub(super) queue_bytes_max: usize,
-    pub(super) opening_timeout: Duration,
-    /// Attempts to open the outgoing stream.
-    pub(super) openings_max: u32,
-    /// Additional streams that a peer may open before it counts as hostile. All of them are dropped.
-    pub(super) surplus_streams_max: u32,
-    /// Connections per peer. Further connections are refused.
-    pub(super) connections_per_peer_max: usize,
 }
 
 /// The exchange protocol of a swarm.
 pub(super) struct Behaviour {
     local: PeerId,
-    limits: Arc<LinkLimits>,
+    limits: LinkLimits,
     /// Handlers' queues of connections that are not established yet.
     starting: BTreeMap<ConnectionId, Arc<Outbox>>,
     peers: BTreeMap<PeerId, PeerState>,
     /// At most a few events per connection event: the swarm empties the queue before it handles the next one.
-    events: VecDeque<ToSwarm<Event, Infallible>>,
+    events: VecDeque<ToSwarm<NetworkEvent, Infallible>>,
     waker: Option<Waker>,
     finishing: bool,
-    counts: Counts,
-}
-
-/// Events of links.
-#[derive(Debug)]
-pub(super) enum Event {
-    Up { peer: PeerId, address: Multiaddr },
-    Down { peer: PeerId, reason: DownReason },
-    Frame { peer: PeerId, bytes: Vec<u8> },
-    Bad { peer: PeerId, reason: Garbage },
+    /// Only the counts of frames and streams are kept here.
+    counts: Counters,
 }
 
 /// Why a link ended.
@@ -96,7 +84,7 @@ pub enum DownReason {
     /// This node closed the connection.
     #[error("closed by this node")]
     Closed,
-    /// The link moved to another connection. An `Up` follows soon.
+    /// The link moved to another connection. A `Connected` follows soon.
     #[error("replaced by another connection")]
     Replaced,
     /// The peer broke the protocol.
@@ -138,24 +126,11 @@ struct TooManyConnections {
     max: usize,
 }
 
-/// Counts since the start.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Counts {
-    pub(super) frames_in: u64,
-    pub(super) frames_out: u64,
-    pub(super) frame_bytes_in: u64,
-    pub(super) frame_bytes_out: u64,
-    pub(super) frames_dropped_out: u64,
-    pub(super) frames_dropped_in: u64,
-    pub(super) garbage_streams: u64,
-    pub(super) surplus_streams: u64,
-}
-
 #[derive(Default)]
 struct PeerState {
     /// Connections in the order in which they were established. Their number is bounded by the connection limits.
     connections: Vec<Carrier>,
-    /// The connection that is the link, after `Up` was reported.
+    /// The connection that is the link, after `Connected` was reported.
     link: Option<ConnectionId>,
     bytes_sent: u64,
     bytes_received: u64,
@@ -189,13 +164,13 @@ impl Behaviour {
     pub(super) fn new(local: PeerId, limits: LinkLimits) -> Self {
         Self {
             local,
-            limits: Arc::new(limits),
+            limits,
             starting: BTreeMap::new(),
             peers: BTreeMap::new(),
             events: VecDeque::new(),
             waker: None,
             finishing: false,
-            counts: Counts::default(),
+            counts: Counters::default(),
         }
     }
 
@@ -211,7 +186,6 @@ impl Behaviour {
             Ok(()) => {
                 self.counts.frames_out += 1;
                 self.peers.entry(*peer).and_modify(|peer| peer.bytes_sent += len as u64);
-                self.counts.frame_bytes_out += len as u64;
                 Ok(())
             }
             Err((frames, bytes)) => {
@@ -260,7 +234,7 @@ impl Behaviour {
         self.link(peer).is_some()
     }
 
-    pub(super) fn counts(&self) -> Counts {
+    pub(super) fn counts(&self) -> Counters {
         self.counts
     }
 
@@ -284,7 +258,7 @@ impl Behaviour {
     /// libp2p's own connection limits cannot check this, because they do not apply to wanted peers.
     fn handler(&mut self, id: ConnectionId, peer: PeerId) -> Result<Handler, ConnectionDenied> {
         let limits = &self.limits;
-        let max = limits.connections_per_peer_max;
+        let max = CONNECTIONS_PER_PEER_MAX;
         if self.peers.get(&peer).is_some_and(|peer| peer.connections.len() >= max) {
             return Err(ConnectionDenied::new(TooManyConnections { max }));
         }
@@ -293,7 +267,7 @@ impl Behaviour {
             outbox.finish();
         }
         self.starting.insert(id, outbox.clone());
-        Ok(Handler::new(limits.clone(), outbox))
+        Ok(Handler::new(limits.frame_len_max, outbox))
     }
 
     fn on_established(&mut self, event: ConnectionEstablished<'_>) {
@@ -337,7 +311,7 @@ impl Behaviour {
                 Some(error) => DownReason::Lost(error.to_string()),
                 None => DownReason::Closed,
             });
-            self.emit(Event::Down { peer: event.peer_id, reason });
+            self.emit(NetworkEvent::Disconnected { peer: event.peer_id, reason });
         }
         self.settle(event.peer_id);
     }
@@ -375,20 +349,20 @@ impl Behaviour {
         if peer.link.is_some_and(|link| link != best) {
             peer.link = None;
             let reason = DownReason::Replaced;
-            events.push(ToSwarm::GenerateEvent(Event::Down { peer: id, reason }));
+            events.push(ToSwarm::GenerateEvent(NetworkEvent::Disconnected { peer: id, reason }));
         }
         let connection = peer.connections.iter().find(|connection| connection.id == best);
         let connection = connection.expect("best was taken from these");
         if peer.link.is_none() && connection.opened && connection.closing.is_none() {
             peer.link = Some(best);
             let address = connection.address.clone();
-            events.push(ToSwarm::GenerateEvent(Event::Up { peer: id, address }));
+            events.push(ToSwarm::GenerateEvent(NetworkEvent::Connected { peer: id, address }));
         }
         self.events.extend(events);
         self.wake();
     }
 
-    /// Closes one connection. If it was the link, `Down` reports `reason`.
+    /// Closes one connection. If it was the link, `Disconnected` reports `reason`.
     fn close_connection(&mut self, id: PeerId, connection: ConnectionId, reason: DownReason) {
         if let Some(connection) = self.connection_mut(&id, connection) {
             connection.closing.get_or_insert(reason);
@@ -402,11 +376,9 @@ impl Behaviour {
         if is_link && from.closing.is_none() {
             self.counts.frames_in += 1;
             self.peers.entry(id).and_modify(|peer| peer.bytes_received += bytes.len() as u64);
-            self.counts.frame_bytes_in += bytes.len() as u64;
-            self.emit(Event::Frame { peer: id, bytes });
+            self.emit(NetworkEvent::Frame { peer: id, bytes });
         } else {
             from.tainted = true;
-            self.counts.frames_dropped_in += 1;
         }
     }
 
@@ -417,7 +389,7 @@ impl Behaviour {
                 connection.closing.get_or_insert(DownReason::Garbage(reason));
             }
         }
-        self.emit(Event::Bad { peer: id, reason });
+        self.emit(NetworkEvent::BadPeer { peer: id, reason });
         self.events.push_back(close(id, CloseConnection::All));
     }
 
@@ -435,7 +407,7 @@ impl Behaviour {
         connections.iter_mut().find(|connection| connection.id == id)
     }
 
-    fn emit(&mut self, event: Event) {
+    fn emit(&mut self, event: NetworkEvent) {
         self.events.push_back(ToSwarm::GenerateEvent(event));
         self.wake();
     }
@@ -467,13 +439,13 @@ impl Ranking {
     }
 }
 
-fn close(peer_id: PeerId, connection: CloseConnection) -> ToSwarm<Event, Infallible> {
+fn close(peer_id: PeerId, connection: CloseConnection) -> ToSwarm<NetworkEvent, Infallible> {
     ToSwarm::CloseConnection { peer_id, connection }
 }
 
 impl NetworkBehaviour for Behaviour {
     type ConnectionHandler = Handler;
-    type ToSwarm = Event;
+    type ToSwarm = NetworkEvent;
 
     fn handle_established_inbound_connection(
         &mut self,
@@ -548,7 +520,7 @@ impl NetworkBehaviour for Behaviour {
         }
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Event, THandlerInEvent<Self>>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<NetworkEvent, THandlerInEvent<Self>>> {
         match self.events.pop_front() {
             Some(event) => Poll::Ready(event),
             None => {

@@ -101,7 +101,7 @@ impl Network {
 
     fn on_behaviour_event(&mut self, event: BehaviourEvent) {
         match event {
-            BehaviourEvent::Exchange(event) => self.on_exchange(event),
+            BehaviourEvent::Exchange(event) => self.events.push_back(event),
             BehaviourEvent::Fetch(event) => self.on_fetch(event),
             BehaviourEvent::Ping(ping::Event { connection, result: Ok(round_trip), .. }) => {
                 if let Some(connection) = self.connections.get_mut(&connection) {
@@ -151,20 +151,10 @@ impl Network {
         }
     }
 
-    fn on_exchange(&mut self, event: exchange::Event) {
-        self.events.push_back(match event {
-            exchange::Event::Up { peer, address } => NetworkEvent::Connected { peer, address },
-            exchange::Event::Down { peer, reason } => NetworkEvent::Disconnected { peer, reason },
-            exchange::Event::Frame { peer, bytes } => NetworkEvent::Frame { peer, bytes },
-            exchange::Event::Bad { peer, reason } => NetworkEvent::BadPeer { peer, reason },
-        });
-    }
-
     fn on_fetch(&mut self, event: request_response::Event<Vec<u8>, Vec<u8>>) {
         use request_response::{Event, Message};
         let (outbound, result) = match event {
             Event::Message { peer, message: Message::Request { request, channel, .. }, .. } => {
-                self.requests_in += 1;
                 let token = ResponseToken(channel);
                 self.events.push_back(NetworkEvent::Request { peer, bytes: request, token });
                 return;
