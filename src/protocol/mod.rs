@@ -213,12 +213,13 @@ impl Protocol {
     pub fn deadline(&self) -> Option<Time> {
         let is_started = self.times.started_at.is_some();
         let training = self.training.deadline(&self.run, &self.deciding, is_started);
+        let situation = self.situation();
         let completing = self
             .training
             .complete_due(&self.run, &self.deciding)
-            .filter(|_| !self.situation().is_recalling);
+            .filter(|_| !situation.is_recalling);
         let deciding =
-            self.times.rests_until.or_else(|| self.deciding.view_due(&self.run, self.situation()));
+            self.times.rests_until.or_else(|| self.deciding.view_due(&self.run, situation));
         let neighbors =
             self.neighbors.deadline().into_iter().chain(self.neighbors.recall_due(&self.run));
         neighbors.chain(training).chain(completing).chain(deciding).min()
