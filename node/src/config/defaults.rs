@@ -106,6 +106,8 @@ impl Length {
             ModelSpec::Language(_) if args.rounds.is_none() && !has_reward => 16,
             ModelSpec::Language(_) => 64,
             ModelSpec::Program { .. } => crate::config::program::BATCH,
+            // More rows than a small table has would only repeat them.
+            _ if is_chosen(args) && args.rounds.is_none() => rows.clamp(1, 256) as u32,
             _ => 256,
         });
         if let Some(gradients) = args.rounds {
