@@ -20,6 +20,14 @@
 //! least [`DOUBTERS_MIN`] auditors must have repeated its records, and all of them together must doubt it, too.
 //! Before that it may be *suspected* ([`AuditScores::suspected`]). All of this is a function of certified records, so the
 //! verdict is the same at every node.
+//!
+//! A member measures on its tentative model, which may lack late records. Auditors have only the certified one, so some walks of
+//! an honest member fit badly. A verdict thus needs many repetitions, unless they oppose the records
+//! ([`Score::is_beyond_doubt`]). Additional audits bring them soon ([`Watch`]).
+
+mod watch;
+
+pub use watch::Watch;
 
 use crate::height::SetDigest;
 use crate::id::{Height, NodeId, Origin, RunId};
@@ -86,7 +94,7 @@ const BELIEF_MIN: u32 = 4;
 const DOUBT_MIN: u32 = 8;
 
 /// Minimum number of auditors for a suspicion or a verdict. If one of three auditors lies, the other two are still the majority.
-const DOUBTERS_MIN: usize = 3;
+pub const DOUBTERS_MIN: usize = 3;
 
 /// Standard deviations below the usual score at which an origin is suspected.
 const DOUBT_DEVIATIONS: f64 = 2.0;
@@ -167,7 +175,18 @@ pub struct Target {
     pub positions: Vec<usize>,
 }
 
-/// The walks of a certified height that `auditor` repeats. `counts` gives the number of an origin's records in each
+/// A member that audits.
+#[derive(Clone, Copy, Debug)]
+pub struct Auditor<'a> {
+    /// The member.
+    pub origin: Origin,
+    /// Its [`seed`].
+    pub seed: &'a Signature,
+    /// The additional audits that are due.
+    pub watch: &'a Watch,
+}
+
+/// The walks of a certified height that an auditor repeats. `counts` gives the number of an origin's records in each
 /// round of that height. It is empty for an origin without records to audit.
 ///
 /// The audited member rotates, so that many auditors see each origin. The records to repeat follow from the seed.
@@ -175,16 +194,12 @@ pub fn targets<'a>(
     manifest: &Manifest,
     run: &RunId,
     height: Height,
-    auditor: Origin,
-    seed: &Signature,
+    &Auditor { origin: auditor, seed, watch }: &Auditor<'_>,
     roster_len: usize,
     counts: impl Fn(Origin) -> &'a [u16],
 ) -> Vec<Target> {
-    let before = |height| before(manifest, height, auditor, roster_len);
-    let turns = before(height.0)..before(height.0 + 1);
-    let mut rng = KeyedRng::new("rumormill v2 audit targets", run, &[&seed.0]);
-    let mut targets = Vec::new();
-    for turn in turns {
+    let is_open = |origin: &Origin| *origin != auditor && counts(*origin).iter().any(|&count| count > 0);
+    let in_turn = |turn: u64| {
         let others = (roster_len as u64).saturating_sub(1).max(1);
         let cycle = (turn / others).to_le_bytes();
         let mut order = KeyedRng::new("rumormill v2 audit turns", run, &[&cycle])
@@ -195,20 +210,24 @@ pub fn targets<'a>(
         // All members go round one circle, each from its own place, so all origins have the same number of auditors.
         let place = order.iter().position(|member| *member == auditor).unwrap_or(0);
         order.rotate_left((place + 1 + (turn % others) as usize) % roster_len.max(1));
-        let measured = |origin: &Origin| counts(*origin).iter().any(|&count| count > 0);
-        let Some(origin) = order.into_iter().find(|member| *member != auditor && measured(member))
-        else {
-            continue;
-        };
+        order.into_iter().find(is_open)
+    };
+    let before = |height| before(manifest, height, auditor, roster_len);
+    let mut origins: Vec<Origin> = (before(height.0)..before(height.0 + 1)).filter_map(in_turn).collect();
+    if height.0 >= THOROUGH {
+        origins.extend(watch.origins(height, auditor, roster_len, is_open));
+    }
+    let mut rng = KeyedRng::new("rumormill v2 audit targets", run, &[&seed.0]);
+    let target = |origin: Origin| {
         let rounds = counts(origin).iter().enumerate().filter(|(_, count)| **count > 0);
         let rounds: Vec<(usize, u16)> = rounds.map(|(round, &count)| (round, count)).collect();
         let (within, count) = rounds[rng.index(rounds.len() as u32) as usize];
         let mut positions = rng.permutation(count.into());
         positions.truncate(REPEATED);
         let positions = positions.into_iter().map(|position| position as usize).collect();
-        targets.push(Target { origin, within, positions });
-    }
-    targets
+        Target { origin, within, positions }
+    };
+    origins.into_iter().map(target).collect()
 }
 
 /// How well repetitions fit the records: their correlation, or −2 if there is nothing to compare.
@@ -285,6 +304,19 @@ pub struct Score {
     pub samples: u32,
     /// Whether this score fails the origin.
     pub fails: bool,
+}
+
+/// Below this correlation, repetitions oppose the records.
+const OPPOSED: f64 = -0.3;
+
+/// Repetitions that a verdict needs if they do not oppose the records: eight walks by backward passes, or twenty by probes.
+const CONFIRMED: u32 = 40;
+
+impl Score {
+    /// Whether a few walks on tentative models cannot explain this score.
+    pub fn is_beyond_doubt(&self) -> bool {
+        self.correlation < OPPOSED || self.samples >= CONFIRMED
+    }
 }
 
 /// The standard deviations that a decision needs at a height: `at_first + log₂(height)/6`. Each height brings a new
@@ -637,7 +669,8 @@ mod tests {
         let counts = |origin: Origin| if origin == Origin(3) { &[][..] } else { &counts[..] };
         let target_of = |height, seed| {
             let seed = Signature([seed; 64]);
-            targets(&manifest, &RUN, Height(height), Origin(2), &seed, 15, counts)
+            let auditor = Auditor { origin: Origin(2), seed: &seed, watch: &Watch::default() };
+            targets(&manifest, &RUN, Height(height), &auditor, 15, counts)
         };
         let mut seen = std::collections::BTreeSet::new();
         let mut walks = 0;
@@ -658,7 +691,8 @@ mod tests {
         assert!((0..50).any(|height| target_of(height, 1) != target_of(height, 2)));
         assert_eq!(len_max(&manifest), SEED_LEN + REPEATED * 21);
         let nobody = |_| &[][..];
-        let none = targets(&manifest, &RUN, Height(1), Origin(0), &Signature([0; 64]), 1, nobody);
+        let alone = Auditor { origin: Origin(0), seed: &Signature([0; 64]), watch: &Watch::default() };
+        let none = targets(&manifest, &RUN, Height(1), &alone, 1, nobody);
         assert!(none.is_empty());
     }
 

@@ -2,12 +2,12 @@
 //!
 //! The candidates are a linear model and one with a hidden layer. Each is trained here by Adam (Kingma and Ba 2015), and
 //! judged by its loss on training rows that it has not seen. Each class counts equally there, so that a candidate which
-//! ignores a rare class loses. The held-out rows take no part.
+//! ignores a rare class loses. The held-out rows take no part in the choice.
 
 use std::sync::Arc;
 
 use crate::data::Dataset;
-use crate::objective::{ModelSpec, Objective, Scratch, TableModel};
+use crate::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
 use crate::sample::KeyedRng;
 
 /// Tables with fewer rows are small. They cannot spare rows for early stopping.
@@ -36,26 +36,33 @@ const CLEARLY_LOWER: [f64; 2] = [0.85, 0.97];
 /// rows, and that harms the larger model more.
 const RARE_MARGIN: f64 = 1.1;
 
-/// The model that suits a table of numbers.
-pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> ModelSpec {
+/// The model that suits a table of numbers, and the accuracy or R² that its trial has reached on the held-out rows, if there was one.
+pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> (ModelSpec, Option<f64>) {
     let is_small = dataset.train.rows() < SMALL_TABLE;
     let usual_l2 = if is_small { 1.0 / dataset.train.rows() as f64 } else { 0.0 };
     let hidden = vec![if dataset.features > 256 { 128 } else { 64 }];
     let margin =
         if has_rare_class(dataset) { RARE_MARGIN } else { CLEARLY_LOWER[usize::from(!is_small)] };
-    let (hidden, l2) = match best_penalty(dataset, &hidden, seed) {
-        None if !is_small => (hidden, usual_l2),
+    let (hidden, trial) = match best_penalty(dataset, &hidden, seed) {
+        None if !is_small => (hidden, None),
         deep => match (best_penalty(dataset, &[], seed), deep) {
-            (Some(linear), Some(deep)) if deep.loss < margin * linear.loss => (hidden, deep.l2),
-            (linear, _) => (Vec::new(), linear.map_or(usual_l2, |linear| linear.l2)),
+            (Some(linear), Some(deep)) if deep.loss < margin * linear.loss => (hidden, Some(deep)),
+            (linear, _) => (Vec::new(), linear),
         },
     };
+    let l2 = trial.as_ref().map_or(usual_l2, |trial| trial.l2);
     // People read it in the model's name.
     let l2 = format!("{l2:.1e}").parse().expect("a number was written");
-    match dataset.target {
+    let spec = match dataset.target {
         Some(_) => ModelSpec::Regression { hidden, l2 },
         None => ModelSpec::Mlp { hidden, l2 },
-    }
+    };
+    let score = |trial: Trial| {
+        let model = TableModel::new(&spec, Arc::clone(dataset)).ok()?;
+        Some(model.evaluate(&trial.params, Split::Test, &mut Scratch::default()).accuracy)
+    };
+    let score = trial.and_then(score);
+    (spec, score)
 }
 
 /// Whether a class has less than a tenth of the rows of the largest one.
@@ -70,6 +77,8 @@ fn has_rare_class(dataset: &Dataset) -> bool {
 struct Trial {
     l2: f64,
     loss: f64,
+    /// The model of the last fold.
+    params: Vec<f32>,
 }
 
 /// The best penalty for a model. `None` if there are too few rows, or if it would take too long.
@@ -83,7 +92,7 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
     if work * folds > WORK_MAX || rows < 4 * FOLDS {
         return None;
     }
-    let trial = |penalty: &f64| Trial { l2: penalty / rows as f64, loss: 0.0 };
+    let trial = |penalty: &f64| Trial { l2: penalty / rows as f64, loss: 0.0, params: Vec::new() };
     let mut trials: Vec<Trial> = PENALTIES.iter().map(trial).collect();
     let mut order = KeyedRng::from_seed("rumormill v17 folds", seed, 0).permutation(rows as u32);
     let fold_rows = (rows / FOLDS).min(FOLD_ROWS_MAX);
@@ -94,7 +103,8 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
             let penalized = TableModel::mlp(Arc::clone(dataset), hidden, trial.l2);
             let rate = if hidden.is_empty() { 0.1 } else { 0.03 };
             adam(&penalized, &mut params, seen, STEPS[index.min(1)], rate);
-            trial.loss += balanced_loss(&model, &params, unseen, &dataset.train.labels);
+            trial.params = params.iter().map(|param| *param as f32).collect();
+            trial.loss += balanced_loss(&model, &trial.params, unseen, &dataset.train.labels);
         }
         order.rotate_left(fold_rows);
     }
@@ -105,12 +115,11 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
 }
 
 /// The sum of the classes' mean losses over these rows. Numbers to predict are one class.
-fn balanced_loss(model: &TableModel, params: &[f64], rows: &[u32], labels: &[u16]) -> f64 {
+fn balanced_loss(model: &TableModel, params: &[f32], rows: &[u32], labels: &[u16]) -> f64 {
     let (mut rows, mut scratch) = (rows.to_vec(), Scratch::default());
     rows.sort_by_key(|row| labels[*row as usize]);
     let classes = rows.chunk_by(|a, b| labels[*a as usize] == labels[*b as usize]);
-    let narrow: Vec<f32> = params.iter().map(|param| *param as f32).collect();
-    classes.map(|rows| model.squared_error(&narrow, rows, &mut scratch)).sum()
+    classes.map(|rows| model.squared_error(params, rows, &mut scratch)).sum()
 }
 
 /// Trains on these rows. The learning rate falls linearly to zero.
@@ -149,7 +158,7 @@ mod tests {
         let source =
             DataSource { data: "points.csv".into(), test: None, format: None, content, columns };
         let dataset = source.load(&|_| Ok(Found::bytes(text.clone().into_bytes()))).unwrap();
-        let ModelSpec::Mlp { hidden, l2 } = choose(&Arc::new(dataset), 1) else {
+        let ModelSpec::Mlp { hidden, l2 } = choose(&Arc::new(dataset), 1).0 else {
             panic!("classes")
         };
         (!hidden.is_empty(), l2)

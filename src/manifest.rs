@@ -11,22 +11,29 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode, impl_borrow_decode};
 use serde::{Deserialize, Serialize};
 
+use crate::baseline::Baseline;
 use crate::codec;
 use crate::continuation::{Continuation, Succession};
 use crate::data::shard::Shards;
 use crate::direction::{Frames, PAGE_SLOTS, usual_shared_slots};
 use crate::id::{NodeId, RunId};
 use crate::keys::Scheme;
-use crate::selection::Rule;
+use crate::selection::{Rule, Selection};
 use crate::voters::VoteRule;
 
-/// The version of protocol and manifest. In its runs, members can take local steps ([`crate::pace`]), votes last
-/// ([`crate::voters`]), the end can come early ([`crate::stopping`]), and members that left make room
-/// ([`crate::roster`]).
-pub const PROTOCOL_VERSION: u16 = 19;
+/// The version of protocol and manifest. In its runs, diverging updates are rolled back ([`crate::guard`]), selection rules
+/// compare members in all their slots ([`crate::round`]), and audits return to doubtful members ([`crate::audit`]).
+pub const PROTOCOL_VERSION: u16 = 20;
 
-/// The version of release 0.1.0, whose runs go on. The versions between it and [`PROTOCOL_VERSION`] were never released.
+/// The version of release 0.1.0.
 pub const OLDEST_VERSION: u16 = 15;
+
+/// The version of release 0.2.0. Members can take local steps ([`crate::pace`]), votes last ([`crate::voters`]), the end can
+/// come early ([`crate::stopping`]), and members that left make room ([`crate::roster`]).
+const LOCAL_STEPS_VERSION: u16 = 19;
+
+/// The versions whose runs go on. The others were never released.
+const VERSIONS: [u16; 3] = [OLDEST_VERSION, LOCAL_STEPS_VERSION, PROTOCOL_VERSION];
 
 /// Maximum number of steps that a member takes in a round.
 pub const LOCAL_STEPS_MAX: u16 = 1024;
@@ -69,9 +76,25 @@ pub enum DataMode {
     Private,
 }
 
-/// Number of slots with which all walks begin, if a selection rule compares origins that would otherwise share none.
-/// The relative error of the distances along them is about `√(2/128)`, an eighth.
-pub const COMMON_SLOTS: u32 = 128;
+/// How members estimate gradients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "kebab-case")]
+pub enum Method {
+    /// Each member projects gradients onto the shared directions, by backward passes if it can.
+    #[default]
+    Subspace,
+    /// All members run the model forwards only, on Poisson clocks.
+    Spsa,
+}
+
+crate::named!(Method, "method");
+
+/// Before [`PROTOCOL_VERSION`]: number of slots with which all walks begin, if a selection rule compares members that would
+/// otherwise share none.
+const COMMON_SLOTS: u32 = 128;
+
+/// Number of slots that a probing member fills in a round, each on a quarter of its minibatch.
+pub const PROBES: usize = 32;
 
 /// Maximum number of slots in a round.
 pub const SLOTS_MAX: u32 = 1 << 15;
@@ -108,7 +131,7 @@ pub enum Admission {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// Version of protocol and manifest: [`OLDEST_VERSION`] or [`PROTOCOL_VERSION`].
+    /// Version of protocol and manifest.
     pub version: u16,
     /// A name for people, at most 64 bytes.
     pub name: String,
@@ -129,10 +152,10 @@ pub struct Manifest {
     /// Number of rounds; rounded up to whole heights.
     pub rounds: u64,
     /// Number of training rows that no member trains on. The run ends when their loss no longer falls. Zero turns this off.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub validation_rows: u32,
     /// The run ends after this time, even if rounds are left. Zero turns this off.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub time_limit_ms: u64,
     /// `E`, rounds per height.
     pub rounds_per_height: u32,
@@ -190,6 +213,15 @@ pub struct Manifest {
     /// The run whose model this run continues from, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continues: Option<Continuation>,
+    /// How members estimate gradients.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub method: Method,
+    /// Whether members report a loss in each height, and updates that make it far worse are rolled back ([`crate::guard`]).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub guard: bool,
+    /// What the final model is compared with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub baseline: Option<Baseline>,
 }
 
 fn one<T: From<u8>>() -> T {
@@ -200,8 +232,8 @@ fn is_one<T: From<u8> + PartialEq>(value: &T) -> bool {
     *value == T::from(1)
 }
 
-fn is_zero<T: From<u8> + PartialEq>(value: &T) -> bool {
-    *value == T::from(0)
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// Returns the first of these fields that differs.
@@ -215,7 +247,7 @@ macro_rules! first_difference {
 }
 
 /// Encodes, decodes and compares a manifest field by field. Between the first lists is the staleness, or both numbers of local steps in
-/// one. What ends a run early is text behind the scales. So older programs can decode it, and say which version they would need.
+/// one. The [`Later`] fields are text behind the scales. So older programs can decode it, and say which version they would need.
 macro_rules! on_the_wire {
     ($($before:ident)*; $($between:ident)*; $($after:ident)*) => {
         impl Encode for Manifest {
@@ -227,7 +259,7 @@ macro_rules! on_the_wire {
                 $(self.$before.encode(encoder)?;)*
                 pace.encode(encoder)?;
                 $(self.$between.encode(encoder)?;)*
-                self.scales_and_limits().encode(encoder)?;
+                self.scales_and_later().encode(encoder)?;
                 $(self.$after.encode(encoder)?;)*
                 Ok(())
             }
@@ -240,6 +272,7 @@ macro_rules! on_the_wire {
                 first_difference! { self, theirs;
                     version data data_hash model base_hash $($before)* validation_rows time_limit_ms
                     staleness local_steps local_steps_max $($between)* scales $($after)*
+                    method guard baseline
                 }
                 None
             }
@@ -250,7 +283,8 @@ macro_rules! on_the_wire {
                 $(let $before = Decode::decode(decoder)?;)*
                 let pace = u32::decode(decoder)?;
                 $(let $between = Decode::decode(decoder)?;)*
-                let (scales, validation_rows, time_limit_ms) = split_limits(String::decode(decoder)?);
+                let (scales, later) = split_later(String::decode(decoder)?);
+                let (validation_rows, time_limit_ms, (method, guard, baseline)) = later;
                 $(let $after = Decode::decode(decoder)?;)*
                 let (staleness, local_steps, local_steps_max) = match (pace >> 16) as u16 {
                     0 => (pace, 1, 1),
@@ -258,7 +292,7 @@ macro_rules! on_the_wire {
                 };
                 Ok(Manifest {
                     $($before,)* staleness, local_steps, local_steps_max, $($between,)*
-                    scales, validation_rows, time_limit_ms, $($after,)*
+                    scales, validation_rows, time_limit_ms, $($after,)* method, guard, baseline,
                 })
             }
         }
@@ -275,14 +309,22 @@ on_the_wire! {
 
 impl_borrow_decode!(Manifest);
 
-/// Reads [`Manifest::scales_and_limits`]. Any other text stays whole, and [`Manifest::check`] judges it.
-fn split_limits(text: String) -> (String, u32, u64) {
+/// Fields that the first release did not have: validation rows, time limit, and those of [`PROTOCOL_VERSION`].
+type Later = (u32, u64, (Method, bool, Option<Baseline>));
+
+/// Reads [`Manifest::scales_and_later`]. Any other text stays whole, and [`Manifest::check`] judges it.
+fn split_later(text: String) -> (String, Later) {
     let parts = || {
-        let (scales, limits) = text.split_once(' ')?;
-        let (rows, time_ms) = limits.split_once(' ')?;
-        Some((scales.to_owned(), rows.parse().ok()?, time_ms.parse().ok()?))
+        let mut words = text.splitn(4, ' ');
+        let scales = words.next()?.to_owned();
+        let (rows, time_ms) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let newest = match words.next() {
+            Some(word) => codec::decode::<_, 256>(&hex::decode(word).ok()?).ok()?,
+            None => Default::default(),
+        };
+        Some((scales, (rows, time_ms, newest)))
     };
-    parts().unwrap_or((text, 0, 0))
+    parts().unwrap_or((text, Later::default()))
 }
 
 /// From this Dirichlet parameter on, shards are alike enough for local steps.
@@ -382,6 +424,9 @@ impl Manifest {
             lab: false,
             audit_permille: 0,
             continues: None,
+            method: Method::Subspace,
+            guard: false,
+            baseline: None,
         }
     }
 
@@ -435,10 +480,58 @@ impl Manifest {
         (self.time_limit_ms > 0).then(|| self.time_limit_ms as f64 / 1000.0)
     }
 
-    fn scales_and_limits(&self) -> String {
-        match self.may_stop_early() {
-            true => format!("{} {} {}", self.scales, self.validation_rows, self.time_limit_ms),
-            false => self.scales.clone(),
+    /// Whether members report a loss and the time in each height.
+    pub fn has_loss_reports(&self) -> bool {
+        self.may_stop_early() || self.guard
+    }
+
+    /// Whether the run has the defenses of [`PROTOCOL_VERSION`]: no record stands for more than was measured, members without
+    /// weight influence nothing, audits return to doubtful members, and a run by invitation tells strangers nothing.
+    pub fn is_hardened(&self) -> bool {
+        self.version > LOCAL_STEPS_VERSION
+    }
+
+    /// The selection rule, as this version has it.
+    pub fn rule(&self) -> &'static dyn Selection {
+        if self.is_hardened() { self.selection.selection() } else { self.selection.released() }
+    }
+
+    /// Whether the slots are dealt so that walks of any length overlap, as a selection rule needs it.
+    pub fn interleaves_walks(&self) -> bool {
+        self.is_hardened() && self.selection != Rule::Mean && self.redundancy > 1
+    }
+
+    /// How many times more slots than [`PROBES`] a probing member fills, each on as many times fewer rows. Where several
+    /// members share a slot, they thus split its rows, and a round has as many directions for as much computation.
+    pub fn probe_factor(&self) -> usize {
+        let most = (self.slots_per_round as usize).div_ceil(PROBES).max(1);
+        if self.interleaves_walks() { most.min(self.redundancy.into()) } else { 1 }
+    }
+
+    /// Why the selection rule cannot tell liars from honest members in a run of this many, with the remedy. `None` if it can, and
+    /// for the mean, which does not try.
+    pub fn cannot_compare(&self, members: usize) -> Option<String> {
+        // Rules that look at one slot at a time need a majority there.
+        let least = if self.rule().uses_window() { 2 } else { 3 };
+        let problem = match () {
+            () if self.selection == Rule::Mean => return None,
+            () if members < 4 => format!("{members} are too few to outvote a liar; it takes four"),
+            () if self.faulty == Some(0) => "the run tolerates no faulty ones; leave --tolerate out".into(),
+            () if self.redundancy < least && self.common_slots() == 0 => {
+                format!("too few of them measure the same slots; use a --redundancy of {least} or more")
+            }
+            () => return None,
+        };
+        Some(format!("the selection rule {} cannot compare members: {problem}", self.selection))
+    }
+
+    fn scales_and_later(&self) -> String {
+        let limits = format!("{} {} {}", self.scales, self.validation_rows, self.time_limit_ms);
+        let newest = (self.method, self.guard, self.baseline);
+        match () {
+            () if !is_default(&newest) => limits + " " + &hex::encode(codec::encode(&newest)),
+            () if self.may_stop_early() => limits,
+            () => self.scales.clone(),
         }
     }
 
@@ -488,10 +581,9 @@ impl Manifest {
         self.faulty.map_or(third, |f| usize::from(f).min(third))
     }
 
-    /// Number of slots with which all walks of a round begin. It is zero unless the selection rule compares origins and
-    /// fewer than three members measure each slot.
+    /// Number of slots with which all walks of a round begin. Only older runs have any.
     pub fn common_slots(&self) -> u32 {
-        let compares = self.selection.selection().uses_window();
+        let compares = !self.is_hardened() && self.rule().uses_window();
         if compares && self.redundancy < 3 { COMMON_SLOTS } else { 0 }
     }
 
@@ -511,14 +603,29 @@ impl Manifest {
         let is_older = version < PROTOCOL_VERSION;
         let remedy = if is_older { "take the program that made it" } else { "update the program" };
         require!(
-            [OLDEST_VERSION, PROTOCOL_VERSION].contains(&version),
+            VERSIONS.contains(&version),
             "version",
-            "is {version}, this program speaks versions {OLDEST_VERSION} and {PROTOCOL_VERSION}: {remedy}"
+            "is {version}, this program speaks versions {VERSIONS:?}: {remedy}"
         );
         require!(
-            !(is_older && self.may_stop_early()),
+            version > OLDEST_VERSION || !self.may_stop_early(),
             "version",
-            "must be {PROTOCOL_VERSION} for validation_rows and time_limit_ms"
+            "must be at least {LOCAL_STEPS_VERSION} for validation_rows and time_limit_ms"
+        );
+        require!(
+            !is_older || is_default(&(self.method, self.guard, self.baseline)),
+            "version",
+            "must be {PROTOCOL_VERSION} for method, guard and baseline"
+        );
+        require!(
+            self.baseline.is_none_or(|baseline| baseline.is_valid()),
+            "baseline",
+            "must have rows, and finite numbers"
+        );
+        require!(
+            self.method != Method::Spsa || !self.has_local_steps(),
+            "method",
+            "is spsa, which has one step per round: leave local_steps out"
         );
         require!((1..=64).contains(&self.name.len()), "name", "must have 1 to 64 bytes");
         let len = self.model.len();
@@ -674,7 +781,9 @@ mod tests {
             scales: "01".into(),
             ..manifest.clone()
         };
-        for manifest in [manifest, limited, Manifest::template()] {
+        let baseline = Some(Baseline { rows: 3, loss: 0.7, score: 0.5, trial_score: Some(0.9) });
+        let guarded = Manifest { method: Method::Spsa, guard: true, baseline, ..Manifest::template() };
+        for manifest in [manifest, limited, guarded, Manifest::template()] {
             let bytes = codec::encode(&manifest);
             assert_eq!(codec::decode::<Manifest, 4096>(&bytes), Ok(manifest));
         }
@@ -701,8 +810,9 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_compare_need_slots_in_common() {
+    fn rules_that_compare_need_slots_in_common_in_older_runs() {
         let compared = |slots_per_round, redundancy| Manifest {
+            version: LOCAL_STEPS_VERSION,
             selection: Rule::Nnm,
             slots_per_round,
             redundancy,
@@ -732,6 +842,6 @@ mod tests {
     fn only_released_versions_are_accepted() {
         let accepts =
             |version: &u16| Manifest { version: *version, ..Manifest::template() }.check().is_ok();
-        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19]);
+        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20]);
     }
 }

@@ -93,6 +93,12 @@ impl Pace {
         Pace { usual: usual as u16, copies, by_origin }
     }
 
+    /// Lets a member take a single step.
+    pub(crate) fn take_one_step(&mut self, origin: usize) {
+        self.by_origin.resize(self.by_origin.len().max(origin + 1), self.usual);
+        self.by_origin[origin] = 1;
+    }
+
     /// The number of steps of a member.
     pub fn steps(&self, origin: usize) -> u16 {
         self.by_origin.get(origin).copied().unwrap_or(self.usual)

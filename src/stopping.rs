@@ -11,6 +11,7 @@
 
 use bincode::{Decode, Encode};
 
+use crate::guard::Rollback;
 use crate::id::Round;
 use crate::manifest::Manifest;
 
@@ -192,6 +193,15 @@ impl Stopping {
         });
         self.heights =
             by_loss.into_iter().chain(by_time).fold(manifest.heights(), u64::min).max(opened);
+        self
+    }
+
+    /// After a rollback. The last model is the one to which the run has returned, and the wait for a lower loss begins anew.
+    pub fn rolled_back(mut self, rollback: &Rollback) -> Stopping {
+        if let Some(Losses { last, fallen, .. }) = &mut self.losses {
+            *last = Validated { heights: rollback.height - 1, ..rollback.to };
+            fallen.heights = last.heights;
+        }
         self
     }
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use rumormill::id::{Origin, Round, RunId};
 use rumormill::manifest::Manifest;
-use rumormill::round::{Candidates, RoundValues, SlotOrder, Stride, round_update};
+use rumormill::round::{Candidates, RoundValues, SlotOrder, Stride, choose, round_update};
 use rumormill::sample::KeyedRng;
 use rumormill::selection::{RoundRecords, Rule};
 
@@ -45,7 +45,8 @@ fn main() {
                 let start = Instant::now();
                 let newest = RoundRecords::from(newest.clone());
                 let window: Vec<&RoundRecords> = kept.iter().chain([&newest]).collect();
-                black_box(round_update(&manifest, Stride::Length(0.2), &window, electorate));
+                let (choice, last) = (choose(&manifest, &window, electorate), window[window.len() - 1]);
+                black_box(round_update(&manifest, Stride::Length(0.2), last, choice, electorate.faulty));
                 start.elapsed().as_secs_f64() * 1e6
             })
             .collect();

@@ -5,6 +5,7 @@
 //! - [`reproduce`] compares results with published or measured figures. [`vectors`] recomputes files of test vectors.
 //! - [`simulation`] is the discrete-event network that drives the daemon's own protocol value.
 //! - [`soak`] mixes troubles of that network by seed. [`explore`] goes through all schedules of a small decision.
+//! - [`learn`] draws tables and networks by seed, and compares what they learn with training in one place.
 //! - [`method`] has methods of other tools, and [`driver`] runs them and the daemon's vector algorithms over links
 //!   ([`link`]).
 //! - [`sim`] runs scenario files on both networks, with real models ([`trainer`]). [`compare`] runs all methods.
@@ -21,6 +22,7 @@ mod figure;
 pub mod graph;
 #[cfg(feature = "language")]
 pub mod language;
+pub mod learn;
 pub mod learning_curve;
 pub mod link;
 pub mod method;

@@ -12,7 +12,7 @@ use rayon::prelude::*;
 
 use rumormill_experiments::attack_table::AttackTable;
 use rumormill_experiments::sim::{self, Usage, plot};
-use rumormill_experiments::{compare, explore, reproduce, scale, soak, spread, sweep, vectors};
+use rumormill_experiments::{compare, explore, learn, reproduce, scale, soak, spread, sweep, vectors};
 
 #[cfg(feature = "language")]
 #[global_allocator]
@@ -46,6 +46,9 @@ enum LabCommand {
         #[arg(long)]
         only: Option<soak::Trouble>,
     },
+    /// Train on random tables in random networks, with the defaults, and compare with training in one place. Exits with 1 if
+    /// a run ends more than 5 points below that, or more than one in twenty ends more than 2 below.
+    Learn(learn::LearnArgs),
     /// Go through all schedules of a small decision, each state once. Exits with 1 if two honest voters decide
     /// differently.
     Explore {
@@ -134,6 +137,7 @@ fn run(command: LabCommand) -> Result<bool> {
             println!("{seeds} seeds, {failed} failed");
             Ok(failed == 0)
         }
+        LabCommand::Learn(args) => args.run(),
         LabCommand::Explore { voters, faulty, crashes, views, seconds } => {
             let world = explore::World { voters, faulty: faulty.min(voters - 1), crashes, views };
             match world.explore(Duration::from_secs(seconds)) {

@@ -1,4 +1,6 @@
 //! The validation rows: training rows that no member trains on. Their loss says when to stop ([`crate::stopping`]).
+//!
+//! In a run without them, the guard ([`crate::guard`]) watches the loss of some rows that members do train on.
 
 use std::sync::Arc;
 
@@ -9,8 +11,14 @@ use crate::sample::KeyedRng;
 pub(super) struct Validation {
     /// In increasing order. They are at most half of the training table.
     all: Vec<u32>,
+    /// Number of training rows that stand in for them, if there are none.
+    watched: usize,
+    /// The rows whose loss this member reports.
     pub(super) own: Vec<u32>,
 }
+
+/// The guard watches two minibatches of training rows, and at least this number. With fewer, their loss is too noisy.
+const WATCHED_MIN: usize = 64;
 
 impl Validation {
     pub(super) fn new(manifest: &Manifest, population: usize) -> Validation {
@@ -20,7 +28,8 @@ impl Validation {
         while all.len() < count {
             all.insert(rng.index(population as u32));
         }
-        Validation { all: all.into_iter().collect(), own: Vec::new() }
+        let watched = if manifest.guard { WATCHED_MIN.max(2 * manifest.batch as usize) } else { 0 };
+        Validation { all: all.into_iter().collect(), watched, own: Vec::new() }
     }
 
     /// Takes the validation rows out of a member's rows, and returns the rest. `None` stands for all rows of the table.
@@ -30,6 +39,10 @@ impl Validation {
         population: usize,
     ) -> Option<Arc<Vec<u32>>> {
         if self.all.is_empty() {
+            let held = rows.as_ref().map_or(population, |rows| rows.len());
+            let count = self.watched.min(held);
+            let row = |index: usize| rows.as_ref().map_or(index as u32, |rows| rows[index]);
+            self.own = (0..count).map(|index| row(index * held / count)).collect();
             return rows;
         }
         let rows = rows.map_or_else(|| (0..population as u32).collect(), Arc::unwrap_or_clone);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::CatchUp;
 use crate::id::NodeId;
 use crate::keys::Keys;
+use crate::manifest::Method;
 use crate::slope::Gradient;
 use crate::start::Founding;
 use crate::ticket::Guest;
@@ -20,6 +21,19 @@ pub enum GradientClock {
     PerSecond(f64),
     /// Measuring takes this share of the time, in (0, 1]. The waits between events are those of a Poisson process.
     Share(f64),
+}
+
+/// The share of the time in which a node of [`Method::Spsa`] measures. A Poisson clock needs idle time to be one.
+const POISSON_SHARE: f64 = 0.9;
+
+impl GradientClock {
+    /// The clock of a method, unless the user sets a rate.
+    pub fn of(method: Method) -> GradientClock {
+        match method {
+            Method::Subspace => GradientClock::Auto,
+            Method::Spsa => GradientClock::Share(POISSON_SHARE),
+        }
+    }
 }
 
 /// How often the two ends of an edge exchange, counted together.

@@ -90,6 +90,7 @@ impl Protocol {
         self.training.end_height(run, &self.deciding, has_equivocators, now, out);
         let updates = self.training.updates_of(&run.rules, height);
         self.deciding.advance(run, &updates, out);
+        self.training.roll_back(&run.rules, &self.deciding, out);
         self.training.return_to_best(&run.rules, &self.deciding, out);
         self.training.meet_model(run, &self.deciding);
         self.training.forget(run, &self.deciding);

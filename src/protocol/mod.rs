@@ -35,7 +35,7 @@ pub use input::Input;
 pub use neighbors::Neighbors;
 pub use output::{EdgeCount, Entry, Event, Offence, Output, Stats};
 pub use rules::Rules;
-pub use run_state::{FOUNDATION_LEN_MAX, Foundation, INITIAL_QUOTA, RunState};
+pub use run_state::{FOUNDATION_LEN_MAX, Foundation, RunState};
 pub use training::{Change, LocalPath, Trail, Training, Walk};
 
 use crate::height::{ChainDigest, ModelDigest};
@@ -136,7 +136,7 @@ impl Protocol {
                 }
             }
             Input::Distance(distance) => {
-                self.training.on_distance(&self.run, &self.deciding, distance, now);
+                self.training.on_distance(&self.run, &self.deciding, distance);
             }
             Input::Validated(loss) => self.training.on_validated(loss),
             Input::Response { from, response } => self.on_response(from, response, now, out),

@@ -9,6 +9,7 @@ use thiserror::Error;
 use super::{Change, Foundation, Passed, Trail, Walk};
 use crate::agreement::{Ballot, View};
 use crate::audit::Score;
+use crate::guard::Rollback;
 use crate::header::Header;
 use crate::height::{CertifiedHeight, ChainDigest, ModelDigest, RecordSet};
 use crate::id::{Height, NodeId, Origin, Round};
@@ -290,6 +291,8 @@ pub enum Event {
         /// The height in which their records have no weight.
         from: Height,
     },
+    /// The loss became far worse, and the run has returned to an earlier model.
+    RolledBack(Rollback),
     /// This node fetches certified history from a neighbor.
     CatchingUp {
         /// Heights certified here.

@@ -1,6 +1,7 @@
 //! What a run is to all its members.
 
 use crate::audit;
+use crate::guard;
 use crate::id::{Height, RunId};
 use crate::keys::Scheme;
 use crate::ledger::{Context, SegmentLimits};
@@ -48,12 +49,13 @@ impl Rules {
     /// Number of bytes in a member's report before its audits.
     pub(super) fn before_audits(&self) -> usize {
         self.before_stopping()
-            + if self.manifest.may_stop_early() { stopping::Report::LEN } else { 0 }
+            + if self.manifest.has_loss_reports() { stopping::Report::LEN } else { 0 }
     }
 
-    /// Number of heights that the end of the run may take back.
+    /// Number of heights that the end of the run or a rollback may take back.
     pub(super) fn revocable(&self) -> u64 {
-        if self.manifest.validation_rows > 0 { stopping::REACH } else { 0 }
+        let by_guard = if self.manifest.guard { guard::REACH } else { 0 };
+        by_guard + if self.manifest.validation_rows > 0 { stopping::REACH } else { 0 }
     }
 
     /// The limits of a segment. They follow from the manifest alone.

@@ -17,7 +17,7 @@
 //! | `mean` | presence | the mean | |
 //! | `median` | presence | the median | Yin et al. 2018 |
 //! | `trimmed-mean` | presence | the mean without the largest and smallest | Yin et al. 2018 |
-//! | `nna`, `nnm` | how often among the nearest | the weighted mean | Farhadkhani et al. 2023, Allouah et al. 2023 |
+//! | `nna`, `nnm` | having near neighbors | the mean of clipped values | Farhadkhani et al. 2023, Allouah et al. 2023 |
 //! | `krum` | being one of the `n − f` in the densest places | the mean | Blanchard et al. 2017 (multi-Krum) |
 //! | `geometric-median` | one over the distance from it | the weighted mean | Pillutla et al. 2022 |
 //! | `trust` | size and agreement with the others | the mean of clipped values | |
@@ -27,6 +27,7 @@ mod gate;
 mod geometric;
 mod krum;
 mod median;
+mod monna;
 mod nearest;
 mod reputation;
 mod stack;
@@ -50,9 +51,9 @@ pub enum Rule {
     Mean,
     /// The median of each slot's values.
     Median,
-    /// Nearest-neighbor averaging: the `n − 2f` nearest of each origin (MoNNA's count).
+    /// MoNNA: momentum and nearest-neighbor averaging. Each origin is judged by its `n − 2f` nearest neighbors.
     Nna,
-    /// Nearest-neighbor mixing: the `n − f` nearest of each origin (Allouah et al. 2023).
+    /// Nearest-neighbor mixing (Allouah et al. 2023). Each origin is judged by its `n − f` nearest neighbors.
     Nnm,
     /// The mean of each slot's values without the largest and smallest.
     TrimmedMean,
@@ -72,13 +73,27 @@ impl Rule {
         match self {
             Rule::Mean => &Mean,
             Rule::Median => &median::Median,
-            Rule::Nna => &nearest::Nearest { dropped_per_faulty: 2 },
-            Rule::Nnm => &nearest::Nearest { dropped_per_faulty: 1 },
+            Rule::Nna => &monna::Monna { dropped_per_faulty: 2 },
+            Rule::Nnm => &monna::Monna { dropped_per_faulty: 1 },
             Rule::TrimmedMean => &trimmed::TrimmedMean,
             Rule::Krum => &krum::Krum,
             Rule::GeometricMedian => &geometric::GeometricMedian,
             Rule::Trust => &trust::Trust,
             Rule::Stack => &stack::Stack,
+        }
+    }
+
+    /// Default number of members per slot. With fewer than three, a rule sees too little of each member.
+    pub fn usual_redundancy(self) -> u16 {
+        if self == Rule::Mean { 1 } else { 3 }
+    }
+
+    /// The rule as runs of releases 0.1.0 and 0.2.0 have it.
+    pub(crate) fn released(self) -> &'static dyn Selection {
+        match self {
+            Rule::Nna => &nearest::Nearest { dropped_per_faulty: 2 },
+            Rule::Nnm => &nearest::Nearest { dropped_per_faulty: 1 },
+            rule => rule.selection(),
         }
     }
 }
@@ -299,10 +314,9 @@ mod tests {
                 (selection.combine(slot, &weights, limits).unwrap() - honest).abs()
             });
             let off = off.fold(0.0, f64::max);
-            // NNA and the geometric median leave liars the weight that they give each other.
+            // The geometric median leaves liars the weight that they give each other.
             let bound = match rule {
                 Rule::Mean => f64::INFINITY,
-                Rule::Nna | Rule::Nnm => 1e5,
                 Rule::GeometricMedian => 10.0,
                 _ => 1.0,
             };

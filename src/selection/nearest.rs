@@ -1,4 +1,4 @@
-//! Nearest neighbors in coefficient space: NNA at every origin, averaged over the origins.
+//! Votes for nearest neighbors: the last part of `stack`, and in runs of releases 0.1.0 and 0.2.0 all of `nna` and `nnm`.
 //!
 //! The distance between two origins is the mean squared difference of their values over the slots that both measured,
 //! weighted by `β^(2·age)`. Every origin votes for its `n − c·f` nearest origins, and each vote has the weight

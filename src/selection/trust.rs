@@ -72,7 +72,7 @@ pub(super) fn trusted(window: &Window, reputation: &[Option<f64>], faulty: usize
 
 /// Drops up to `most` origins: those with the lowest values, if they are below `max(0, min(median − 3 MAD, median/2))`.
 /// Origins without a value stay.
-fn put_out(held: &mut Vec<usize>, most: usize, value: impl Fn(usize) -> Option<f64>) {
+pub(super) fn put_out(held: &mut Vec<usize>, most: usize, value: impl Fn(usize) -> Option<f64>) {
     let mut ranked: Vec<(f64, usize)> =
         held.iter().filter_map(|&origin| Some((value(origin)?, origin))).collect();
     ranked.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));

@@ -104,6 +104,19 @@ pub fn probabilities(topology: &Topology, scheme: RateScheme) -> Result<Vec<f64>
     }
 }
 
+/// The number of exchanges that DADAO needs a node to begin for each of its gradients, if the edges have rates in these
+/// proportions. It is zero for a graph without edges.
+///
+/// # Panics
+///
+/// If the number of proportions is not the number of edges.
+pub fn exchanges_per_gradient(topology: &Topology, proportions: &[f64]) -> f64 {
+    let mut probabilities = proportions.to_vec();
+    normalize(&mut probabilities);
+    let total = spectrum::weighted(topology, &probabilities).map_or(0.0, |spectrum| spectrum.rate_min());
+    total / topology.node_count() as f64
+}
+
 /// The best edge probabilities that were found, and their quality.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OptimalRates {

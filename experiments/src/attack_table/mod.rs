@@ -25,6 +25,7 @@ use crate::sim::Usage;
 use crate::sim::scenario::{Auditors, Gradients};
 use attack::NamedAttack;
 use sockets::Sockets;
+pub(crate) use sockets::sibling_program;
 use table::{Row, heat_map, table};
 
 /// Arguments of `attack-table`.
@@ -56,9 +57,9 @@ pub struct AttackTable {
     /// How nodes measure slopes.
     #[arg(long, value_enum, default_value_t = Gradients::Backprop)]
     gradient: Gradients,
-    /// Number of nodes that measure each slot.
-    #[arg(long, default_value_t = 1)]
-    redundancy: u16,
+    /// Number of nodes that measure each slot (default: 1; 3 with every rule except mean).
+    #[arg(long)]
+    redundancy: Option<u16>,
     /// Number of rounds that are certified together (default: that of `rumormill local`).
     #[arg(long)]
     rounds_per_height: Option<u32>,

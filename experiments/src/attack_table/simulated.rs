@@ -34,7 +34,7 @@ fn plan(cell: &AttackCell<'_>, nodes: usize, fault: &str) -> Result<Plan> {
         name_of(table.gradient),
         table.step,
         cell.rule,
-        table.redundancy,
+        table.redundancy.unwrap_or(cell.rule.usual_redundancy()),
         table.window,
     );
     if let Some(rounds) = table.rounds_per_height {

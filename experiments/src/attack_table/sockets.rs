@@ -18,21 +18,26 @@ pub(super) struct Sockets {
     program: PathBuf,
 }
 
+/// The daemon's program, in the folder of this program.
+///
+/// # Errors
+/// If it is not there.
+pub(crate) fn sibling_program() -> Result<PathBuf> {
+    let program = std::env::current_exe().context("cannot find this program")?.with_file_name("rumormill");
+    if !program.is_file() {
+        let problem = format!("--sockets: {} is not there; build it by `cargo build --release`", program.display());
+        return Err(Usage(problem).into());
+    }
+    Ok(program)
+}
+
 impl Sockets {
-    /// Finds the daemon's program in the folder of this program.
+    /// Real nodes for a table.
     ///
     /// # Errors
-    /// If it is not there.
+    /// If they cannot run it.
     pub(super) fn new(table: &AttackTable) -> Result<Sockets> {
-        let here = std::env::current_exe().context("cannot find this program")?;
-        let program = here.with_file_name("rumormill");
-        if !program.is_file() {
-            let problem = format!(
-                "--sockets: {} is not there; build it by `cargo build --release`",
-                program.display()
-            );
-            return Err(Usage(problem).into());
-        }
+        let program = sibling_program()?;
         if table.auditors != Auditors::Honest {
             let problem = "--sockets: --auditors is for the simulator; faulty nodes audit honestly";
             return Err(Usage(problem.into()).into());
@@ -51,7 +56,7 @@ impl Sockets {
             ("--shards", table.shards.clone()),
             ("--rounds", table.rounds.to_string()),
             ("--gradient", name_of(table.gradient)),
-            ("--redundancy", table.redundancy.to_string()),
+            ("--redundancy", table.redundancy.unwrap_or(cell.rule.usual_redundancy()).to_string()),
             ("--window", table.window.to_string()),
             ("--step", table.step.clone()),
             ("--seed", cell.seed.to_string()),
@@ -68,10 +73,10 @@ impl Sockets {
     }
 }
 
-/// The object that `local --json` printed. Exit code 3 is a result, too: honest nodes disagree.
+/// The object that `local --json` printed. Exit codes 3 and 6 are results, too: honest nodes disagree, or training has failed.
 fn result(mut command: Command) -> Result<Value> {
     let output = command.output().context("cannot start rumormill local")?;
-    if !matches!(output.status.code(), Some(0 | 3)) {
+    if !matches!(output.status.code(), Some(0 | 3 | 6)) {
         let stderr = String::from_utf8_lossy(&output.stderr);
         match output.status.code() {
             Some(2) => return Err(Usage(stderr.trim().into()).into()),

@@ -8,7 +8,7 @@ use rumormill::data::shard::Shards;
 use rumormill::data::source::Content;
 use rumormill::fault::value::Lie;
 use rumormill::fault::{Fault, FaultKind};
-use rumormill::manifest::usual_rounds_per_height;
+use rumormill::manifest::{Method, usual_rounds_per_height};
 use rumormill::objective::{ModelSpec, Objective, TableModel};
 use rumormill::params::State;
 use rumormill::sample::KeyedRng;
@@ -207,7 +207,8 @@ impl Plan {
         if topology.edge_count() == 0 {
             return Ok(Vec::new());
         }
-        let scheme = self.scenario.graph.rates.unwrap_or(RateScheme::Uniform);
+        let usual = if self.scenario.run.method == Method::Spsa { RateScheme::Optimal } else { RateScheme::Uniform };
+        let scheme = self.scenario.graph.rates.unwrap_or(usual);
         probabilities(topology, scheme).map_err(|error| format!("graph.rates: {error}"))
     }
 

@@ -10,7 +10,7 @@ use std::str::FromStr;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DataFormat;
 use rumormill::fault::FaultKind;
-use rumormill::manifest::{LocalSteps, Manifest};
+use rumormill::manifest::{LocalSteps, Manifest, Method};
 use rumormill::objective::ModelSpec;
 use rumormill::selection::Rule;
 use rumormill::slope::Gradient;
@@ -129,7 +129,7 @@ pub struct GraphKeys {
     /// A graph file instead of a family. A relative path starts at the scenario's folder. The file's latencies and
     /// losses are ignored; `[link]` sets them.
     pub file: Option<PathBuf>,
-    /// How the exchange rate is divided among edges: `uniform` (default), `file` or `optimal`.
+    /// How the exchange rate is divided among edges: `uniform`, `file` or `optimal`. Default: uniform; optimal for `spsa`.
     #[serde(deserialize_with = "some_text")]
     pub rates: Option<RateScheme>,
 }
@@ -299,10 +299,15 @@ pub struct RunKeys {
     #[serde(deserialize_with = "step")]
     #[default(StepChoice::Size(0.2))]
     pub step: StepChoice,
-    /// Selection rule: mean, median, nna, nnm, ….
+    /// `spsa`: forward passes only, Poisson clocks for gradients, DADAO's rates for the edges, and MoNNA. Default: `subspace`.
     #[serde(deserialize_with = "text")]
-    #[default(Rule::Mean)]
-    pub selection: Rule,
+    pub method: Method,
+    /// Selection rule: mean, median, nna, nnm, …. Default: mean; nna for `spsa`.
+    #[serde(deserialize_with = "some_text")]
+    pub selection: Option<Rule>,
+    /// Whether updates that make the loss far worse are rolled back, as in the daemon's runs.
+    #[default(true)]
+    pub guard: bool,
     /// Audits: walks of other nodes that a node repeats for every thousand of its own. Needs public data.
     pub audit_permille: u16,
     /// How faulty nodes audit.
@@ -316,9 +321,8 @@ pub struct RunKeys {
     pub gradient: Gradients,
     /// K, the number of slots per round. Default: 4096, fewer for models with fewer parameters, 16384 for large models.
     pub slots_per_round: Option<u32>,
-    /// r, the number of nodes that measure each slot.
-    #[default(1)]
-    pub redundancy: u16,
+    /// r, the number of nodes that measure each slot. Default: 1; 3 with every selection rule except mean.
+    pub redundancy: Option<u16>,
     /// E, the number of rounds that are certified together. Default: 8, with audits 4, with more than 32
     /// founders twice as many.
     pub rounds_per_height: Option<u32>,
@@ -340,6 +344,16 @@ pub struct RunKeys {
 }
 
 impl RunKeys {
+    /// The selection rule.
+    pub(crate) fn selection(&self) -> Rule {
+        self.selection.unwrap_or(if self.method == Method::Spsa { Rule::Nna } else { Rule::Mean })
+    }
+
+    /// How nodes measure slopes.
+    pub(crate) fn gradient(&self) -> Gradients {
+        if self.method == Method::Spsa { Gradients::Probe } else { self.gradient }
+    }
+
     /// The manifest for members that take local steps, if they do.
     pub(crate) fn paced(
         &self,
@@ -349,7 +363,7 @@ impl RunKeys {
     ) -> Manifest {
         let suits = self.step == StepChoice::Auto
             && self.staleness.is_none()
-            && self.gradient != Gradients::Probe
+            && self.gradient() != Gradients::Probe
             && !matches!(model, ModelSpec::Language(_));
         match suits || self.local_steps.is_some() {
             true => manifest.with_local_steps(&LocalSteps {

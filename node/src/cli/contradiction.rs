@@ -139,6 +139,7 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
             args.decay_from.map(|percent| (10.0 * percent).round() / 10.0),
             f64::from(run.decay_from_permille) / 10.0,
         ),
+        differs("method", (args.method != defaults.method).then_some(args.method), run.method),
         differs("batch", args.batch, run.batch),
         differs("slots-per-round", args.slots_per_round, run.slots_per_round),
         differs("redundancy", args.redundancy, run.redundancy),

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
-use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
-use rumormill::manifest::{Admission, Founders, Manifest};
+use rumormill::manifest::{Admission, Founders, Manifest, Method};
+use rumormill::objective::Split;
 
 use crate::config::gradient::GradientChoice;
 use crate::config::inputs::Inputs;
@@ -53,9 +53,6 @@ fn admission(name: &str) -> Result<Admission, String> {
     }
 }
 
-/// Default rate of audits in runs with strangers: walks of other members that a node repeats, per 1000 of its own.
-pub(crate) const AUDITS: u16 = 50;
-
 fn members(args: &InitArgs) -> u16 {
     let is_invited = args.admission == Admission::Invited;
     args.members.unwrap_or(if is_invited { 1 } else { 3 })
@@ -73,14 +70,16 @@ pub(super) fn create(args: &InitArgs) -> Result<RunFile> {
             key_path.display()
         );
     }
-    let mut run = crate::cli::models::with_earlier_model(&args.run);
-    let invited = args.admission == Admission::Invited;
-    let members = members(args);
-    if run.shards == Shards::Public && (members >= 4 || invited) {
-        run.audits = run.audits.or(Some(AUDITS));
-    }
+    let run = crate::cli::models::with_earlier_model(&args.run).defended();
     let key = Identity::generate();
-    let prepared = run.prepare(Founders::Minimum(members), 1, 1, GradientChoice::Auto)?;
+    let mut prepared = run.prepare(Founders::Minimum(members(args)), 1, 1, GradientChoice::Auto)?;
+    if prepared.manifest.guard {
+        prepared.set_baseline(&prepared.judge_base(Split::Glance));
+    }
+    // More members may come.
+    if let Some(problem) = prepared.manifest.cannot_compare(usize::MAX).filter(|_| args.run.selection.is_some() || run.method == Method::Spsa) {
+        eprintln!("warning: {problem}");
+    }
     let mut file = RunFile {
         node: NodeSettings { inputs: with_whole_paths(&run.inputs), ..NodeSettings::default() },
         run: Manifest {

@@ -7,18 +7,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
-use rumormill::data::shard::Shards;
 use rumormill::fault::Fault;
-use rumormill::manifest::Founders;
+use rumormill::manifest::{Founders, Method};
 use rumormill::objective::Split;
 use rumormill::protocol::Config;
+use rumormill::selection::Rule;
 use rumormill_topology::Topology;
 
 use crate::cli::directory::check_new_folder;
-use crate::cli::init::AUDITS;
 use crate::cli::keeping::Keeper;
 use crate::cli::local_args::{
-    AlgorithmName, Cast, LocalArgs, config, edge_shares, gradients, identity, network, required,
+    AlgorithmName, Cast, LocalArgs, config, edge_shares, exchanges_per_round, gradients, identity, network, required,
     runtime, shares_of, topology,
 };
 use crate::cli::models::with_earlier_model;
@@ -61,6 +60,9 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
                                the vector algorithms",
             ));
         }
+        if args.run.method == Method::Spsa {
+            return Err(usage("--method spsa is not for the vector algorithms; leave --algorithm out"));
+        }
         if args.run.from.is_some() {
             return Err(usage("--from is not for the vector algorithms; see --algorithm"));
         }
@@ -77,8 +79,8 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
         settings.staleness = Some(1);
     }
     let lies = args.faulty.iter().any(|cast| cast.fault.kind.is_value());
-    if lies && settings.shards == Shards::Public && identities.len() >= 4 {
-        settings.audits = settings.audits.or(Some(AUDITS));
+    if lies && identities.len() >= 4 && settings.method != Method::Spsa {
+        settings = settings.defended();
     }
     let processes = if args.processes { identities.len() } else { 0 };
     let mut prepared = settings.prepare(founders, identities.len(), processes, required(args))?;
@@ -90,6 +92,8 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     prepared.task.threads = (cores() / topology.node_count()).max(1);
     let gradients = gradients(args, &prepared, topology.node_count())?;
     let shares = edge_shares(args, &topology)?;
+    let exchanges_per_round = exchanges_per_round(args, &topology, &shares);
+    let args = &LocalArgs { exchanges_per_round, ..args.clone() };
 
     if args.baseline {
         prepared.manifest.time_limit_ms = prepared.manifest.time_limit_ms.div_ceil(2);
@@ -98,6 +102,7 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     let times = prepared.judging_s.zip(prepared.manifest.time_limit_s());
     let is_long = times.is_some_and(|(judging_s, limit_s)| judging_s > 0.02 * limit_s);
     let before = prepared.judge_base(if is_long { Split::Glance } else { Split::Test });
+    prepared.set_baseline(&before);
     announce(args, &topology, &prepared);
     let results = (!args.processes).then(|| Arc::new(Results::open(args, &prepared)));
     let runtime = runtime(&topology)?;
@@ -211,6 +216,13 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
     let notes = [prepared.dataset.notes(), prepared.task.objective.notes()].concat();
     notes.iter().for_each(|note| eprintln!("{note}"));
     let nodes = topology.node_count();
+    if manifest.method == Method::Spsa {
+        eprintln!(
+            "SPSA: forward passes only, one byte each; Poisson clocks for gradients and edges, with DADAO's rates; selection by {}",
+            if manifest.selection == Rule::Nna { "MoNNA".into() } else { manifest.selection.to_string() }
+        );
+    }
+    manifest.cannot_compare(nodes).iter().for_each(|problem| eprintln!("warning: {problem}"));
     if manifest.validation_rows > 0 {
         eprintln!(
             "{} of the training rows are for validation: the run ends when their loss no longer falls",

@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail};
 use rumormill::fault::Fault;
 use rumormill::id::NodeId;
+use rumormill::manifest::Method;
 use rumormill::protocol::{CatchUp, Config, EdgeRate, GradientClock};
 use rumormill::slope::Gradient;
 use rumormill::time::Time;
 use rumormill_rivals::peer::Precision;
 use rumormill_topology::Topology;
 use rumormill_topology::family::{Family, Parameters, generate};
-use rumormill_topology::rate::{RateScheme, probabilities};
+use rumormill_topology::rate::{RateScheme, exchanges_per_gradient, probabilities};
 
 use crate::cli::options::ShowArgs;
 use crate::config::fault::Role;
@@ -34,8 +35,8 @@ pub(super) struct LocalArgs {
     pub nodes: Option<usize>,
     #[command(flatten)]
     pub show: ShowArgs,
-    /// Algorithm: rumormill, justonebyte (its ancestor), or one with exact gradients: dadao, one-byte-dadao, acid,
-    /// gossip, monna
+    /// Algorithm: rumormill, or a rival to compare it with: justonebyte (its ancestor), or one that averages vectors: dadao,
+    /// one-byte-dadao, acid, gossip, monna. For SPSA with DADAO's clocks and MoNNA together, see --method
     #[arg(long, default_value = "rumormill")]
     pub algorithm: AlgorithmName,
     /// Graph: complete, ring, line, star, grid, … (default: ring; complete for monna)
@@ -45,8 +46,8 @@ pub(super) struct LocalArgs {
     #[arg(long, value_name = "FILE")]
     pub topology: Option<PathBuf>,
     /// Rates of the edges: uniform, file (the `rate` attributes of the topology file; --edge-rate scales them to this
-    /// average), optimal (fewest messages, after DADAO)
-    #[arg(long, default_value = "uniform")]
+    /// average), optimal (fewest messages, after DADAO) [default: uniform; optimal with --method spsa]
+    #[arg(long, default_value = "uniform", hide_default_value = true, default_value_if("method", "spsa", "optimal"))]
     pub rates: RateScheme,
     /// Exchanges per second on an average edge (default: adapted to the speed of the measurements)
     #[arg(long)]
@@ -234,6 +235,14 @@ pub(super) fn edge_shares(args: &LocalArgs, topology: &Topology) -> Result<Vec<f
     Ok(shares.into_iter().map(|share| share * scale).collect())
 }
 
+/// Exchanges that a node begins per round. With SPSA, they are at least as many as DADAO needs on this graph.
+pub(super) fn exchanges_per_round(args: &LocalArgs, topology: &Topology, shares: &[f64]) -> f64 {
+    match args.run.method {
+        Method::Spsa => args.exchanges_per_round.max(exchanges_per_gradient(topology, shares)),
+        Method::Subspace => args.exchanges_per_round,
+    }
+}
+
 /// Settings of a local node's protocol.
 pub(super) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> Config {
     let as_they_are = args.rates == RateScheme::File && args.edge_rate.is_none();
@@ -251,7 +260,7 @@ pub(super) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
                 gradients.iter().filter(|gradient| **gradient == Gradient::Probe).count() as f64;
             GradientClock::Share((PROBERS_SHARE * cores() as f64 / probers).min(1.0))
         }
-        _ => GradientClock::Auto,
+        _ => GradientClock::of(args.run.method),
     };
     Config {
         catch_up: CatchUp::History,
@@ -265,7 +274,10 @@ pub(super) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
 }
 
 fn asked(args: &LocalArgs) -> LocalGradient {
-    args.gradient.unwrap_or(match args.algorithm {
+    let is_spsa = args.run.method == Method::Spsa;
+    let given = args.gradient.filter(|given| !is_spsa || *given != LocalGradient::All(GradientChoice::Auto));
+    given.unwrap_or(match args.algorithm {
+        _ if is_spsa => LocalGradient::All(GradientChoice::Probe),
         AlgorithmName::Justonebyte => LocalGradient::All(GradientChoice::Probe),
         _ if is_lean(args) || args.run.inputs.program.is_some() => {
             LocalGradient::All(GradientChoice::Auto)
@@ -277,6 +289,7 @@ fn asked(args: &LocalArgs) -> LocalGradient {
 /// The gradient method that all nodes must be capable of.
 pub(crate) fn required(args: &LocalArgs) -> GradientChoice {
     match asked(args) {
+        LocalGradient::Mixed if args.run.method == Method::Spsa => GradientChoice::Backprop,
         LocalGradient::Mixed => GradientChoice::Auto,
         LocalGradient::All(choice) => choice,
     }

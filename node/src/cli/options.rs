@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use rumormill::id::NodeId;
-use rumormill::manifest::Manifest;
+use rumormill::manifest::{Manifest, Method};
 use rumormill::protocol::{Config, EdgeRate, GradientClock};
 use rumormill::time::Time;
 use tokio::net::TcpListener;
@@ -161,6 +161,7 @@ pub(super) fn protocol_config(
     args: &Options,
     part: &Participation,
     identity: &Identity,
+    method: Method,
 ) -> Result<Config> {
     let rate = |rate: f64, name: &str| -> Result<Option<f64>> {
         if !(rate >= 0.0 && rate.is_finite()) {
@@ -171,7 +172,7 @@ pub(super) fn protocol_config(
     let edge_rate = rate(part.edge_rate_per_s, "edge rate")?;
     let gradient_rate = rate(part.gradient_rate_per_s, "gradient rate")?;
     let share = args.gradient_share.filter(|share| *share > 0.0 && *share < 1.0);
-    let paced = share.map_or(GradientClock::Auto, GradientClock::Share);
+    let paced = share.map_or(GradientClock::of(method), GradientClock::Share);
     // These clocks need not be reproducible. They must only differ between nodes and between starts.
     let started = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let nanos = started.unwrap_or_default().as_nanos().to_le_bytes();

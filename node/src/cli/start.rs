@@ -153,7 +153,7 @@ async fn start(
     let mut part = file.node.part.clone();
     args.part.put_into(&mut part);
     let (gradient, why) =
-        part.gradient.decide(&*prepared.task.objective, file.run.batch as usize, 1)?;
+        part.gradient.within(file.run.method)?.decide(&*prepared.task.objective, file.run.batch as usize, 1)?;
     why.iter().for_each(|why| tracing::info!("{why}"));
     if !directory.join(LOG_NAME).exists() {
         check_run_file(&directory, &file)?;
@@ -219,7 +219,7 @@ async fn start(
         founding,
         guest,
         catch_up: part.catch_up,
-        ..protocol_config(args, &part, &identity)?
+        ..protocol_config(args, &part, &identity, file.run.method)?
     };
     let network = network_config(args, &file.run, &part, &peers, &directory)?;
     let neighbors = neighbors(args, &part, peers)?;

@@ -20,8 +20,8 @@ use crate::config::run_args::RunArgs;
 const ADAPTED_BYTES: u64 = 16_000_000;
 const ADAPTER_RANK: u16 = 2;
 
-/// The model of a run. `named` is what the flags say.
-pub(super) fn model(args: &RunArgs, named: ModelSpec, dataset: &Arc<Dataset>) -> ModelSpec {
+/// The model of a run, and the score that its trial has reached, if there was one. `named` is what the flags say.
+pub(super) fn model(args: &RunArgs, named: ModelSpec, dataset: &Arc<Dataset>) -> (ModelSpec, Option<f64>) {
     match named {
         ModelSpec::Language(mut spec) => {
             let is_open = args.language.lora.is_none()
@@ -35,12 +35,12 @@ pub(super) fn model(args: &RunArgs, named: ModelSpec, dataset: &Arc<Dataset>) ->
             if lacks_words && (spec.task, spec.head) == (LanguageTask::Classify, Head::Both) {
                 spec.head = Head::Linear;
             }
-            ModelSpec::Language(spec)
+            (ModelSpec::Language(spec), None)
         }
         _ if is_chosen(args) && !matches!(dataset.train.features, Features::Text(_)) => {
             choose(dataset, args.seed)
         }
-        named => named,
+        named => (named, None),
     }
 }
 

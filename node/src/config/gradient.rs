@@ -1,6 +1,7 @@
 //! How a node measures slopes: what the user asks for, and what the model and the machine allow.
 
 use anyhow::{Result, bail};
+use rumormill::manifest::Method;
 use rumormill::objective::Objective;
 use rumormill::slope::Gradient;
 
@@ -22,6 +23,20 @@ pub enum GradientChoice {
 rumormill::named!(GradientChoice, "gradient");
 
 impl GradientChoice {
+    /// What this choice means in a run of this method.
+    ///
+    /// # Errors
+    /// The method forbids it.
+    pub fn within(self, method: Method) -> Result<GradientChoice> {
+        match (method, self) {
+            (Method::Subspace, choice) => Ok(choice),
+            (Method::Spsa, GradientChoice::Backprop) => {
+                bail!("--gradient backprop: the method of this run is spsa, which has forward passes only; leave --gradient out")
+            }
+            (Method::Spsa, _) => Ok(GradientChoice::Probe),
+        }
+    }
+
     /// Chooses between backward passes and probes. For `auto`, also returns the reason, for the log.
     ///
     /// `nodes` nodes share the machine's memory. Each computes minibatches of `batch` rows.

@@ -11,7 +11,7 @@ use rumormill::direction::{PAGE_SLOTS, different_slots, usual_slots};
 use rumormill::id::Round;
 use rumormill::learner::Task;
 use rumormill::manifest::{
-    DataMode, Founders, LocalSteps, Manifest, SLOTS_MAX, usual_rounds_per_height,
+    DataMode, Founders, LocalSteps, Manifest, Method, SLOTS_MAX, usual_rounds_per_height,
 };
 use rumormill::objective::ModelSpec;
 use rumormill::params::State;
@@ -57,14 +57,19 @@ impl RunArgs {
         if self.seconds.is_some_and(|seconds| !(seconds > 0.0 && seconds.is_finite())) {
             bail!("--seconds must be positive");
         }
-        let loaded = match program::session(&self.inputs)? {
-            Some(session) => program::load_new(self, &session)?,
+        let choice = choice.within(self.method)?;
+        let (loaded, trial_score) = match program::session(&self.inputs)? {
+            Some(session) => (program::load_new(self, &session)?, None),
             None => self.load_files()?,
         };
         let loading_s = began.elapsed().as_secs_f64();
         let length = Length::new(self, &loaded.spec, &loaded.task);
         let manifest = self.manifest(founders, &loaded, &length)?;
         let Loaded { dataset, spec, task, .. } = loaded;
+        // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
+        let usual = Length::new(&RunArgs { rounds: None, seconds: None, ..self.clone() }, &spec, &task);
+        let is_short = self.seconds.is_some() || length.gradients < usual.gradients;
+        let trial_score = trial_score.filter(|_| !is_short && choice != GradientChoice::Probe);
         // A run in which no node takes steps needs none.
         let paced = self
             .local_steps(task.base.layout().dim(), &length)
@@ -72,8 +77,9 @@ impl RunArgs {
         manifest.clone().with_local_steps(&paced.unwrap_or(SINGLE)).check()?;
         // This refuses what does not fit before anything is measured.
         choice.decide(&*task.objective, manifest.batch as usize, nodes)?;
-        let (gradient, _) =
-            GradientChoice::Auto.decide(&*task.objective, manifest.batch as usize, 1)?;
+        // Probes need shorter steps, so the trials of their runs use probes, too.
+        let trials = if choice == GradientChoice::Probe { choice } else { GradientChoice::Auto };
+        let (gradient, _) = trials.decide(&*task.objective, manifest.batch as usize, 1)?;
         let mut run = Prepared {
             manifest,
             dataset,
@@ -82,6 +88,7 @@ impl RunArgs {
             shards: self.shards,
             walk_s: 0.0,
             judging_s: None,
+            trial_score,
         };
         busy("measuring how fast this machine is", || self.measure(&mut run, gradient))?;
         let gradient_s = round_s(&run.spec, run.walk_s, nodes);
@@ -133,8 +140,8 @@ impl RunArgs {
         Ok(run)
     }
 
-    /// Loads the data, and builds the base model.
-    fn load_files(&self) -> Result<Loaded> {
+    /// Loads the data, and builds the base model. Also returns the score that a trial of the model has reached.
+    fn load_files(&self) -> Result<(Loaded, Option<f64>)> {
         let named = self.spec()?;
         let earlier = self.from.as_deref().map(Exported::read).transpose().context("--from")?;
         let named = match (&self.model, &earlier) {
@@ -145,7 +152,7 @@ impl RunArgs {
         let dataset =
             Arc::new(busy("reading the data", || source.load(&crate::config::language::look))?);
         defaults::question_classes(self, &dataset)?;
-        let spec = busy("choosing a model", || defaults::model(self, named, &dataset));
+        let (spec, trial_score) = busy("choosing a model", || defaults::model(self, named, &dataset));
         let (objective, mut base) =
             busy("preparing model and data", || model(&spec, &dataset, self.seed, &self.inputs))?;
         if let Some(earlier) = &earlier {
@@ -158,7 +165,7 @@ impl RunArgs {
         }
         let task = task(objective, &dataset, base);
         let data_hash = hex::encode(busy("hashing the data", || dataset.hash()));
-        Ok(Loaded { dataset, data_hash, spec, task })
+        Ok((Loaded { dataset, data_hash, spec, task }, trial_score))
     }
 
     /// The manifest, before anything is measured.
@@ -176,13 +183,11 @@ impl RunArgs {
             Founders::Minimum(minimum) => usize::from(*minimum),
         };
         // With fewer members, no faulty one can be told from the others.
-        let compares = !public
-            && members >= 4
-            && self.redundancy.is_none_or(|members| members >= COMPARED_MEMBERS);
-        let selection = self.selection.unwrap_or(if compares { Rule::Stack } else { Rule::Mean });
+        let is_robust = self.method == Method::Spsa || (!public && members >= 4);
+        let selection = self.selection.or(self.robust_rule().filter(|_| is_robust)).unwrap_or(Rule::Mean);
         let slots_per_round = slots_per_round(self.slots_per_round, base.layout().dim())?;
         let redundancy = self.redundancy.unwrap_or(match spec {
-            _ if selection != Rule::Mean => COMPARED_MEMBERS,
+            _ if selection != Rule::Mean => selection.usual_redundancy(),
             ModelSpec::Language(_) if base.layout().dim() <= 1 << 16 => LANGUAGE_MEMBERS,
             _ => 1,
         });
@@ -214,6 +219,9 @@ impl RunArgs {
             founders,
             continues: (self.from.is_some() || self.inputs.program.is_some())
                 .then_some(Continuation::OF_FILE),
+            method: self.method,
+            // Rewards are known only for answers that the model has written, and that takes as long as a round.
+            guard: self.inputs.reward.is_none(),
             ..template
         })
     }
@@ -303,9 +311,6 @@ fn take_local_steps(run: &mut Prepared, paced: &LocalSteps, fitting: u64) -> Res
 /// One step per round.
 const SINGLE: LocalSteps =
     LocalSteps { steps: Some(1), rounds_per_height: None, slots_per_round: None, parameters: 0 };
-
-/// Default number of members per slot if the selection rule compares members. With fewer, it sees too little of them.
-const COMPARED_MEMBERS: u16 = 3;
 
 /// Default number of members per slot for a language model with few trained parameters. Its rounds are long, so they can
 /// carry more bytes, and they lower its loss.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
+use rumormill::baseline::Baseline;
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
 use rumormill::learner::Task;
@@ -32,6 +33,8 @@ pub struct Prepared {
     pub walk_s: f64,
     /// Seconds that this machine needs to judge a model on all held-out rows, if a time limit had to allow for that.
     pub judging_s: Option<f64>,
+    /// Accuracy or R² that a new run should reach, by the trials of its maker.
+    pub trial_score: Option<f64>,
 }
 
 /// The data and the model of a run.
@@ -99,6 +102,11 @@ impl Prepared {
     pub fn judge_base(&self, split: Split) -> Evaluation {
         let Task { objective, base, .. } = &self.task;
         busy("judging the base model", || objective.quality(base, split, &mut Scratch::default()))
+    }
+
+    /// Lets a new run compare its final model with a base model of this quality, and with the trials.
+    pub fn set_baseline(&mut self, base: &Evaluation) {
+        self.manifest.baseline = Baseline::new(base, self.trial_score);
     }
 
     /// How long all held-out rows take, by the time for some of them.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
+use rumormill::manifest::Method;
 use rumormill::objective::{ModelSpec, language};
 use rumormill::selection::Rule;
 use rumormill::step::{LocalStepsChoice, StepChoice};
@@ -27,6 +28,11 @@ pub struct RunArgs {
     /// weights [default: the best of several, on rows that are taken out of the training rows]
     #[arg(long, conflicts_with_all = ["weights", "program"])]
     pub model: Option<ModelSpec>,
+    /// Training method. subspace: members project gradients onto shared directions, by backward passes if they can. spsa: forward
+    /// passes only (SPSA), one byte each, Poisson clocks for gradients and edges with DADAO's rates, and MoNNA's momentum and
+    /// nearest-neighbor averaging against Byzantine peers
+    #[arg(long, default_value = "subspace")]
+    pub method: Method,
     /// Distribution of the training rows: `public` (every node has all), `iid` (equal random parts), `dirichlet:ALPHA`
     /// (parts in which the classes differ; more so for a small ALPHA)
     #[arg(long, default_value = "public")]
@@ -74,16 +80,15 @@ pub struct RunArgs {
     /// Rounds that a node may run ahead of the last one that it has closed, if it takes one step per round [default: 2]
     #[arg(long)]
     pub staleness: Option<u32>,
-    /// Selection rule: mean, median, trimmed-mean, krum, nna, nnm, geometric-median, trust, stack [default: mean; stack
-    /// if at least four members have different --shards]
+    /// Selection rule: mean, median, trimmed-mean, krum, nna (MoNNA), nnm, geometric-median, trust, stack [default: nna, and stack for
+    /// --shards dirichlet; mean in a `local` run of the subspace method without liars, unless four or more nodes have different --shards]
     #[arg(long)]
     pub selection: Option<Rule>,
     /// Number of rounds that the selection rule looks at
     #[arg(long, default_value_t = 20)]
     pub window: u32,
     /// Audits: walks of other members that a node repeats, per 1000 walks of its own. They expose false values, and
-    /// need public data (default: 50 in a run made by init with at least four members or with invited ones, otherwise
-    /// 0)
+    /// need public data and four members (default: 50; 0 in a `local` run without liars, or with --method spsa)
     #[arg(long, value_name = "PERMILLE", value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub audits: Option<u16>,
     /// Faulty members to tolerate (default: the maximum, F of 3F + 1 members)
@@ -126,7 +131,27 @@ impl std::str::FromStr for TaskName {
     }
 }
 
+/// Default rate of audits: walks of other members that a node repeats, per 1000 of its own.
+const AUDITS: u16 = 50;
+
 impl RunArgs {
+    /// These settings for a run whose members may lie: with a robust selection rule, and with audits if the data are public. Both
+    /// take effect whenever the run has four members. What the user has chosen stays.
+    pub fn defended(mut self) -> RunArgs {
+        self.selection = self.selection.or(self.robust_rule());
+        self.audits = self.audits.or((self.shards == Shards::Public).then_some(AUDITS));
+        self
+    }
+
+    /// The selection rule that suits the shards, if members share enough slots for one. Where shards differ, sizes of gradients
+    /// tell more than their directions.
+    pub(super) fn robust_rule(&self) -> Option<Rule> {
+        let is_monna = self.method == Method::Spsa || !matches!(self.shards, Shards::Dirichlet(_));
+        let rule = if is_monna { Rule::Nna } else { Rule::Stack };
+        let is_shared = self.redundancy.is_none_or(|members| members >= rule.usual_redundancy());
+        (is_shared || self.method == Method::Spsa).then_some(rule)
+    }
+
     /// Loads the data set.
     ///
     /// # Errors

@@ -114,6 +114,12 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
          data.",
     ),
     ("continues", "The run that this one continues. Zeros: the base model comes from a file."),
+    ("method", "spsa: all members run the model forwards only, on Poisson clocks."),
+    ("guard", "Whether updates that make the loss far worse are rolled back."),
+    (
+        "baseline",
+        "The base model on held-out rows, and the score of the maker's trials. A run that ends far below them has failed.",
+    ),
 ];
 
 /// Comment above each key of `[faults]`.
@@ -265,6 +271,7 @@ impl RunFile {
             shards,
             walk_s: 0.0,
             judging_s: None,
+            trial_score: None,
         })
     }
 }

@@ -1,5 +1,6 @@
 //! A node's last line, as `--json` prints it.
 
+use rumormill::baseline::Failure;
 use rumormill::fault::Fault;
 use rumormill::protocol::EdgeCount;
 use rumormill::slope::Gradient;
@@ -56,6 +57,11 @@ pub struct NodeLine {
     /// Record sets: how long the run is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub length: Option<RunLength>,
+    /// Record sets: how often the run has returned to an earlier model, because its loss became far worse.
+    pub rollbacks: u32,
+    /// Record sets: how training has failed, if it has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
     /// Record sets: the digest chain.
     pub digest: Option<String>,
     /// Record sets: BLAKE3 hash of the parameters.

@@ -615,6 +615,14 @@ impl Daemon {
                 let names = if names.is_empty() { "none".into() } else { names };
                 info!(from = from.0, "suspected after audits, without weight for now: {names}");
             }
+            Event::RolledBack(rollback) => {
+                let round = rollback.to.heights * u64::from(self.protocol.manifest().rounds_per_height);
+                self.tell_once(&format!(
+                    "the loss rose from {:.4} to {:.4}, so the run returns to the model after round {round}, and goes on with shorter steps",
+                    rollback.to.loss,
+                    rollback.loss.min(1e9)
+                ));
+            }
             Event::CatchingUp { certified, target, from } => {
                 let peer = peer_of(*from).map(|peer| peer.to_string()).unwrap_or_default();
                 // Each answer brings a part. The user is told now and then.

@@ -90,7 +90,7 @@ impl TableModel {
     ///
     /// It judges unseen rows better than the cross entropy, which rises with a few confident mistakes while the accuracy still
     /// grows.
-    pub(crate) fn squared_error(&self, params: &[f32], rows: &[u32], scratch: &mut Scratch) -> f64 {
+    pub fn squared_error(&self, params: &[f32], rows: &[u32], scratch: &mut Scratch) -> f64 {
         self.pass(params, scratch).sum(rows, Goal::squared_error) / rows.len() as f64
     }
 

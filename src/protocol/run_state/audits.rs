@@ -3,7 +3,7 @@
 use super::super::rules::Rules;
 use super::outcome::HeightOutcome;
 use super::{Certified, RunState, Verdicts};
-use crate::audit::{self, AuditScores, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW};
+use crate::audit::{self, AuditScores, Auditor, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW};
 use crate::id::{Height, Origin};
 use crate::keys::Signature;
 use crate::slope::Gradient;
@@ -21,6 +21,10 @@ impl RunState {
     pub(super) fn samples(&self, rules: &Rules, certified: &Certified<'_>) -> Vec<Sample> {
         let Some((digest, audited)) = &certified.audited else { return Vec::new() };
         let (settings, audited_settings) = (certified.records.settings, audited.settings.height);
+        // Nobody knows which of its records are of the diverged model.
+        if self.rollbacks().iter().any(|rollback| rollback.height + 1 == audited_settings) {
+            return Vec::new();
+        }
         let mut samples: Vec<Sample> = Vec::new();
         for auditor in (0..audited.settings.roster_len as u16).map(Origin) {
             let Some(segment) = certified.records.ledger.segment(auditor) else { continue };
@@ -41,7 +45,8 @@ impl RunState {
             {
                 continue;
             }
-            for Target { origin, within, positions } in audited.targets(rules, auditor, &seed) {
+            let plan = Auditor { origin: auditor, seed: &seed, watch: &settings.watch };
+            for Target { origin, within, positions } in audited.targets(rules, &plan, segment.gradient) {
                 let count = positions.len().min(repeated(segment.gradient));
                 let (own, rest) = bytes.split_at(count.min(bytes.len()));
                 bytes = rest;
@@ -66,9 +71,11 @@ impl RunState {
         let roster_len = self.roster.len_at(Height(outcome.height));
         let found = self.scores_with(outcome.height, Some(&outcome.audits[..]));
         let (scores, mut suspected) = (found.scores(roster_len), found.suspected(roster_len));
+        let is_hardened = rules.manifest.is_hardened();
+        let is_verdict = |score: &Score| score.fails && (!is_hardened || score.is_beyond_doubt());
         let failed = (0..).map(Origin).zip(scores);
         let failed: Verdicts = failed
-            .filter_map(|(origin, score)| Some((origin, score.filter(|score| score.fails)?)))
+            .filter_map(|(origin, score)| Some((origin, score.filter(is_verdict)?)))
             .filter(|(origin, _)| !self.failed_audits.contains_key(origin))
             .collect();
         let has_failed = |origin: &Origin| {
@@ -76,6 +83,15 @@ impl RunState {
                 || failed.iter().any(|(member, _)| member == origin)
         };
         suspected.retain(|origin| !has_failed(origin));
+        if is_hardened {
+            let works = |origin: &Origin| {
+                outcome.quotas.get(origin.index()).is_some_and(|quota| *quota > 0)
+                    && !has_failed(origin)
+                    && !self.is_excluded(*origin, outcome.height)
+            };
+            let working: Vec<Origin> = (0..roster_len as u16).map(Origin).filter(works).collect();
+            outcome.watch = found.watch(&working, &suspected);
+        }
         outcome.suspected = suspected;
         failed
     }

@@ -21,7 +21,6 @@ pub use foundation::{FOUNDATION_LEN_MAX, Foundation};
 pub(super) use outcome::with_update;
 pub(super) use records::{OwnRecords, Records};
 pub(super) use settings::HeightSettings;
-pub use settings::INITIAL_QUOTA;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -74,6 +73,19 @@ pub(super) struct Certified<'a> {
     pub(super) updates: &'a [(u64, Arc<RoundUpdate>)],
     /// The height whose records were audited meanwhile.
     pub(super) audited: Option<(SetDigest, Records<'a>)>,
+}
+
+impl Certified<'_> {
+    /// Whether the selection rule has given a member any weight in this height. Older runs do not ask.
+    fn has_weight(&self, rules: &Rules, origin: Origin) -> bool {
+        let weights = self.updates.iter().map(|(_, update)| &update.weights);
+        let is_chosen = |weights: &Vec<f64>| weights.get(origin.index()).is_some_and(|weight| *weight > 0.0);
+        // A member that only abstains, as all do when the time is up, has no weight either.
+        let has_values = |within| self.records.part(within, origin).iter().any(|byte| *byte != crate::lb8::ABSTAIN);
+        !rules.manifest.is_hardened()
+            || weights.clone().any(is_chosen)
+            || !(0..self.updates.len()).any(has_values)
+    }
 }
 
 /// Members that fail the audits from now on, with their scores.
@@ -194,6 +206,12 @@ impl RunState {
     /// The lengths of all updates up to the last certified height.
     pub(super) fn lengths(&self) -> Lengths {
         self.last().map_or(Lengths::default(), |outcome| outcome.lengths)
+    }
+
+    /// The lengths of all updates in the model after this number of heights, which must be one of the last.
+    fn lengths_after(&self, heights: u64) -> Lengths {
+        let outcome = heights.checked_sub(1).and_then(|height| self.outcome(height));
+        outcome.map_or(Lengths::default(), |outcome| outcome.lengths)
     }
 
     /// Whether the records of a member do not count at a height.

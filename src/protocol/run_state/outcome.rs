@@ -8,8 +8,9 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode, impl_borrow_decode};
 
 use super::super::rules::Rules;
-use super::{Certified, HeightSettings, Records, RunState};
-use crate::audit::Sample;
+use super::{Certified, HeightSettings, RunState};
+use crate::audit::{Sample, Watch};
+use crate::guard::Guard;
 use crate::id::Origin;
 use crate::lb8;
 use crate::ledger::Ledger;
@@ -39,23 +40,30 @@ pub(super) struct HeightOutcome {
     pub(super) pace: Pace,
     /// When the run ends, if that can be early.
     pub(super) stopping: Option<Stopping>,
+    /// What is known about divergence, if the run watches for it.
+    pub(super) guard: Option<Guard>,
     /// What the audits in this height found.
     pub(super) audits: Vec<Sample>,
     /// Members that are suspected after the audits up to this height. Their records of the height after next have no weight.
     pub(super) suspected: Vec<Origin>,
+    /// The additional audits of the height after next.
+    pub(super) watch: Watch,
     /// How members agreed with each other in all rounds up to this height, if the selection rule compares them.
     pub(super) reputation: Reputation,
 }
 
 impl HeightOutcome {
-    /// Derives everything but the suspected members. The scale follows the median rule, and changes by at most two octaves.
+    /// Derives everything but what follows from the audits. The scale follows the median rule, and changes by at most two octaves.
     pub(super) fn new(state: &RunState, rules: &Rules, certified: &Certified<'_>) -> HeightOutcome {
         let records = &certified.records;
         let settings = records.settings;
         let mut counts: Vec<Vec<u32>> = vec![Vec::new(); settings.roster_len];
         let mut magnitudes = Vec::new();
+        let has_weight = |origin: Origin| certified.has_weight(rules, origin);
         for within in 0..rules.manifest.rounds_per_height as usize {
-            magnitudes.extend(records.walks(within).values());
+            let mut walks = records.walks(within);
+            walks.retain(has_weight);
+            magnitudes.extend(walks.values());
             for (origin, part) in records.parts(within) {
                 let records = part.iter().filter(|&&byte| byte != lb8::ABSTAIN).count();
                 counts[origin.index()].push(records as u32);
@@ -66,19 +74,44 @@ impl HeightOutcome {
             with_update(sum, rules, settings.step_in(*round), update)
         };
         let pace = next_pace(rules, records.ledger);
+        let reports: Vec<&[u8]> = records.reports(has_weight).collect();
+        let report = median_report(rules, &reports);
+        let guard = rules.manifest.guard.then(|| {
+            let steps = (settings.height.saturating_sub(2)..settings.height + 2)
+                .map(|height| state.step_of(&rules.manifest, height));
+            let before = state.guard().cloned().unwrap_or_default();
+            before.next(settings.height, report.loss, steps.fold(STEP_MAX, f64::min))
+        });
+        let rollback = guard.as_ref().and_then(|guard| guard.undoing(settings.height));
+        if crate::knob("TRACE", 0.0) > 0.0 { eprintln!("h{} loss {} step {:.4} x{:.2} steps {:?} exp {} counts {:?} w {:?} t {:.2?} {:?}", settings.height, report.loss, settings.step, settings.step_in(rules.first_round(settings.height))/settings.step, settings.pace.usual, settings.exponent, counts, certified.updates.last().map(|u| u.1.weights.clone()), certified.updates.last().map(|u| u.1.trust.clone()), settings.watch); } //TEMP
+        let step_max = guard.as_ref().map_or(STEP_MAX, |guard| guard.step_max().max(STEP_MIN));
+        let stopping = rules.manifest.may_stop_early().then(|| {
+            let before = state.stopping(&rules.manifest);
+            let (before, loss) = match rollback {
+                Some(rollback) => (before.rolled_back(&rollback), f32::NAN),
+                None => (before, report.loss),
+            };
+            let report = stopping::Report { loss, ..report };
+            before.next(&rules.manifest, settings.height, report, settings.pace.usual, pace.usual)
+        });
         HeightOutcome {
             height: settings.height,
             quotas: counts.into_iter().map(quota).collect(),
             exponent_next: scale.clamp(settings.exponent - 2, settings.exponent + 2).clamp(-60, 60),
-            step_next: next_step(state, rules, records),
-            lengths: certified.updates.iter().fold(state.lengths(), add),
-            stopping: rules
-                .manifest
-                .may_stop_early()
-                .then(|| next_stopping(state, rules, records, &pace)),
+            step_next: match rollback {
+                Some(_) => step_max,
+                None => next_step(state, rules, settings, &reports).min(step_max),
+            },
+            lengths: match rollback {
+                Some(rollback) => state.lengths_after(rollback.to.heights),
+                None => certified.updates.iter().fold(state.lengths(), add),
+            },
+            stopping,
+            guard,
             pace,
             audits: state.samples(rules, certified),
             suspected: Vec::new(),
+            watch: Watch::default(),
             reputation: reputation(state, settings, certified.updates),
         }
     }
@@ -86,6 +119,8 @@ impl HeightOutcome {
     /// Whether these numbers are possible in a run with this number of members.
     pub(super) fn is_plausible(&self, rules: &Rules, roster_len: usize) -> bool {
         self.stopping.is_none_or(|stopping| stopping.is_plausible(&rules.manifest, self.height))
+            && self.guard.as_ref().is_none_or(|guard| guard.is_plausible(self.height))
+            && self.watch.is_plausible(roster_len)
             && self.suspected.windows(2).all(|pair| pair[0] < pair[1])
             && self.suspected.last().is_none_or(|last| last.index() < roster_len)
             && (-60..=60).contains(&self.exponent_next)
@@ -133,8 +168,8 @@ fn next_pace(rules: &Rules, ledger: &Ledger) -> Pace {
 }
 
 /// The step size of the height after next.
-fn next_step(state: &RunState, rules: &Rules, records: &Records<'_>) -> f64 {
-    let (manifest, settings) = (&rules.manifest, records.settings);
+fn next_step(state: &RunState, rules: &Rules, settings: &HeightSettings, reports: &[&[u8]]) -> f64 {
+    let manifest = &rules.manifest;
     let after = state.step_of(manifest, settings.height + 1);
     let most = match (manifest.step_auto, manifest.has_local_steps()) {
         (true, true) => step::longest(&manifest.model, state.step_of(manifest, 0)).min(STEP_MAX),
@@ -143,23 +178,15 @@ fn next_step(state: &RunState, rules: &Rules, records: &Records<'_>) -> f64 {
         (false, true) => after,
         (false, false) => return after,
     };
-    let strides = records.reports().filter_map(|report| report.first().copied());
+    let strides = reports.iter().filter_map(|report| report.first().copied());
     step::next(settings.step, after, strides).clamp(STEP_MIN.min(most), most)
 }
 
-/// When the run ends, by the losses and times that members have reported.
-fn next_stopping(state: &RunState, rules: &Rules, records: &Records<'_>, pace: &Pace) -> Stopping {
-    let (manifest, settings) = (&rules.manifest, records.settings);
-    let decode = |report: &[u8]| stopping::Report::decode(report.get(rules.before_stopping()..)?);
-    let reports: Vec<_> = records.reports().filter_map(decode).collect();
-    let median = stopping::Report::median(&reports, manifest.faulty_of(records.reports().count()));
-    state.stopping(manifest).next(
-        manifest,
-        settings.height,
-        median,
-        settings.pace.usual,
-        pace.usual,
-    )
+/// The medians of the losses and times that members have reported.
+fn median_report(rules: &Rules, reports: &[&[u8]]) -> stopping::Report {
+    let decode = |report: &&[u8]| stopping::Report::decode(report.get(rules.before_stopping()..)?);
+    let known: Vec<_> = reports.iter().filter_map(decode).collect();
+    stopping::Report::median(&known, rules.manifest.faulty_of(reports.len()))
 }
 
 /// How members agreed with each other in all rounds up to this height.
@@ -183,6 +210,9 @@ const LOCAL_STEPS: f64 = -1.0;
 /// The same for runs that can end early.
 const STOPPING: f64 = -2.0;
 
+/// The same for runs with a guard, or with additional audits.
+const HARDENED: f64 = -3.0;
+
 impl Encode for HeightOutcome {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         self.height.encode(encoder)?;
@@ -197,6 +227,11 @@ impl Encode for HeightOutcome {
         if let Some(stopping) = &self.stopping {
             STOPPING.encode(encoder)?;
             stopping.encode(encoder)?;
+        }
+        if self.guard.is_some() || self.watch != Watch::default() {
+            HARDENED.encode(encoder)?;
+            self.guard.encode(encoder)?;
+            self.watch.encode(encoder)?;
         }
         self.lengths.squares.encode(encoder)?;
         self.audits.encode(encoder)?;
@@ -223,6 +258,10 @@ impl<Context> Decode<Context> for HeightOutcome {
             stopping = Some(Decode::decode(decoder)?);
             lengths.squares = Decode::decode(decoder)?;
         }
+        let (mut guard, mut watch) = (None, Watch::default());
+        if lengths.squares == HARDENED {
+            (guard, watch, lengths.squares) = Decode::decode(decoder)?;
+        }
         let audits = Decode::decode(decoder)?;
         let suspected = Decode::decode(decoder)?;
         let reputation = Decode::decode(decoder)?;
@@ -234,8 +273,10 @@ impl<Context> Decode<Context> for HeightOutcome {
             lengths,
             pace,
             stopping,
+            guard,
             audits,
             suspected,
+            watch,
             reputation,
         })
     }
@@ -258,6 +299,8 @@ mod tests {
             lengths,
             pace,
             stopping: None,
+            guard: None,
+            watch: Watch::default(),
             audits: Vec::new(),
             suspected: vec![Origin(1)],
             reputation: Reputation::default(),
@@ -279,6 +322,9 @@ mod tests {
         let lengths = Lengths { squares: 2.5, unscaled: 0.25 };
         let new =
             outcome(lengths, Pace::first(&Manifest { local_steps: 20, ..Manifest::template() }));
-        assert_eq!(codec::decode::<HeightOutcome, 256>(&codec::encode(&new)), Ok(new));
+        let guarded = HeightOutcome { guard: Some(Guard::default().next(3, 0.5, 1.0)), ..new.clone() };
+        for new in [new, guarded] {
+            assert_eq!(codec::decode::<HeightOutcome, 512>(&codec::encode(&new)), Ok(new));
+        }
     }
 }

@@ -2,11 +2,11 @@
 
 use super::super::rules::Rules;
 use super::{HeightSettings, RunState};
-use crate::audit::{self, Target};
+use crate::audit::{self, Auditor, Target};
 use crate::id::{Height, Origin};
-use crate::keys::Signature;
 use crate::lb8;
 use crate::ledger::Ledger;
+use crate::pace;
 use crate::round::Walks;
 use crate::slope::Gradient;
 
@@ -57,10 +57,11 @@ impl<'a> Records<'a> {
         counted.map(move |origin| (origin, self.part(within, origin)))
     }
 
-    /// What follows the records of each member that has sent something and has weight. It may be empty.
-    pub(super) fn reports(self) -> impl Iterator<Item = &'a [u8]> {
+    /// What follows the records of each member that has sent something, is neither excluded nor suspected, and is accepted by
+    /// `counts`. It may be empty.
+    pub(super) fn reports(self, counts: impl Fn(Origin) -> bool) -> impl Iterator<Item = &'a [u8]> {
         let weightless = self.state.weightless(self.settings);
-        let origins = (0..self.settings.roster_len as u16).map(Origin);
+        let origins = (0..self.settings.roster_len as u16).map(Origin).filter(move |origin| counts(*origin));
         origins.filter(move |origin| weightless.binary_search(origin).is_err()).filter_map(
             move |origin| {
                 // A certificate does not cover empty segments, so only some nodes hold them.
@@ -99,22 +100,29 @@ impl<'a> Records<'a> {
         Some(positions.iter().map(|&position| part[position]).collect())
     }
 
+    /// Whether an auditor that measures in this way can repeat a member's walks. Probes see only the start of a path, and its
+    /// slopes say little about the mean along a long one.
+    pub(in crate::protocol) fn is_repeatable(&self, origin: Origin, gradient: Gradient) -> bool {
+        gradient == Gradient::Backprop
+            || self.gradient(origin) != Some(Gradient::Backprop)
+            || self.settings.pace.steps(origin.index()) <= pace::FIRST
+    }
+
     /// The walks of this certified height that an auditor repeats.
-    pub(in crate::protocol) fn targets(
-        &self,
-        rules: &Rules,
-        auditor: Origin,
-        seed: &Signature,
-    ) -> Vec<Target> {
+    pub(in crate::protocol) fn targets(&self, rules: &Rules, auditor: &Auditor<'_>, gradient: Gradient) -> Vec<Target> {
         let settings = self.settings;
+        let is_open = |origin: Origin| {
+            !self.state.is_excluded(origin, settings.height)
+                && (!rules.manifest.is_hardened() || self.is_repeatable(origin, gradient))
+        };
         let counts = |origin: Origin| match self.ledger.segment(origin) {
-            Some(segment) if !self.state.is_excluded(origin, settings.height) => {
+            Some(segment) if is_open(origin) => {
                 &segment.counts[..segment.counts.len().min(settings.limits.rounds)]
             }
             _ => &[],
         };
         let (height, roster_len) = (Height(settings.height), settings.roster_len);
-        audit::targets(&rules.manifest, &rules.era, height, auditor, seed, roster_len, counts)
+        audit::targets(&rules.manifest, &rules.era, height, auditor, roster_len, counts)
     }
 }
 

@@ -4,9 +4,11 @@
 
 use super::super::rules::Rules;
 use super::RunState;
+use crate::audit::Watch;
 use crate::id::{Height, Origin, Round};
 use crate::ledger::SegmentLimits;
-use crate::manifest::Manifest;
+use crate::guard::{Guard, Rollback};
+use crate::manifest::{Manifest, PROBES};
 use crate::pace::Pace;
 use crate::stopping::{Schedule, Stopping};
 
@@ -14,9 +16,9 @@ use crate::stopping::{Schedule, Stopping};
 /// walks could not be compared.
 const WALK_MIN: usize = 256;
 
-/// The quota of a founder before anything is certified. A probing node fills this number of slots before it leaves a
-/// round.
-pub const INITIAL_QUOTA: usize = 32;
+/// Other runs have that minimum, too, while all walks together have at most this number of bytes. So all members measure all
+/// slots of a tiny model.
+const FREE_BYTES: usize = 2048;
 
 /// The settings of a height. They are the same at all nodes.
 #[derive(Clone, Debug)]
@@ -37,6 +39,8 @@ pub(in crate::protocol) struct HeightSettings {
     pub(in crate::protocol) walk_len: usize,
     /// Members whose records have no weight after the last audits, in order.
     pub(in crate::protocol) suspected: Vec<Origin>,
+    /// The additional audits that are made in this height.
+    pub(in crate::protocol) watch: Watch,
     /// How much each member agreed with the others in earlier rounds, if the selection rule compares them.
     pub(in crate::protocol) reputation: Vec<Option<f64>>,
 }
@@ -68,13 +72,22 @@ impl RunState {
         let before = before.transpose().ok()?;
         let roster_len = self.roster.len_at(Height(height));
         let active = self.active_at(height);
-        let pace = match before {
+        let suspected = before.map(|outcome| outcome.suspected.clone()).unwrap_or_default();
+        let mut pace = match before {
             _ if !manifest.has_local_steps() => Pace::default(),
             Some(before) => before.pace.clone(),
             None => Pace::first(manifest),
         };
+        if manifest.is_hardened() && manifest.has_local_steps() {
+            // Their records have no weight anyway, and even probes can repeat a single step.
+            suspected.iter().for_each(|origin| pace.take_one_step(origin.index()));
+        }
         let walk_len = manifest.walk_len(active.len()) * usize::from(pace.copies.max(1));
-        let least = if manifest.has_local_steps() { WALK_MIN } else { 0 };
+        let least = match () {
+            () if manifest.has_local_steps() => WALK_MIN,
+            () if manifest.is_hardened() => WALK_MIN.min(FREE_BYTES / active.len().max(1)),
+            () => 0,
+        };
         let walk_len = walk_len.max(least).min(manifest.slots_per_round as usize);
         let mut quotas = vec![0; roster_len];
         for origin in &active {
@@ -82,7 +95,7 @@ impl RunState {
             let known = before.filter(|outcome| outcome.quotas.iter().any(|quota| *quota > 0));
             let known =
                 known.map(|outcome| outcome.quotas.get(origin.index()).copied().unwrap_or(0));
-            let most = walk_len.min(known.map_or(INITIAL_QUOTA, |quota| quota as usize));
+            let most = walk_len.min(known.map_or(PROBES * manifest.probe_factor(), |quota| quota as usize));
             quotas[origin.index()] = most as u32;
         }
         Some(HeightSettings {
@@ -99,7 +112,8 @@ impl RunState {
             pace,
             limits: rules.limits(),
             walk_len,
-            suspected: before.map(|outcome| outcome.suspected.clone()).unwrap_or_default(),
+            suspected,
+            watch: before.map(|outcome| outcome.watch.clone()).unwrap_or_default(),
             reputation: before.map(|outcome| outcome.reputation.values()).unwrap_or_default(),
         })
     }
@@ -143,6 +157,19 @@ impl RunState {
         self.last()
             .and_then(|outcome| outcome.stopping)
             .unwrap_or_else(|| Stopping::first(manifest))
+    }
+
+    /// What is known about divergence, if the run watches for it.
+    pub fn guard(&self) -> Option<&Guard> {
+        self.last()?.guard.as_ref()
+    }
+
+    /// The rollbacks of the remembered heights, from the oldest on.
+    pub(in crate::protocol) fn rollbacks(&self) -> Vec<Rollback> {
+        let known = self.outcomes.iter().filter_map(|outcome| outcome.guard.as_ref()?.last());
+        let mut rollbacks: Vec<Rollback> = known.collect();
+        rollbacks.dedup_by_key(|rollback| rollback.height);
+        rollbacks
     }
 
     /// Number of heights of the run, as far as it is known now.

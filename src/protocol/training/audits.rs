@@ -9,12 +9,11 @@ use super::super::run::Run;
 use super::super::run_state::{Records, repeated};
 use super::worker::path_of;
 use super::{Change, Training, Walk};
-use crate::audit::{self, Target};
+use crate::audit::{self, Auditor, Target};
 use crate::digest::SetDigest;
 use crate::id::{Height, Round};
 use crate::keys::Signature;
-use crate::slope::Gradient;
-use crate::{lb8, pace};
+use crate::lb8;
 
 /// How the trailing model moves to another round.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +86,10 @@ impl Training {
     ) -> Option<Walk> {
         let manifest = &run.rules.manifest;
         let audited = height.checked_sub(AUDIT_LAG).filter(|_| manifest.audit_permille > 0)?;
+        if manifest.is_hardened() && deciding.settings(audited)?.roster_len <= audit::DOUBTERS_MIN {
+            // So few auditors reach no verdict.
+            return None;
+        }
         let digest = deciding.certified_digest(audited)?;
         let known = self.own.get(&height).and_then(|own| own.work.as_ref());
         if known.is_none_or(|work| work.digest != digest) {
@@ -120,10 +123,12 @@ impl Training {
         let me = deciding.origin_at(&run.me, settings)?;
         let seed = audit::seed(&rules.era, Height(height), &digest, &run.keys);
         let gradient = run.config.gradient;
+        let watch = &deciding.settings(height + AUDIT_LAG)?.watch;
+        let auditor = Auditor { origin: me, seed: &seed, watch };
         let open = rules.manifest.staleness > 1;
         let mut bytes = 0;
         let mut repetitions = Vec::new();
-        for Target { origin, within, positions } in records.targets(rules, me, &seed) {
+        for Target { origin, within, positions } in records.targets(rules, &auditor, gradient) {
             let round = rules.first_round(height) + within as u64;
             let positions = &positions[..positions.len().min(repeated(gradient))];
             let audited = records.select(origin, within, positions)?;
@@ -135,8 +140,7 @@ impl Training {
             let path = path_of(run, round, origin, settings, rows);
             let start = bytes;
             bytes += positions.len();
-            // Probes see only the start of a path. Its slopes say little about the mean along a long one.
-            if gradient == Gradient::Probe && path.is_some_and(|path| path.steps > pace::FIRST) {
+            if !records.is_repeatable(origin, gradient) {
                 continue;
             }
             let walk = Walk { round: Round(round), slots, owner, rows, gradient, path };

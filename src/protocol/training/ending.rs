@@ -56,7 +56,10 @@ impl Training {
     pub(super) fn claim_validation(&mut self, run: &Run, height: u64) -> Option<Vec<Change>> {
         let rules = &run.rules;
         let model = Round(rules.first_round(height.checked_sub(1)?));
-        if rules.manifest.validation_rows == 0 || self.worker.round == rules.first_round(height) {
+        let is_watched = rules.manifest.validation_rows > 0 || rules.manifest.guard;
+        // A node that has missed the height's other rounds will not get to them.
+        let is_early = self.worker.round.max(self.rounds.closed) == rules.first_round(height);
+        if !is_watched || is_early {
             return None;
         }
         let own = self.own.get_mut(&height)?;

@@ -130,8 +130,8 @@ impl Training {
         // A closed segment stays as it is, because voters may already have voted for it.
         let is_final = records.closed || records.counts.len() > rounds;
         let pace = Some(times).filter(|_| has_pace && !records.bytes.is_empty());
-        let may_stop = run.rules.manifest.may_stop_early();
-        let has_news = (may_stop && !records.bytes.is_empty())
+        let has_loss = run.rules.manifest.has_loss_reports();
+        let has_news = (has_loss && !records.bytes.is_empty())
             || audits.is_some()
             || own.survey.stride.is_some()
             || pace.is_some();
@@ -147,7 +147,7 @@ impl Training {
         if has_pace {
             report.extend(pace.unwrap_or_default());
         }
-        if may_stop {
+        if has_loss {
             let (loss, elapsed_s) = (own.survey.loss.unwrap_or(f32::NAN), self.stopwatch.elapsed_s);
             own.survey.elapsed_s = Some(elapsed_s);
             report.extend(stopping::Report { loss, elapsed_s: elapsed_s as f32 }.encode());

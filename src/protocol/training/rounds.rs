@@ -1,7 +1,8 @@
 //! What closed rounds add to the model.
 //!
 //! A closed round has coefficients. Later records change them, and so does the decision on the round's height. The
-//! differences are applied when the next round closes, or at once when the height is decided.
+//! differences are applied when the next round closes, or at once when the height is decided. After a rollback
+//! ([`crate::guard`]), the rounds before it stay as they were in the model to which the run has returned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,21 +10,22 @@ use std::sync::Arc;
 use super::super::deciding::Deciding;
 use super::super::run::Run;
 use super::super::run_state::{HeightSettings, Records};
-use super::super::{Output, Rules};
+use super::super::{Event, Output, Rules};
 use super::Training;
 use crate::digest::ChainDigest;
 use crate::direction::Frames;
-use crate::id::{Height, Round};
+use crate::guard::Rollback;
+use crate::id::{Height, Origin, Round};
 use crate::lb8;
 use crate::params::{Update, scaled};
 use crate::round::{
-    Candidates, GROWTH_ROUNDS, RoundUpdate, SlotOrder, Stride, Walks, growth, mean_update,
+    Candidates, GROWTH_ROUNDS, RoundUpdate, SlotOrder, Stride, Walks, choose, growth, mean_update,
     round_update,
 };
 use crate::selection::{RoundRecords, Rule};
 use crate::slope::Gradient;
 
-/// The smallest part of a round's slots that stands for all of them. With fewer, updates are shorter.
+/// In older runs, the smallest part of a round's slots that stands for all of them. With fewer, updates are shorter.
 const FILLED_MIN: f64 = 0.25;
 
 /// With more members, one of them changes a round so little that it is not worth reading all records again.
@@ -56,6 +58,8 @@ pub(super) struct Rounds {
     awaited_fits: Option<bool>,
     /// Number of rounds in the caller's model, if the run has ended and later ones were taken back.
     best: Option<u64>,
+    /// The rollbacks that are in the caller's model, from the oldest on.
+    rollbacks: Vec<Rollback>,
 }
 
 /// The coefficients of a round, by page.
@@ -120,6 +124,11 @@ impl Rounds {
     /// The coefficients of a round in the model after `closed` rounds. `None` if the round is forgotten.
     fn held(&self, rules: &Rules, round: u64, closed: u64) -> Option<Coefficients> {
         let update = self.applied.get(&round)?;
+        let closed = self.rollbacks.iter().rev().fold(closed, |closed, rollback| {
+            let is_undone = closed >= rules.first_round(rollback.height + 1)
+                && round < rules.first_round(rollback.resumes());
+            if is_undone { rules.first_round(rollback.to.heights) } else { closed }
+        });
         let Some(age) = closed.checked_sub(round + 1) else { return Some(Vec::new()) };
         if !rules.manifest.has_local_steps() {
             return Some(update.pages.clone());
@@ -134,8 +143,13 @@ impl Rounds {
     /// The changes that lead from the model after one number of closed rounds to that after another. `None` if some of
     /// the rounds are forgotten.
     pub(super) fn between(&self, rules: &Rules, from: u64, to: u64) -> Option<Vec<Change>> {
-        let growing = if rules.manifest.has_local_steps() { GROWTH_ROUNDS + 1 } else { 0 };
-        let rounds = from.min(to).saturating_sub(growing)..from.max(to);
+        let (earlier, later) = (from.min(to), from.max(to));
+        let is_between = |rollback: &&Rollback| {
+            (earlier + 1..=later).contains(&rules.first_round(rollback.height + 1))
+        };
+        let returns = self.rollbacks.iter().filter(is_between);
+        let first = returns.map(|rollback| rules.first_round(rollback.to.heights)).fold(earlier, u64::min);
+        let rounds = first.saturating_sub(growing(rules))..later;
         let held = |round, closed| self.held(rules, round, closed);
         let changes = |round| Some(differences(round, &held(round, from)?, &held(round, to)?));
         let changes: Option<Vec<Vec<Change>>> = rounds.map(changes).collect();
@@ -148,9 +162,14 @@ impl Rounds {
     }
 }
 
+/// Number of the last closed rounds whose updates still grow.
+fn growing(rules: &Rules) -> u64 {
+    if rules.manifest.has_local_steps() { GROWTH_ROUNDS + 1 } else { 0 }
+}
+
 /// Number of rounds whose coefficients a record may change: its own round, and those that look back at it.
 fn reach(rules: &Rules) -> u64 {
-    match rules.manifest.selection.selection().uses_window() {
+    match rules.manifest.rule().uses_window() {
         true => u64::from(rules.manifest.window),
         false => 1,
     }
@@ -163,7 +182,11 @@ fn stride(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -> St
     if !manifest.has_local_steps() {
         return Stride::Length(step);
     }
-    // If fewer slots are expected to be filled, each record stands for several.
+    let path = step * f64::from(settings.pace.usual);
+    if manifest.is_hardened() {
+        return Stride::Path(path);
+    }
+    // If fewer slots are expected to be filled, each record stands for several. That overshoots where the loss is curved.
     let slots = f64::from(manifest.slots_per_round);
     let mut expected: u32 = settings.quotas.iter().sum();
     if expected < manifest.slots_per_round {
@@ -173,13 +196,13 @@ fn stride(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -> St
     }
     let is_known = settings.height >= 2;
     let part = if is_known { (f64::from(expected) / slots).clamp(FILLED_MIN, 1.0) } else { 1.0 };
-    Stride::Path(step * f64::from(settings.pace.usual) / part)
+    Stride::Path(path / part)
 }
 
 /// The decoded records of a round, with all walks scaled down to the usual size. A path with fewer steps than usual counts
 /// only as far as it led. Drawn out to the usual length, it would overshoot wherever the loss is curved.
-fn levelled(rules: &Rules, records: &Records<'_>, within: usize) -> Walks {
-    let (mut walks, pace) = (records.walks(within), &records.settings.pace);
+fn levelled(rules: &Rules, records: &Records<'_>, mut walks: Walks) -> Walks {
+    let pace = &records.settings.pace;
     walks.level();
     if rules.manifest.has_local_steps() {
         walks.scale(|origin| match records.gradient(origin) {
@@ -234,7 +257,7 @@ impl Training {
         let waiting = self.rounds.dirty.split_off(&end);
         for round in std::mem::replace(&mut self.rounds.dirty, waiting) {
             if reach > 1 {
-                let Some(values) = self.values_of(run, deciding, round) else { continue };
+                let Some(values) = self.values_of(run, deciding, round, |_| true) else { continue };
                 self.rounds.values.insert(round, values);
             }
             affected.extend(round..(round + reach).min(end));
@@ -291,7 +314,7 @@ impl Training {
         if manifest.selection == Rule::Mean {
             let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
             let (records, within) = self.records_of(run, deciding, round)?;
-            let walks = levelled(&run.rules, &records, within);
+            let walks = levelled(&run.rules, &records, records.walks(within));
             return Some(mean_update(&slot_order, stride, &walks, settings.roster_len));
         }
         let mut window: Vec<&RoundRecords> = Vec::new();
@@ -305,7 +328,7 @@ impl Training {
                 }
             }
         } else {
-            alone = self.values_of(run, deciding, round)?;
+            alone = self.values_of(run, deciding, round, |_| true)?;
             window.push(&alone);
         }
         let excluded = deciding.state().weightless(settings);
@@ -318,15 +341,32 @@ impl Training {
             excluded: &excluded,
             reputation: &settings.reputation,
         };
-        Some(round_update(manifest, stride, &window, candidates))
+        let Some(values) = window.last() else { return Some(RoundUpdate::default()) };
+        let choice = choose(manifest, &window, candidates);
+        let has_weight = |origin: Origin| choice.weights[origin.index()] > 0.0;
+        let mut senders = values.values().slots.iter().flatten().map(|(origin, _)| *origin);
+        if manifest.is_hardened() && !senders.all(has_weight) {
+            // Members without weight must not even shift the usual size of the walks.
+            let values = self.values_of(run, deciding, round, has_weight)?;
+            return Some(round_update(manifest, stride, &values, choice, faulty));
+        }
+        Some(round_update(manifest, stride, values, choice, faulty))
     }
 
-    /// The decoded and scaled records of a round, by slot.
-    fn values_of(&mut self, run: &Run, deciding: &Deciding, round: u64) -> Option<RoundRecords> {
+    /// The decoded and scaled records of a round, by slot. Only those of members that `counts` accepts take part.
+    fn values_of(
+        &mut self,
+        run: &Run,
+        deciding: &Deciding,
+        round: u64,
+        counts: impl Fn(Origin) -> bool,
+    ) -> Option<RoundRecords> {
         let settings = deciding.settings(run.rules.height_of(round))?;
         let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
         let (records, within) = self.records_of(run, deciding, round)?;
-        Some(levelled(&run.rules, &records, within).by_slot(&slot_order).into())
+        let mut walks = records.walks(within);
+        walks.retain(counts);
+        Some(levelled(&run.rules, &records, walks).by_slot(&slot_order).into())
     }
 
     /// What the rounds of a height add to the model.
@@ -350,6 +390,25 @@ impl Training {
         let Rounds { closed, best, .. } = self.rounds;
         let from = if round.0 < closed { best.unwrap_or(closed) } else { round.0 };
         self.rounds.between(rules, from, round.0)
+    }
+
+    /// Returns to an earlier model, if the height that was certified just now calls for it.
+    pub(in crate::protocol) fn roll_back(&mut self, rules: &Rules, deciding: &Deciding, out: &mut Vec<Output>) {
+        let last = deciding.state().guard().and_then(|guard| guard.last());
+        let Some(rollback) = last.filter(|last| last.height + 1 == deciding.certified()) else { return };
+        let rounds = &mut self.rounds;
+        let (first, closed) = (rules.first_round(rollback.to.heights), rounds.closed);
+        let told = (first.saturating_sub(growing(rules))..closed).filter(|round| rounds.is_told(rules, *round));
+        let before: Vec<_> = told.filter_map(|round| Some((round, rounds.held(rules, round, closed)?))).collect();
+        rounds.rollbacks = deciding.state().rollbacks();
+        let mut changes = Vec::new();
+        for (round, before) in before {
+            let after = rounds.held(rules, round, closed).unwrap_or_default();
+            changes.extend(differences(round, &before, &after));
+            rounds.in_model.insert(round, after);
+        }
+        out.push(Output::Apply(changes));
+        out.push(Output::Event(Event::RolledBack(rollback)));
     }
 
     /// At the end of a run, takes back the rounds after the best model.
@@ -394,16 +453,15 @@ impl Training {
         let rules = &run.rules;
         let base = deciding.certified();
         self.rounds.closed = rules.first_round(base);
+        self.rounds.rollbacks = deciding.state().rollbacks();
         for round in rules.first_round(base.saturating_sub(rules.looked_back()))..self.rounds.closed
         {
-            if let Some(values) = self.values_of(run, deciding, round) {
+            if let Some(values) = self.values_of(run, deciding, round, |_| true) {
                 self.rounds.values.insert(round, values);
             }
         }
         if rules.revocable() > 0 {
-            let growing = if rules.manifest.has_local_steps() { GROWTH_ROUNDS + 1 } else { 0 };
-            let first =
-                rules.first_round(base.saturating_sub(rules.revocable())).saturating_sub(growing);
+            let first = rules.first_round(base.saturating_sub(rules.revocable())).saturating_sub(growing(rules));
             for round in first..self.rounds.closed {
                 if let Some(update) = self.update(run, deciding, round) {
                     self.rounds.applied.insert(round, update);

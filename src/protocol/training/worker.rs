@@ -1,7 +1,7 @@
 //! Measuring: which walk comes next, and what becomes of its slopes.
 //!
 //! In each round, a node measures slots of its walk in order. With a backward pass, it fills the whole walk from one
-//! minibatch, or from a path of local steps. With probes, it fills the first [`INITIAL_QUOTA`] slots, [`PIECE`] at a time,
+//! minibatch, or from a path of local steps. With probes, it fills the first [`PROBES`] slots, [`PIECE`] at a time,
 //! and then goes to the newest round. While others take local steps, it fills more. A node may run `S` rounds ahead of
 //! those it has closed.
 
@@ -9,12 +9,13 @@ use std::sync::Arc;
 
 use super::super::deciding::Deciding;
 use super::super::run::Run;
-use super::super::run_state::{HeightSettings, INITIAL_QUOTA, with_update};
+use super::super::run_state::{HeightSettings, with_update};
 use super::super::{Event, GradientClock, Output};
 use super::{Change, Training};
 use crate::clock::PoissonClock;
 use crate::id::{NodeId, Origin, Round, Slot};
 use crate::lb8;
+use crate::manifest::PROBES;
 use crate::pace;
 use crate::round::CARRIED;
 use crate::slope::Gradient;
@@ -157,8 +158,8 @@ pub(super) fn path_of(
 }
 
 impl Training {
-    /// Asks for the next piece of work, if none is under way and the gradient clock allows. Returns whether the node has
-    /// abstained instead.
+    /// Asks for the next piece of work, if none is under way. Gradients wait for the gradient clock, and reports do not.
+    /// Returns whether the node has abstained instead.
     pub(in crate::protocol) fn work(
         &mut self,
         run: &Run,
@@ -166,10 +167,10 @@ impl Training {
         now: Time,
         out: &mut Vec<Output>,
     ) -> bool {
-        if self.worker.task.is_some() || self.worker.due.is_some_and(|due| due > now) {
+        if self.worker.task.is_some() {
             return false;
         }
-        self.worker.due = None;
+        self.worker.due.take_if(|due| *due <= now);
         match self.next_task(run, deciding, now, out) {
             Ok(Job::Measure(walk)) if run.follows => {
                 self.abstain(run, deciding, &walk);
@@ -259,6 +260,9 @@ impl Training {
             if has_time && let Some(changes) = self.claim_validation(run, height) {
                 return Ok(Job::Validate(changes));
             }
+            if self.worker.due.is_some() {
+                return Err(None);
+            }
             let waits = self.worker.round >= self.rounds.closed + staleness;
             if has_time && let Some(audit) = self.next_audit(run, deciding, height, waits) {
                 // Without a model there is nothing to measure, and the bytes stay abstentions.
@@ -273,10 +277,11 @@ impl Training {
             if waits {
                 return Err(Some(format!("round {} lacks records of others", self.rounds.closed)));
             }
+            let factor = rules.manifest.probe_factor();
             let most = match gradient {
                 Gradient::Backprop => settings.walk_len,
                 Gradient::Probe if self.others_take_steps(run, now) => settings.walk_len,
-                Gradient::Probe => settings.walk_len.min(INITIAL_QUOTA),
+                Gradient::Probe => settings.walk_len.min(PROBES * factor),
             };
             // A closed round has changed the model. Auditors could not repeat what was measured after that.
             if self.worker.position >= most || self.worker.round < self.rounds.closed {
@@ -285,7 +290,7 @@ impl Training {
             }
             let piece = match gradient {
                 Gradient::Backprop => most,
-                Gradient::Probe => PIECE.min(most - self.worker.position),
+                Gradient::Probe => (PIECE * factor).min(most - self.worker.position),
             };
             let (round, from) = (self.worker.round, self.worker.position);
             let path = path_of(run, round, origin, settings, gradient);
@@ -401,12 +406,11 @@ impl Training {
         run: &Run,
         deciding: &Deciding,
         distance: Distance,
-        now: Time,
     ) {
         if !matches!(self.worker.task, Some(Job::Distance)) {
             return;
         }
-        self.task_done(run, now);
+        self.worker.task = None;
         let (rules, height) = (&run.rules, self.worker.height);
         let manifest = &rules.manifest;
         let Some(last) = self.rounds.closed.checked_sub(1) else { return };
@@ -452,7 +456,7 @@ impl Training {
     pub(super) fn own_round_s(&self, run: &Run) -> Option<f64> {
         let pieces = match run.config.gradient {
             Gradient::Backprop => 1,
-            Gradient::Probe => INITIAL_QUOTA / PIECE,
+            Gradient::Probe => PROBES / PIECE,
         };
         self.worker.task_s.map(|task_s| task_s * pieces as f64)
     }
