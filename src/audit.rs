@@ -309,13 +309,17 @@ pub struct Score {
 /// Below this correlation, repetitions oppose the records.
 const OPPOSED: f64 = -0.3;
 
+/// Below this one, they have nothing to do with them. Above it, a member is at most suspected: with steps that are too long,
+/// paths from slightly different models part, and an honest member has scored 0.38.
+const UNRELATED: f64 = 0.2;
+
 /// Repetitions that a verdict needs if they do not oppose the records: eight walks by backward passes, or twenty by probes.
 const CONFIRMED: u32 = 40;
 
 impl Score {
     /// Whether a few walks on tentative models cannot explain this score.
     pub fn is_beyond_doubt(&self) -> bool {
-        self.correlation < OPPOSED || self.samples >= CONFIRMED
+        self.correlation < OPPOSED || (self.correlation < UNRELATED && self.samples >= CONFIRMED)
     }
 }
 

@@ -10,6 +10,9 @@
 //! Then all nodes return to the best model as soon as `h` is certified. That is exact, because updates are additions of
 //! integers. Height `h + 1` is under way by then, and its records may be of the diverged model. So it adds nothing, and
 //! training goes on in `h + 2`.
+//!
+//! A smaller rise only limits the step size, and never below the first one. The members' rule ([`crate::step`]) does not look at
+//! the loss, and would go on lengthening steps that are too long already.
 
 use bincode::{Decode, Encode};
 
@@ -28,6 +31,10 @@ const SHORTENING: [f64; 2] = [2.0, 64.0];
 
 /// The factor by which the limit of the step size rises with each good model. It doubles in about 16 heights.
 const RECOVERY: f64 = 1.044;
+
+/// If a loss is this part above the one before, the step size is limited to this part of what it was.
+const RISE: f32 = 0.01;
+const BACKOFF: f64 = 0.7;
 
 /// A return to an earlier model.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
@@ -64,8 +71,8 @@ pub struct Guard {
 
 impl Guard {
     /// After a certified height. `loss` is the median of its reports, or NaN. `step` is the shortest step size that the
-    /// reported model may owe its last updates to.
-    pub fn next(mut self, height: u64, loss: f32, step: f64) -> Guard {
+    /// reported model may owe its last updates to, and `first_step` that with which the run began.
+    pub fn next(mut self, height: u64, loss: f32, step: f64, first_step: f64) -> Guard {
         self.recent.retain(|model| model.heights + REACH > height);
         let Some(heights) = height.checked_sub(1).filter(|_| loss.is_finite()) else { return self };
         if self.last.is_some_and(|last| heights < last.resumes()) {
@@ -76,8 +83,12 @@ impl Guard {
         let best = self.recent.iter().rev().copied().min_by(|a, b| a.loss.total_cmp(&b.loss));
         let margin = |best: f32| TOLERATED * best.abs().max(base - best);
         let Some(best) = best.filter(|best| loss > best.loss + margin(best.loss)) else {
+            let has_risen = self.recent.last().is_some_and(|last| loss > last.loss + RISE * last.loss.abs());
+            self.step_max = match has_risen && crate::knob("PLATEAU", 1.0) > 0.0 {
+                true => Some(self.step_max().min(first_step.max(step * crate::knob("BACK", BACKOFF)))),
+                false => self.step_max.map(|most| (most * RECOVERY).min(f64::MAX)),
+            };
             self.recent.push(Validated { heights, loss });
-            self.step_max = self.step_max.map(|most| (most * RECOVERY).min(f64::MAX));
             return self;
         };
         let rise = f64::from(loss - best.loss) / f64::from(margin(best.loss).max(f32::MIN_POSITIVE));
@@ -130,7 +141,7 @@ mod tests {
     /// The guard after reports on the models after 0, 1, … heights, made with a step size of 1.
     fn after(losses: &[f32]) -> Guard {
         let next = |guard: Guard, (height, loss): (u64, &f32)| {
-            let guard = guard.next(height, *loss, 1.0);
+            let guard = guard.next(height, *loss, 1.0, 0.5);
             assert!(guard.is_plausible(height), "{guard:?}");
             guard
         };
@@ -152,6 +163,11 @@ mod tests {
         // The loss rose by 16 times the margin.
         assert!((guard.step_max() - 0.25).abs() < 1e-6, "{guard:?}");
         assert_eq!([3, 4, 5, 6].map(|height| guard.undoing(height).is_some()), [false, true, true, false]);
+    }
+
+    #[test]
+    fn a_small_rise_only_limits_the_step_size() {
+        assert_eq!([after(&[1.0, 0.5, 0.5]).step_max(), after(&[1.0, 0.5, 0.6]).step_max()], [f64::INFINITY, BACKOFF]);
     }
 
     #[test]

@@ -486,9 +486,14 @@ impl Manifest {
     }
 
     /// Whether the run has the defenses of [`PROTOCOL_VERSION`]: no record stands for more than was measured, members without
-    /// weight influence nothing, audits return to doubtful members, and a run by invitation tells strangers nothing.
+    /// weight influence nothing, and audits return to doubtful members.
     pub fn is_hardened(&self) -> bool {
         self.version > LOCAL_STEPS_VERSION
+    }
+
+    /// Whether nodes without a ticket learn nothing about the run.
+    pub fn is_private(&self) -> bool {
+        self.is_hardened() && self.admission != Admission::Open
     }
 
     /// The selection rule, as this version has it.

@@ -13,6 +13,7 @@ use crate::ledger::{Evidence, SegmentDelta};
 use crate::manifest::Manifest;
 use crate::start::{Founding, Presence};
 use crate::tally::Wish;
+use crate::ticket::Pass;
 
 /// A frame of the exchange protocol.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -184,6 +185,10 @@ pub enum Request {
         /// The process.
         process: u64,
     },
+    /// This node has a ticket. The answer is [`Response::Nothing`] if it counts, and otherwise [`Response::Private`].
+    Pass(Pass),
+    /// Where other members are. Only members of a run that is not open ask this.
+    Addresses,
 }
 
 /// The files with which a node can begin: two for the state after some certified heights, and the training data.
@@ -221,6 +226,10 @@ pub enum Response {
     Nothing,
     /// Two processes with the asking node's identity are at work.
     Twin,
+    /// The run is not open, and the asking node is no member and has shown no valid ticket.
+    Private,
+    /// Members, each with its addresses in the binary form of libp2p.
+    Addresses(Vec<(NodeId, Vec<Vec<u8>>)>),
 }
 
 impl Frame {

@@ -28,6 +28,26 @@ pub struct Invitation {
     pub signature: Signature,
 }
 
+/// What a node shows before a run that is not open tells it anything. It names no run, because the node may not know that yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Pass {
+    /// The ticket.
+    pub ticket: Ticket,
+    /// The signature of the ticket's key over the identity of the node that shows it.
+    signature: Signature,
+}
+
+impl Pass {
+    /// Whether it is of this run, and was made for this node.
+    pub fn is_for(&self, run: &RunId, scheme: Scheme, run_key: &NodeId, bearer: &NodeId) -> bool {
+        self.ticket.is_valid(run, scheme, run_key) && scheme.verify(&self.ticket.key, &pass_statement(bearer), &self.signature)
+    }
+}
+
+fn pass_statement(bearer: &NodeId) -> [u8; 32] {
+    blake3::derive_key("rumormill v20 pass", &bearer.0)
+}
+
 /// A ticket with its secret key, as the node that joins has it.
 #[derive(Clone)]
 pub struct Guest {
@@ -61,6 +81,11 @@ impl Guest {
         let key = keys.id();
         let signature = run_key.sign(&ticket_statement(run, &key, uses));
         Guest { ticket: Ticket { key, uses, signature }, keys }
+    }
+
+    /// The pass of a node that has this ticket.
+    pub fn pass(&self, bearer: &NodeId) -> Pass {
+        Pass { ticket: self.ticket, signature: self.keys.sign(&pass_statement(bearer)) }
     }
 
     /// Uses the ticket for a node.

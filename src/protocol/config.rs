@@ -53,6 +53,18 @@ pub const EDGE_RATE_MIN: f64 = 0.2;
 /// this is 8 % of a core per edge.
 pub const EDGE_RATE_MAX: f64 = 400.0;
 
+/// Where a node's log comes from. This says for whom a node that decides alone waits after its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LogSource {
+    /// The node has written it here. It waits for one other member.
+    #[default]
+    Own,
+    /// It is a copy, such as a backup. Any member may have seen later heights, so the node waits for all.
+    Copy,
+    /// The node has given up its history. It waits for any node of the run, even if it knows no other member.
+    Dropped,
+}
+
 /// A node's own settings.
 #[derive(Clone, Debug, SmartDefault)]
 pub struct Config {
@@ -67,6 +79,8 @@ pub struct Config {
     /// Whether this node's log is known to be the newest one. Otherwise, a node that decides alone waits after a restart until
     /// another member has answered.
     pub is_alone: bool,
+    /// Where the log comes from.
+    pub log: LogSource,
     /// How long a restarted node signs nothing after a neighbor has answered. Meanwhile, neighbors can notice another node with
     /// the same key.
     pub quarantine: Time,

@@ -154,7 +154,9 @@ impl Protocol {
                 | Response::Manifest(_)
                 | Response::Checkpoint { .. }
                 | Response::Nothing
-                | Response::Twin,
+                | Response::Twin
+                | Response::Private
+                | Response::Addresses(_),
             )
             | None => {}
         }

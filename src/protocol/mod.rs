@@ -28,7 +28,7 @@ mod run;
 mod run_state;
 mod training;
 
-pub use config::{Config, EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate, GradientClock};
+pub use config::{Config, EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate, GradientClock, LogSource};
 pub use deciding::{CatchUp, Deciding};
 pub use in_process::{Cache, Passed};
 pub use input::Input;
@@ -352,6 +352,11 @@ impl Protocol {
     /// copy, so it decides nothing.
     pub fn awaits_company(&self) -> bool {
         self.neighbors.awaits_company(&self.run, &self.deciding)
+    }
+
+    /// The members that must still answer, because this node decides alone and its log is a copy.
+    pub fn awaited_members(&self) -> Vec<NodeId> {
+        self.neighbors.awaited_members(&self.run, &self.deciding).collect()
     }
 
     /// Whether this node has a vote that a neighbor could take over.

@@ -20,6 +20,9 @@ use super::sums::Window;
 use super::trust::{AVERAGING_CLIP, put_out};
 use super::{Choice, Momenta, Selection};
 
+/// A member needs this part of the median score, in the long run.
+const REPUTATION_MIN: f64 = 0.5;
+
 /// Momentum and nearest-neighbor averaging.
 pub(super) struct Monna {
     /// `c`, the number of far neighbors that a score leaves out for each faulty member.
@@ -45,7 +48,12 @@ impl Selection for Monna {
             scores[member] = self.score(&window, member, &kept, faulty);
         }
         let fewest = kept.len() - faulty;
-        put_out(&mut kept, faulty, |member| momenta.reputation.get(member).copied().flatten());
+        // A reputation is relative to the median score already.
+        let reputation = |member: usize| Some((momenta.reputation.get(member).copied()??, member));
+        let mut known: Vec<(f64, usize)> = kept.iter().copied().filter_map(reputation).collect();
+        known.sort_by(|a, b| a.0.total_cmp(&b.0));
+        known.truncate(faulty);
+        kept.retain(|member| !known.iter().any(|(value, low)| low == member && *value < crate::knob("REP", REPUTATION_MIN)));
         let left = kept.len() - fewest;
         put_out(&mut kept, left, |member| scores[member]);
         let mut weights = vec![0.0; window.origins];
@@ -66,7 +74,9 @@ impl Monna {
         let accomplices = part(faulty.saturating_sub(1));
         let nearest = part(members.len() - self.dropped_per_faulty * faulty).max(1);
         let nearest = &cosines[accomplices..cosines.len().min(accomplices + nearest)];
-        (!nearest.is_empty()).then(|| nearest.iter().sum::<f64>() / nearest.len() as f64)
+        let score = (!nearest.is_empty()).then(|| nearest.iter().sum::<f64>() / nearest.len() as f64)?;
+        // Zeros have no cosine. A score of exactly zero would say that the member has met nobody.
+        Some(if score == 0.0 { -f64::MIN_POSITIVE } else { score })
     }
 }
 

@@ -163,7 +163,7 @@ fn check(directory: &Path) -> Result<u8> {
     };
     let (code, text) = match &view.waits {
         _ if !status.differing.is_empty() => {
-            (3, format!("members have another history: {}", status.differing.join(", ")))
+            (3, format!("members have another history: {}. {}", status.differing.join(", "), crate::daemon::TWO_HISTORIES))
         }
         _ if status.excluded.contains(&status.node) => {
             (1, "this node is excluded; `rumormill peers` says why".into())

@@ -9,6 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use clap::Parser;
+
+use crate::cli::Cli;
+use crate::cli::join::TICKET_VARIABLE;
+use crate::storage::file::create_private_folder;
 use crate::cli::directory::home;
 use crate::config::busy::busy;
 use crate::console::{print, usage};
@@ -40,12 +45,18 @@ pub(super) struct StartArgs {
 pub(super) fn start(args: &StartArgs) -> Result<u8> {
     let home = home()?;
     // The data directory is known only when the node has read or fetched its run.
-    let log = std::fs::create_dir_all(&home).and_then(|()| {
+    let log = create_private_folder(&home).and_then(|()| {
         tempfile::Builder::new().prefix("node-").suffix(".log").append(true).tempfile_in(&home)
     });
     let log = log.with_context(|| format!("cannot write a log in {}", home.display()))?;
     let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
-    command.arg(&args.command).args(&args.arguments).stdin(Stdio::null());
+    let mut arguments = args.arguments.clone();
+    let line = [OsString::from("rumormill"), args.command.clone().into()].into_iter().chain(arguments.clone());
+    // If the line is wrong, the node says so, and ends at once.
+    if let Ok(Cli { command: super::Command::Join(join), .. }) = Cli::try_parse_from(line) {
+        command.envs(join.take_ticket(&mut arguments).map(|ticket| (TICKET_VARIABLE, ticket)));
+    }
+    command.arg(&args.command).args(arguments).stdin(Stdio::null());
     command.stdout(log.as_file().try_clone()?).stderr(log.as_file().try_clone()?);
     // The terminal's signals do not reach a group of its own.
     #[cfg(unix)]

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use rumormill::baseline::Baseline;
 use rumormill::continuation::Continuation;
 use rumormill::manifest::{Admission, Founders, Manifest};
 
@@ -60,6 +61,8 @@ pub(super) fn run(args: &ContinueArgs) -> Result<u8> {
         rounds,
         validation_rows: if asked.is_some() { 0 } else { file.run.validation_rows },
         time_limit_ms: 0,
+        // The new run may be too short for the trials' score.
+        baseline: file.run.baseline.map(|baseline| Baseline { trial_score: None, ..baseline }),
         step_24: step.min(u32::MAX.into()) as u32,
         base_hash,
         data_hash: crate::config::program::continued_data_hash(&file.run)?,
@@ -90,7 +93,9 @@ pub(super) fn run(args: &ContinueArgs) -> Result<u8> {
         id.run.short()
     );
     eprintln!("start it with `rumormill node --run {}`", args.out.display());
-    if old_key.is_some() {
+    if new.run.is_private() {
+        eprintln!("other members need a ticket of the new run: `rumormill invite --run {}` prints one", args.out.display());
+    } else if old_key.is_some() {
         eprintln!(
             "members of the old run follow automatically when they meet a node of the new one"
         );
@@ -107,7 +112,7 @@ pub(super) fn run(args: &ContinueArgs) -> Result<u8> {
 /// Saves the run that a node follows, with its base model. The node keeps its identity.
 pub(crate) fn follow(directory: &Path, settings: NodeSettings, next: &Next) -> Result<()> {
     let folder = directory.join(NEXT);
-    std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
+    crate::storage::file::create_private_folder(&folder).with_context(|| folder.display().to_string())?;
     Identity::load(&directory.join(FILE_NAME))?.save(&folder)?;
     // With these, the members find each other in the new run.
     for name in ["port", "peers"] {

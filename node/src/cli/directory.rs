@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use libp2p::Multiaddr;
+use libp2p::{Multiaddr, PeerId};
 use rumormill::id::{Height, NodeId, RunId};
 use rumormill::keys::Scheme;
 use rumormill::ledger::{Context as Statement, SegmentLimits};
@@ -134,7 +134,7 @@ pub(super) fn kept_relays(directory: &Path, named: &[Multiaddr]) -> Result<Vec<M
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         return Ok(text.lines().filter_map(|line| line.parse().ok()).collect());
     }
-    std::fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+    crate::storage::file::create_private_folder(directory).with_context(|| directory.display().to_string())?;
     let text: String = named.iter().map(|relay| format!("{relay}\n")).collect();
     write_atomically(&path, text)?;
     Ok(named.to_vec())
@@ -152,12 +152,12 @@ pub(super) fn share_data(directory: &Path, files: Option<Vec<u8>>) -> Result<()>
     }
 }
 
-/// The ticket with which this node joins: the given one, or the one that was saved earlier.
+/// The ticket with which this node joins: the given one, or the one that was saved earlier. Also returns who has invited.
 pub(super) fn guest(
     ticket: Option<&TicketLine>,
     directory: &Path,
     manifest: &Manifest,
-) -> Result<Option<Guest>> {
+) -> Result<Option<(Guest, PeerId)>> {
     let path = directory.join("ticket");
     let saved = match ticket {
         None if path.exists() => {
@@ -178,7 +178,7 @@ pub(super) fn guest(
         );
     }
     write_secret(&path, &(ticket.to_text() + "\n"))?;
-    Ok(Some(guest))
+    Ok(Some((guest, ticket.inviter)))
 }
 
 /// Fails early if the run does not admit this node.

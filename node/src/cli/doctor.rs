@@ -121,7 +121,7 @@ pub(super) fn run(args: &DoctorArgs) -> Result<u8> {
 fn disk(directory: &Path) -> Finding {
     let probe = directory.join("doctor");
     let started = Instant::now();
-    let written = std::fs::create_dir_all(directory)
+    let written = crate::storage::file::create_private_folder(directory)
         .map_err(Into::into)
         .and_then(|()| write_atomically(&probe, vec![0; 1 << 16]));
     let took = started.elapsed();

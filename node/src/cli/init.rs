@@ -41,7 +41,7 @@ pub(super) struct InitArgs {
     pub run: RunArgs,
 }
 
-fn admission(name: &str) -> Result<Admission, String> {
+pub(super) fn admission(name: &str) -> Result<Admission, String> {
     match name {
         "open" => Ok(Admission::Open),
         "invited" => Ok(Admission::Invited),

@@ -24,7 +24,7 @@ use crate::console::{Unreachable, usage};
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct JoinArgs {
     /// Ticket, or address of a node of the run
-    #[arg(value_name = "TICKET|ADDRESS", env = "RUMORMILL_TICKET")]
+    #[arg(value_name = "TICKET|ADDRESS", env = TICKET_VARIABLE, hide_env_values = true)]
     pub from: Vec<String>,
     /// What this node reads, if it should not be what the other node says.
     #[command(flatten)]
@@ -33,6 +33,9 @@ pub(super) struct JoinArgs {
     pub options: Options,
 }
 
+/// The variable that has the ticket. All users of a machine can see a process's arguments, but not its environment.
+pub(super) const TICKET_VARIABLE: &str = "RUMORMILL_TICKET";
+
 /// The run that the user has named.
 pub(super) struct Destination {
     ticket: Option<TicketLine>,
@@ -40,6 +43,15 @@ pub(super) struct Destination {
 }
 
 impl JoinArgs {
+    /// Takes the words of the ticket out of the arguments from which these were read. Returns the value for [`TICKET_VARIABLE`].
+    pub(super) fn take_ticket<T: PartialEq<str>>(&self, arguments: &mut Vec<T>) -> Option<String> {
+        for word in self.from.iter().rev() {
+            let place = arguments.iter().rposition(|argument| *argument == **word)?;
+            arguments.remove(place);
+        }
+        Some(self.from.join(" ")).filter(|words| !words.is_empty())
+    }
+
     /// Reads the ticket or the address, if there is one.
     pub(super) fn target(&self) -> Result<Option<Destination>> {
         // People paste the whole line, and tickets that were broken into several.
@@ -71,7 +83,7 @@ pub(super) fn run(args: &JoinArgs) -> Result<u8> {
     let run = run.as_deref();
     let mut plan = match kept(run, &args.options)? {
         Some(plan) => plan,
-        None => join(&addresses, run, args)?,
+        None => join(&addresses, ticket.as_ref(), args)?,
     };
     args.inputs.put_into(&mut plan.file.node.inputs);
     plan.ticket = ticket;
@@ -101,10 +113,11 @@ fn kept(expected: Option<&str>, options: &Options) -> Result<Option<Launch>> {
 }
 
 /// Fetches the run from a node.
-fn join(addresses: &[Multiaddr], expected: Option<&str>, args: &JoinArgs) -> Result<Launch> {
+fn join(addresses: &[Multiaddr], ticket: Option<&TicketLine>, args: &JoinArgs) -> Result<Launch> {
+    let (expected, guest) = (ticket.map(TicketLine::run), ticket.and_then(|ticket| Some(ticket.secret?.guest())));
     eprintln!("asking the node that invites about its run…");
     let has_data = args.inputs.has("data");
-    let Joined { manifest, base, data } = runtime()?.block_on(visit(addresses, !has_data))?;
+    let Joined { manifest, base, data } = runtime()?.block_on(visit(addresses, guest.as_ref(), !has_data))?;
     let found = manifest.run_id().short();
     if let Some(expected) = expected.filter(|expected| *expected != found) {
         bail!(

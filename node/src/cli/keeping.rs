@@ -5,6 +5,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
+use rumormill::baseline::Failure;
 use rumormill::data::Dataset;
 use rumormill::objective::ModelSpec;
 
@@ -21,6 +22,12 @@ use crate::storage::models::{About, RunFolder};
 
 /// Language models with more bytes are only exported.
 const KEPT_BYTES_MAX: u64 = 600_000_000;
+
+/// Says how training has failed, as the last line of a command. Returns the exit code.
+pub(super) fn report_failure(failure: Failure, measure: Measure) -> u8 {
+    eprintln!("error: {}", measure.failure(failure));
+    6
+}
 
 /// What is needed to write the model of a run.
 #[derive(Clone)]
@@ -113,6 +120,7 @@ impl Keeper {
             model: run.model.clone(),
             quality,
             ended: 0,
+            has_failed: model.failure.is_some(),
             unfinished_run: goes_on.then(|| run.run_id().to_string()),
             held_out: self.is_local.then(|| describe(&rows, &self.dataset, &run.model, model)),
         };
@@ -123,6 +131,12 @@ impl Keeper {
             .fill(write)
             .and_then(|()| folder.finish(about))
             .context("the model was not kept under a name")?;
+        if let Some(failure) = model.failure {
+            // A node may stay for days before its last line.
+            let why = if self.is_local { String::new() } else { Measure::new(&run.model).failure(failure) + "; " };
+            eprintln!("{why}the model is kept as {:?}, but `rumormill predict` uses it only with --model", folder.name());
+            return exported;
+        }
         let users =
             if self.file.node.inputs.program.is_some() { "" } else { "`rumormill predict` and " };
         eprintln!("the model is kept as {:?}, for {users}--from", folder.name());

@@ -15,7 +15,7 @@ use rumormill::selection::Rule;
 use rumormill_topology::Topology;
 
 use crate::cli::directory::check_new_folder;
-use crate::cli::keeping::Keeper;
+use crate::cli::keeping::{Keeper, report_failure};
 use crate::cli::local_args::{
     AlgorithmName, Cast, LocalArgs, config, edge_shares, exchanges_per_round, gradients, identity, network, required,
     runtime, shares_of, topology,
@@ -38,7 +38,8 @@ use crate::net::{allow_oversized, network_limits};
 use crate::storage::identity::Identity;
 use crate::storage::models::RunFolder;
 
-/// Runs the command. The exit code is 0 when all honest nodes agree, 5 if the run was stopped, 3 otherwise.
+/// Runs the command. The exit code is 0 when all honest nodes agree, 6 if their training has failed, 5 if the run was stopped, and 3
+/// otherwise.
 pub(super) fn run(args: &LocalArgs) -> Result<u8> {
     let args = &LocalArgs { run: with_earlier_model(&args.run), ..args.clone() };
     for (name, rate) in [("--edge-rate", args.edge_rate), ("--gradient-rate", args.gradient_rate)] {
@@ -157,7 +158,7 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
         eprintln!("warning: {warning}");
     }
     Ok(match summary.agreement.identical {
-        Some(true) => 0,
+        Some(true) => summary.failure.map_or(0, |failure| report_failure(failure, summary.measure)),
         _ if summary.stopped_at().is_some() => 5,
         _ => 3,
     })

@@ -49,7 +49,8 @@ use crate::console::{Unreachable, Usage};
 /// Train one model on many machines by gossip, one byte at a time.
 ///
 /// Exit codes: 0 success; 1 failure; 2 wrong usage; 3 honest nodes disagree or the end was not certified; 4 no peer
-/// could be reached; 5 a local run was stopped before its end.
+/// could be reached; 5 a local run was stopped before its end; 6 training has failed: the model is worse than its base model, or
+/// far from what trials reached.
 #[derive(Parser)]
 #[command(name = "rumormill", version)]
 struct Cli {

@@ -72,6 +72,7 @@ pub(super) fn description(entry: &KeptModel) -> String {
         format!("{} {hour:02}:{minute:02} UTC", time.date())
     });
     let about = [&entry.about.model, &entry.about.data, &entry.about.quality];
-    let parts = about.into_iter().cloned().chain(date.ok()).filter(|part| !part.is_empty());
+    let failed = entry.about.has_failed.then(|| "FAILED".to_owned());
+    let parts = about.into_iter().cloned().chain(failed).chain(date.ok()).filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join(", ")
 }

@@ -114,6 +114,9 @@ pub(super) struct Options {
     /// Cut a damaged ledger off where the damage begins, and fetch the rest from peers
     #[arg(long)]
     pub repair: bool,
+    /// Set this node's history aside, and fetch that of the other members. Use it once, if they report another history
+    #[arg(long, conflicts_with = "alone")]
+    pub rejoin: bool,
     /// Give up after this number of seconds
     #[arg(long)]
     pub timeout: Option<f64>,
@@ -218,7 +221,7 @@ pub(super) fn network_config(
     let mut config = network_limits(NetworkConfig {
         listen: with_port(usable_here(listen), directory)?,
         mdns: part.mdns && !args.no_mdns && !args.only_peers,
-        kad: (part.kad && !args.only_peers).then(|| run.run_id().short()),
+        kad: (part.kad && !args.only_peers && !run.is_private()).then(|| run.run_id().short()),
         nat: part.nat && !is_loopback_only,
         dns: true,
         up_limit_bytes_per_s: Limits::new(part, run).sent_per_s,

@@ -28,7 +28,7 @@ mod texts;
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct PredictArgs {
     /// The model: a folder of --export, its file, a name that `rumormill models` lists, or the folder of a language model
-    /// (default: the model of the last run)
+    /// (default: the model of the last run that has not failed)
     #[arg(long, value_name = "PATH")]
     model: Option<PathBuf>,
     /// Rows in a .csv, .tsv or .libsvm file, with or without labels, or - for standard input; or a folder of idx files, of which the held-out rows are used.
@@ -122,9 +122,15 @@ fn last() -> Result<PathBuf> {
             "the last run, {name:?}, left no model; name another one with --model (`rumormill models` lists them)"
         );
     }
-    let Some(last) = models::kept(&home()?).into_iter().next() else {
-        bail!("no model was trained here yet; name one with --model");
+    let kept = models::kept(&home()?);
+    let last = match (kept.iter().find(|model| !model.about.has_failed), kept.first()) {
+        (Some(last), _) => last.clone(),
+        (None, Some(failed)) => bail!("the training of {:?} has failed; train again, or name it with --model", failed.name()),
+        (None, None) => bail!("no model was trained here yet; name one with --model"),
     };
+    if kept[0].about.has_failed {
+        eprintln!("the training of the last model, {:?}, has failed", kept[0].name());
+    }
     eprintln!("using the model {:?} ({})", last.name(), description(&last));
     Ok(last.path)
 }

@@ -33,13 +33,11 @@ pub(crate) fn run(
     identities: &[Identity],
     prepared: &Prepared,
 ) -> Result<Vec<NodeLine>> {
-    let folder = std::env::temp_dir().join(format!("rumormill-local-{}", std::process::id()));
-    std::fs::create_dir_all(&folder)
-        .with_context(|| format!("cannot make {}", folder.display()))?;
-    let lines = spawn(cast, identities, prepared, &folder);
-    // The results have been read, or the error says more than the folder would.
-    let _ = std::fs::remove_dir_all(&folder);
-    lines
+    let mut builder = tempfile::Builder::new();
+    #[cfg(unix)]
+    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    let folder = builder.prefix("rumormill-local-").tempdir().context("cannot make a temporary folder; set TMPDIR")?;
+    spawn(cast, identities, prepared, folder.path())
 }
 
 fn spawn(

@@ -1,5 +1,6 @@
 //! Results: the table for people and the JSON object for programs.
 
+use rumormill::baseline::Failure;
 use rumormill::fault::{Fault, FaultKind};
 use rumormill_topology::Topology;
 use serde::Serialize;
@@ -103,6 +104,10 @@ pub(super) struct Summary {
     pub stopped_early: bool,
     /// Rounds in the model that counts, if later ones were taken back.
     pub best_round: Option<u64>,
+    /// How often the run has returned to an earlier model, because its loss became far worse.
+    pub rollbacks: u32,
+    /// How training has failed, if it has.
+    pub failure: Option<Failure>,
     /// Seconds from the first node's start to the last one's end.
     pub seconds: f64,
     /// Slopes measured by all nodes.
@@ -259,6 +264,8 @@ impl Summary {
             rounds,
             stopped_early,
             best_round,
+            rollbacks: first.rollbacks,
+            failure: first.failure,
             seconds,
             probes: total(|node| node.probes),
             passes: first.passes.map(|_| Passes {
@@ -321,6 +328,8 @@ impl Summary {
                 "the held-out {change}: the model has learned its training rows by heart, or its steps were too long; {advice}"
             )
         });
+        // The last line says more.
+        let rose = rose.filter(|_| self.failure.is_none());
         let has_rate = args.edge_rate.is_some() || !args.algorithm.is_record_set();
         let slow = self.slow_edges().filter(|_| has_rate);
         diverged.into_iter().chain(rose).chain(slow).collect()
@@ -410,6 +419,9 @@ impl Summary {
             let quality = self.measure.text(self.accuracy.mean);
             text += &format!("held-out {quality}; {change}; last step size {step:.2e}\n");
         }
+        if self.rollbacks > 0 {
+            text += &format!("rollbacks after the loss became far worse: {}\n", self.rollbacks);
+        }
         if let Some(rmse) = self.rmse {
             text += &format!("root mean square error, in the unit of the targets: {rmse:.4}\n");
         }
@@ -496,6 +508,9 @@ impl Summary {
             });
             format!("NOT IDENTICAL: {why}")
         };
+        if let Some(failure) = self.failure {
+            return format!("FAILED: {}; {agreement}", self.measure.failure(failure));
+        }
         match self.per_node.iter().map(|node| node.bytes_out).sum::<u64>() {
             0 => format!("{agreement}; no data crossed a link"),
             bytes => format!(

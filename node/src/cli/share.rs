@@ -6,12 +6,12 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use libp2p::Multiaddr;
 use rumormill::id::RunId;
-use rumormill::manifest::Admission;
+use rumormill::manifest::{Admission, Manifest};
 use rumormill::voters::quorum;
 
 use crate::cli::contradiction::contradiction;
 use crate::cli::directory::kept_relays;
-use crate::cli::init::{InitArgs, create};
+use crate::cli::init::{InitArgs, admission, create};
 use crate::cli::invite::{command, secret};
 use crate::cli::options::Options;
 use crate::cli::start::{self, Launch};
@@ -35,13 +35,17 @@ pub(super) struct ShareArgs {
     /// Run file. If there is none, it is written
     #[arg(long, default_value = "run.toml", value_name = "FILE", env = "RUMORMILL_RUN")]
     pub run: PathBuf,
-    /// Number of nodes with which a new run starts, including this one [default: 2]
+    /// Number of nodes with which a new run starts, including this one [default: 2; always 1 with --admission invited]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=128))]
     pub members: Option<u16>,
+    /// Nodes that may join a new run: open (all, but only friends with the ticket get a vote), invited (only friends with the
+    /// ticket; others learn nothing about the run) [default: open]
+    #[arg(long, value_parser = admission)]
+    pub admission: Option<Admission>,
     /// Number of friends that get a vote with this line
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
     pub uses: u16,
-    /// Send your data files to nodes that join. Every node that can connect can then download them
+    /// Send your data files to nodes that join. In an open run, every node that can connect can then download them
     #[arg(long, conflicts_with = "program")]
     pub with_data: bool,
     /// End with the run, instead of staying for friends who come late
@@ -73,9 +77,10 @@ pub(super) fn run(args: &ShareArgs) -> Result<u8> {
     let has_relay = !relays.is_empty() || !plan.file.node.part.relays.is_empty();
     // Friends may come late, or may have been away at the end.
     let options = Options { stay: !args.no_stay, ..args.options.clone() };
+    let exposed = exposure(&plan.file.run, args.with_data);
     let on_started = move |handle: Handle| {
         tokio::spawn(async move {
-            if let Err(error) = tell(handle, run, secret, has_relay).await {
+            if let Err(error) = tell(handle, run, secret, has_relay, exposed).await {
                 tracing::error!("no ticket: {error:#}");
             }
         });
@@ -88,22 +93,26 @@ pub(super) fn existing(args: &ShareArgs) -> Result<RunFile> {
     if let Some(contradiction) = contradiction(&args.settings, args.members, &file, &args.run)? {
         bail!("{contradiction}; for a new run, name a new file, such as --run new.toml",);
     }
+    if args.admission.is_some_and(|asked| asked != file.run.admission) {
+        bail!("--admission differs from that of {}; for a new run, name a new file, such as --run new.toml", args.run.display());
+    }
     eprintln!("{} exists, so its run goes on", args.run.display());
     Ok(file)
 }
 
 fn make_run(args: &ShareArgs) -> Result<RunFile> {
-    let members = args.members.unwrap_or(2);
+    let admission = args.admission.unwrap_or(Admission::Open);
+    let members = args.members.unwrap_or(if admission == Admission::Invited { 1 } else { 2 });
     let file = create(&InitArgs {
         out: args.run.clone(),
         members: Some(members),
-        admission: Admission::Open,
+        admission,
         force: false,
         lab: false,
         run: args.settings.clone(),
     })?;
     let start = match members {
-        1 => "at once".into(),
+        1 => "at once, and others join while it runs".into(),
         _ => format!("as soon as {members} nodes are present"),
     };
     eprintln!(
@@ -121,6 +130,7 @@ async fn tell(
     run: RunId,
     secret: Option<TicketSecret>,
     has_relay: bool,
+    exposed: String,
 ) -> Result<()> {
     let is_ipv6 = |address: &Multiaddr| address.to_string().starts_with("/ip6/");
     // An IPv6 address is there at once, but many friends cannot use it.
@@ -160,9 +170,22 @@ async fn tell(
         }
     );
     if let Some(snapshot) = handle.snapshot().await {
-        eprintln!("{}\n", decides(&snapshot.status, snapshot.gathering.map(|(_, needed)| needed)));
+        eprintln!("{}", decides(&snapshot.status, snapshot.gathering.map(|(_, needed)| needed)));
+        eprintln!("The run now {}.\n{exposed}\n", snapshot.status.defense);
     }
     Ok(())
+}
+
+/// What nodes without a ticket can get.
+fn exposure(run: &Manifest, with_data: bool) -> String {
+    if run.is_private() {
+        return "This run is by invitation: nodes without the ticket learn nothing about it.".into();
+    }
+    format!(
+        "Anybody who reaches a member can download {}the model, all gradients, and the names of columns and members; a new run \
+         with --admission invited prevents that.",
+        if with_data { "your data files, " } else { "" }
+    )
 }
 
 /// Who decides which records count, for the maker of a run.

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rumormill::id::NodeId;
-use rumormill::protocol::Config;
+use rumormill::protocol::{Config, LogSource};
 
 use crate::cli::continued::follow;
 use crate::cli::directory::{
     check_admission, check_new_folder, check_owner, check_run_file, checkpoints_of,
     directory_or_default, guest, home, keep_base, keep_run_file, share_data,
 };
-use crate::cli::keeping::{Keeper, NodeFolder};
+use crate::cli::keeping::{Keeper, NodeFolder, report_failure};
 use crate::cli::options::{Options, neighbors, network_config, protocol_config};
 use crate::cli::running::{AbortOnDrop, run_nodes};
 use crate::cli::runtime;
@@ -25,16 +25,17 @@ use crate::config::prepared::cores;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
 use crate::console::{Unreachable, usage};
-use crate::daemon::Daemon;
+use crate::daemon::{Daemon, TWO_HISTORIES};
 use crate::daemon::api::Handle;
 use crate::daemon::course::CourseFiles;
 use crate::daemon::line::NodeLine;
 use crate::daemon::setup::{Checkpoints, Ending, NodeEnd, Setup};
 use crate::daemon::view::Measure;
 use crate::storage::checkpoint;
-use crate::storage::file::{newest, remove_parts};
-use crate::storage::identity::{DirectoryLock, Identity};
+use crate::storage::file::{make_private, newest, remove_parts};
+use crate::storage::identity::{DirectoryLock, Identity, node_of};
 use crate::storage::log::{self, LOG_NAME, Store, StoreError};
+use crate::storage::restored;
 use crate::storage::run_key;
 use crate::storage::running::Registration;
 
@@ -129,6 +130,7 @@ async fn start(
     check_new_folder(args.export.as_deref())?;
     let run = file.run.run_id();
     let _lock = DirectoryLock::acquire(&directory)?;
+    make_private(&directory);
     keep_base(&mut file, &directory, base)?;
     remove_parts(&directory);
     let shared = match shared_data {
@@ -157,7 +159,17 @@ async fn start(
     why.iter().for_each(|why| tracing::info!("{why}"));
     if !directory.join(LOG_NAME).exists() {
         check_run_file(&directory, &file)?;
+    } else if args.rejoin {
+        check_run_file(&directory, &file)?;
+        let aside = restored::set_history_aside(&directory)?;
+        tracing::warn!("this node's history is in {} now; it fetches that of the other members", aside.display());
     }
+    let instance = restored::note(&directory);
+    let source = match &instance {
+        _ if args.rejoin => LogSource::Dropped,
+        Some(note) if note.is_copy => LogSource::Copy,
+        _ => LogSource::Own,
+    };
     let (store, entries) = match Store::open(&directory, run, part.sync) {
         Err(StoreError::Damaged { path, offset, problem }) if args.repair => {
             let copy = log::cut_off(&path, offset)?;
@@ -178,7 +190,7 @@ async fn start(
         None => (None, None),
         Some(path) => (run_key::take(path, &file.run)?, run_key::read_start(path)?),
     };
-    let guest = guest(ticket.as_ref(), &directory, &file.run)?;
+    let (guest, inviter) = guest(ticket.as_ref(), &directory, &file.run)?.unzip();
     if entries.is_empty() {
         // If the manifest names no founders, the node with the run's key starts the run.
         check_admission(&file.run, &identity, guest.is_some() || run_key.is_some())?;
@@ -218,6 +230,7 @@ async fn start(
         run_key: run_key.as_ref().map(|key| key.keys.clone()),
         founding,
         guest,
+        log: source,
         catch_up: part.catch_up,
         ..protocol_config(args, &part, &identity, file.run.method)?
     };
@@ -246,6 +259,8 @@ async fn start(
         on_model: Some(on_model),
         store,
         distrust_log: known,
+        instance,
+        inviter: inviter.and_then(node_of),
         entries,
         going_on_from: checkpoints,
         checkpoints: Some(Checkpoints {
@@ -331,15 +346,14 @@ fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
     }
     if !status.differing.is_empty() {
         eprintln!(
-            "error: {} of this run had another history than this node: {}; more voters were faulty than the run tolerates, \
-             or a machine computes wrongly",
+            "error: {} of this run had another history than this node: {}. {TWO_HISTORIES}",
             if status.differing.len() == 1 { "a member" } else { "members" },
             status.differing.join(", ")
         );
         return Ok(3);
     }
     match outcome.ending {
-        Ending::Certified => Ok(0),
+        Ending::Certified => Ok(line.failure.map_or(0, |failure| report_failure(failure, measure))),
         Ending::Stopped => {
             tracing::info!(
                 "stopped after {} certified heights; the same command goes on from there",

@@ -9,6 +9,7 @@ use rumormill::data::source::DIGITS;
 use rumormill::id::NodeId;
 use rumormill::manifest::Manifest;
 use rumormill::message::{Request, Response};
+use rumormill::ticket::Guest;
 
 use crate::config::amount::Bytes;
 use crate::config::data_files::SETTINGS_LEN_MAX;
@@ -44,9 +45,9 @@ pub(super) struct Joined {
     pub(super) data: Option<Vec<u8>>,
 }
 
-fn visitor(config: NetworkConfig) -> Result<Network> {
+fn visitor(identity: &Identity, config: NetworkConfig) -> Result<Network> {
     let config = network_limits(NetworkConfig { listen: Vec::new(), kad: None, ..config });
-    Ok(Network::new(Identity::generate().to_keypair(), config)?)
+    Ok(Network::new(identity.to_keypair(), config)?)
 }
 
 /// The files that are still to be fetched.
@@ -60,8 +61,11 @@ enum Download {
 ///
 /// # Errors
 /// The node cannot be reached in time, or does not send what is necessary.
-pub(super) async fn visit(addresses: &[Multiaddr], needs_data: bool) -> Result<Joined> {
-    let mut network = visitor(NetworkConfig { mdns: false, ..NetworkConfig::default() })?;
+pub(super) async fn visit(addresses: &[Multiaddr], guest: Option<&Guest>, needs_data: bool) -> Result<Joined> {
+    let identity = Identity::generate();
+    // The request that shows the ticket. Nodes of older programs do not know it, so it is sent only where it is needed.
+    let mut shown = None;
+    let mut network = visitor(&identity, NetworkConfig { mdns: false, ..NetworkConfig::default() })?;
     addresses.iter().for_each(|address| network.want_address(address.clone()));
     let mut deadline = Instant::now() + ANSWER_WAIT;
     let mut problem = String::new();
@@ -101,8 +105,26 @@ pub(super) async fn visit(addresses: &[Multiaddr], needs_data: bool) -> Result<J
                 asked = Some(network.request(peer, question(&wanted)));
                 continue;
             }
-            NetworkEvent::Response { result: Ok(bytes), peer, .. } => {
-                (Response::decode(&bytes), peer)
+            NetworkEvent::Response { id, result: Ok(bytes), peer, .. } => {
+                match (Response::decode(&bytes), guest, shown == Some(id)) {
+                    (Ok(Response::Private), None, _) => bail!(
+                        "this run is for invited members: ask the run's creator for a ticket, and use `rumormill join TICKET`"
+                    ),
+                    (Ok(Response::Private), _, true) => {
+                        bail!("this ticket is used up, or is for another run: ask the run's creator for a new one")
+                    }
+                    (Ok(Response::Private), Some(guest), false) => {
+                        let pass = Request::Pass(guest.pass(&identity.node_id()));
+                        shown = Some(network.request(peer, pass.encode()));
+                        asked = shown;
+                        continue;
+                    }
+                    (_, _, true) => {
+                        asked = Some(network.request(peer, question(&wanted)));
+                        continue;
+                    }
+                    (answer, ..) => (answer, peer),
+                }
             }
             NetworkEvent::Response { result: Err(error), peer, .. } => {
                 if attempts < ATTEMPTS_MAX && network.is_connected(peer) {
@@ -204,7 +226,7 @@ impl Download {
 /// # Errors
 /// The search cannot be started.
 pub(super) async fn runs_nearby() -> Result<Vec<(Manifest, Multiaddr)>> {
-    let mut network = visitor(NetworkConfig { nat: false, ..NetworkConfig::default() })?;
+    let mut network = visitor(&Identity::generate(), NetworkConfig { nat: false, ..NetworkConfig::default() })?;
     let deadline = Instant::now() + SEARCH_TIME;
     let mut peer_addresses: BTreeMap<PeerId, Multiaddr> = BTreeMap::new();
     let mut runs: Vec<(Manifest, Multiaddr)> = Vec::new();

@@ -17,6 +17,7 @@ const PAUSE_GROWTH: f64 = 1.02;
 pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
     let (mut before, mut explained, started) = (None, false, Instant::now());
     let (mut finished, mut last_line) = (false, None);
+    let mut defense = None;
     loop {
         tokio::time::sleep(Duration::from_secs(5)).await;
         let Some(Snapshot { status, view, gathering, other_runs, .. }) = handle.snapshot().await
@@ -24,6 +25,9 @@ pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
             return;
         };
         let (peers, waits_for) = (status.peers.len(), view.waits.clone());
+        if gathering.is_none() && defense.replace(status.defense.clone()).as_ref() != Some(&status.defense) {
+            tracing::info!("the run {}", status.defense);
+        }
         explained |= peers > 0;
         let waits = gathering.is_some() || waits_for.is_some();
         if !explained && waits && started.elapsed() >= NO_PEER_WARNING {

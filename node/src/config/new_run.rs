@@ -231,7 +231,9 @@ impl RunArgs {
         let (batch, Task { objective, base, population, .. }) = (run.manifest.batch, &mut run.task);
         let done = |passes| progress::report("the passes", passes, 3);
         done(0);
-        if gradient == Gradient::Backprop {
+        // Features have one size, and a model without hidden layers has the same curvature in weights and biases.
+        let is_even = run.spec.is_built_in() && !run.spec.has_hidden_layers();
+        if gradient == Gradient::Backprop && !is_even {
             run.manifest.scales = scales(&**objective, base, batch, *population);
             base.set_scales(&run.manifest.scales).map_err(anyhow::Error::msg)?;
         }

@@ -178,13 +178,14 @@ impl Daemon {
         let is_used_up = traffic.bytes_sent as f64 >= limit;
         match (std::mem::replace(follows, is_used_up), is_used_up) {
             (false, true) => warn!(
-                "the {} of --traffic-per-month are used up; this node only follows until {} (UTC), and keeps its vote",
+                "the {} of --traffic-per-month are used up; this node only follows until {} (UTC), relays for nobody, and keeps its vote",
                 Bytes(limit),
                 traffic.until
             ),
             (true, false) => info!("a new month has begun, so this node measures again"),
             _ => return Ok(()),
         }
+        self.network.allow_relaying(!is_used_up);
         self.feed(Input::Follow(is_used_up))
     }
 }

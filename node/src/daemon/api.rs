@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::amount::Bytes;
+use crate::daemon::defense::Defense;
 use crate::daemon::snapshot::Snapshot;
 use crate::daemon::view::RunView;
 use crate::net::LinkStatus;
@@ -180,6 +181,8 @@ pub struct Status {
     pub voters: Vec<String>,
     /// Maximum number of these voters that may be faulty.
     pub tolerated: usize,
+    /// The liars that the run withstands now.
+    pub defense: Defense,
     /// The number of voters that can leave before the run waits for one of them. `None` if it waits already.
     pub spare_voters: Option<usize>,
     /// Nodes that have another history of the same run.
@@ -261,6 +264,7 @@ impl Status {
         for voter in &self.voters {
             text += &format!("          {voter}\n");
         }
+        text += &format!("liars     the run {}\n", self.defense);
         for node in &self.differing {
             text += &format!("DIFFERS   {node} has another history of this run\n");
         }

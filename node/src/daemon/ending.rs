@@ -53,7 +53,11 @@ impl Daemon {
         }
         let is_finished = protocol.is_finished();
         let keep = self.work.on_model.take().map(|on_model| -> Keep {
-            Box::new(move |state, test| on_model(FinalModel { state, test, round, is_finished }))
+            let baseline = manifest.baseline.filter(|_| is_finished);
+            Box::new(move |state, test| {
+                let failure = baseline.and_then(|baseline| baseline.failure(test));
+                on_model(FinalModel { state, test, round, is_finished, failure });
+            })
         });
         self.work.evaluator.report(keep)
     }
@@ -95,7 +99,9 @@ impl Daemon {
         let mut snapshot = self.snapshot();
         self.disk.close().await?;
         let (_, counters) = self.network.close(CLOSE_WAIT).await;
+        let baseline = self.protocol.manifest().baseline.filter(|_| ending == Ending::Certified);
         snapshot.line = NodeLine {
+            failure: baseline.and_then(|baseline| baseline.failure(&report.test)),
             accuracy: report.test.accuracy,
             loss: report.test.loss,
             state_hash: Some(hex::encode(report.state_hash)),

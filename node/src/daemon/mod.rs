@@ -19,6 +19,7 @@ use rumormill::time::Time;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, error, info, warn};
 
+use crate::daemon::admission::Door;
 use crate::daemon::allowance::Allowance;
 use crate::daemon::api::{Handle, Pulse};
 use crate::daemon::course::Course;
@@ -35,9 +36,11 @@ use crate::net::{Network, ResponseToken};
 use crate::storage::disk::{Disk, Done, Full, HeldFrames, Parcel};
 use crate::storage::identity::{node_of, peer_of};
 use crate::storage::log::StoreError;
+use crate::storage::restored::Note;
 use crate::storage::resume::{ModelUpdate, resume};
 
 mod address_book;
+mod admission;
 mod allowance;
 pub mod api;
 pub mod budget;
@@ -45,6 +48,7 @@ pub mod classes;
 pub mod control;
 pub mod course;
 mod curve;
+pub mod defense;
 mod ending;
 pub mod evaluator;
 pub mod fetch;
@@ -65,6 +69,11 @@ mod status;
 mod tensorboard;
 pub mod vector;
 pub mod view;
+
+/// Why members have different histories, and what helps.
+pub(crate) const TWO_HISTORIES: &str = "Most likely, the node that decides was restored from a backup, and has decided some heights again; \
+     otherwise more voters were faulty than the run tolerates. On each member that differs from the node that decides, add --rejoin to \
+     the node's command once";
 
 /// Maximum time that a node waits until others have taken over its vote, after `rumormill leave`.
 const LEAVE_WAIT: Duration = Duration::from_secs(30);
@@ -94,6 +103,7 @@ pub struct Daemon {
     start_file: Option<PathBuf>,
     work: Computing,
     peers: Peers,
+    door: Door,
     presence: Attendance,
     /// A random number of this process. Neighbors tell by it whether two machines use one key.
     process: u64,
@@ -128,6 +138,8 @@ pub(super) struct Life {
     stop: mpsc::Receiver<()>,
     /// When the node began to give up its vote. It stops afterwards.
     leaving: Option<Instant>,
+    /// Marks the data directory as the node's own, once the node has asked its neighbors.
+    instance: Option<Note>,
 }
 
 /// Results of the tasks on the log's thread.
@@ -233,6 +245,7 @@ impl Daemon {
             course: setup.follows_course.then(|| Course::new(setup.course_files, setup.dataset)),
             peers: Peers::new(setup.neighbors, setup.directory.as_deref()),
             allowance: Allowance::new(setup.limits, setup.directory.as_deref()),
+            door: Door::new(setup.inviter),
             presence: Attendance::default(),
             process,
             tracker: Tracker {
@@ -261,6 +274,7 @@ impl Daemon {
                 stay: setup.stay,
                 stop,
                 leaving: None,
+                instance: setup.instance,
             },
         };
         daemon.seek();
@@ -333,7 +347,9 @@ impl Daemon {
             self.checkpoint_if_due();
             self.name_model_if_due();
             self.compact_if_due();
+            self.admit_waiting()?;
             self.close_refused();
+            self.note_instance();
             self.serve_postponed();
             self.save_peers_if_due();
             self.seek_again();
@@ -384,6 +400,13 @@ impl Daemon {
             }
         }
         Ok(())
+    }
+
+    fn note_instance(&mut self) {
+        let is_sure = !self.protocol.neighbors().is_recalling();
+        if let Some(Note { path, text, .. }) = self.life.instance.take_if(|note| is_sure || !note.is_copy) {
+            self.save(path, text);
+        }
     }
 
     fn sleep_until_due(&self) -> Duration {
@@ -584,7 +607,7 @@ impl Daemon {
             Event::Differs { peer, height } => {
                 let peer = name_of(peer);
                 error!(
-                    "{peer} has another history of this run after {} certified heights",
+                    "{peer} has another history of this run after {} certified heights. {TWO_HISTORIES}",
                     height.0
                 );
             }

@@ -147,12 +147,13 @@ impl Daemon {
 
     /// Looks for peers at their last addresses, while the node has too few.
     pub(super) fn seek_again(&mut self) {
-        let Some(book) = &self.peers.book else { return };
         let Peering::Found { target, .. } = self.peers.neighbors else { return };
         if Instant::now() < self.peers.seek_at {
             return;
         }
         self.peers.seek_at = Instant::now() + SEEK_EVERY;
+        self.ask_addresses(target);
+        let Some(book) = &self.peers.book else { return };
         for (peer, addresses) in book.peers() {
             if self.peers.sought.len() >= target {
                 break;
@@ -188,9 +189,7 @@ impl Daemon {
                 let name = peer.to_string();
                 self.peers.unreachable.retain(|(about, _)| !about.ends_with(&name));
                 if let Some(node) = self.neighbor(peer) {
-                    self.peers.links.insert(node, peer);
-                    self.feed(Input::Connected(node))?;
-                    self.on_present(node);
+                    self.on_connected(node, peer)?;
                 }
             }
             NetworkEvent::Disconnected { peer, reason } => {
@@ -199,6 +198,7 @@ impl Daemon {
                     if self.peers.links.remove(&node).is_some() {
                         self.on_absent(node);
                     }
+                    self.door.forget(&node);
                     self.peers.offences.remove(&node);
                     self.peers.postponed.remove(&peer);
                     self.feed(Input::Disconnected(node))?;
@@ -244,7 +244,8 @@ impl Daemon {
                 self.serve_in_turn(peer, bytes, token);
             }
             NetworkEvent::Response { id, result, peer, .. } => {
-                if self.on_twin(id, result.as_deref().ok())? {
+                let answer = result.as_deref().ok();
+                if self.on_twin(id, answer)? || self.on_addresses(peer, id, answer) {
                     return Ok(());
                 }
                 let Some(Pending { to: from, .. }) = self.peers.requests.remove(&id) else {
@@ -297,7 +298,7 @@ impl Daemon {
         }
     }
 
-    fn on_discovered(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
+    pub(super) fn on_discovered(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
         let Peering::Found { target, .. } = self.peers.neighbors else { return };
         let is_other = node_of(peer).is_some_and(|node| self.peers.other_runs.contains(&node));
         let is_other = is_other || self.peers.foreign.contains(&peer);
@@ -443,16 +444,17 @@ impl Daemon {
     }
 
     fn serve(&mut self, peer: PeerId, bytes: &[u8], token: ResponseToken) {
+        let Some(node) = node_of(peer) else { return };
         let response = match Request::decode(bytes) {
+            Ok(Request::Pass(pass)) => self.on_pass(node, &pass),
+            Ok(_) if !self.admits(&node) => Response::Private,
+            Ok(Request::Addresses) => self.member_addresses(),
             Ok(Request::Manifest) => Response::Manifest(Box::new(self.protocol.manifest().clone())),
             Ok(Request::Founders) => Response::Founders(self.protocol.state().founding().cloned()),
             Ok(Request::Headers { from }) => {
                 Response::Headers(self.protocol.deciding().headers(Height(from)))
             }
-            Ok(Request::Here { process }) => match node_of(peer) {
-                Some(node) => self.meet_process(node, process),
-                None => Response::Nothing,
-            },
+            Ok(Request::Here { process }) => self.meet_process(node, process),
             // History is read from the disk.
             Ok(Request::History { from }) => {
                 return self.disk.run(move |store| {
@@ -485,9 +487,7 @@ impl Daemon {
                 });
             }
             Err(error) => {
-                if let Some(node) = node_of(peer) {
-                    self.on_offence(node, &Offence::Undecodable(error.to_string()));
-                }
+                self.on_offence(node, &Offence::Undecodable(error.to_string()));
                 Response::Nothing
             }
         };

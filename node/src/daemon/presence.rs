@@ -222,6 +222,14 @@ impl Daemon {
         if let Some(fetch) = &self.models.fetch {
             return Some(format!("the model of the run is being fetched{}", fetch.progress()));
         }
+        let awaited: Vec<String> = self.protocol.awaited_members().iter().map(short_name).collect();
+        if !awaited.is_empty() {
+            return Some(format!(
+                "{} must answer first. This node decides alone, and its folder is a backup or a copy, so they may hold later \
+                 heights. If they are gone for good, or the copy is the newest one, start it with --alone",
+                awaited.join(", ")
+            ));
+        }
         if self.protocol.awaits_company() {
             return Some(
                 "no other member has answered since this node was started again. It decides alone, \

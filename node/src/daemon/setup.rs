@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libp2p::Multiaddr;
+use rumormill::baseline::Failure;
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
 use rumormill::id::NodeId;
@@ -24,6 +25,7 @@ use crate::net::{NetworkConfig, NetworkError};
 use crate::storage::checkpoint::CheckpointDelta;
 use crate::storage::identity::Identity;
 use crate::storage::log::{Logged, Store, StoreError};
+use crate::storage::restored::Note;
 use crate::storage::resume::ResumeError;
 
 /// The neighbors of a node.
@@ -50,6 +52,8 @@ pub struct FinalModel<'a> {
     pub round: u64,
     /// Whether all rounds of the run are certified.
     pub is_finished: bool,
+    /// How training has failed, if the run is finished and it has.
+    pub failure: Option<Failure>,
 }
 
 /// Gets the final model, in the evaluator's thread.
@@ -118,6 +122,10 @@ pub struct Setup {
     pub retain_heights: u64,
     /// Whether the key is older than the log. Then the log may lack things that the key has signed.
     pub distrust_log: bool,
+    /// What marks the data directory as the node's own, and not as a copy.
+    pub instance: Option<Note>,
+    /// The node whose ticket this node has.
+    pub inviter: Option<NodeId>,
     /// Time after which the node stops, even if the run is not certified.
     pub timeout: Option<Duration>,
     /// Whether the node serves history after the run is certified, until it is told to stop.
@@ -165,6 +173,8 @@ impl Setup {
             checkpoints: None,
             retain_heights: 0,
             distrust_log: false,
+            instance: None,
+            inviter: None,
             timeout: None,
             stay: false,
             lab: None,

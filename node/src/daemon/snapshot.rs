@@ -5,6 +5,7 @@ use rumormill::id::{NodeId, Origin};
 
 use crate::daemon::Daemon;
 use crate::daemon::api::{Cause, MemberLine, Status};
+use crate::daemon::defense::Defense;
 use crate::daemon::line::{NodeLine, Passes};
 use crate::daemon::status::name_of;
 use crate::daemon::view::RunView;
@@ -53,6 +54,7 @@ impl Daemon {
             members: state.roster().members(),
             voters: state.voters().voting().iter().filter_map(name).collect(),
             tolerated: self.tolerated(),
+            defense: Defense::of(&self.protocol),
             spare_voters: self.spare_voters(),
             differing: self.differing().iter().map(PeerId::to_string).collect(),
             peers: links.clone().map(PeerId::to_string).collect(),
@@ -92,6 +94,7 @@ impl Daemon {
             step: Some(self.protocol.step_size()),
             round,
             length: Some(self.length()),
+            rollbacks: self.protocol.state().guard().map_or(0, |guard| guard.rollbacks()),
             digest: Some(self.protocol.digest().to_string()),
             bytes_in: counts.bytes_received,
             bytes_out: counts.bytes_sent,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use rumormill::baseline::Failure;
 use rumormill::id::Origin;
 use rumormill::pace::Pace;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,9 @@ pub struct RunView {
     pub links: BTreeSet<(usize, usize)>,
     /// What the node waits for, if it waits.
     pub waits: Option<String>,
+    /// How many liars the run withstands now, in words.
+    #[serde(default)]
+    pub defense: String,
     /// Whether all rounds are certified.
     pub is_finished: bool,
 }
@@ -144,6 +148,7 @@ impl Daemon {
             links: links.collect(),
             members: members.collect(),
             waits: self.waits_long_for(),
+            defense: format!("The run {}.", status.defense),
             is_finished: self.protocol.is_finished(),
         }
     }
@@ -244,6 +249,23 @@ impl Measure {
             Measure::Loss => format!("loss {loss:.4}"),
             _ => format!("{}, loss {loss:.4}", self.text(value)),
         }
+    }
+
+    /// How training has failed, and what helps.
+    pub(crate) fn failure(self, failure: Failure) -> String {
+        let what = match failure {
+            Failure::Diverged => "the model has diverged, and its loss is not finite".into(),
+            Failure::WorseThanBase { before, after } if self == Measure::Reward => {
+                format!("the held-out reward fell from {:.4} to {:.4}", -before, -after)
+            }
+            Failure::WorseThanBase { before, after } => {
+                format!("the model is worse than its base model: the held-out loss rose from {before:.4} to {after:.4}")
+            }
+            Failure::FarFromTrials { expected, reached } => {
+                format!("the model has {}, but trials on one machine reached {}", self.text(reached), self.text(expected))
+            }
+        };
+        format!("training has failed: {what}; leave out a --step or --rounds of your own, and check for members that lie")
     }
 
     /// A value for a table.

@@ -48,6 +48,10 @@ pub struct Network {
     relays: Relays,
     /// Whether this node relays for others, because they reach it.
     is_relay: bool,
+    /// Whether it may, or must save its traffic.
+    may_relay: bool,
+    /// The connected peers that have had a reservation here. Every circuit leads to one of them.
+    relayed_for: std::collections::BTreeSet<PeerId>,
     bytes: Arc<ByteCounts>,
     handshakes_failed: u64,
 }
@@ -102,6 +106,8 @@ impl Network {
             connections: BTreeMap::new(),
             relays: Relays::default(),
             is_relay: false,
+            may_relay: true,
+            relayed_for: Default::default(),
             bytes,
             handshakes_failed: 0,
             config,

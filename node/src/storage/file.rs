@@ -38,6 +38,26 @@ pub(crate) fn write_secret(path: &Path, text: &str) -> Result<()> {
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
+/// Creates a folder that only its owner can open, with the folders above it that are missing. A folder that exists stays as it is.
+pub(crate) fn create_private_folder(path: &Path) -> std::io::Result<()> {
+    let mut builder = std::fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(path)
+}
+
+/// Closes a folder of this program to other users. An older program, or the user, may have made it.
+pub(crate) fn make_private(folder: &Path) {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::PermissionsExt;
+        let is_open = folder.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0);
+        if is_open && let Err(error) = std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o700)) {
+            tracing::warn!("other users can read {}, and that cannot be changed: {error}", folder.display());
+        }
+    }
+}
+
 /// Removes the unfinished files that killed processes have left in a directory. No other process may be writing there.
 pub(crate) fn remove_parts(directory: &Path) {
     let Ok(entries) = std::fs::read_dir(directory) else { return };

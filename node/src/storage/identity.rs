@@ -99,7 +99,7 @@ impl Identity {
     /// # Errors
     /// If the file cannot be created.
     pub fn save(&self, directory: &Path) -> Result<()> {
-        fs::create_dir_all(directory)
+        crate::storage::file::create_private_folder(directory)
             .with_context(|| format!("cannot create the identity in {}", directory.display()))?;
         self.save_as(&directory.join(FILE_NAME))
     }
@@ -278,7 +278,7 @@ impl DirectoryLock {
     pub fn acquire(directory: &Path) -> Result<Self, LockError> {
         let path = directory.join(LOCK_FILE_NAME);
         let failed = |source| LockError::Io { path: path.clone(), source };
-        fs::create_dir_all(directory).map_err(failed)?;
+        crate::storage::file::create_private_folder(directory).map_err(failed)?;
         let file = OpenOptions::new()
             .write(true)
             .create(true)

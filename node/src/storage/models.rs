@@ -38,6 +38,9 @@ pub struct About {
     pub quality: String,
     /// When the run ended, in seconds since 1970.
     pub ended: u64,
+    /// Whether training has failed. Then the model is used only if it is named.
+    #[serde(default)]
+    pub has_failed: bool,
     /// The identity of the run, if its node was stopped before the end. That node replaces the model when it goes on.
     #[serde(default)]
     pub unfinished_run: Option<String>,
@@ -79,6 +82,7 @@ impl RunFolder {
                 lock => break lock?,
             }
         };
+        crate::storage::file::make_private(home);
         adopt(home, &all);
         remove_killed(&all);
         let stem = Path::new(data).file_name().unwrap_or_default().to_string_lossy();

@@ -21,7 +21,7 @@ impl Registration {
     /// The system refused.
     pub fn new(home: &Path, directory: &Path) -> io::Result<Registration> {
         let folder = home.join(FOLDER);
-        std::fs::create_dir_all(&folder)?;
+        crate::storage::file::create_private_folder(&folder)?;
         // It gets its name last, so that no other program sees it without its lock.
         let mut file = tempfile::NamedTempFile::new_in(&folder)?;
         file.as_file().lock()?;

@@ -17,14 +17,18 @@
 //! waits that long ([`Config::quarantine`](super::super::Config::quarantine)).
 //!
 //! A node that decides alone could make a second history from an old log, without noticing. So it waits until at least
-//! one other member has answered, however long that takes. Only its user can know that the log is the newest one
+//! one other member has answered, however long that takes. That member may have been away, too. So if the log is known to be a
+//! copy ([`LogSource`]), the node waits for all members that have worked lately or have a claim to a vote. Only its user can know that the log is the newest one
 //! ([`Config::is_alone`](super::super::Config::is_alone)).
 
+use std::collections::BTreeSet;
+
+use super::super::LogSource;
 use super::super::deciding::Deciding;
 use super::super::run::Run;
 use super::link::Link;
 use super::{Neighbors, own_origin};
-use crate::id::{Height, Origin};
+use crate::id::{Height, NodeId, Origin};
 use crate::time::Time;
 
 /// How long this node waits for neighbors that do not answer, or do not send what they claim to hold. It is longer than
@@ -32,7 +36,7 @@ use crate::time::Time;
 const WAIT: Time = Time::from_millis(15_000);
 
 /// The state of a node that waits for its neighbors after a restart.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Recall {
     /// When the time limit began. It begins when a neighbor has answered, and again whenever certified history comes.
     since: Option<Time>,
@@ -40,6 +44,8 @@ pub(super) struct Recall {
     answered_at: Option<Time>,
     /// Whether neighbors have had time to notice another node with this key.
     is_cleared: bool,
+    /// Members that have answered, and had no more heights than this node.
+    level: BTreeSet<NodeId>,
 }
 
 impl Neighbors {
@@ -61,10 +67,10 @@ impl Neighbors {
     /// Whether all neighbors have said what they hold of a height, and none holds more of this node's records than this
     /// node.
     fn is_recalled(&self, run: &Run, deciding: &Deciding, height: u64) -> bool {
-        if deciding.state().roster().len_at(Height(height)) <= 1 {
+        if deciding.state().roster().len_at(Height(height)) <= 1 && run.config.log != LogSource::Dropped {
             return true;
         }
-        let is_cleared = run.config.is_alone || self.recall.is_none_or(|recall| recall.is_cleared);
+        let is_cleared = run.config.is_alone || self.recall.as_ref().is_none_or(|recall| recall.is_cleared);
         if !is_cleared || self.awaits_company(run, deciding) {
             return false;
         }
@@ -91,10 +97,12 @@ impl Neighbors {
         deciding: &Deciding,
         now: Time,
     ) -> Vec<u64> {
-        if self.recall.is_none() {
-            return Vec::new();
-        }
+        let Some(recall) = &mut self.recall else { return Vec::new() };
         let (own_height, me) = (deciding.certified(), own_origin(run, deciding));
+        let is_level = |(id, link): &(&NodeId, &Link)| {
+            link.has_answered() && link.certified() <= own_height && deciding.origin(id).is_some()
+        };
+        recall.level.extend(self.all.iter().filter(is_level).map(|(id, _)| *id));
         let mut greeted = self.all.values().filter(|link| link.is_greeted()).peekable();
         let has_begun = match deciding.decides_alone(run) {
             true => !self.awaits_company(run, deciding),
@@ -122,15 +130,32 @@ impl Neighbors {
         Vec::new()
     }
 
-    /// Whether this node decides alone, and no other member has answered since its start.
+    /// Whether this node decides alone, and too few other members have answered since its start.
     pub(in crate::protocol) fn awaits_company(&self, run: &Run, deciding: &Deciding) -> bool {
+        let is_dropped = run.config.log == LogSource::Dropped;
         let has_answered =
-            |(id, link): (&_, &Link)| link.has_answered() && deciding.origin(id).is_some();
+            |(id, link): (&_, &Link)| link.has_answered() && (is_dropped || deciding.origin(id).is_some());
         self.recall.is_some()
             && !run.config.is_alone
             && deciding.decides_alone(run)
-            && deciding.state().roster().len() > 1
-            && !self.all.iter().any(has_answered)
+            && (is_dropped || deciding.state().roster().len() > 1)
+            && (!self.all.iter().any(has_answered) || self.awaited_members(run, deciding).next().is_some())
+    }
+
+    /// The members that must still answer, because this node decides alone and its log is a copy.
+    pub(in crate::protocol) fn awaited_members<'a>(&'a self, run: &'a Run, deciding: &'a Deciding) -> impl Iterator<Item = NodeId> + 'a {
+        let waits = |_: &&Recall| run.config.log == LogSource::Copy && !run.config.is_alone && deciding.decides_alone(run);
+        self.recall.as_ref().filter(waits).into_iter().flat_map(move |recall| {
+            let state = deciding.state();
+            let (active, excluded) = (state.active(&run.rules.manifest), state.excluded());
+            let may_be_ahead = move |(origin, id): &(Origin, &NodeId)| {
+                (active.contains(origin) || state.voters().is_candidate(*origin))
+                    && !excluded.contains_key(origin)
+                    && **id != run.me
+                    && !recall.level.contains(id)
+            };
+            state.roster().ids().filter(may_be_ahead).map(|(_, id)| *id)
+        })
     }
 
     /// When this node stops waiting for its neighbors.

@@ -21,8 +21,8 @@ impl RunState {
     pub(super) fn samples(&self, rules: &Rules, certified: &Certified<'_>) -> Vec<Sample> {
         let Some((digest, audited)) = &certified.audited else { return Vec::new() };
         let (settings, audited_settings) = (certified.records.settings, audited.settings.height);
-        // Nobody knows which of its records are of the diverged model.
-        if self.rollbacks().iter().any(|rollback| rollback.height + 1 == audited_settings) {
+        // Nobody can repeat a walk on a model that diverges.
+        if self.rollbacks().iter().any(|rollback| (rollback.to.heights..rollback.resumes()).contains(&audited_settings)) {
             return Vec::new();
         }
         let mut samples: Vec<Sample> = Vec::new();

@@ -74,7 +74,7 @@ def join(
     """Takes part in a friend's run, from the friend's first weights on. Returns what `rumormill join --json` prints."""
     if not ticket.strip():
         raise ValueError("the ticket is empty; rumormill.share prints one")
-    return run(["join", ticket], flags, Server(model, loss, rows, evaluate, test_rows, labels))
+    return run(["join"], flags, Server(model, loss, rows, evaluate, test_rows, labels), ticket=ticket)
 
 
 def serve(

@@ -25,7 +25,11 @@ class Error(RuntimeError):
 
 
 def run(
-    command: list[str], flags: dict[str, Any], server: Server, on_ticket: Callable[[str], None] | None = None
+    command: list[str],
+    flags: dict[str, Any],
+    server: Server,
+    on_ticket: Callable[[str], None] | None = None,
+    ticket: str | None = None,
 ) -> dict[str, Any]:
     """Answers a command's questions until it ends, and returns its result."""
     ours, theirs = socket.socketpair()
@@ -33,6 +37,8 @@ def run(
         # In a session of its own it gets Ctrl-C only from here, so once, in a terminal as in a notebook.
         node = subprocess.Popen(
             [binary(), *command, "--json", "--program=-", *arguments(flags)],
+            # All users of the machine could read a ticket among the arguments.
+            env={**os.environ, "RUMORMILL_TICKET": ticket} if ticket else None,
             stdin=theirs.fileno(),
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

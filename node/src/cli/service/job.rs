@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
+use crate::cli::join::{JoinArgs, TICKET_VARIABLE};
 use crate::cli::signal::signal;
 use crate::storage::file::write_secret;
 
@@ -43,12 +44,8 @@ impl ServiceJob {
     }
 
     /// Moves the words of a ticket out of the arguments, which all users of a machine can see.
-    pub(super) fn hide_ticket(&mut self, words: &[String]) {
-        if let Some(start) = self.arguments.windows(words.len()).rposition(|window| window == words)
-        {
-            self.arguments.drain(start..start + words.len());
-            self.environment.insert("RUMORMILL_TICKET".into(), words.join(" "));
-        }
+    pub(super) fn hide_ticket(&mut self, join: &JoinArgs) {
+        self.environment.extend(join.take_ticket(&mut self.arguments).map(|ticket| (TICKET_VARIABLE.into(), ticket)));
     }
 
     pub(super) fn write(&self, path: &Path, owner: u32) -> Result<()> {
@@ -77,7 +74,7 @@ impl ServiceJob {
                     Err(error) => format!("cannot run {} in {}: {error}", self.program.display(), self.folder.display()),
                     Ok(mut child) => tokio::select! {
                         status = child.wait() => match status? {
-                            status if matches!(status.code(), Some(0 | 2 | 3)) => return Ok(status.code().unwrap_or(0) as u8),
+                            status if matches!(status.code(), Some(0 | 2 | 3 | 6)) => return Ok(status.code().unwrap_or(0) as u8),
                             status => format!("the command has failed ({status})"),
                         },
                         () = &mut stop => return end(child).await,

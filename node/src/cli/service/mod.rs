@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 
 use crate::cli::{Cli, Command, mistake};
+use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
 use crate::console::{print, usage};
 use crate::storage::file::write_atomically;
@@ -69,22 +70,37 @@ fn job(line: &[String]) -> Result<ServiceJob> {
         }
     };
     let mut job = ServiceJob::here(line)?;
+    // Preparing a run starts its program or its scorer, and downloads weights. Only the service's own user may do that.
+    let is_root = rustix::process::geteuid().is_root();
+    let may_prepare = |inputs: &Inputs| {
+        let runs_code = inputs.program.is_some() || inputs.reward.is_some() || inputs.weights.is_some();
+        if is_root && runs_code {
+            eprintln!("the model is not tried as root; if the service fails, its log says why. Name programs by their whole paths");
+        }
+        !(is_root && runs_code)
+    };
     let options = match &command {
         Command::Node(args) => {
             let mut file = RunFile::read(&args.run)?;
             args.inputs.put_into(&mut file.node.inputs);
-            file.prepare()?;
+            if may_prepare(&file.node.inputs) {
+                file.prepare()?;
+            }
             &args.options
         }
         Command::Join(args) => {
             args.target()?
                 .ok_or_else(|| usage("a service that joins needs a ticket or an address"))?;
-            job.hide_ticket(&args.from);
+            job.hide_ticket(args);
             &args.options
         }
         Command::Share(args) => {
             if args.run.exists() {
-                crate::cli::share::existing(args)?;
+                let mut inputs = RunFile::read(&args.run)?.node.inputs;
+                args.settings.inputs.put_into(&mut inputs);
+                if may_prepare(&inputs) {
+                    crate::cli::share::existing(args)?;
+                }
             } else if args.settings.inputs.program.is_none() {
                 let settings = crate::cli::models::with_earlier_model(&args.settings);
                 settings.inputs.source(&settings.spec()?).load(&crate::config::language::look)?;

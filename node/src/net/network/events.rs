@@ -61,6 +61,7 @@ impl Network {
                 if num_established == 0 {
                     self.redial.on_disconnected(peer_id, Instant::now());
                     self.relays.on_disconnected(&peer_id);
+                    self.relayed_for.remove(&peer_id);
                 }
             }
             SwarmEvent::OutgoingConnectionError { connection_id, peer_id, error } => {
@@ -113,6 +114,9 @@ impl Network {
                 peer_id,
                 info,
             }) => self.on_identified(connection_id, peer_id, info),
+            BehaviourEvent::Relay(relay::Event::ReservationReqAccepted { src_peer_id, .. }) => {
+                self.relayed_for.insert(src_peer_id);
+            }
             BehaviourEvent::RelayClient(relay::client::Event::ReservationReqAccepted {
                 relay_peer_id,
                 ..
@@ -188,6 +192,19 @@ impl Network {
         }
     }
 
+    /// Allows or forbids relaying for others. If it is forbidden, the connections of peers that this node relays for are closed,
+    /// because their circuits would go on otherwise. Members connect again.
+    pub fn allow_relaying(&mut self, is_allowed: bool) {
+        self.may_relay = is_allowed;
+        let Some(relay) = self.swarm.behaviour_mut().relay.as_mut() else { return };
+        relay.set_status(Some(if is_allowed && self.is_relay { relay::Status::Enable } else { relay::Status::Disable }));
+        if !is_allowed {
+            for peer in std::mem::take(&mut self.relayed_for) {
+                let _ = self.swarm.disconnect_peer_id(peer);
+            }
+        }
+    }
+
     /// Relays for others from now on, because they reach this node.
     pub(super) fn relay_advertised(&mut self) {
         let Some(relay) = self.swarm.behaviour_mut().relay.as_mut() else { return };
@@ -195,7 +212,9 @@ impl Network {
             return;
         }
         self.is_relay = true;
-        relay.set_status(Some(relay::Status::Enable));
+        if self.may_relay {
+            relay.set_status(Some(relay::Status::Enable));
+        }
         // Peers do not learn of a new protocol by themselves.
         let peers: Vec<PeerId> = self.swarm.connected_peers().copied().collect();
         self.swarm.behaviour_mut().identify.push(peers);
