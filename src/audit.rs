@@ -198,7 +198,8 @@ pub fn targets<'a>(
     roster_len: usize,
     counts: impl Fn(Origin) -> &'a [u16],
 ) -> Vec<Target> {
-    let is_open = |origin: &Origin| *origin != auditor && counts(*origin).iter().any(|&count| count > 0);
+    let is_open =
+        |origin: &Origin| *origin != auditor && counts(*origin).iter().any(|&count| count > 0);
     let in_turn = |turn: u64| {
         let others = (roster_len as u64).saturating_sub(1).max(1);
         let cycle = (turn / others).to_le_bytes();
@@ -213,7 +214,8 @@ pub fn targets<'a>(
         order.into_iter().find(is_open)
     };
     let before = |height| before(manifest, height, auditor, roster_len);
-    let mut origins: Vec<Origin> = (before(height.0)..before(height.0 + 1)).filter_map(in_turn).collect();
+    let mut origins: Vec<Origin> =
+        (before(height.0)..before(height.0 + 1)).filter_map(in_turn).collect();
     if height.0 >= THOROUGH {
         origins.extend(watch.origins(height, auditor, roster_len, is_open));
     }
@@ -695,7 +697,8 @@ mod tests {
         assert!((0..50).any(|height| target_of(height, 1) != target_of(height, 2)));
         assert_eq!(len_max(&manifest), SEED_LEN + REPEATED * 21);
         let nobody = |_| &[][..];
-        let alone = Auditor { origin: Origin(0), seed: &Signature([0; 64]), watch: &Watch::default() };
+        let alone =
+            Auditor { origin: Origin(0), seed: &Signature([0; 64]), watch: &Watch::default() };
         let none = targets(&manifest, &RUN, Height(1), &alone, 1, nobody);
         assert!(none.is_empty());
     }

@@ -83,15 +83,17 @@ impl Guard {
         let best = self.recent.iter().rev().copied().min_by(|a, b| a.loss.total_cmp(&b.loss));
         let margin = |best: f32| TOLERATED * best.abs().max(base - best);
         let Some(best) = best.filter(|best| loss > best.loss + margin(best.loss)) else {
-            let has_risen = self.recent.last().is_some_and(|last| loss > last.loss + RISE * last.loss.abs());
-            self.step_max = match has_risen && crate::knob("PLATEAU", 1.0) > 0.0 {
-                true => Some(self.step_max().min(first_step.max(step * crate::knob("BACK", BACKOFF)))),
+            let has_risen =
+                self.recent.last().is_some_and(|last| loss > last.loss + RISE * last.loss.abs());
+            self.step_max = match has_risen {
+                true => Some(self.step_max().min(first_step.max(step * BACKOFF))),
                 false => self.step_max.map(|most| (most * RECOVERY).min(f64::MAX)),
             };
             self.recent.push(Validated { heights, loss });
             return self;
         };
-        let rise = f64::from(loss - best.loss) / f64::from(margin(best.loss).max(f32::MIN_POSITIVE));
+        let rise =
+            f64::from(loss - best.loss) / f64::from(margin(best.loss).max(f32::MIN_POSITIVE));
         let rollback = Rollback { to: best, height, loss };
         Guard {
             recent: vec![Validated { heights: rollback.resumes(), ..best }],
@@ -150,7 +152,9 @@ mod tests {
 
     #[test]
     fn a_loss_that_falls_or_wavers_causes_no_rollback() {
-        for losses in [[2.0, 1.0, 0.1, 0.5, 0.1], [1.0, 1.2, 1.1, 1.2, 1.0], [-1.0, -2.0, -1.6, -2.0, -2.0]] {
+        for losses in
+            [[2.0, 1.0, 0.1, 0.5, 0.1], [1.0, 1.2, 1.1, 1.2, 1.0], [-1.0, -2.0, -1.6, -2.0, -2.0]]
+        {
             assert_eq!(after(&losses).rollbacks(), 0, "{losses:?}");
         }
     }
@@ -162,12 +166,18 @@ mod tests {
         assert_eq!(guard.last(), Some(Rollback { to, height: 4, loss: 3.4 }));
         // The loss rose by 16 times the margin.
         assert!((guard.step_max() - 0.25).abs() < 1e-6, "{guard:?}");
-        assert_eq!([3, 4, 5, 6].map(|height| guard.undoing(height).is_some()), [false, true, true, false]);
+        assert_eq!(
+            [3, 4, 5, 6].map(|height| guard.undoing(height).is_some()),
+            [false, true, true, false]
+        );
     }
 
     #[test]
     fn a_small_rise_only_limits_the_step_size() {
-        assert_eq!([after(&[1.0, 0.5, 0.5]).step_max(), after(&[1.0, 0.5, 0.6]).step_max()], [f64::INFINITY, BACKOFF]);
+        assert_eq!(
+            [after(&[1.0, 0.5, 0.5]).step_max(), after(&[1.0, 0.5, 0.6]).step_max()],
+            [f64::INFINITY, BACKOFF]
+        );
     }
 
     #[test]

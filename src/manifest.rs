@@ -521,9 +521,13 @@ impl Manifest {
         let problem = match () {
             () if self.selection == Rule::Mean => return None,
             () if members < 4 => format!("{members} are too few to outvote a liar; it takes four"),
-            () if self.faulty == Some(0) => "the run tolerates no faulty ones; leave --tolerate out".into(),
+            () if self.faulty == Some(0) => {
+                "the run tolerates no faulty ones; leave --tolerate out".into()
+            }
             () if self.redundancy < least && self.common_slots() == 0 => {
-                format!("too few of them measure the same slots; use a --redundancy of {least} or more")
+                format!(
+                    "too few of them measure the same slots; use a --redundancy of {least} or more"
+                )
             }
             () => return None,
         };
@@ -787,7 +791,8 @@ mod tests {
             ..manifest.clone()
         };
         let baseline = Some(Baseline { rows: 3, loss: 0.7, score: 0.5, trial_score: Some(0.9) });
-        let guarded = Manifest { method: Method::Spsa, guard: true, baseline, ..Manifest::template() };
+        let guarded =
+            Manifest { method: Method::Spsa, guard: true, baseline, ..Manifest::template() };
         for manifest in [manifest, limited, guarded, Manifest::template()] {
             let bytes = codec::encode(&manifest);
             assert_eq!(codec::decode::<Manifest, 4096>(&bytes), Ok(manifest));

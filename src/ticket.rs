@@ -40,7 +40,8 @@ pub struct Pass {
 impl Pass {
     /// Whether it is of this run, and was made for this node.
     pub fn is_for(&self, run: &RunId, scheme: Scheme, run_key: &NodeId, bearer: &NodeId) -> bool {
-        self.ticket.is_valid(run, scheme, run_key) && scheme.verify(&self.ticket.key, &pass_statement(bearer), &self.signature)
+        self.ticket.is_valid(run, scheme, run_key)
+            && scheme.verify(&self.ticket.key, &pass_statement(bearer), &self.signature)
     }
 }
 

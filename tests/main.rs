@@ -13,6 +13,7 @@
 //! - `rivals`: the vector algorithms over sockets.
 //! - `language`: pretrained transformers.
 //! - `fault`: nodes that misbehave on purpose.
+//! - `safety`: runs that diverge or fail, MoNNA with SPSA, strangers, and restored backups.
 //! - `trouble`: killed nodes and damaged disks.
 //! - `hosts`: a network of several hosts that is cut in two.
 //! - `page`: what a browser shows of a running node.
@@ -43,6 +44,7 @@ mod page;
 mod python;
 mod released;
 mod rivals;
+mod safety;
 #[cfg(target_os = "linux")]
 mod service;
 mod trouble;

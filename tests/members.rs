@@ -165,7 +165,7 @@ fn an_invited_run_lets_in_who_has_a_ticket_and_each_ticket_once() {
     let other = init(&folder.path().join("other"), 1, &LONG);
     let foreign = ticket_in(&invite(&other, &directory).stdout);
     for (from, says) in
-        [(&*peer, "ask the run's creator for a ticket"), (&foreign, "ask for a new ticket")]
+        [(&*peer, "ask the run's creator for a ticket"), (&foreign, "is for another run")]
     {
         let refused = start("join", &folder.path().join("none"), &[from]).end();
         assert_eq!(refused.code, 1, "{refused:#?}");
@@ -174,8 +174,8 @@ fn an_invited_run_lets_in_who_has_a_ticket_and_each_ticket_once() {
     let guest = [&[&*ticket, "--stay"], &PACED[..]].concat();
     let second = start("join", &folder.path().join("b"), &guest);
     second.wait_for("this node is a member");
-    let third = start("join", &folder.path().join("c"), &guest);
-    third.wait_for("catching up");
+    let third = start("join", &folder.path().join("c"), &guest).end();
+    assert!(third.code == 1 && third.stderr.contains("this ticket is used up"), "{third:#?}");
     first.wait_for(&certified(119));
     second.wait_for(&certified(119));
     let hashes = [first, second].map(|node| {
@@ -183,7 +183,6 @@ fn an_invited_run_lets_in_who_has_a_ticket_and_each_ticket_once() {
         node.end().json()["state_hash"].clone()
     });
     assert_eq!(hashes[0], hashes[1]);
-    assert!(!third.said("this node is a member"));
 }
 
 #[test]

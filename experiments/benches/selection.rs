@@ -45,8 +45,15 @@ fn main() {
                 let start = Instant::now();
                 let newest = RoundRecords::from(newest.clone());
                 let window: Vec<&RoundRecords> = kept.iter().chain([&newest]).collect();
-                let (choice, last) = (choose(&manifest, &window, electorate), window[window.len() - 1]);
-                black_box(round_update(&manifest, Stride::Length(0.2), last, choice, electorate.faulty));
+                let (choice, last) =
+                    (choose(&manifest, &window, electorate), window[window.len() - 1]);
+                black_box(round_update(
+                    &manifest,
+                    Stride::Length(0.2),
+                    last,
+                    choice,
+                    electorate.faulty,
+                ));
                 start.elapsed().as_secs_f64() * 1e6
             })
             .collect();

@@ -12,7 +12,9 @@ use rayon::prelude::*;
 
 use rumormill_experiments::attack_table::AttackTable;
 use rumormill_experiments::sim::{self, Usage, plot};
-use rumormill_experiments::{compare, explore, learn, reproduce, scale, soak, spread, sweep, vectors};
+use rumormill_experiments::{
+    compare, explore, learn, reproduce, scale, soak, spread, sweep, vectors,
+};
 
 #[cfg(feature = "language")]
 #[global_allocator]

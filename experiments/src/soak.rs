@@ -216,6 +216,8 @@ pub fn away(seed: u64) -> Result<(), String> {
         audit_permille: if audited { 200 } else { 0 },
         // Some runs end early. Nodes that were away must take back the same rounds then.
         validation_rows: u32::from(seed.is_multiple_of(3)),
+        // In some, the loss rises, and updates are rolled back.
+        guard: seed.is_multiple_of(2),
         time_limit_ms: if seed.is_multiple_of(7) { 30_000 } else { 0 },
         ..some
     };

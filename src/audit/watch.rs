@@ -33,8 +33,11 @@ impl Watch {
         is_open: impl Fn(&Origin) -> bool,
     ) -> Vec<Origin> {
         let (len, me) = (roster_len.max(1) as u64, u64::from(auditor.0));
-        let is_my_turn = |origin: &Origin| (me + u64::from(origin.0) + height.0 * AUDITORS_MAX) % len < AUDITORS_MAX;
-        let mut origins: Vec<Origin> = self.members.iter().copied().filter(is_my_turn).filter(&is_open).collect();
+        let is_my_turn = |origin: &Origin| {
+            (me + u64::from(origin.0) + height.0 * AUDITORS_MAX) % len < AUDITORS_MAX
+        };
+        let mut origins: Vec<Origin> =
+            self.members.iter().copied().filter(is_my_turn).filter(&is_open).collect();
         if origins.len() > WALKS_MAX {
             let first = (height.0 + me) % origins.len() as u64;
             origins.rotate_left(first as usize);
@@ -79,8 +82,10 @@ impl AuditScores<'_> {
             let mut samples = self.heights.iter().flat_map(|height| height.iter());
             samples.any(|sample| sample.auditor == auditor && sample.count > 0)
         };
-        let is_novice = |auditor: &Origin| self.unheard.binary_search(auditor).is_ok() || !audits(*auditor);
-        let novices = working.iter().copied().filter(|_| !doubted.is_empty()).filter(is_novice).collect();
+        let is_novice =
+            |auditor: &Origin| self.unheard.binary_search(auditor).is_ok() || !audits(*auditor);
+        let novices =
+            working.iter().copied().filter(|_| !doubted.is_empty()).filter(is_novice).collect();
         Watch { members: doubted.into_iter().map(|(_, origin)| origin).collect(), novices }
     }
 }
@@ -93,14 +98,16 @@ mod tests {
 
     /// The watch of six members, after each has repeated the first five. Member 4 sends the opposite, if it `lies`.
     fn watch(lies: bool, working: u16) -> Watch {
-        let bytes = |sign: f64| [1.0, -0.5, 0.7, 2.0, -1.0].map(|value| lb8::encode(sign * value, 0));
+        let bytes =
+            |sign: f64| [1.0, -0.5, 0.7, 2.0, -1.0].map(|value| lb8::encode(sign * value, 0));
         let sample = |origin: u16, auditor: u16| {
             let mut sample = Sample::new(Origin(auditor), Origin(origin));
             sample.add(&bytes(if lies && origin == 4 { -1.0 } else { 1.0 }), &bytes(1.0));
             sample
         };
         let pairs = (0..5).flat_map(|origin| (0..5).map(move |auditor| (origin, auditor)));
-        let samples: Vec<Sample> = pairs.filter(|(a, b)| a != b).map(|(a, b)| sample(a, b)).collect();
+        let samples: Vec<Sample> =
+            pairs.filter(|(a, b)| a != b).map(|(a, b)| sample(a, b)).collect();
         let scores = AuditScores::new(Height(3), [&samples[..]].into_iter(), 1, |_| true);
         scores.watch(&Vec::from_iter((0..working).map(Origin)), &[])
     }
@@ -109,8 +116,12 @@ mod tests {
     fn liars_and_newcomers_are_watched_and_honest_members_are_not() {
         assert_eq!(watch(false, 5), Watch::default());
         let both = watch(true, 6);
-        assert_eq!((&both.members[..], &both.novices[..]), (&[Origin(4), Origin(5)][..], &[Origin(5)][..]));
-        let origins = |auditor| both.origins(Height(4), Origin(auditor), 6, |origin| origin.0 != auditor);
+        assert_eq!(
+            (&both.members[..], &both.novices[..]),
+            (&[Origin(4), Origin(5)][..], &[Origin(5)][..])
+        );
+        let origins =
+            |auditor| both.origins(Height(4), Origin(auditor), 6, |origin| origin.0 != auditor);
         assert_eq!(origins(0), [Origin(4), Origin(5)]);
         assert_eq!(origins(5), [Origin(4), Origin(3)]);
     }
@@ -119,7 +130,9 @@ mod tests {
     fn in_a_large_run_few_auditors_repeat_a_watched_member_and_take_turns() {
         let watch = Watch { members: vec![Origin(7)], novices: Vec::new() };
         let auditors = |height| {
-            let repeats = |auditor: &u16| !watch.origins(Height(height), Origin(*auditor), 100, |_| true).is_empty();
+            let repeats = |auditor: &u16| {
+                !watch.origins(Height(height), Origin(*auditor), 100, |_| true).is_empty()
+            };
             Vec::from_iter((0..100).filter(repeats))
         };
         assert_eq!(auditors(5).len() as u64, AUDITORS_MAX);

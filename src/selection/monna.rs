@@ -53,7 +53,9 @@ impl Selection for Monna {
         let mut known: Vec<(f64, usize)> = kept.iter().copied().filter_map(reputation).collect();
         known.sort_by(|a, b| a.0.total_cmp(&b.0));
         known.truncate(faulty);
-        kept.retain(|member| !known.iter().any(|(value, low)| low == member && *value < crate::knob("REP", REPUTATION_MIN)));
+        kept.retain(|member| {
+            !known.iter().any(|(value, low)| low == member && *value < REPUTATION_MIN)
+        });
         let left = kept.len() - fewest;
         put_out(&mut kept, left, |member| scores[member]);
         let mut weights = vec![0.0; window.origins];
@@ -64,7 +66,13 @@ impl Selection for Monna {
 
 impl Monna {
     /// The mean cosine of a member with its nearest neighbors. `None` if it shares no slot with another member.
-    fn score(&self, window: &Window, member: usize, members: &[usize], faulty: usize) -> Option<f64> {
+    fn score(
+        &self,
+        window: &Window,
+        member: usize,
+        members: &[usize],
+        faulty: usize,
+    ) -> Option<f64> {
         let shares = |other: &&usize| window.slots[member * window.origins + **other] > 0.0;
         let met = members.iter().filter(|other| **other != member).filter(shares);
         let mut cosines: Vec<f64> = met.map(|&other| window.correlation(member, other)).collect();
@@ -74,7 +82,8 @@ impl Monna {
         let accomplices = part(faulty.saturating_sub(1));
         let nearest = part(members.len() - self.dropped_per_faulty * faulty).max(1);
         let nearest = &cosines[accomplices..cosines.len().min(accomplices + nearest)];
-        let score = (!nearest.is_empty()).then(|| nearest.iter().sum::<f64>() / nearest.len() as f64)?;
+        let score =
+            (!nearest.is_empty()).then(|| nearest.iter().sum::<f64>() / nearest.len() as f64)?;
         // Zeros have no cosine. A score of exactly zero would say that the member has met nobody.
         Some(if score == 0.0 { -f64::MIN_POSITIVE } else { score })
     }

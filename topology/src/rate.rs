@@ -113,7 +113,8 @@ pub fn probabilities(topology: &Topology, scheme: RateScheme) -> Result<Vec<f64>
 pub fn exchanges_per_gradient(topology: &Topology, proportions: &[f64]) -> f64 {
     let mut probabilities = proportions.to_vec();
     normalize(&mut probabilities);
-    let total = spectrum::weighted(topology, &probabilities).map_or(0.0, |spectrum| spectrum.rate_min());
+    let total =
+        spectrum::weighted(topology, &probabilities).map_or(0.0, |spectrum| spectrum.rate_min());
     total / topology.node_count() as f64
 }
 

@@ -254,6 +254,17 @@ mod tests {
     }
 
     #[test]
+    fn monna_protects_spsa_without_audits_and_the_mean_does_not() {
+        let args = "--gradient probe --nodes 7 --fractions 29 --model softmax --rounds 120 --rules mean,nna";
+        let table = parse(&Vec::from_iter(args.split(' ')));
+        let attacks = ["silent", "largest-opposing"].map(|name| name.parse().unwrap());
+        let accuracy = |cell| table.worst(&simulated::Simulator, cell, 1.0).unwrap().accuracy;
+        let cells = table.cells(&attacks);
+        let [mean, silent, monna] = [1, 2, 3].map(|index| accuracy(&cells[index]));
+        assert!(monna > silent - 0.04 && mean < monna - 0.08, "{mean} {silent} {monna}");
+    }
+
+    #[test]
     fn audits_exclude_liars_and_nobody_else() {
         let args = ["--attacks", "alie", "--fractions", "27", "--audits", "60", "--model"];
         let rest = ["softmax", "--rounds", "120", "--step", "0.2"];

@@ -23,9 +23,13 @@ pub(super) struct Sockets {
 /// # Errors
 /// If it is not there.
 pub(crate) fn sibling_program() -> Result<PathBuf> {
-    let program = std::env::current_exe().context("cannot find this program")?.with_file_name("rumormill");
+    let program =
+        std::env::current_exe().context("cannot find this program")?.with_file_name("rumormill");
     if !program.is_file() {
-        let problem = format!("--sockets: {} is not there; build it by `cargo build --release`", program.display());
+        let problem = format!(
+            "--sockets: {} is not there; build it by `cargo build --release`",
+            program.display()
+        );
         return Err(Usage(problem).into());
     }
     Ok(program)

@@ -73,24 +73,38 @@ impl Case {
         let rng = &mut KeyedRng::from_seed("rumormill v20 learn", seed, 0);
         let table = Table::draw(rng);
         let nodes = log_uniform(rng, 1.0, 17.0) as usize;
-        let gradient = [Gradients::Backprop, Gradients::Backprop, Gradients::Mixed, Gradients::Probe][rng.index(4) as usize];
+        let gradient =
+            [Gradients::Backprop, Gradients::Backprop, Gradients::Mixed, Gradients::Probe]
+                [rng.index(4) as usize];
         let lies = LIES.len() - usize::from(table.classes().is_none());
-        let liars = (nodes >= 4 && chance(rng, 0.6))
-            .then(|| (1 + rng.index((nodes as u32 - 1) / 3) as usize, LIES[rng.index(lies as u32) as usize]));
+        let liars = (nodes >= 4 && chance(rng, 0.6)).then(|| {
+            (1 + rng.index((nodes as u32 - 1) / 3) as usize, LIES[rng.index(lies as u32) as usize])
+        });
         let mut scenario = Scenario { nodes: Some(nodes), ..Scenario::default() };
-        scenario.graph.family = Some(if chance(rng, 0.5) { Family::Ring } else { Family::Complete });
+        scenario.graph.family =
+            Some(if chance(rng, 0.5) { Family::Ring } else { Family::Complete });
         let (min, loss) = [(0.2, 0.0), (20.0, 0.0), (100.0, 0.05)][rng.index(3) as usize];
-        scenario.link = LinkKeys { latency_ms: Latency::Uniform { min, max: 2.0 * min }, loss, ..LinkKeys::default() };
+        scenario.link = LinkKeys {
+            latency_ms: Latency::Uniform { min, max: 2.0 * min },
+            loss,
+            ..LinkKeys::default()
+        };
         scenario.compute.pass_ms = log_uniform(rng, 0.1, 10.0);
         scenario.compute.spread = [1.0, 3.0, 30.0][rng.index(3) as usize];
         (scenario.run.gradient, scenario.run.exchanges_per_round) = (gradient, 2.0);
-        scenario.fault.extend(liars.map(|(count, kind)| FaultKeys { nodes: Vec::new(), count: Some(count), kind, factor: None }));
+        scenario.fault.extend(liars.map(|(count, kind)| FaultKeys {
+            nodes: Vec::new(),
+            count: Some(count),
+            kind,
+            factor: None,
+        }));
         let is_defended = chance(rng, 0.5) || liars.is_some();
         let folder = tempfile::tempdir().context("cannot make a temporary folder")?;
         let mut flags = vec!["--seed".into(), seed.to_string()];
         for (name, text) in ["data", "test"].into_iter().zip(table.files(rng)) {
             let path = folder.path().join(format!("{name}.csv"));
-            std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+            std::fs::write(&path, text)
+                .with_context(|| format!("cannot write {}", path.display()))?;
             flags.extend([format!("--{name}"), path.to_string_lossy().into_owned()]);
         }
         if table.classes().is_none() {
@@ -104,8 +118,14 @@ impl Case {
     pub(super) fn prepare(&self) -> Result<Prepared> {
         let args = Flags::try_parse_from(["rumormill".to_owned()].iter().chain(&self.flags))?.run;
         let args = if self.is_defended { args.defended() } else { args };
-        let founders = Founders::Members((0..self.nodes as u64).map(|node| Keys::simulated(node).id()).collect());
-        let choice = if self.gradient == Gradients::Probe { GradientChoice::Probe } else { GradientChoice::Auto };
+        let founders = Founders::Members(
+            (0..self.nodes as u64).map(|node| Keys::simulated(node).id()).collect(),
+        );
+        let choice = if self.gradient == Gradients::Probe {
+            GradientChoice::Probe
+        } else {
+            GradientChoice::Auto
+        };
         let mut run = args.prepare(founders, self.nodes, 0, choice)?;
         run.set_baseline(&run.judge_base(Split::Test));
         Ok(run)
@@ -115,7 +135,8 @@ impl Case {
     pub(super) fn simulate(&self, run: &Prepared) -> Result<Ended> {
         let workload = Workload::new(run.spec.clone(), (*run.dataset).clone());
         let plan = Plan::on(&workload, self.scenario.clone(), Path::new("learn"))?;
-        let mut network = records::network_of(&plan, self.seed, run.manifest.clone(), run.task.base.clone())?;
+        let mut network =
+            records::network_of(&plan, self.seed, run.manifest.clone(), run.task.base.clone())?;
         (network.passes_frames, network.keeps_logs) = (true, false);
         network.run(Time::from_secs_f64(LIMIT_S));
         let mut work = Vec::new();
@@ -124,16 +145,45 @@ impl Case {
             ensure!(protocol.is_finished(), "node {node} is not through: {}", protocol.missing());
             ensure!(network.trainer.state(node) == network.trainer.state(0), "the models differ");
             let stats = protocol.stats();
-            work.push((Passes { forward: stats.forward, backward: stats.backward, audits: stats.audit_passes }, stats.slots));
+            work.push((
+                Passes {
+                    forward: stats.forward,
+                    backward: stats.backward,
+                    audits: stats.audit_passes,
+                },
+                stats.slots,
+            ));
         }
         let state = network.nodes[0].protocol.as_ref().context("a node is down")?.state();
-        let quality = plan.objective.quality(network.trainer.state(0), Split::Test, &mut Scratch::default());
-        if std::env::var("TRACE").is_ok() { eprintln!("{:?}\n{:?}", run.manifest, self.scenario); for (t, e) in &network.nodes[0].events { if matches!(e, rumormill::protocol::Event::RolledBack(_) | rumormill::protocol::Event::Suspected{..} | rumormill::protocol::Event::Convicted{..}) { eprintln!("{t:?} {e:?}"); } } eprintln!("{work:?}"); }
+        let quality =
+            plan.objective.quality(network.trainer.state(0), Split::Test, &mut Scratch::default());
+        if std::env::var("TRACE").is_ok() {
+            eprintln!("{:?}\n{:?}", run.manifest, self.scenario);
+            for (t, e) in &network.nodes[0].events {
+                if matches!(
+                    e,
+                    rumormill::protocol::Event::RolledBack(_)
+                        | rumormill::protocol::Event::Suspected { .. }
+                        | rumormill::protocol::Event::Convicted { .. }
+                ) {
+                    eprintln!("{t:?} {e:?}");
+                }
+            }
+            eprintln!("{work:?}");
+        }
         Ok(Ended {
             score: quality.accuracy,
-            has_failed: run.manifest.baseline.and_then(|baseline| baseline.failure(&quality)).is_some(),
+            has_failed: run
+                .manifest
+                .baseline
+                .and_then(|baseline| baseline.failure(&quality))
+                .is_some(),
             rollbacks: state.guard().map_or(0, |guard| guard.rollbacks()),
-            honest_excluded: state.excluded().keys().filter(|origin| plan.lies[origin.index()].is_none()).count(),
+            honest_excluded: state
+                .excluded()
+                .keys()
+                .filter(|origin| plan.lies[origin.index()].is_none())
+                .count(),
             work,
         })
     }
@@ -145,13 +195,23 @@ impl Case {
         command.args(["--nodes", &self.nodes.to_string(), "--gradient", &name_of(self.gradient)]);
         command.args(self.scenario.graph.family.map(|family| format!("--family={family}")));
         command.args(self.liars.map(|(count, kind)| format!("--faulty={count}:{kind}")));
-        if self.is_defended && self.liars.is_none() && !self.flags.iter().any(|flag| flag.starts_with("--selection")) {
-            command.args([format!("--selection={}", run.manifest.selection), format!("--audits={}", run.manifest.audit_permille)]);
+        if self.is_defended
+            && self.liars.is_none()
+            && !self.flags.iter().any(|flag| flag.starts_with("--selection"))
+        {
+            command.args([
+                format!("--selection={}", run.manifest.selection),
+                format!("--audits={}", run.manifest.audit_permille),
+            ]);
         }
         // The model is not to be kept among the user's.
-        let output = command.env("XDG_DATA_HOME", self.folder.path()).stdin(Stdio::null()).output()?;
-        let said = || String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or_default().to_owned();
-        let summary: serde_json::Value = serde_json::from_slice(&output.stdout).with_context(said)?;
+        let output =
+            command.env("XDG_DATA_HOME", self.folder.path()).stdin(Stdio::null()).output()?;
+        let said = || {
+            String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or_default().to_owned()
+        };
+        let summary: serde_json::Value =
+            serde_json::from_slice(&output.stdout).with_context(said)?;
         ensure!(summary["agreement"]["identical"] == true, "the models differ: {}", said());
         let nodes: Vec<NodeLine> = serde_json::from_value(summary["per_node"].clone())?;
         let honest = || nodes.iter().filter(|node| !node.faulty);
@@ -170,10 +230,15 @@ impl Ended {
     /// The kind and the number of gradients that the honest nodes have computed together, without audits. Beside backward passes,
     /// probes are not counted.
     pub(super) fn gradients(&self, run: &Prepared) -> (Gradient, u64) {
-        let backward = self.work.iter().map(|(passes, _)| passes.backward.saturating_sub(passes.audits / 2));
-        let per_gradient = (PROBES * run.manifest.probe_factor()).min(run.manifest.slots_per_round as usize);
+        let backward =
+            self.work.iter().map(|(passes, _)| passes.backward.saturating_sub(passes.audits / 2));
+        let per_gradient =
+            (PROBES * run.manifest.probe_factor()).min(run.manifest.slots_per_round as usize);
         match backward.sum() {
-            0 => (Gradient::Probe, self.work.iter().map(|(_, slots)| slots).sum::<u64>() / per_gradient as u64),
+            0 => (
+                Gradient::Probe,
+                self.work.iter().map(|(_, slots)| slots).sum::<u64>() / per_gradient as u64,
+            ),
             count => (Gradient::Backprop, count),
         }
     }

@@ -80,14 +80,16 @@ impl LearnArgs {
         };
         eprintln!("{HEADER}");
         let row = |seed: &u64| {
-            let row = self.row(*seed, program.as_deref()).with_context(|| format!("seed {seed}"))?;
+            let row =
+                self.row(*seed, program.as_deref()).with_context(|| format!("seed {seed}"))?;
             eprintln!("{}", row.line);
             Ok(row)
         };
         let rows: Vec<Row> = seeds.par_iter().with_max_len(1).map(row).collect::<Result<_>>()?;
         if let Some(path) = &self.out {
             let text = rows.iter().fold(format!("{HEADER}\n"), |text, row| text + &row.line + "\n");
-            std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))?;
+            std::fs::write(path, text)
+                .with_context(|| format!("cannot write {}", path.display()))?;
         }
         let below: Vec<f64> = rows.iter().map(|row| row.below).collect();
         print!("{}", distribution(&below));
@@ -98,15 +100,14 @@ impl LearnArgs {
         let case = Case::draw(seed, &self.flags)?;
         let mut run = case.prepare()?;
         run.manifest.guard &= !self.no_guard;
-        let began = std::time::Instant::now();
         let ended = match program {
             Some(program) => case.run_locally(program, &run)?,
             None => case.simulate(&run)?,
         };
-        let took = began.elapsed().as_secs_f64();
         let (gradient, gradients) = ended.gradients(&run);
         let reference = reference::score(&run, gradient, gradients)?;
-        let below = if ended.score.is_nan() { f64::INFINITY } else { 100.0 * (reference - ended.score) };
+        let below =
+            if ended.score.is_nan() { f64::INFINITY } else { 100.0 * (reference - ended.score) };
         let cells = [
             seed.to_string(),
             case.table.rows.to_string(),
@@ -122,7 +123,6 @@ impl LearnArgs {
             ended.honest_excluded.to_string(),
             ended.has_failed.to_string(),
             format!("{:.4},{reference:.4},{below:.2}", ended.score),
-            format!("{took:.1},{:.1}", began.elapsed().as_secs_f64() - took),
         ];
         Ok(Row { line: cells.join(","), below })
     }
@@ -130,23 +130,58 @@ impl LearnArgs {
 
 fn is_good(below: &[f64]) -> bool {
     let within = |points: f64| below.iter().filter(|below| **below <= points).count();
-    within(WORST_POINTS) == below.len() && within(USUAL_POINTS) as f64 >= (USUAL_SHARE * below.len() as f64).floor()
+    within(WORST_POINTS) == below.len()
+        && within(USUAL_POINTS) as f64 >= (USUAL_SHARE * below.len() as f64).floor()
 }
 
 /// How many runs ended how far below their references.
 fn distribution(below: &[f64]) -> String {
-    let bounds = [f64::NEG_INFINITY, -2.0, -0.5, 0.5, 1.0, USUAL_POINTS, WORST_POINTS, f64::INFINITY];
+    let bounds =
+        [f64::NEG_INFINITY, -2.0, -0.5, 0.5, 1.0, USUAL_POINTS, WORST_POINTS, f64::INFINITY];
     let mut text = "points below the reference  runs\n".to_owned();
     for bounds in bounds.windows(2) {
-        let count = below.iter().filter(|below| bounds[0] < **below && **below <= bounds[1]).count();
+        let count =
+            below.iter().filter(|below| bounds[0] < **below && **below <= bounds[1]).count();
         text += &format!("{:>12} to {:<10}  {count:>4}\n", bounds[0], bounds[1]);
     }
-    text + &format!("the worst run is {:.2} points below\n", below.iter().copied().fold(f64::NEG_INFINITY, f64::max))
+    text + &format!(
+        "the worst run is {:.2} points below\n",
+        below.iter().copied().fold(f64::NEG_INFINITY, f64::max)
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[derive(clap::Parser)]
+    struct Parsed {
+        #[command(flatten)]
+        args: LearnArgs,
+    }
+
+    fn below(line: &str, seed: u64) -> f64 {
+        <Parsed as clap::Parser>::parse_from(line.split_whitespace())
+            .args
+            .row(seed, None)
+            .unwrap()
+            .below
+    }
+
+    #[test]
+    fn some_quick_seeds_learn_as_much_as_one_place() {
+        for seed in [2, 4, 9, 10, 15, 19] {
+            let below = below("learn", seed);
+            assert!(below < WORST_POINTS, "seed {seed}: {below}");
+        }
+    }
+
+    #[test]
+    fn without_the_guard_steps_that_are_too_long_ruin_a_run() {
+        let [with, without] = ["", "--no-guard"]
+            .map(|flag| below(&format!("learn {flag} -- --step 50 --rounds 800"), 9));
+        assert!(with < WORST_POINTS && without > 4.0 * WORST_POINTS, "{with} {without}");
+    }
 
     #[test]
     fn one_far_run_or_too_many_mediocre_ones_fail_a_sweep() {

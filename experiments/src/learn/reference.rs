@@ -23,10 +23,12 @@ pub(super) fn score(run: &Prepared, gradient: Gradient, gradients: u64) -> Resul
     let mut rng = KeyedRng::from_seed("rumormill v20 reference", run.manifest.seed, 0);
     let rows = rng.permutation(run.task.population as u32);
     let (validation, training) = rows.split_at(run.manifest.validation_rows as usize);
-    let (mut scratch, mut best) = (Scratch::default(), (f64::INFINITY, model.base(run.manifest.seed)));
+    let (mut scratch, mut best) =
+        (Scratch::default(), (f64::INFINITY, model.base(run.manifest.seed)));
     let mut batch = vec![0; run.manifest.batch as usize];
     for rate in RATES[usize::from(run.spec.has_hidden_layers())] {
-        let mut params: Vec<f64> = model.base(run.manifest.seed).into_iter().map(f64::from).collect();
+        let mut params: Vec<f64> =
+            model.base(run.manifest.seed).into_iter().map(f64::from).collect();
         let (mut slopes, mut moments) = (vec![0.0; params.len()], vec![[0.0_f64; 2]; params.len()]);
         for step in 1..=gradients {
             batch.fill_with(|| training[rng.index(training.len() as u32) as usize]);
@@ -36,12 +38,14 @@ pub(super) fn score(run: &Prepared, gradient: Gradient, gradients: u64) -> Resul
             }
             let [first, second] = KEPT.map(|kept| 1.0 - kept.powf(step as f64));
             let rate = rate * (1.0 - (step - 1) as f64 / gradients as f64) * second.sqrt() / first;
-            for ((param, slope), [mean, square]) in params.iter_mut().zip(&slopes).zip(&mut moments) {
+            for ((param, slope), [mean, square]) in params.iter_mut().zip(&slopes).zip(&mut moments)
+            {
                 *mean += (1.0 - KEPT[0]) * (slope - *mean);
                 *square += (1.0 - KEPT[1]) * (slope * slope - *square);
                 *param -= rate * *mean / (square.sqrt() + 1e-8);
             }
-            let is_checkpoint = !validation.is_empty() && step % gradients.div_ceil(CHECKPOINTS) == 0;
+            let is_checkpoint =
+                !validation.is_empty() && step % gradients.div_ceil(CHECKPOINTS) == 0;
             if is_checkpoint || step == gradients {
                 let narrow: Vec<f32> = params.iter().map(|param| *param as f32).collect();
                 let loss = match validation {
@@ -61,12 +65,19 @@ pub(super) fn score(run: &Prepared, gradient: Gradient, gradients: u64) -> Resul
 fn spsa_estimate(gradient: &[f64], rng: &mut KeyedRng) -> Vec<f64> {
     // One bit for each direction.
     let signs: Vec<u64> = gradient.iter().map(|_| rng.next_u64()).collect();
-    let signed = |value: f64, bits: u64, probe: usize| f64::from_bits(value.to_bits() ^ (bits >> probe) << 63);
+    let signed = |value: f64, bits: u64, probe: usize| {
+        f64::from_bits(value.to_bits() ^ (bits >> probe) << 63)
+    };
     let mut slopes = [0.0; PROBES];
     for (value, bits) in gradient.iter().zip(&signs) {
-        slopes.iter_mut().enumerate().for_each(|(probe, slope)| *slope += signed(*value, *bits, probe));
+        slopes
+            .iter_mut()
+            .enumerate()
+            .for_each(|(probe, slope)| *slope += signed(*value, *bits, probe));
     }
-    let estimate = |bits: &u64| slopes.iter().enumerate().map(|(probe, slope)| signed(*slope, *bits, probe)).sum::<f64>();
+    let estimate = |bits: &u64| {
+        slopes.iter().enumerate().map(|(probe, slope)| signed(*slope, *bits, probe)).sum::<f64>()
+    };
     signs.iter().map(|bits| estimate(bits) / PROBES as f64).collect()
 }
 
@@ -76,7 +87,8 @@ mod tests {
 
     #[test]
     fn the_mean_of_many_estimates_is_the_gradient() {
-        let (gradient, mut rng) = ([3.0, -1.0, 0.0, 0.5], KeyedRng::from_seed("rumormill v1 test", 1, 0));
+        let (gradient, mut rng) =
+            ([3.0, -1.0, 0.0, 0.5], KeyedRng::from_seed("rumormill v1 test", 1, 0));
         let estimates: Vec<_> = (0..400).map(|_| spsa_estimate(&gradient, &mut rng)).collect();
         for (index, expected) in gradient.into_iter().enumerate() {
             let mean = estimates.iter().map(|estimate| estimate[index]).sum::<f64>() / 400.0;

@@ -43,7 +43,8 @@ pub(super) struct Table {
 }
 
 fn normal(rng: &mut KeyedRng) -> f64 {
-    (-2.0 * rng.unit_f64().max(f64::MIN_POSITIVE).ln()).sqrt() * (std::f64::consts::TAU * rng.unit_f64()).cos()
+    (-2.0 * rng.unit_f64().max(f64::MIN_POSITIVE).ln()).sqrt()
+        * (std::f64::consts::TAU * rng.unit_f64()).cos()
 }
 
 impl Table {
@@ -96,33 +97,50 @@ impl Table {
             training[0] = self.row(rng);
         }
         let known: BTreeSet<&String> = training.iter().map(|(_, label)| label).collect();
-        let is_known = |(_, label): &(String, String)| self.classes().is_none() || known.contains(label);
-        let fresh: Vec<_> = std::iter::repeat_with(|| self.row(rng)).filter(is_known).take(FRESH_ROWS).collect();
+        let is_known =
+            |(_, label): &(String, String)| self.classes().is_none() || known.contains(label);
+        let fresh: Vec<_> =
+            std::iter::repeat_with(|| self.row(rng)).filter(is_known).take(FRESH_ROWS).collect();
         [&training, &fresh].map(|rows| {
-            rows.iter().fold(format!("{names}label\n"), |text, (cells, label)| text + cells + label + "\n")
+            rows.iter()
+                .fold(format!("{names}label\n"), |text, (cells, label)| text + cells + label + "\n")
         })
     }
 
     /// The cells of a row, each with its comma, and its label.
     fn row(&self, rng: &mut KeyedRng) -> (String, String) {
         let shared = self.common.sqrt() * normal(rng);
-        let values: Vec<f64> =
-            self.columns.iter().map(|_| shared + (1.0 - self.common).sqrt() * normal(rng)).collect();
+        let values: Vec<f64> = self
+            .columns
+            .iter()
+            .map(|_| shared + (1.0 - self.common).sqrt() * normal(rng))
+            .collect();
         let mut cells = String::new();
         for (column, &value) in self.columns.iter().zip(&values) {
             let far = if chance(rng, self.outliers) { 20.0 } else { 1.0 };
             let _ = match *column {
-                Column::Number { scale, offset } => write!(cells, "{:.6e},", offset + scale * far * value),
-                Column::Skewed { scale } => write!(cells, "{:.6e},", scale * far * (0.7 * value).exp()),
+                Column::Number { scale, offset } => {
+                    write!(cells, "{:.6e},", offset + scale * far * value)
+                }
+                Column::Skewed { scale } => {
+                    write!(cells, "{:.6e},", scale * far * (0.7 * value).exp())
+                }
                 Column::Word { count } => {
                     let level = ((value / 4.0 + 0.5) * count as f64).clamp(0.0, count as f64 - 1.0);
-                    write!(cells, "{},", ["north", "east", "south", "west", "up", "down"][level as usize])
+                    write!(
+                        cells,
+                        "{},",
+                        ["north", "east", "south", "west", "up", "down"][level as usize]
+                    )
                 }
             };
         }
         let mut outputs = self.signals.iter().map(|Signal { weights, bend, bent: [a, b, c] }| {
-            let linear: f64 = weights.iter().zip(&values).map(|(weight, value)| weight * value).sum();
-            linear + bend * (0.5 * values[*a] * values[*b] + values[*c].abs() - 0.8) + self.noise * normal(rng)
+            let linear: f64 =
+                weights.iter().zip(&values).map(|(weight, value)| weight * value).sum();
+            linear
+                + bend * (0.5 * values[*a] * values[*b] + values[*c].abs() - 0.8)
+                + self.noise * normal(rng)
         });
         let label = match self.classes() {
             None => format!("{:.2}", 5000.0 + 700.0 * outputs.next().unwrap_or(0.0)),

@@ -207,7 +207,11 @@ impl Plan {
         if topology.edge_count() == 0 {
             return Ok(Vec::new());
         }
-        let usual = if self.scenario.run.method == Method::Spsa { RateScheme::Optimal } else { RateScheme::Uniform };
+        let usual = if self.scenario.run.method == Method::Spsa {
+            RateScheme::Optimal
+        } else {
+            RateScheme::Uniform
+        };
         let scheme = self.scenario.graph.rates.unwrap_or(usual);
         probabilities(topology, scheme).map_err(|error| format!("graph.rates: {error}"))
     }

@@ -162,9 +162,14 @@ fn check(directory: &Path) -> Result<u8> {
         anyhow::bail!("the node sent no status; it may be ending");
     };
     let (code, text) = match &view.waits {
-        _ if !status.differing.is_empty() => {
-            (3, format!("members have another history: {}. {}", status.differing.join(", "), crate::daemon::TWO_HISTORIES))
-        }
+        _ if !status.differing.is_empty() => (
+            3,
+            format!(
+                "members have another history: {}. {}",
+                status.differing.join(", "),
+                crate::daemon::TWO_HISTORIES
+            ),
+        ),
         _ if status.excluded.contains(&status.node) => {
             (1, "this node is excluded; `rumormill peers` says why".into())
         }

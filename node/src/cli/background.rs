@@ -12,13 +12,13 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
 
 use crate::cli::Cli;
-use crate::cli::join::TICKET_VARIABLE;
-use crate::storage::file::create_private_folder;
 use crate::cli::directory::home;
+use crate::cli::join::TICKET_VARIABLE;
 use crate::config::busy::busy;
 use crate::console::{print, usage};
 use crate::daemon::api::{Answer, Request};
 use crate::daemon::control::ask;
+use crate::storage::file::create_private_folder;
 use crate::storage::file::newest;
 use crate::storage::identity::DirectoryLock;
 use crate::storage::running;
@@ -51,7 +51,9 @@ pub(super) fn start(args: &StartArgs) -> Result<u8> {
     let log = log.with_context(|| format!("cannot write a log in {}", home.display()))?;
     let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
     let mut arguments = args.arguments.clone();
-    let line = [OsString::from("rumormill"), args.command.clone().into()].into_iter().chain(arguments.clone());
+    let line = [OsString::from("rumormill"), args.command.clone().into()]
+        .into_iter()
+        .chain(arguments.clone());
     // If the line is wrong, the node says so, and ends at once.
     if let Ok(Cli { command: super::Command::Join(join), .. }) = Cli::try_parse_from(line) {
         command.envs(join.take_ticket(&mut arguments).map(|ticket| (TICKET_VARIABLE, ticket)));

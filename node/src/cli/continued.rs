@@ -94,7 +94,10 @@ pub(super) fn run(args: &ContinueArgs) -> Result<u8> {
     );
     eprintln!("start it with `rumormill node --run {}`", args.out.display());
     if new.run.is_private() {
-        eprintln!("other members need a ticket of the new run: `rumormill invite --run {}` prints one", args.out.display());
+        eprintln!(
+            "other members need a ticket of the new run: `rumormill invite --run {}` prints one",
+            args.out.display()
+        );
     } else if old_key.is_some() {
         eprintln!(
             "members of the old run follow automatically when they meet a node of the new one"
@@ -112,7 +115,8 @@ pub(super) fn run(args: &ContinueArgs) -> Result<u8> {
 /// Saves the run that a node follows, with its base model. The node keeps its identity.
 pub(crate) fn follow(directory: &Path, settings: NodeSettings, next: &Next) -> Result<()> {
     let folder = directory.join(NEXT);
-    crate::storage::file::create_private_folder(&folder).with_context(|| folder.display().to_string())?;
+    crate::storage::file::create_private_folder(&folder)
+        .with_context(|| folder.display().to_string())?;
     Identity::load(&directory.join(FILE_NAME))?.save(&folder)?;
     // With these, the members find each other in the new run.
     for name in ["port", "peers"] {

@@ -134,7 +134,8 @@ pub(super) fn kept_relays(directory: &Path, named: &[Multiaddr]) -> Result<Vec<M
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         return Ok(text.lines().filter_map(|line| line.parse().ok()).collect());
     }
-    crate::storage::file::create_private_folder(directory).with_context(|| directory.display().to_string())?;
+    crate::storage::file::create_private_folder(directory)
+        .with_context(|| directory.display().to_string())?;
     let text: String = named.iter().map(|relay| format!("{relay}\n")).collect();
     write_atomically(&path, text)?;
     Ok(named.to_vec())

@@ -86,8 +86,13 @@ pub(super) fn run(args: &EvalArgs) -> Result<u8> {
         }
     };
     prepared.works()?;
-    let judged_model =
-        FinalModel { failure: None, state: &state, test: &evaluation, round: id.round, is_finished: false };
+    let judged_model = FinalModel {
+        failure: None,
+        state: &state,
+        test: &evaluation,
+        round: id.round,
+        is_finished: false,
+    };
     let HeldOut { object, text } = describe(&name, &judged, &file.run.model, &judged_model);
     report(args.json, &object, &text)
 }

@@ -77,7 +77,11 @@ pub(super) fn create(args: &InitArgs) -> Result<RunFile> {
         prepared.set_baseline(&prepared.judge_base(Split::Glance));
     }
     // More members may come.
-    if let Some(problem) = prepared.manifest.cannot_compare(usize::MAX).filter(|_| args.run.selection.is_some() || run.method == Method::Spsa) {
+    if let Some(problem) = prepared
+        .manifest
+        .cannot_compare(usize::MAX)
+        .filter(|_| args.run.selection.is_some() || run.method == Method::Spsa)
+    {
         eprintln!("warning: {problem}");
     }
     let mut file = RunFile {

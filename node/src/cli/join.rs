@@ -114,10 +114,12 @@ fn kept(expected: Option<&str>, options: &Options) -> Result<Option<Launch>> {
 
 /// Fetches the run from a node.
 fn join(addresses: &[Multiaddr], ticket: Option<&TicketLine>, args: &JoinArgs) -> Result<Launch> {
-    let (expected, guest) = (ticket.map(TicketLine::run), ticket.and_then(|ticket| Some(ticket.secret?.guest())));
+    let (expected, guest) =
+        (ticket.map(TicketLine::run), ticket.and_then(|ticket| Some(ticket.secret?.guest())));
     eprintln!("asking the node that invites about its run…");
     let has_data = args.inputs.has("data");
-    let Joined { manifest, base, data } = runtime()?.block_on(visit(addresses, guest.as_ref(), !has_data))?;
+    let Joined { manifest, base, data } =
+        runtime()?.block_on(visit(addresses, guest.as_ref(), !has_data))?;
     let found = manifest.run_id().short();
     if let Some(expected) = expected.filter(|expected| *expected != found) {
         bail!(

@@ -133,8 +133,15 @@ impl Keeper {
             .context("the model was not kept under a name")?;
         if let Some(failure) = model.failure {
             // A node may stay for days before its last line.
-            let why = if self.is_local { String::new() } else { Measure::new(&run.model).failure(failure) + "; " };
-            eprintln!("{why}the model is kept as {:?}, but `rumormill predict` uses it only with --model", folder.name());
+            let why = if self.is_local {
+                String::new()
+            } else {
+                Measure::new(&run.model).failure(failure) + "; "
+            };
+            eprintln!(
+                "{why}the model is kept as {:?}, but `rumormill predict` uses it only with --model",
+                folder.name()
+            );
             return exported;
         }
         let users =

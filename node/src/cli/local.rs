@@ -17,8 +17,8 @@ use rumormill_topology::Topology;
 use crate::cli::directory::check_new_folder;
 use crate::cli::keeping::{Keeper, report_failure};
 use crate::cli::local_args::{
-    AlgorithmName, Cast, LocalArgs, config, edge_shares, exchanges_per_round, gradients, identity, network, required,
-    runtime, shares_of, topology,
+    AlgorithmName, Cast, LocalArgs, config, edge_shares, exchanges_per_round, gradients, identity,
+    network, required, runtime, shares_of, topology,
 };
 use crate::cli::models::with_earlier_model;
 use crate::cli::report::Summary;
@@ -62,7 +62,9 @@ pub(super) fn run(args: &LocalArgs) -> Result<u8> {
             ));
         }
         if args.run.method == Method::Spsa {
-            return Err(usage("--method spsa is not for the vector algorithms; leave --algorithm out"));
+            return Err(usage(
+                "--method spsa is not for the vector algorithms; leave --algorithm out",
+            ));
         }
         if args.run.from.is_some() {
             return Err(usage("--from is not for the vector algorithms; see --algorithm"));
@@ -220,7 +222,11 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
     if manifest.method == Method::Spsa {
         eprintln!(
             "SPSA: forward passes only, one byte each; Poisson clocks for gradients and edges, with DADAO's rates; selection by {}",
-            if manifest.selection == Rule::Nna { "MoNNA".into() } else { manifest.selection.to_string() }
+            if manifest.selection == Rule::Nna {
+                "MoNNA".into()
+            } else {
+                manifest.selection.to_string()
+            }
         );
     }
     manifest.cannot_compare(nodes).iter().for_each(|problem| eprintln!("warning: {problem}"));

@@ -47,7 +47,12 @@ pub(super) struct LocalArgs {
     pub topology: Option<PathBuf>,
     /// Rates of the edges: uniform, file (the `rate` attributes of the topology file; --edge-rate scales them to this
     /// average), optimal (fewest messages, after DADAO) [default: uniform; optimal with --method spsa]
-    #[arg(long, default_value = "uniform", hide_default_value = true, default_value_if("method", "spsa", "optimal"))]
+    #[arg(
+        long,
+        default_value = "uniform",
+        hide_default_value = true,
+        default_value_if("method", "spsa", "optimal")
+    )]
     pub rates: RateScheme,
     /// Exchanges per second on an average edge (default: adapted to the speed of the measurements)
     #[arg(long)]
@@ -275,7 +280,9 @@ pub(super) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
 
 fn asked(args: &LocalArgs) -> LocalGradient {
     let is_spsa = args.run.method == Method::Spsa;
-    let given = args.gradient.filter(|given| !is_spsa || *given != LocalGradient::All(GradientChoice::Auto));
+    let given = args
+        .gradient
+        .filter(|given| !is_spsa || *given != LocalGradient::All(GradientChoice::Auto));
     given.unwrap_or(match args.algorithm {
         _ if is_spsa => LocalGradient::All(GradientChoice::Probe),
         AlgorithmName::Justonebyte => LocalGradient::All(GradientChoice::Probe),

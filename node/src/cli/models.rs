@@ -73,6 +73,7 @@ pub(super) fn description(entry: &KeptModel) -> String {
     });
     let about = [&entry.about.model, &entry.about.data, &entry.about.quality];
     let failed = entry.about.has_failed.then(|| "FAILED".to_owned());
-    let parts = about.into_iter().cloned().chain(failed).chain(date.ok()).filter(|part| !part.is_empty());
+    let parts =
+        about.into_iter().cloned().chain(failed).chain(date.ok()).filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join(", ")
 }

@@ -125,7 +125,10 @@ fn last() -> Result<PathBuf> {
     let kept = models::kept(&home()?);
     let last = match (kept.iter().find(|model| !model.about.has_failed), kept.first()) {
         (Some(last), _) => last.clone(),
-        (None, Some(failed)) => bail!("the training of {:?} has failed; train again, or name it with --model", failed.name()),
+        (None, Some(failed)) => bail!(
+            "the training of {:?} has failed; train again, or name it with --model",
+            failed.name()
+        ),
         (None, None) => bail!("no model was trained here yet; name one with --model"),
     };
     if kept[0].about.has_failed {

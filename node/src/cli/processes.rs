@@ -36,7 +36,10 @@ pub(crate) fn run(
     let mut builder = tempfile::Builder::new();
     #[cfg(unix)]
     builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-    let folder = builder.prefix("rumormill-local-").tempdir().context("cannot make a temporary folder; set TMPDIR")?;
+    let folder = builder
+        .prefix("rumormill-local-")
+        .tempdir()
+        .context("cannot make a temporary folder; set TMPDIR")?;
     spawn(cast, identities, prepared, folder.path())
 }
 

@@ -94,7 +94,10 @@ pub(super) fn existing(args: &ShareArgs) -> Result<RunFile> {
         bail!("{contradiction}; for a new run, name a new file, such as --run new.toml",);
     }
     if args.admission.is_some_and(|asked| asked != file.run.admission) {
-        bail!("--admission differs from that of {}; for a new run, name a new file, such as --run new.toml", args.run.display());
+        bail!(
+            "--admission differs from that of {}; for a new run, name a new file, such as --run new.toml",
+            args.run.display()
+        );
     }
     eprintln!("{} exists, so its run goes on", args.run.display());
     Ok(file)
@@ -179,7 +182,8 @@ async fn tell(
 /// What nodes without a ticket can get.
 fn exposure(run: &Manifest, with_data: bool) -> String {
     if run.is_private() {
-        return "This run is by invitation: nodes without the ticket learn nothing about it.".into();
+        return "This run is by invitation: nodes without the ticket learn nothing about it."
+            .into();
     }
     format!(
         "Anybody who reaches a member can download {}the model, all gradients, and the names of columns and members; a new run \

@@ -25,12 +25,12 @@ use crate::config::prepared::cores;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
 use crate::console::{Unreachable, usage};
-use crate::daemon::{Daemon, TWO_HISTORIES};
 use crate::daemon::api::Handle;
 use crate::daemon::course::CourseFiles;
 use crate::daemon::line::NodeLine;
 use crate::daemon::setup::{Checkpoints, Ending, NodeEnd, Setup};
 use crate::daemon::view::Measure;
+use crate::daemon::{Daemon, TWO_HISTORIES};
 use crate::storage::checkpoint;
 use crate::storage::file::{make_private, newest, remove_parts};
 use crate::storage::identity::{DirectoryLock, Identity, node_of};
@@ -154,15 +154,21 @@ async fn start(
     notes.iter().for_each(|note| tracing::info!("{note}"));
     let mut part = file.node.part.clone();
     args.part.put_into(&mut part);
-    let (gradient, why) =
-        part.gradient.within(file.run.method)?.decide(&*prepared.task.objective, file.run.batch as usize, 1)?;
+    let (gradient, why) = part.gradient.within(file.run.method)?.decide(
+        &*prepared.task.objective,
+        file.run.batch as usize,
+        1,
+    )?;
     why.iter().for_each(|why| tracing::info!("{why}"));
     if !directory.join(LOG_NAME).exists() {
         check_run_file(&directory, &file)?;
     } else if args.rejoin {
         check_run_file(&directory, &file)?;
         let aside = restored::set_history_aside(&directory)?;
-        tracing::warn!("this node's history is in {} now; it fetches that of the other members", aside.display());
+        tracing::warn!(
+            "this node's history is in {} now; it fetches that of the other members",
+            aside.display()
+        );
     }
     let instance = restored::note(&directory);
     let source = match &instance {

@@ -61,11 +61,16 @@ enum Download {
 ///
 /// # Errors
 /// The node cannot be reached in time, or does not send what is necessary.
-pub(super) async fn visit(addresses: &[Multiaddr], guest: Option<&Guest>, needs_data: bool) -> Result<Joined> {
+pub(super) async fn visit(
+    addresses: &[Multiaddr],
+    guest: Option<&Guest>,
+    needs_data: bool,
+) -> Result<Joined> {
     let identity = Identity::generate();
     // The request that shows the ticket. Nodes of older programs do not know it, so it is sent only where it is needed.
     let mut shown = None;
-    let mut network = visitor(&identity, NetworkConfig { mdns: false, ..NetworkConfig::default() })?;
+    let mut network =
+        visitor(&identity, NetworkConfig { mdns: false, ..NetworkConfig::default() })?;
     addresses.iter().for_each(|address| network.want_address(address.clone()));
     let mut deadline = Instant::now() + ANSWER_WAIT;
     let mut problem = String::new();
@@ -111,7 +116,9 @@ pub(super) async fn visit(addresses: &[Multiaddr], guest: Option<&Guest>, needs_
                         "this run is for invited members: ask the run's creator for a ticket, and use `rumormill join TICKET`"
                     ),
                     (Ok(Response::Private), _, true) => {
-                        bail!("this ticket is used up, or is for another run: ask the run's creator for a new one")
+                        bail!(
+                            "this ticket is used up, or is for another run: ask the run's creator for a new one"
+                        )
                     }
                     (Ok(Response::Private), Some(guest), false) => {
                         let pass = Request::Pass(guest.pass(&identity.node_id()));
@@ -226,7 +233,8 @@ impl Download {
 /// # Errors
 /// The search cannot be started.
 pub(super) async fn runs_nearby() -> Result<Vec<(Manifest, Multiaddr)>> {
-    let mut network = visitor(&Identity::generate(), NetworkConfig { nat: false, ..NetworkConfig::default() })?;
+    let mut network =
+        visitor(&Identity::generate(), NetworkConfig { nat: false, ..NetworkConfig::default() })?;
     let deadline = Instant::now() + SEARCH_TIME;
     let mut peer_addresses: BTreeMap<PeerId, Multiaddr> = BTreeMap::new();
     let mut runs: Vec<(Manifest, Multiaddr)> = Vec::new();

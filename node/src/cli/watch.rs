@@ -25,7 +25,9 @@ pub(super) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
             return;
         };
         let (peers, waits_for) = (status.peers.len(), view.waits.clone());
-        if gathering.is_none() && defense.replace(status.defense.clone()).as_ref() != Some(&status.defense) {
+        if gathering.is_none()
+            && defense.replace(status.defense.clone()).as_ref() != Some(&status.defense)
+        {
             tracing::info!("the run {}", status.defense);
         }
         explained |= peers > 0;

@@ -21,7 +21,11 @@ const ADAPTED_BYTES: u64 = 16_000_000;
 const ADAPTER_RANK: u16 = 2;
 
 /// The model of a run, and the score that its trial has reached, if there was one. `named` is what the flags say.
-pub(super) fn model(args: &RunArgs, named: ModelSpec, dataset: &Arc<Dataset>) -> (ModelSpec, Option<f64>) {
+pub(super) fn model(
+    args: &RunArgs,
+    named: ModelSpec,
+    dataset: &Arc<Dataset>,
+) -> (ModelSpec, Option<f64>) {
     match named {
         ModelSpec::Language(mut spec) => {
             let is_open = args.language.lora.is_none()

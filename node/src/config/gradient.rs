@@ -31,7 +31,9 @@ impl GradientChoice {
         match (method, self) {
             (Method::Subspace, choice) => Ok(choice),
             (Method::Spsa, GradientChoice::Backprop) => {
-                bail!("--gradient backprop: the method of this run is spsa, which has forward passes only; leave --gradient out")
+                bail!(
+                    "--gradient backprop: the method of this run is spsa, which has forward passes only; leave --gradient out"
+                )
             }
             (Method::Spsa, _) => Ok(GradientChoice::Probe),
         }

@@ -67,7 +67,8 @@ impl RunArgs {
         let manifest = self.manifest(founders, &loaded, &length)?;
         let Loaded { dataset, spec, task, .. } = loaded;
         // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
-        let usual = Length::new(&RunArgs { rounds: None, seconds: None, ..self.clone() }, &spec, &task);
+        let usual =
+            Length::new(&RunArgs { rounds: None, seconds: None, ..self.clone() }, &spec, &task);
         let is_short = self.seconds.is_some() || length.gradients < usual.gradients;
         let trial_score = trial_score.filter(|_| !is_short && choice != GradientChoice::Probe);
         // A run in which no node takes steps needs none.
@@ -152,7 +153,8 @@ impl RunArgs {
         let dataset =
             Arc::new(busy("reading the data", || source.load(&crate::config::language::look))?);
         defaults::question_classes(self, &dataset)?;
-        let (spec, trial_score) = busy("choosing a model", || defaults::model(self, named, &dataset));
+        let (spec, trial_score) =
+            busy("choosing a model", || defaults::model(self, named, &dataset));
         let (objective, mut base) =
             busy("preparing model and data", || model(&spec, &dataset, self.seed, &self.inputs))?;
         if let Some(earlier) = &earlier {
@@ -184,7 +186,8 @@ impl RunArgs {
         };
         // With fewer members, no faulty one can be told from the others.
         let is_robust = self.method == Method::Spsa || (!public && members >= 4);
-        let selection = self.selection.or(self.robust_rule().filter(|_| is_robust)).unwrap_or(Rule::Mean);
+        let selection =
+            self.selection.or(self.robust_rule().filter(|_| is_robust)).unwrap_or(Rule::Mean);
         let slots_per_round = slots_per_round(self.slots_per_round, base.layout().dim())?;
         let redundancy = self.redundancy.unwrap_or(match spec {
             _ if selection != Rule::Mean => selection.usual_redundancy(),

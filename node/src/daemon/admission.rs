@@ -63,7 +63,9 @@ impl Daemon {
 
     /// Takes a new connection with a neighbor. This node shows its own ticket, because the neighbor may not know it as a member.
     pub(super) fn on_connected(&mut self, node: NodeId, peer: PeerId) -> Result<(), DaemonError> {
-        if let Some(guest) = self.config.guest.as_ref().filter(|_| self.protocol.manifest().is_private()) {
+        if let Some(guest) =
+            self.config.guest.as_ref().filter(|_| self.protocol.manifest().is_private())
+        {
             self.network.request(peer, Request::Pass(guest.pass(&self.protocol.id())).encode());
         }
         if self.admits(&node) {
@@ -83,7 +85,8 @@ impl Daemon {
 
     /// Links the peers that may learn about the run by now.
     pub(super) fn admit_waiting(&mut self) -> Result<(), DaemonError> {
-        let admitted: Vec<NodeId> = self.door.waiting.iter().copied().filter(|node| self.admits(node)).collect();
+        let admitted: Vec<NodeId> =
+            self.door.waiting.iter().copied().filter(|node| self.admits(node)).collect();
         for node in admitted {
             self.door.waiting.remove(&node);
             self.peers.refused.remove(&node);
@@ -107,7 +110,8 @@ impl Daemon {
     pub(super) fn member_addresses(&self) -> Response {
         let known = self.peers.book.iter().flat_map(|book| book.peers());
         let members = known.filter_map(|(peer, addresses)| {
-            let node = node_of(*peer).filter(|node| self.protocol.state().roster().origin(node).is_some())?;
+            let node = node_of(*peer)
+                .filter(|node| self.protocol.state().roster().origin(node).is_some())?;
             Some((node, addresses.iter().take(ADDRESSES_MAX).map(Multiaddr::to_vec).collect()))
         });
         Response::Addresses(members.take(MEMBERS_MAX).collect())
@@ -118,19 +122,35 @@ impl Daemon {
         let others = self.protocol.state().roster().members().saturating_sub(1);
         if self.protocol.manifest().is_private() && self.peers.links.len() < target.min(others) {
             for (node, peer) in &self.peers.links {
-                self.door.asked.insert(*node, self.network.request(*peer, Request::Addresses.encode()));
+                self.door
+                    .asked
+                    .insert(*node, self.network.request(*peer, Request::Addresses.encode()));
             }
         }
     }
 
     /// Takes an answer to [`Daemon::ask_addresses`]. Returns whether it is one.
-    pub(super) fn on_addresses(&mut self, from: PeerId, id: RequestId, answer: Option<&[u8]>) -> bool {
-        let Some(from) = node_of(from).filter(|node| self.door.asked.get(node) == Some(&id)) else { return false };
+    pub(super) fn on_addresses(
+        &mut self,
+        from: PeerId,
+        id: RequestId,
+        answer: Option<&[u8]>,
+    ) -> bool {
+        let Some(from) = node_of(from).filter(|node| self.door.asked.get(node) == Some(&id)) else {
+            return false;
+        };
         self.door.asked.remove(&from);
-        let Some(Ok(Response::Addresses(members))) = answer.map(Response::decode) else { return true };
+        let Some(Ok(Response::Addresses(members))) = answer.map(Response::decode) else {
+            return true;
+        };
         for (node, addresses) in members.into_iter().take(MEMBERS_MAX) {
-            let is_wanted = node != self.protocol.id() && self.admits(&node) && !self.peers.links.contains_key(&node);
-            let addresses = addresses.into_iter().take(ADDRESSES_MAX).filter_map(|bytes| Multiaddr::try_from(bytes).ok());
+            let is_wanted = node != self.protocol.id()
+                && self.admits(&node)
+                && !self.peers.links.contains_key(&node);
+            let addresses = addresses
+                .into_iter()
+                .take(ADDRESSES_MAX)
+                .filter_map(|bytes| Multiaddr::try_from(bytes).ok());
             if let Some(peer) = peer_of(node).filter(|_| is_wanted) {
                 self.on_discovered(peer, addresses.collect());
             }

@@ -22,12 +22,16 @@ pub struct Defense {
 impl Defense {
     /// That of a run with these numbers of voters and of working members.
     pub(crate) fn new(manifest: &Manifest, voters: usize, working: usize) -> Defense {
-        let selects = manifest.selection != Rule::Mean && manifest.cannot_compare(DOUBTERS_MIN + 1).is_none();
+        let selects =
+            manifest.selection != Rule::Mean && manifest.cannot_compare(DOUBTERS_MIN + 1).is_none();
         let rule = selects.then(|| match manifest.selection {
             Rule::Nna => "MoNNA".to_owned(),
             rule => format!("the rule {rule}"),
         });
-        let by: Vec<String> = rule.into_iter().chain((manifest.audit_permille > 0).then(|| "audits".into())).collect();
+        let by: Vec<String> = rule
+            .into_iter()
+            .chain((manifest.audit_permille > 0).then(|| "audits".into()))
+            .collect();
         let updates = if by.is_empty() { 0 } else { manifest.faulty_of(working) };
         Defense { votes: manifest.faulty_of(voters), updates, by }
     }
@@ -46,7 +50,12 @@ impl fmt::Display for Defense {
             1 => "1 liar".to_owned(),
             count => format!("{count} liars"),
         };
-        write!(f, "withstands {} in its votes and {} in its updates", liars(self.votes), liars(self.updates))?;
+        write!(
+            f,
+            "withstands {} in its votes and {} in its updates",
+            liars(self.votes),
+            liars(self.updates)
+        )?;
         match (self.by.join(" and "), self.updates) {
             (by, _) if by.is_empty() => f.write_str(", which are a plain mean"),
             (by, 0) => write!(f, "; from four working members on, it uses {by}"),
@@ -61,10 +70,20 @@ mod tests {
 
     #[test]
     fn the_defense_follows_the_members() {
-        let run = Manifest { selection: Rule::Nna, redundancy: 3, audit_permille: 50, ..Manifest::template() };
+        let run = Manifest {
+            selection: Rule::Nna,
+            redundancy: 3,
+            audit_permille: 50,
+            ..Manifest::template()
+        };
         let text = |run: &Manifest, voters, working| Defense::new(run, voters, working).to_string();
-        assert!(text(&run, 1, 2).ends_with("no liar in its updates; from four working members on, it uses MoNNA and audits"));
-        assert_eq!(text(&run, 4, 7), "withstands 1 liar in its votes and 2 liars in its updates, by MoNNA and audits");
+        assert!(text(&run, 1, 2).ends_with(
+            "no liar in its updates; from four working members on, it uses MoNNA and audits"
+        ));
+        assert_eq!(
+            text(&run, 4, 7),
+            "withstands 1 liar in its votes and 2 liars in its updates, by MoNNA and audits"
+        );
         let blind = Manifest { redundancy: 1, audit_permille: 0, ..run };
         assert!(text(&blind, 7, 7).ends_with("no liar in its updates, which are a plain mean"));
     }

@@ -404,7 +404,9 @@ impl Daemon {
 
     fn note_instance(&mut self) {
         let is_sure = !self.protocol.neighbors().is_recalling();
-        if let Some(Note { path, text, .. }) = self.life.instance.take_if(|note| is_sure || !note.is_copy) {
+        if let Some(Note { path, text, .. }) =
+            self.life.instance.take_if(|note| is_sure || !note.is_copy)
+        {
             self.save(path, text);
         }
     }
@@ -639,7 +641,8 @@ impl Daemon {
                 info!(from = from.0, "suspected after audits, without weight for now: {names}");
             }
             Event::RolledBack(rollback) => {
-                let round = rollback.to.heights * u64::from(self.protocol.manifest().rounds_per_height);
+                let round =
+                    rollback.to.heights * u64::from(self.protocol.manifest().rounds_per_height);
                 self.tell_once(&format!(
                     "the loss rose from {:.4} to {:.4}, so the run returns to the model after round {round}, and goes on with shorter steps",
                     rollback.to.loss,

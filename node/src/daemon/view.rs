@@ -259,13 +259,21 @@ impl Measure {
                 format!("the held-out reward fell from {:.4} to {:.4}", -before, -after)
             }
             Failure::WorseThanBase { before, after } => {
-                format!("the model is worse than its base model: the held-out loss rose from {before:.4} to {after:.4}")
+                format!(
+                    "the model is worse than its base model: the held-out loss rose from {before:.4} to {after:.4}"
+                )
             }
             Failure::FarFromTrials { expected, reached } => {
-                format!("the model has {}, but trials on one machine reached {}", self.text(reached), self.text(expected))
+                format!(
+                    "the model has {}, but trials on one machine reached {}",
+                    self.text(reached),
+                    self.text(expected)
+                )
             }
         };
-        format!("training has failed: {what}; leave out a --step or --rounds of your own, and check for members that lie")
+        format!(
+            "training has failed: {what}; leave out a --step or --rounds of your own, and check for members that lie"
+        )
     }
 
     /// A value for a table.

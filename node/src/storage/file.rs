@@ -51,9 +51,16 @@ pub(crate) fn make_private(folder: &Path) {
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
-        let is_open = folder.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0);
-        if is_open && let Err(error) = std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o700)) {
-            tracing::warn!("other users can read {}, and that cannot be changed: {error}", folder.display());
+        let is_open =
+            folder.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0);
+        if is_open
+            && let Err(error) =
+                std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o700))
+        {
+            tracing::warn!(
+                "other users can read {}, and that cannot be changed: {error}",
+                folder.display()
+            );
         }
     }
 }

@@ -52,7 +52,9 @@ pub fn set_history_aside(directory: &Path) -> Result<PathBuf> {
     let aside = names.find(|path| !path.exists()).expect("some number is free");
     let is_history = |name: &str| {
         let is_model = name.starts_with("model-") && !name.starts_with("model-0.");
-        is_model || name.starts_with("base-") || ["checkpoint.safetensors", "metrics.jsonl", LOG_NAME].contains(&name)
+        is_model
+            || name.starts_with("base-")
+            || ["checkpoint.safetensors", "metrics.jsonl", LOG_NAME].contains(&name)
     };
     let moved = || -> std::io::Result<()> {
         std::fs::create_dir(&aside)?;

@@ -256,10 +256,6 @@ impl Objective for TableModel {
         self.evaluate(&state.to_vec(), split, scratch)
     }
 
-    fn is_uneven(&self) -> bool { //TEMP
-        crate::knob("UNEVEN", 0.0) > 0.0 && self.layers.len() > 1 && matches!(self.dataset.train.features, Features::F32(_)) //TEMP
-    } //TEMP
-
     fn held_out_rows(&self) -> Option<usize> {
         Some(self.dataset.test.rows())
     }

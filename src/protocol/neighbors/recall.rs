@@ -67,10 +67,13 @@ impl Neighbors {
     /// Whether all neighbors have said what they hold of a height, and none holds more of this node's records than this
     /// node.
     fn is_recalled(&self, run: &Run, deciding: &Deciding, height: u64) -> bool {
-        if deciding.state().roster().len_at(Height(height)) <= 1 && run.config.log != LogSource::Dropped {
+        if deciding.state().roster().len_at(Height(height)) <= 1
+            && run.config.log != LogSource::Dropped
+        {
             return true;
         }
-        let is_cleared = run.config.is_alone || self.recall.as_ref().is_none_or(|recall| recall.is_cleared);
+        let is_cleared =
+            run.config.is_alone || self.recall.as_ref().is_none_or(|recall| recall.is_cleared);
         if !is_cleared || self.awaits_company(run, deciding) {
             return false;
         }
@@ -133,18 +136,26 @@ impl Neighbors {
     /// Whether this node decides alone, and too few other members have answered since its start.
     pub(in crate::protocol) fn awaits_company(&self, run: &Run, deciding: &Deciding) -> bool {
         let is_dropped = run.config.log == LogSource::Dropped;
-        let has_answered =
-            |(id, link): (&_, &Link)| link.has_answered() && (is_dropped || deciding.origin(id).is_some());
+        let has_answered = |(id, link): (&_, &Link)| {
+            link.has_answered() && (is_dropped || deciding.origin(id).is_some())
+        };
         self.recall.is_some()
             && !run.config.is_alone
             && deciding.decides_alone(run)
             && (is_dropped || deciding.state().roster().len() > 1)
-            && (!self.all.iter().any(has_answered) || self.awaited_members(run, deciding).next().is_some())
+            && (!self.all.iter().any(has_answered)
+                || self.awaited_members(run, deciding).next().is_some())
     }
 
     /// The members that must still answer, because this node decides alone and its log is a copy.
-    pub(in crate::protocol) fn awaited_members<'a>(&'a self, run: &'a Run, deciding: &'a Deciding) -> impl Iterator<Item = NodeId> + 'a {
-        let waits = |_: &&Recall| run.config.log == LogSource::Copy && !run.config.is_alone && deciding.decides_alone(run);
+    pub(in crate::protocol) fn awaited_members<'a>(
+        &'a self,
+        run: &'a Run,
+        deciding: &'a Deciding,
+    ) -> impl Iterator<Item = NodeId> + 'a {
+        let waits = |_: &&Recall| {
+            run.config.log == LogSource::Copy && !run.config.is_alone && deciding.decides_alone(run)
+        };
         self.recall.as_ref().filter(waits).into_iter().flat_map(move |recall| {
             let state = deciding.state();
             let (active, excluded) = (state.active(&run.rules.manifest), state.excluded());

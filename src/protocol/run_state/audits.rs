@@ -3,7 +3,9 @@
 use super::super::rules::Rules;
 use super::outcome::HeightOutcome;
 use super::{Certified, RunState, Verdicts};
-use crate::audit::{self, AuditScores, Auditor, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW};
+use crate::audit::{
+    self, AuditScores, Auditor, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW,
+};
 use crate::id::{Height, Origin};
 use crate::keys::Signature;
 use crate::slope::Gradient;
@@ -22,7 +24,11 @@ impl RunState {
         let Some((digest, audited)) = &certified.audited else { return Vec::new() };
         let (settings, audited_settings) = (certified.records.settings, audited.settings.height);
         // Nobody can repeat a walk on a model that diverges.
-        if self.rollbacks().iter().any(|rollback| (rollback.to.heights..rollback.resumes()).contains(&audited_settings)) {
+        if self
+            .rollbacks()
+            .iter()
+            .any(|rollback| (rollback.to.heights..rollback.resumes()).contains(&audited_settings))
+        {
             return Vec::new();
         }
         let mut samples: Vec<Sample> = Vec::new();
@@ -46,7 +52,9 @@ impl RunState {
                 continue;
             }
             let plan = Auditor { origin: auditor, seed: &seed, watch: &settings.watch };
-            for Target { origin, within, positions } in audited.targets(rules, &plan, segment.gradient) {
+            for Target { origin, within, positions } in
+                audited.targets(rules, &plan, segment.gradient)
+            {
                 let count = positions.len().min(repeated(segment.gradient));
                 let (own, rest) = bytes.split_at(count.min(bytes.len()));
                 bytes = rest;

@@ -79,9 +79,12 @@ impl Certified<'_> {
     /// Whether the selection rule has given a member any weight in this height. Older runs do not ask.
     fn has_weight(&self, rules: &Rules, origin: Origin) -> bool {
         let weights = self.updates.iter().map(|(_, update)| &update.weights);
-        let is_chosen = |weights: &Vec<f64>| weights.get(origin.index()).is_some_and(|weight| *weight > 0.0);
+        let is_chosen =
+            |weights: &Vec<f64>| weights.get(origin.index()).is_some_and(|weight| *weight > 0.0);
         // A member that only abstains, as all do when the time is up, has no weight either.
-        let has_values = |within| self.records.part(within, origin).iter().any(|byte| *byte != crate::lb8::ABSTAIN);
+        let has_values = |within| {
+            self.records.part(within, origin).iter().any(|byte| *byte != crate::lb8::ABSTAIN)
+        };
         !rules.manifest.is_hardened()
             || weights.clone().any(is_chosen)
             || !(0..self.updates.len()).any(has_values)

@@ -80,10 +80,29 @@ impl HeightOutcome {
             let steps = (settings.height.saturating_sub(2)..settings.height + 2)
                 .map(|height| state.step_of(&rules.manifest, height));
             let before = state.guard().cloned().unwrap_or_default();
-            before.next(settings.height, report.loss, steps.fold(STEP_MAX, f64::min), state.step_of(&rules.manifest, 0))
+            before.next(
+                settings.height,
+                report.loss,
+                steps.fold(STEP_MAX, f64::min),
+                state.step_of(&rules.manifest, 0),
+            )
         });
         let rollback = guard.as_ref().and_then(|guard| guard.undoing(settings.height));
-        if crate::knob("TRACE", 0.0) > 0.0 { eprintln!("h{} loss {} step {:.4} x{:.2} steps {:?} exp {} counts {:?} w {:?} t {:.2?} {:?}", settings.height, report.loss, settings.step, settings.step_in(rules.first_round(settings.height))/settings.step, settings.pace.usual, settings.exponent, counts, certified.updates.last().map(|u| u.1.weights.clone()), certified.updates.last().map(|u| u.1.trust.clone()), settings.watch); } //TEMP
+        if crate::knob("TRACE", 0.0) > 0.0 {
+            eprintln!(
+                "h{} loss {} step {:.4} x{:.2} steps {:?} exp {} counts {:?} w {:?} t {:.2?} {:?}",
+                settings.height,
+                report.loss,
+                settings.step,
+                settings.step_in(rules.first_round(settings.height)) / settings.step,
+                settings.pace.usual,
+                settings.exponent,
+                counts,
+                certified.updates.last().map(|u| u.1.weights.clone()),
+                certified.updates.last().map(|u| u.1.trust.clone()),
+                settings.watch
+            );
+        } //TEMP
         let step_max = guard.as_ref().map_or(STEP_MAX, |guard| guard.step_max().max(STEP_MIN));
         let stopping = rules.manifest.may_stop_early().then(|| {
             let before = state.stopping(&rules.manifest);
@@ -322,7 +341,8 @@ mod tests {
         let lengths = Lengths { squares: 2.5, unscaled: 0.25 };
         let new =
             outcome(lengths, Pace::first(&Manifest { local_steps: 20, ..Manifest::template() }));
-        let guarded = HeightOutcome { guard: Some(Guard::default().next(3, 0.5, 1.0, 1.0)), ..new.clone() };
+        let guarded =
+            HeightOutcome { guard: Some(Guard::default().next(3, 0.5, 1.0, 1.0)), ..new.clone() };
         for new in [new, guarded] {
             assert_eq!(codec::decode::<HeightOutcome, 512>(&codec::encode(&new)), Ok(new));
         }

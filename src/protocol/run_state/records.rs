@@ -61,7 +61,8 @@ impl<'a> Records<'a> {
     /// `counts`. It may be empty.
     pub(super) fn reports(self, counts: impl Fn(Origin) -> bool) -> impl Iterator<Item = &'a [u8]> {
         let weightless = self.state.weightless(self.settings);
-        let origins = (0..self.settings.roster_len as u16).map(Origin).filter(move |origin| counts(*origin));
+        let origins =
+            (0..self.settings.roster_len as u16).map(Origin).filter(move |origin| counts(*origin));
         origins.filter(move |origin| weightless.binary_search(origin).is_err()).filter_map(
             move |origin| {
                 // A certificate does not cover empty segments, so only some nodes hold them.
@@ -109,7 +110,12 @@ impl<'a> Records<'a> {
     }
 
     /// The walks of this certified height that an auditor repeats.
-    pub(in crate::protocol) fn targets(&self, rules: &Rules, auditor: &Auditor<'_>, gradient: Gradient) -> Vec<Target> {
+    pub(in crate::protocol) fn targets(
+        &self,
+        rules: &Rules,
+        auditor: &Auditor<'_>,
+        gradient: Gradient,
+    ) -> Vec<Target> {
         let settings = self.settings;
         let is_open = |origin: Origin| {
             !self.state.is_excluded(origin, settings.height)

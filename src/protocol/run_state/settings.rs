@@ -5,9 +5,9 @@
 use super::super::rules::Rules;
 use super::RunState;
 use crate::audit::Watch;
+use crate::guard::{Guard, Rollback};
 use crate::id::{Height, Origin, Round};
 use crate::ledger::SegmentLimits;
-use crate::guard::{Guard, Rollback};
 use crate::manifest::{Manifest, PROBES};
 use crate::pace::Pace;
 use crate::stopping::{Schedule, Stopping};
@@ -95,7 +95,8 @@ impl RunState {
             let known = before.filter(|outcome| outcome.quotas.iter().any(|quota| *quota > 0));
             let known =
                 known.map(|outcome| outcome.quotas.get(origin.index()).copied().unwrap_or(0));
-            let most = walk_len.min(known.map_or(PROBES * manifest.probe_factor(), |quota| quota as usize));
+            let most = walk_len
+                .min(known.map_or(PROBES * manifest.probe_factor(), |quota| quota as usize));
             quotas[origin.index()] = most as u32;
         }
         Some(HeightSettings {

@@ -148,7 +148,8 @@ impl Rounds {
             (earlier + 1..=later).contains(&rules.first_round(rollback.height + 1))
         };
         let returns = self.rollbacks.iter().filter(is_between);
-        let first = returns.map(|rollback| rules.first_round(rollback.to.heights)).fold(earlier, u64::min);
+        let first =
+            returns.map(|rollback| rules.first_round(rollback.to.heights)).fold(earlier, u64::min);
         let rounds = first.saturating_sub(growing(rules))..later;
         let held = |round, closed| self.held(rules, round, closed);
         let changes = |round| Some(differences(round, &held(round, from)?, &held(round, to)?));
@@ -393,13 +394,22 @@ impl Training {
     }
 
     /// Returns to an earlier model, if the height that was certified just now calls for it.
-    pub(in crate::protocol) fn roll_back(&mut self, rules: &Rules, deciding: &Deciding, out: &mut Vec<Output>) {
+    pub(in crate::protocol) fn roll_back(
+        &mut self,
+        rules: &Rules,
+        deciding: &Deciding,
+        out: &mut Vec<Output>,
+    ) {
         let last = deciding.state().guard().and_then(|guard| guard.last());
-        let Some(rollback) = last.filter(|last| last.height + 1 == deciding.certified()) else { return };
+        let Some(rollback) = last.filter(|last| last.height + 1 == deciding.certified()) else {
+            return;
+        };
         let rounds = &mut self.rounds;
         let (first, closed) = (rules.first_round(rollback.to.heights), rounds.closed);
-        let told = (first.saturating_sub(growing(rules))..closed).filter(|round| rounds.is_told(rules, *round));
-        let before: Vec<_> = told.filter_map(|round| Some((round, rounds.held(rules, round, closed)?))).collect();
+        let told = (first.saturating_sub(growing(rules))..closed)
+            .filter(|round| rounds.is_told(rules, *round));
+        let before: Vec<_> =
+            told.filter_map(|round| Some((round, rounds.held(rules, round, closed)?))).collect();
         rounds.rollbacks = deciding.state().rollbacks();
         let mut changes = Vec::new();
         for (round, before) in before {
@@ -461,7 +471,9 @@ impl Training {
             }
         }
         if rules.revocable() > 0 {
-            let first = rules.first_round(base.saturating_sub(rules.revocable())).saturating_sub(growing(rules));
+            let first = rules
+                .first_round(base.saturating_sub(rules.revocable()))
+                .saturating_sub(growing(rules));
             for round in first..self.rounds.closed {
                 if let Some(update) = self.update(run, deciding, round) {
                     self.rounds.applied.insert(round, update);

@@ -45,7 +45,9 @@ impl ServiceJob {
 
     /// Moves the words of a ticket out of the arguments, which all users of a machine can see.
     pub(super) fn hide_ticket(&mut self, join: &JoinArgs) {
-        self.environment.extend(join.take_ticket(&mut self.arguments).map(|ticket| (TICKET_VARIABLE.into(), ticket)));
+        self.environment.extend(
+            join.take_ticket(&mut self.arguments).map(|ticket| (TICKET_VARIABLE.into(), ticket)),
+        );
     }
 
     pub(super) fn write(&self, path: &Path, owner: u32) -> Result<()> {

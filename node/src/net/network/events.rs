@@ -197,7 +197,11 @@ impl Network {
     pub fn allow_relaying(&mut self, is_allowed: bool) {
         self.may_relay = is_allowed;
         let Some(relay) = self.swarm.behaviour_mut().relay.as_mut() else { return };
-        relay.set_status(Some(if is_allowed && self.is_relay { relay::Status::Enable } else { relay::Status::Disable }));
+        relay.set_status(Some(if is_allowed && self.is_relay {
+            relay::Status::Enable
+        } else {
+            relay::Status::Disable
+        }));
         if !is_allowed {
             for peer in std::mem::take(&mut self.relayed_for) {
                 let _ = self.swarm.disconnect_peer_id(peer);
