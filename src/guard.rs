@@ -4,7 +4,7 @@
 //! It is the validation loss, or in a run without validation rows that of some training rows. The median is *far worse* if
 //!
 //! ```text
-//! loss > best + max(|best|, base − best) / 4         best: the lowest loss of the last models
+//! loss > best + max(|best|, base − best) / 2         best: the lowest loss of the last models
 //! ```
 //!
 //! Then all nodes return to the best model as soon as `h` is certified. That is exact, because updates are additions of
@@ -21,9 +21,9 @@ use crate::stopping::Validated;
 /// Maximum number of certified heights that a rollback undoes.
 pub const REACH: u64 = 8;
 
-/// The part of the best loss, or of what the run has gained, by which a loss may rise. With a quarter, the noise of the
-/// tasks in `rumormill-lab learn` rarely causes a rollback.
-const TOLERATED: f32 = 0.25;
+/// The part of the best loss, or of what the run has gained, by which a loss may rise. A rollback costs several heights.
+/// With a quarter, short runs lost more by that than by the swings, which the decay of the step size mends.
+const TOLERATED: f32 = 0.5;
 
 /// The least and the most by which a rollback divides the step size. Between them, it is the root of the factor by which
 /// the loss rose: near an optimum, the loss grows with the square of the step.
@@ -161,9 +161,9 @@ mod tests {
 
     #[test]
     fn a_far_worse_loss_returns_to_the_best_model_with_shorter_steps() {
-        let guard = after(&[1.0, 0.2, 0.3, 3.4]);
+        let guard = after(&[1.0, 0.2, 0.3, 6.6]);
         let to = Validated { heights: 1, loss: 0.2 };
-        assert_eq!(guard.last(), Some(Rollback { to, height: 4, loss: 3.4 }));
+        assert_eq!(guard.last(), Some(Rollback { to, height: 4, loss: 6.6 }));
         // The loss rose by 16 times the margin.
         assert!((guard.step_max() - 0.25).abs() < 1e-6, "{guard:?}");
         assert_eq!(

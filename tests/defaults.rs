@@ -21,7 +21,11 @@ fn the_best_model_of_a_node_is_that_of_its_log_and_of_a_restart() {
     let home = Home::new();
     home.run("init --members 1 --data noisy.csv --model mlp:48,48", 0);
     let first = home.run(NODE, 0).json();
-    assert!(first["length"]["best_round"].is_u64(), "{first}");
+    // The run returns to an earlier model: at its end, or by a rollback before that.
+    assert!(
+        first["length"]["best_round"].is_u64() || first["rollbacks"].as_u64() > Some(0),
+        "{first}"
+    );
     for line in ["verify a --json", "eval --data-dir a --json", NODE] {
         assert_eq!(home.run(line, 0).json()["state_hash"], first["state_hash"], "{line}");
     }

@@ -59,7 +59,8 @@ fn processes_of_their_own_misbehave_as_tasks_do() {
         let result = local_for("320", &["--nodes", "4", "--faulty", "1:sign-flip", "--processes"]);
         assert_eq!(faulty(&result), [(3, "sign-flip")]);
         let line = &result["faulty"][0];
-        assert!(line["selected_fraction"].as_f64() > Some(0.0), "{line}");
+        // Only a member that has measured gets a trust.
+        assert!(line["trust"].as_f64().is_some_and(|trust| trust != 0.0), "{line}");
         assert!(line["excluded_from_round"].is_null() || line["audit_score"].as_f64() < Some(0.5));
     }
 }
@@ -77,7 +78,6 @@ fn the_baseline_says_what_a_lie_costs() {
     assert_eq!(faulty(&result), [(1, "scaled-sign-flip")]);
     let baseline = result["baseline_accuracy"].as_f64().expect("a baseline was run");
     let accuracy = result["accuracy"]["mean"].as_f64().unwrap();
-    // Walks are scaled to one size before they count. So one liar of four does little harm, even with the mean.
     assert!((accuracy - baseline).abs() < 0.05, "{accuracy} with the fault, {baseline} without");
 }
 
@@ -191,7 +191,8 @@ fn a_run_file_may_make_its_node_misbehave_from_the_start() {
     let args = ["node", "--json", "--no-mdns", "--listen", "/ip4/127.0.0.1/tcp/0"];
     let places = ["--run", text(&path), "--data-dir", text(&directory)];
     let ended = run(&[&args[..], &places].concat());
-    assert_eq!(ended.code, 0, "{ended:#?}");
+    // The only member lies, so the model gets worse.
+    assert_eq!(ended.code, 6, "{ended:#?}");
     assert_eq!(ended.json()["fault"]["kind"], "sign-flip");
     assert_eq!(ended.json()["faulty"], true);
 }

@@ -523,7 +523,10 @@ impl Pair {
             Request::Headers { from } => {
                 Response::Headers(self.nodes[node].deciding().headers(Height(*from)))
             }
-            Request::Checkpoint { .. } | Request::Here { .. } | Request::Pass(_) | Request::Addresses => Response::Nothing,
+            Request::Checkpoint { .. }
+            | Request::Here { .. }
+            | Request::Pass(_)
+            | Request::Addresses => Response::Nothing,
             Request::History { from } => {
                 let from = usize::try_from(*from).unwrap_or(usize::MAX);
                 Response::History(self.history[node].iter().skip(from).take(4).cloned().collect())

@@ -302,8 +302,10 @@ fn held_out_rows_are_not_trained_on() {
     let opposite: Vec<_> = clusters(800, 200).iter().map(|&(x, kind)| (x, !kind)).collect();
     std::fs::write(&test, csv(&opposite)).unwrap();
     let args = ["--data", text(&train), "--test", text(&test)];
-    let result =
-        local(&[&args[..], &["--nodes", "2", "--model", "logistic", "--rounds", "24"]].concat());
+    let local = ["local", "--json", "--nodes", "2", "--model", "logistic", "--rounds", "24"];
+    let ended = run(&[&local[..], &args].concat());
+    let result = ended.json();
+    assert!(ended.code == 6 && result["failure"]["kind"] == "worse-than-base", "{ended:#?}");
     assert!(result["accuracy"]["max"].as_f64().unwrap() < 0.2, "{}", result["accuracy"]);
 }
 
@@ -341,10 +343,11 @@ fn the_run_file_has_what_flags_and_defaults_say() {
         (&[][..], "decay_from_permille = 700"),
         (&["--decay-from", "0"], "decay_from_permille = 0"),
         (&["--decay-from", "12.5"], "decay_from_permille = 125"),
-        (&["--members", "4"], "selection = \"mean\""),
-        (&["--members", "4", "--shards", "iid"], "selection = \"stack\""),
-        (&["--members", "4", "--shards", "iid"], "redundancy = 3"),
-        (&["--members", "3", "--shards", "iid"], "selection = \"mean\""),
+        (&["--members", "2"], "selection = \"nna\""),
+        (&["--members", "2"], "redundancy = 3"),
+        (&["--members", "4", "--shards", "iid"], "selection = \"nna\""),
+        (&["--members", "4", "--shards", "dirichlet:1"], "selection = \"stack\""),
+        (&["--members", "4", "--selection", "mean"], "selection = \"mean\""),
     ] {
         let common = ["init", "--force", "--out", text(&path), "--model", "softmax"];
         let ended = run(&[&common[..], flags].concat());

@@ -67,7 +67,7 @@ fn steps_that_are_far_too_long_are_rolled_back() {
     write_houses(&home);
     let local = "local --json --no-page --nodes 3 --data houses.csv --task regression";
     for (flags, has_rollbacks) in [("", None), ("--step 50 --rounds 600", Some(true))] {
-        let summary = home.run(&format!("{local} {flags}"), 0).json();
+        let summary = home.run(format!("{local} {flags}").trim(), 0).json();
         assert!(summary["accuracy"]["min"].as_f64() > Some(0.9), "{summary}");
         assert!(has_rollbacks.is_none_or(|has| has == (summary["rollbacks"] != 0)), "{summary}");
     }
@@ -207,7 +207,8 @@ fn a_member_with_another_history_is_told_why_and_rejoins() {
     let friend = |more: &[&str]| {
         node(&folder.path().join("c"), &[&args[..], &["--peer", &peer], more].concat())
     };
-    let stranded = friend(&[]);
+    // A node that is far behind may also take the voters' checkpoint, and then needs no help.
+    let stranded = friend(&["--catch-up", "history"]);
     let said = stranded.wait_for("another history");
     assert!(said.contains("restored from a backup") && said.contains("--rejoin"), "{said}");
     stranded.signal("INT");

@@ -53,7 +53,7 @@ pub enum Rule {
     Median,
     /// MoNNA: momentum and nearest-neighbor averaging. Each origin is judged by its `n − 2f` nearest neighbors.
     Nna,
-    /// Nearest-neighbor mixing (Allouah et al. 2023). Each origin is judged by its `n − f` nearest neighbors.
+    /// Nearest-neighbor mixing (Allouah et al. 2023). It differs from `Nna` only in runs of older protocols.
     Nnm,
     /// The mean of each slot's values without the largest and smallest.
     TrimmedMean,
@@ -73,8 +73,7 @@ impl Rule {
         match self {
             Rule::Mean => &Mean,
             Rule::Median => &median::Median,
-            Rule::Nna => &monna::Monna { dropped_per_faulty: 2 },
-            Rule::Nnm => &monna::Monna { dropped_per_faulty: 1 },
+            Rule::Nna | Rule::Nnm => &monna::Monna,
             Rule::TrimmedMean => &trimmed::TrimmedMean,
             Rule::Krum => &krum::Krum,
             Rule::GeometricMedian => &geometric::GeometricMedian,

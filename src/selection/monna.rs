@@ -5,12 +5,12 @@
 //!
 //! ```text
 //! cos_ij  = cosine of the momenta of i and j, over the slots that they share
-//! score_i = mean of the n − c·f largest cos_ij, after the f − 1 largest are left out
+//! score_i = mean of the n − 2f largest cos_ij, after the f − 1 largest are left out
 //! ```
 //!
 //! Cosines make the distance independent of a momentum's length. Otherwise, zeros would be nearer to every honest member than
-//! these are to each other. The `f − 1` nearest neighbors may be accomplices. `c = 2` is MoNNA's count (`nna`), and `c = 1` that
-//! of nearest-neighbor mixing (`nnm`).
+//! these are to each other. The `f − 1` nearest neighbors may be accomplices, and the `f` farthest may be liars. So MoNNA's count
+//! (`nna`) and that of nearest-neighbor mixing (`nnm`) are the same here.
 //!
 //! Up to `f` members with less than half of the median score get no weight. All others have the same. So without liars, the rule
 //! is nearly the mean. Late in training, honest gradients are mostly noise, and a window of rounds tells little. So the
@@ -24,10 +24,7 @@ use super::{Choice, Momenta, Selection};
 const REPUTATION_MIN: f64 = 0.5;
 
 /// Momentum and nearest-neighbor averaging.
-pub(super) struct Monna {
-    /// `c`, the number of far neighbors that a score leaves out for each faulty member.
-    pub(super) dropped_per_faulty: usize,
-}
+pub(super) struct Monna;
 
 impl Selection for Monna {
     fn uses_window(&self) -> bool {
@@ -45,7 +42,7 @@ impl Selection for Monna {
         let faulty = faulty.min(kept.len().saturating_sub(1) / 2);
         let mut scores = vec![None; window.origins];
         for &member in &kept {
-            scores[member] = self.score(&window, member, &kept, faulty);
+            scores[member] = score(&window, member, &kept, faulty);
         }
         let fewest = kept.len() - faulty;
         // A reputation is relative to the median score already.
@@ -64,29 +61,21 @@ impl Selection for Monna {
     }
 }
 
-impl Monna {
-    /// The mean cosine of a member with its nearest neighbors. `None` if it shares no slot with another member.
-    fn score(
-        &self,
-        window: &Window,
-        member: usize,
-        members: &[usize],
-        faulty: usize,
-    ) -> Option<f64> {
-        let shares = |other: &&usize| window.slots[member * window.origins + **other] > 0.0;
-        let met = members.iter().filter(|other| **other != member).filter(shares);
-        let mut cosines: Vec<f64> = met.map(|&other| window.correlation(member, other)).collect();
-        cosines.sort_by(|a, b| b.total_cmp(a));
-        // In a large run, a member meets only some of the others. They stand for all.
-        let part = |count: usize| count * cosines.len() / (members.len() - 1).max(1);
-        let accomplices = part(faulty.saturating_sub(1));
-        let nearest = part(members.len() - self.dropped_per_faulty * faulty).max(1);
-        let nearest = &cosines[accomplices..cosines.len().min(accomplices + nearest)];
-        let score =
-            (!nearest.is_empty()).then(|| nearest.iter().sum::<f64>() / nearest.len() as f64)?;
-        // Zeros have no cosine. A score of exactly zero would say that the member has met nobody.
-        Some(if score == 0.0 { -f64::MIN_POSITIVE } else { score })
-    }
+/// The mean cosine of a member with its nearest neighbors. `None` if it shares no slot with another member.
+fn score(window: &Window, member: usize, members: &[usize], faulty: usize) -> Option<f64> {
+    let shares = |other: &&usize| window.slots[member * window.origins + **other] > 0.0;
+    let met = members.iter().filter(|other| **other != member).filter(shares);
+    let mut cosines: Vec<f64> = met.map(|&other| window.correlation(member, other)).collect();
+    cosines.sort_by(|a, b| b.total_cmp(a));
+    // In a large run, a member meets only some of the others. They stand for all.
+    let part = |count: usize| count * cosines.len() / (members.len() - 1).max(1);
+    let accomplices = part(faulty.saturating_sub(1));
+    let nearest = part(members.len() - 2 * faulty).max(1);
+    let nearest = &cosines[accomplices..cosines.len().min(accomplices + nearest)];
+    let score =
+        (!nearest.is_empty()).then(|| nearest.iter().sum::<f64>() / nearest.len() as f64)?;
+    // Zeros have no cosine. A score of exactly zero would say that the member has met nobody.
+    Some(if score == 0.0 { -f64::MIN_POSITIVE } else { score })
 }
 
 #[cfg(test)]
@@ -102,7 +91,7 @@ mod tests {
             slot[5..].iter_mut().for_each(|own| *own = lie(mean, *own));
         }
         let round = round(&values.iter().map(Vec::as_slice).collect::<Vec<_>>());
-        Monna { dropped_per_faulty: 2 }.choose(&momenta(&[&round], 7), 2).weights
+        Monna.choose(&momenta(&[&round], 7), 2).weights
     }
 
     #[test]
@@ -122,7 +111,7 @@ mod tests {
     #[test]
     fn two_members_that_are_left_of_many_both_count() {
         let round = round(&[&[1.0, -1.0], &[-2.0, 2.0]]);
-        let choice = Monna { dropped_per_faulty: 2 }.choose(&momenta(&[&round], 10), 3);
+        let choice = Monna.choose(&momenta(&[&round], 10), 3);
         assert_eq!(choice.weights[..3], [1.0, 1.0, 0.0]);
     }
 }

@@ -157,20 +157,6 @@ impl Case {
         let state = network.nodes[0].protocol.as_ref().context("a node is down")?.state();
         let quality =
             plan.objective.quality(network.trainer.state(0), Split::Test, &mut Scratch::default());
-        if std::env::var("TRACE").is_ok() {
-            eprintln!("{:?}\n{:?}", run.manifest, self.scenario);
-            for (t, e) in &network.nodes[0].events {
-                if matches!(
-                    e,
-                    rumormill::protocol::Event::RolledBack(_)
-                        | rumormill::protocol::Event::Suspected { .. }
-                        | rumormill::protocol::Event::Convicted { .. }
-                ) {
-                    eprintln!("{t:?} {e:?}");
-                }
-            }
-            eprintln!("{work:?}");
-        }
         Ok(Ended {
             score: quality.accuracy,
             has_failed: run

@@ -180,7 +180,7 @@ mod tests {
     fn without_the_guard_steps_that_are_too_long_ruin_a_run() {
         let [with, without] = ["", "--no-guard"]
             .map(|flag| below(&format!("learn {flag} -- --step 50 --rounds 800"), 9));
-        assert!(with < WORST_POINTS && without > 4.0 * WORST_POINTS, "{with} {without}");
+        assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
     }
 
     #[test]

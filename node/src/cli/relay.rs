@@ -10,6 +10,7 @@ use libp2p::{Multiaddr, PeerId};
 use crate::cli::directory::home;
 use crate::cli::runtime;
 use crate::config::address;
+use crate::config::amount::Rate;
 use crate::net::{Reach, RelayEvent, RelayServer, reach, usable_here};
 use crate::storage::identity::{DirectoryLock, Identity};
 
@@ -30,6 +31,9 @@ pub(super) struct RelayArgs {
     /// Maximum number of nodes that others can reach through the relay
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=65536))]
     pub reservations: u32,
+    /// What the relay may send per second, such as 20Mbit/s. Any libp2p node can use a relay
+    #[arg(long, value_name = "RATE")]
+    pub up_limit: Option<Rate>,
     /// Directory of the relay's key (default: a folder below $XDG_DATA_HOME/rumormill)
     #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
@@ -43,10 +47,16 @@ pub(super) fn run(args: &RelayArgs) -> Result<u8> {
     };
     let _lock = DirectoryLock::acquire(&directory)?;
     let identity = Identity::load_or_create(&directory)?;
+    let up_limit = args.up_limit.map(|rate| rate.0).filter(|rate| rate.is_finite());
     runtime()?.block_on(async {
         let (listen, announce) = (usable_here(args.listen.clone()), args.announce.clone());
-        let relay =
-            RelayServer::new(identity.to_keypair(), listen, announce, args.reservations as usize)?;
+        let relay = RelayServer::new(
+            identity.to_keypair(),
+            listen,
+            announce,
+            args.reservations as usize,
+            up_limit,
+        )?;
         tokio::select! {
             served = serve(relay) => served,
             () = crate::cli::signal::signal() => Ok(()),

@@ -25,7 +25,7 @@ impl Defense {
         let selects =
             manifest.selection != Rule::Mean && manifest.cannot_compare(DOUBTERS_MIN + 1).is_none();
         let rule = selects.then(|| match manifest.selection {
-            Rule::Nna => "MoNNA".to_owned(),
+            Rule::Nna | Rule::Nnm => "MoNNA".to_owned(),
             rule => format!("the rule {rule}"),
         });
         let by: Vec<String> = rule

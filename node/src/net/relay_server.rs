@@ -62,11 +62,12 @@ impl RelayServer {
         listen: Vec<Multiaddr>,
         announce: Vec<Multiaddr>,
         reservations: usize,
+        up_limit_bytes_per_s: Option<f64>,
     ) -> Result<Self, NetworkError> {
         let config = NetworkConfig::default();
         let local = keypair.public().to_peer_id();
-        let transport =
-            transport::build(&keypair, &Default::default(), config.silence_max, false, None)?;
+        let bytes = std::sync::Arc::new(transport::ByteCounts::new(up_limit_bytes_per_s));
+        let transport = transport::build(&keypair, &bytes, config.silence_max, false, None)?;
         // A relayed connection needs one connection from each of its two nodes.
         let peers = u32::try_from(4 * reservations).unwrap_or(u32::MAX);
         let mut relay = relay::Behaviour::new(local, relays::limits(reservations));

@@ -726,7 +726,8 @@ async fn a_line_that_breaks_silently_is_noticed() {
 #[tokio::test]
 async fn a_relay_introduces_two_nodes() {
     let listen = || vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
-    let mut relay = RelayServer::new(Keypair::generate_ed25519(), listen(), Vec::new(), 8).unwrap();
+    let mut relay =
+        RelayServer::new(Keypair::generate_ed25519(), listen(), Vec::new(), 8, None).unwrap();
     let at_relay = loop {
         if let RelayEvent::Listening(address) = relay.next_event().await {
             break address;
@@ -761,7 +762,8 @@ async fn a_relay_introduces_two_nodes() {
 #[tokio::test]
 async fn a_second_connection_with_a_relay_ends_no_reservation() {
     let listen = || vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
-    let mut relay = RelayServer::new(Keypair::generate_ed25519(), listen(), Vec::new(), 8).unwrap();
+    let mut relay =
+        RelayServer::new(Keypair::generate_ed25519(), listen(), Vec::new(), 8, None).unwrap();
     let at_relay = loop {
         if let RelayEvent::Listening(address) = relay.next_event().await {
             break with_peer(address, relay.peer_id());

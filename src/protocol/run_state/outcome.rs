@@ -88,21 +88,6 @@ impl HeightOutcome {
             )
         });
         let rollback = guard.as_ref().and_then(|guard| guard.undoing(settings.height));
-        if crate::knob("TRACE", 0.0) > 0.0 {
-            eprintln!(
-                "h{} loss {} step {:.4} x{:.2} steps {:?} exp {} counts {:?} w {:?} t {:.2?} {:?}",
-                settings.height,
-                report.loss,
-                settings.step,
-                settings.step_in(rules.first_round(settings.height)) / settings.step,
-                settings.pace.usual,
-                settings.exponent,
-                counts,
-                certified.updates.last().map(|u| u.1.weights.clone()),
-                certified.updates.last().map(|u| u.1.trust.clone()),
-                settings.watch
-            );
-        } //TEMP
         let step_max = guard.as_ref().map_or(STEP_MAX, |guard| guard.step_max().max(STEP_MIN));
         let stopping = rules.manifest.may_stop_early().then(|| {
             let before = state.stopping(&rules.manifest);
