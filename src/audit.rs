@@ -300,6 +300,8 @@ impl Sample {
 pub struct Score {
     /// Correlation of its bytes with their repetitions, in [−1, 1].
     pub correlation: f64,
+    /// The same with no auditor left out.
+    pub overall: f64,
     /// Auditors that were heard.
     pub auditors: usize,
     /// Repetitions, before any were left out.
@@ -321,7 +323,9 @@ const CONFIRMED: u32 = 40;
 impl Score {
     /// Whether a few walks on tentative models cannot explain this score.
     pub fn is_beyond_doubt(&self) -> bool {
-        self.correlation < OPPOSED || (self.correlation < UNRELATED && self.samples >= CONFIRMED)
+        // The auditors in the middle may have repeated two records only, and these can oppose by chance.
+        let is_opposed = self.correlation < OPPOSED && self.overall < 0.0;
+        is_opposed || (self.correlation < UNRELATED && self.samples >= CONFIRMED)
     }
 }
 
@@ -447,11 +451,11 @@ impl<'a> AuditScores<'a> {
         let allowed = deviations(VERDICT_DEVIATIONS, self.height);
         let score = |pooled: Pooled| {
             let low = (LOW * usual).min(unusual(usual, pooled.worth, allowed));
-            let Pooled { correlation, auditors, samples, .. } = pooled;
+            let Pooled { correlation, overall, auditors, samples, .. } = pooled;
             // The middle may be a single auditor's two probes. So all auditors together must doubt, too.
-            let doubted = auditors >= DOUBTERS_MIN && pooled.overall < DOUBTFUL;
+            let doubted = auditors >= DOUBTERS_MIN && overall < DOUBTFUL;
             let fails = doubted && correlation < low;
-            Score { correlation, auditors, samples, fails }
+            Score { correlation, overall, auditors, samples, fails }
         };
         let enough = |pooled: &Pooled| pooled.worth >= WORTH_MIN && pooled.kept >= KEPT_MIN;
         found.into_iter().map(|pooled| pooled.filter(enough).map(score)).collect()
@@ -652,6 +656,16 @@ mod tests {
             sample.add(&[lb8::encode(record, 0)], &[lb8::encode(repeated, 0)]);
         }
         sample
+    }
+
+    #[test]
+    fn two_opposed_records_in_the_middle_are_not_beyond_doubt() {
+        for (others_find, is_verdict) in [(1.0, false), (-1.0, true)] {
+            let few = (1..=3).map(|auditor| sample(auditor, &[(1.0, -1.0); 2]));
+            let many = (4..=5).map(|auditor| sample(auditor, &[(1.0, others_find); 5]));
+            let score = score(&[&Vec::from_iter(few.chain(many))], 2).unwrap();
+            assert!(score.fails && score.is_beyond_doubt() == is_verdict, "{score:?}");
+        }
     }
 
     #[test]
