@@ -347,6 +347,12 @@ impl Daemon {
         *count += 1;
         if *count == 1 {
             warn!(%peer, ?offence, "a peer broke the protocol");
+            if matches!(offence, Offence::FalseHistory(_)) {
+                warn!(
+                    "this peer lies, or has another history of this run. {}",
+                    super::TWO_HISTORIES
+                );
+            }
         }
         if *count > OFFENCES_MAX || matches!(offence, Offence::Undecodable(_)) {
             self.peers.offences.remove(&node);
