@@ -89,6 +89,9 @@ pub struct Config {
     /// Where the model comes from when this node is far behind.
     #[default(CatchUp::Auto)]
     pub catch_up: CatchUp,
+    /// How long a node that decides alone waits for [`Protocol::tell_model`](super::Protocol::tell_model). Its heights can take
+    /// milliseconds, so it would otherwise sign no checkpoint for late nodes.
+    pub model_wait: Time,
     /// Number of parameters of the model. [`CatchUp::Auto`] needs it for its estimate.
     pub parameters: u64,
     /// How this node measures slopes.

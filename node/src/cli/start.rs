@@ -238,6 +238,7 @@ async fn start(
         guest,
         log: source,
         catch_up: part.catch_up,
+        model_wait: rumormill::time::Time::from_millis(1_000),
         ..protocol_config(args, &part, &identity, file.run.method)?
     };
     let network = network_config(args, &file.run, &part, &peers, &directory)?;

@@ -370,6 +370,7 @@ impl Daemon {
                 done = self.disk.next() => self.on_disk(done)?,
                 Some(NamedModel { certified, chain, digest }) = self.models.digests.recv() => {
                     self.protocol.tell_model(certified, chain, digest);
+                    self.feed(Input::Wake)?;
                 }
                 () = tokio::time::sleep(sleep) => self.feed(Input::Wake)?,
                 _ = self.life.stop.recv() => {

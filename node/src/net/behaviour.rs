@@ -135,7 +135,10 @@ impl Behaviour {
             dcutr: nat.then(|| dcutr::Behaviour::new(local)).into(),
             upnp: nat.then(upnp::tokio::Behaviour::default).into(),
             autonat_client: nat.then(autonat::v2::client::Behaviour::default).into(),
-            autonat_server: nat.then(autonat::v2::server::Behaviour::default).into(),
+            // Each test makes the peer send up to 100 kB. A visitor, which listens nowhere, needs its line for its download.
+            autonat_server: (nat && !config.listen.is_empty())
+                .then(autonat::v2::server::Behaviour::default)
+                .into(),
             relay_client: relay_client.into(),
         })
     }

@@ -17,6 +17,7 @@ use crate::agreement::Decision;
 use crate::header::{Header, KnownVoters, named};
 use crate::height::{ChainDigest, MODEL_EVERY, ModelDigest};
 use crate::id::{Height, NodeId};
+use crate::time::Time;
 
 /// Where the model of a node that is far behind comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,6 +117,18 @@ impl Deciding {
         let counts =
             certified % MODEL_EVERY == 0 && self.chain_after(Height(certified)) == Some(*chain);
         counts.then_some(*digest)
+    }
+
+    /// Until when a node that decides alone waits for the digest that its next *final* should name.
+    pub(super) fn model_due(&self, run: &Run) -> Option<Time> {
+        let height = self.certified();
+        let is_awaited = height > MODEL_EVERY
+            && height % MODEL_EVERY == 1
+            && run.config.model_wait > Time::ZERO
+            && self.state.voters().voting().iter().copied().map(Some).eq([self.origin(&run.me)])
+            && !self.skips.models.contains_key(&(height - 1));
+        let complete_at = self.heights.get(&height).filter(|_| is_awaited)?.complete_at?;
+        Some(complete_at + run.config.model_wait)
     }
 
     /// Keeps the header of the height that was just certified, if new nodes need it. `before` is the state before it.

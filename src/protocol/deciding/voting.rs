@@ -51,6 +51,9 @@ impl Deciding {
         let Some(me) = self.origin(&run.me).filter(|_| self.may_vote(situation)) else {
             return false;
         };
+        if self.model_due(run).is_some_and(|due| now < due) {
+            return false;
+        }
         let mut spoke = false;
         while let Some(state) = self.heights.get_mut(&height) {
             let Some(decision) = &state.agreement.decision else { break };
@@ -246,7 +249,9 @@ impl Deciding {
 
     /// When time alone gives this node something to say in the decision.
     pub(in crate::protocol) fn view_due(&self, run: &Run, situation: Situation) -> Option<Time> {
-        self.skip_due(run, situation).into_iter().chain(self.repeat_due(run, situation)).min()
+        let model_due = self.model_due(run).filter(|_| self.may_vote(situation));
+        let others = [self.skip_due(run, situation), self.repeat_due(run, situation)];
+        model_due.or(others.into_iter().flatten().min())
     }
 
     /// Takes voters' ballots. `heard` is called for each of them. Returns `false` if one is not signed by its voter.
