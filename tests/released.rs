@@ -4,7 +4,8 @@
 //! them with `init --data rows.csv --model softmax --rounds 400 --slots-per-round 8 --rounds-per-height 8 --members 2`.
 //!
 //! Those of `fixtures/released/0.2.0` were killed after 10 of 113 heights. Their run has local steps, validation rows and a column
-//! of words: `init --data rows.csv --model mlp:8 --local-steps 4 --members 2`.
+//! of words: `init --data rows.csv --model mlp:8 --local-steps 4 --members 2`. Its folder `regression` has a run that
+//! has not started: `init --data r.csv --task regression --model mlp:4 --rounds 8 --members 1`.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +15,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::daemon::{address, all_identical, node};
-use crate::support::{folder, run, text};
+use crate::support::{Home, folder, run, text};
 
 /// What the released program offered: flags by command, metrics, and the keys of `local --json` and of `run.toml`.
 pub(crate) fn interface() -> Value {
@@ -104,6 +105,20 @@ fn an_unfinished_old_run_goes_on_to_its_end() {
         assert!(rounds.contains(&line["round"].as_u64().unwrap()), "{line}");
         assert!(line["accuracy"].as_f64().unwrap() > 0.8, "{line}");
     }
+}
+
+/// Newer regressions begin with other weights. A node refuses a run whose base model it cannot rebuild.
+#[test]
+fn an_old_regression_keeps_its_base_model() {
+    let home = Home::new();
+    let fixture =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/released/0.2.0/regression");
+    for name in ["r.csv", "run.toml", "run.key"] {
+        std::fs::copy(fixture.join(name), home.path(name)).unwrap();
+        std::fs::set_permissions(home.path(name), Permissions::from_mode(0o600)).unwrap();
+    }
+    let line = "node --json --no-mdns --no-page --listen 127.0.0.1:0 --data-dir a";
+    assert_eq!(home.run(line, 0).json()["round"], 8);
 }
 
 #[test]

@@ -104,7 +104,8 @@ impl Protocol {
         if let Err(offence) = self.take_statements(from, exchange, segments, are_checked, out) {
             self.offend(from, offence, out);
         }
-        self.training.close_rounds(&self.run, &self.deciding, now, out);
+        let round_trip_s = || self.neighbors.round_trip_s();
+        self.training.close_rounds(&self.run, &self.deciding, round_trip_s, now, out);
         self.agree(now, out);
         match stage {
             Stage::Open => self.send_exchange(from, Stage::Answer, now, out),

@@ -184,7 +184,8 @@ impl Protocol {
             }
             let neighbors = self.neighbors.greeted().map(|(peer, _)| peer);
             self.deciding.wish_to_leave(&self.run, neighbors);
-            self.training.close_rounds(&self.run, &self.deciding, now, out);
+            let round_trip_s = || self.neighbors.round_trip_s();
+            self.training.close_rounds(&self.run, &self.deciding, round_trip_s, now, out);
             self.agree(now, out);
             if self.training.work(&self.run, &self.deciding, now, out) {
                 self.neighbors.note_records();

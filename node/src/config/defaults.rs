@@ -96,6 +96,9 @@ const DEEP_GRADIENTS: u64 = 2000;
 const EPOCHS: u64 = 24;
 const GRADIENTS_MIN: u64 = 72;
 
+/// Correlated columns need more gradients, however few rows there are.
+const PER_PARAMETER: u64 = 4;
+
 /// With --seconds, time and validation loss end a run before this number of gradients.
 const ENDLESS: u64 = 1 << 32;
 
@@ -144,7 +147,13 @@ impl Length {
             () if args.seconds.is_some() && (validation_rows > 0 || has_reward) => ENDLESS,
             () if is_deep && !is_small && args.inputs.data != DIGITS => DEEP_GRADIENTS,
             () if is_deep || (spec.has_hidden_layers() && validation_rows > 0) => GRADIENTS,
-            () => (EPOCHS * rows as u64 / u64::from(batch.max(1))).clamp(GRADIENTS_MIN, GRADIENTS),
+            () => (EPOCHS * rows as u64 / u64::from(batch.max(1)))
+                .max(if is_chosen(args) {
+                    PER_PARAMETER * task.base.layout().dim() as u64
+                } else {
+                    0
+                })
+                .clamp(GRADIENTS_MIN, GRADIENTS),
         };
         // So many single steps of a tiny model would spend their time on exchanges.
         let is_tiny = task.base.layout().dim() < PAGE_SLOTS;

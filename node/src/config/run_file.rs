@@ -12,7 +12,7 @@ use rumormill::data::shard::Shards;
 use rumormill::data::source::{DataFormat, DataSource};
 use rumormill::fault::Fault;
 use rumormill::manifest::{DataMode, Manifest, OLDEST_VERSION};
-use rumormill::objective::{ModelSpec, Objective};
+use rumormill::objective::{ModelSpec, Objective, TableModel};
 use rumormill::params::State;
 use serde::{Deserialize, Serialize};
 
@@ -180,6 +180,11 @@ impl RunFile {
         let spec = self.run.model.parse()?;
         let inputs = &self.node.inputs;
         let (objective, mut base) = model(&spec, dataset, self.run.seed, inputs)?;
+        if !self.run.is_hardened() && matches!(spec, ModelSpec::Regression { .. }) {
+            let parameters =
+                TableModel::new(&spec, Arc::clone(dataset))?.glorot_base(self.run.seed);
+            base = State::from_base(objective.tensors(), parameters)?;
+        }
         base.set_scales(&self.run.scales).map_err(|wrong| anyhow!("run.scales {wrong}"))?;
         if let Some(path) = &inputs.base {
             base = crate::storage::checkpoint::read_base(Path::new(path), &self.run, base.layout())

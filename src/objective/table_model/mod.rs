@@ -133,6 +133,31 @@ impl TableModel {
         if self.dim() > PARAMETERS_MAX { Err(BuildError::Parameters(self.dim())) } else { Ok(self) }
     }
 
+    /// The base model of protocols 15 and 19, and of all classifiers.
+    ///
+    /// Weights are uniform within `±sqrt(6 / inputs)` (He) before a rectifier, and `±sqrt(6 / (inputs + outputs))` (Glorot) in the
+    /// last layer. Biases are zero.
+    ///
+    /// With convolutions the limit is `1/sqrt(inputs)`, because the maximum of four values is larger than the values. With He's limits,
+    /// the loss on the built-in digits would start at 6.8 instead of ln 10.
+    pub fn glorot_base(&self, seed: u64) -> Vec<f32> {
+        let mut params = vec![0.0; self.dim()];
+        let filters = self.convolutions.iter().flat_map(Convolutions::filters);
+        for (index, layer) in filters.chain(&self.layers).enumerate() {
+            let square = match self.layers.len() - 1 {
+                _ if self.is_exact() => break,
+                _ if self.convolutions.is_some() => 1.0 / layer.inputs as f64,
+                0 => 0.0,
+                last if index == last => 6.0 / (layer.inputs + layer.outputs) as f64,
+                _ => 6.0 / layer.inputs as f64,
+            };
+            let mut rng = KeyedRng::from_seed("rumormill v1 base", seed, index as u64);
+            let weights = &mut params[layer.offset..][..layer.inputs * layer.outputs];
+            weights.fill_with(|| rng.symmetric(square.sqrt() as f32));
+        }
+        params
+    }
+
     /// Its name.
     pub fn spec(&self) -> &ModelSpec {
         &self.spec
@@ -195,25 +220,12 @@ impl Objective for TableModel {
         tensors
     }
 
-    /// Weights are uniform within `±sqrt(6 / inputs)` (He) before a rectifier, and `±sqrt(6 / (inputs + outputs))` (Glorot) in the
-    /// last layer. Biases are zero.
-    ///
-    /// With convolutions the limit is `1/sqrt(inputs)`, because the maximum of four values is larger than the values. With He's limits,
-    /// the loss on the built-in digits would start at 6.8 instead of ln 10.
+    /// A regression's last layer is smaller than [`TableModel::glorot_base`] has it. Otherwise the base model would be a random
+    /// function that varies more than the target, and gradient descent removes only a part of it.
     fn base(&self, seed: u64) -> Vec<f32> {
-        let mut params = vec![0.0; self.dim()];
-        let filters = self.convolutions.iter().flat_map(Convolutions::filters);
-        for (index, layer) in filters.chain(&self.layers).enumerate() {
-            let square = match self.layers.len() - 1 {
-                _ if self.is_exact() => break,
-                _ if self.convolutions.is_some() => 1.0 / layer.inputs as f64,
-                0 => 0.0,
-                last if index == last => 6.0 / (layer.inputs + layer.outputs) as f64,
-                _ => 6.0 / layer.inputs as f64,
-            };
-            let mut rng = KeyedRng::from_seed("rumormill v1 base", seed, index as u64);
-            let weights = &mut params[layer.offset..][..layer.inputs * layer.outputs];
-            weights.fill_with(|| rng.symmetric(square.sqrt() as f32));
+        let mut params = self.glorot_base(seed);
+        if self.dataset.target.is_some() {
+            params[self.last().offset..].iter_mut().for_each(|weight| *weight /= 8.0);
         }
         params
     }

@@ -28,6 +28,10 @@ const BARRIER_16: u64 = 15;
 /// The grace time, as a part of the time between the ends of rounds.
 const GRACE: f64 = 0.125;
 
+/// Of two members, each has half of the quotas by itself. Its grace time lasts at least this number of round trips. Members that
+/// train on without each other's records drift apart, and the late corrections make the model oscillate.
+const PAIR_ROUND_TRIPS: f64 = 2.0;
+
 /// How long a follower waits in a height for a member that measures, in seconds. It goes on afterwards, so nothing waits for ever.
 const FOLLOWER_PATIENCE_S: f64 = 600.0;
 
@@ -36,8 +40,8 @@ const FOLLOWER_PATIENCE_S: f64 = 600.0;
 pub(super) struct Closing {
     /// When the round before it was closed.
     pub(super) since: Time,
-    /// When half of the quotas of the oldest open round were here, in a run with local steps.
-    half_at: Option<Time>,
+    /// When the grace time of the oldest open round ends, once half of its quotas are here.
+    pub(super) grace_due: Option<Time>,
     /// Mean time between the ends of rounds, in seconds.
     pub(super) pace_s: Option<f64>,
     /// Number of rounds that were closed without enough records since the last certificate.
@@ -78,12 +82,23 @@ impl Holdings {
     }
 }
 
+impl Closing {
+    /// How long the oldest open round waits after the first half of its quotas.
+    fn grace(&self, round_trip_s: impl Fn() -> f64) -> Time {
+        let quotas = self.tally.iter().flat_map(|tally| &tally.quotas);
+        let is_pair = quotas.filter(|quota| **quota > 0).count() == 2;
+        let least_s = if is_pair { PAIR_ROUND_TRIPS * round_trip_s() } else { 0.0 };
+        Time::from_secs_f64(least_s.max(GRACE * self.pace_s.unwrap_or(0.0)))
+    }
+}
+
 impl Training {
     /// Closes every round that can be closed.
     pub(in crate::protocol) fn close_rounds(
         &mut self,
         run: &Run,
         deciding: &Deciding,
+        round_trip_s: impl Fn() -> f64,
         now: Time,
         out: &mut Vec<Output>,
     ) {
@@ -96,8 +111,10 @@ impl Training {
                 [BARRIER_16, ENOUGH_16].map(|part| !is_in_vain && 16 * held >= wanted * part);
             let enough = match run.rules.manifest.staleness {
                 _ if run.rules.manifest.has_local_steps() => {
-                    self.closing.half_at = half.then(|| self.closing.half_at.unwrap_or(now));
-                    nearly_all || self.grace_due().is_some_and(|due| due <= now)
+                    let begun = || now + self.closing.grace(&round_trip_s);
+                    self.closing.grace_due =
+                        half.then(|| self.closing.grace_due.unwrap_or_else(begun));
+                    nearly_all || self.closing.grace_due.is_some_and(|due| due <= now)
                 }
                 1 => nearly_all,
                 _ => half,
@@ -216,19 +233,13 @@ impl Training {
         self.closing.pace_s =
             Some(self.closing.pace_s.map_or(took, |mean| mean + (took - mean) / 16.0));
         self.closing.since = now;
-        self.closing.half_at = None;
+        self.closing.grace_due = None;
         self.worker.round_ended(round, now);
         self.rounds.dirty.insert(round);
         let height = run.rules.height_of(round);
         if self.rounds.closed == run.rules.first_round(height + 1) {
             self.own.entry(height).or_default().closed_at = Some(now);
         }
-    }
-
-    /// When the oldest open round is closed with half of the quotas.
-    pub(super) fn grace_due(&self) -> Option<Time> {
-        let grace_s = GRACE * self.closing.pace_s.unwrap_or(0.0);
-        self.closing.half_at.map(|half_at| half_at + Time::from_secs_f64(grace_s))
     }
 
     /// When the oldest open round is closed with what there is.

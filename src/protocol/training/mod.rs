@@ -81,7 +81,7 @@ impl Training {
         is_started: bool,
     ) -> Option<Time> {
         let patience = self.patience_due(run, deciding).filter(|_| is_started);
-        patience.into_iter().chain(self.grace_due()).chain(self.worker.due).min()
+        patience.into_iter().chain(self.closing.grace_due).chain(self.worker.due).min()
     }
 
     /// Ends the rounds of a height whose records are decided, and applies them.

@@ -202,18 +202,33 @@ fn stride(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -> St
 
 /// The decoded records of a round, with all walks scaled down to the usual size. A path with fewer steps than usual counts
 /// only as far as it led. Drawn out to the usual length, it would overshoot wherever the loss is curved.
-fn levelled(rules: &Rules, records: &Records<'_>, mut walks: Walks) -> Walks {
+fn levelled(rules: &Rules, records: &Records<'_>, within: usize, mut walks: Walks) -> Walks {
     let pace = &records.settings.pace;
     walks.level();
     if rules.manifest.has_local_steps() {
+        let probe_weight =
+            if rules.manifest.is_hardened() { probe_weight(rules, records, within) } else { 1.0 };
         walks.scale(|origin| match records.gradient(origin) {
             Some(Gradient::Backprop) => {
                 f64::from(pace.steps(origin.index())) / f64::from(pace.usual)
             }
-            _ => 1.0,
+            _ => probe_weight,
         });
     }
     walks
+}
+
+/// How many local steps all probes of a round may stand for, if they filled all slots.
+const PROBED_STEPS: f64 = 0.25;
+
+/// The part of the usual path that a probe stands for: at least one step. Along few of many directions the loss is hardly
+/// curved, so there it stands for the whole path. With a small model, probes fill many slots, and that would diverge.
+fn probe_weight(rules: &Rules, records: &Records<'_>, within: usize) -> f64 {
+    let is_probing = |origin| records.gradient(origin) == Some(Gradient::Probe);
+    let probes = records.parts(within).filter(|(origin, _)| is_probing(*origin));
+    let probed: usize = probes.map(|(_, part)| part.len()).sum();
+    let steps = PROBED_STEPS * f64::from(rules.manifest.slots_per_round) / probed.max(1) as f64;
+    (steps.max(1.0) / f64::from(records.settings.pace.usual)).min(1.0)
 }
 
 impl Training {
@@ -315,7 +330,7 @@ impl Training {
         if manifest.selection == Rule::Mean {
             let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
             let (records, within) = self.records_of(run, deciding, round)?;
-            let walks = levelled(&run.rules, &records, records.walks(within));
+            let walks = levelled(&run.rules, &records, within, records.walks(within));
             return Some(mean_update(&slot_order, stride, &walks, settings.roster_len));
         }
         let mut window: Vec<&RoundRecords> = Vec::new();
@@ -367,7 +382,7 @@ impl Training {
         let (records, within) = self.records_of(run, deciding, round)?;
         let mut walks = records.walks(within);
         walks.retain(counts);
-        Some(levelled(&run.rules, &records, walks).by_slot(&slot_order).into())
+        Some(levelled(&run.rules, &records, within, walks).by_slot(&slot_order).into())
     }
 
     /// What the rounds of a height add to the model.
