@@ -22,30 +22,8 @@
 //! - `decoders`: damaged bytes for everything that reads input of others.
 //! - `device`: a graphics card's kernels, run on the processor.
 
+mod cli;
+mod compatibility;
+mod models;
+mod network;
 mod support;
-
-mod background;
-mod convergence;
-mod daemon;
-mod decoders;
-mod defaults;
-mod device;
-mod fault;
-mod formats;
-mod golden;
-mod hosts;
-#[cfg(feature = "language")]
-mod language;
-mod limits;
-mod local;
-mod members;
-mod model;
-mod page;
-mod python;
-mod released;
-mod rivals;
-mod safety;
-#[cfg(target_os = "linux")]
-mod service;
-mod trouble;
-mod wrong_input;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use rumormill::sample::KeyedRng;
+use rumormill::base::sample::KeyedRng;
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -16,17 +16,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use multiversion::multiversion;
+use rumormill::base::id::{NodeId, Round, RunId, Slot};
+use rumormill::base::sample::{KeyedRng, minibatch};
 use rumormill::data::{Dataset, Raw, Scaling, Values, digits};
-use rumormill::direction::{Direction, Frames, PAGE_SLOTS, Page, different_slots};
-use rumormill::id::{NodeId, Round, RunId, Slot};
-use rumormill::lb8;
-use rumormill::learner::{Directions, Learner, Task, slopes_along};
-use rumormill::manifest::{LocalSteps, Manifest};
-use rumormill::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
-use rumormill::params::{End, State, TensorSpec, Update, coefficient};
+use rumormill::model::direction::{Direction, Frames, PAGE_SLOTS, Page, different_slots};
+use rumormill::model::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
+use rumormill::model::params::{End, State, TensorSpec, Update, coefficient};
 use rumormill::protocol::{LocalPath, Walk};
-use rumormill::sample::{KeyedRng, minibatch};
-use rumormill::slope::{EPSILON_LOG2, Gradient};
+use rumormill::run::manifest::{LocalSteps, Manifest};
+use rumormill::subspace::lb8;
+use rumormill::subspace::learner::{Directions, Learner, Task, slopes_along};
+use rumormill::subspace::projected_gradient::{EPSILON_LOG2, Gradient};
 
 // The allocator of the programs, without huge pages.
 #[cfg(feature = "language")]

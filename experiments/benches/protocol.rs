@@ -6,15 +6,15 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use rumormill::id::{Height, Origin, RunId};
-use rumormill::keys::Keys;
-use rumormill::ledger::{Context, Ledger, Segment, SegmentLimits};
-use rumormill::manifest::{Founders, Manifest};
+use rumormill::base::id::{Height, Origin, RunId};
+use rumormill::base::keys::Keys;
+use rumormill::base::time::Time;
+use rumormill::consensus::ledger::{Context, Ledger, Segment, SegmentLimits};
 use rumormill::protocol::Config;
-use rumormill::slope::Gradient;
-use rumormill::time::Time;
-use rumormill_experiments::link::LinkModel;
-use rumormill_experiments::simulation::{Bookkeeper, Simulation};
+use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_experiments::simulator::link::LinkModel;
+use rumormill_experiments::simulator::network::{Bookkeeper, Simulation};
 
 const REPETITIONS: usize = 21;
 

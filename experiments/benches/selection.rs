@@ -7,11 +7,13 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use rumormill::id::{Origin, Round, RunId};
-use rumormill::manifest::Manifest;
-use rumormill::round::{Candidates, RoundValues, SlotOrder, Stride, choose, round_update};
-use rumormill::sample::KeyedRng;
-use rumormill::selection::{RoundRecords, Rule};
+use rumormill::aggregation::{RoundRecords, Rule};
+use rumormill::base::id::{Origin, Round, RunId};
+use rumormill::base::sample::KeyedRng;
+use rumormill::run::manifest::Manifest;
+use rumormill::subspace::round::{
+    Candidates, RoundValues, SlotOrder, Stride, choose, round_update,
+};
 
 const NODES: usize = 16;
 const REPETITIONS: usize = 401;

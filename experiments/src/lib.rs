@@ -10,32 +10,11 @@
 //!   ([`link`]).
 //! - [`sim`] runs scenario files on both networks, with real models ([`trainer`]). [`compare`] runs all methods.
 
-pub mod attack;
-pub mod attack_table;
-pub mod baseline;
-pub mod compare;
-pub mod data;
-pub mod driver;
-pub mod event;
-pub mod explore;
-mod figure;
-pub mod graph;
-#[cfg(feature = "language")]
-pub mod language;
-pub mod learn;
-pub mod learning_curve;
-pub mod link;
-pub mod method;
-pub mod network;
-pub mod problem;
+pub mod baselines;
+pub mod check;
+pub mod measure;
 pub mod reproduce;
-pub mod robust;
-pub mod scale;
-pub mod sim;
-pub mod simulation;
-pub mod soak;
-pub mod spread;
-mod statistics;
-pub mod sweep;
-pub mod trainer;
-pub mod vectors;
+pub mod scenario;
+pub mod simulator;
+pub mod support;
+pub mod theory;

@@ -10,11 +10,11 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 use rayon::prelude::*;
 
-use rumormill_experiments::attack_table::AttackTable;
-use rumormill_experiments::sim::{self, Usage, plot};
-use rumormill_experiments::{
-    compare, explore, learn, reproduce, scale, soak, spread, sweep, vectors,
-};
+use rumormill_experiments::check::{explore, learn, soak, vectors};
+use rumormill_experiments::measure::attack_table::AttackTable;
+use rumormill_experiments::measure::{compare, scale, spread, sweep};
+use rumormill_experiments::reproduce;
+use rumormill_experiments::scenario::{self, Usage, plot};
 
 #[cfg(feature = "language")]
 #[global_allocator]
@@ -77,7 +77,7 @@ enum LabCommand {
         trials: u64,
     },
     /// Simulate a network described by a scenario file. Exits with 1 if a seed does not end as it should.
-    Sim(sim::SimArgs),
+    Sim(scenario::SimArgs),
     /// Run a scenario with several numbers of nodes and several step sizes; prints a table.
     Sweep(sweep::SweepArgs),
     /// Draw the figures of a trace, or of a soak.
@@ -98,7 +98,7 @@ enum LabCommand {
     BenchSim(scale::Scale),
     /// Time the rounds of a node that trains a language model; prints CSV.
     #[cfg(feature = "language")]
-    Language(Box<rumormill_experiments::language::TimingArgs>),
+    Language(Box<rumormill_experiments::measure::language::TimingArgs>),
     /// Repeat a published or measured result. Prints claim, own number, reference and verdict.
     Reproduce {
         #[command(subcommand)]
@@ -158,14 +158,14 @@ fn run(command: LabCommand) -> Result<bool> {
             print!("{}", spread::table(trials)?);
             Ok(true)
         }
-        LabCommand::Sim(args) => sim::run(&args),
+        LabCommand::Sim(args) => scenario::run(&args),
         LabCommand::Sweep(args) => sweep::run(&args),
         LabCommand::Plot { trace, out } => plot::run(&trace, &out).map(|()| true),
         LabCommand::AttackTable(table) => table.run(),
         LabCommand::Compare(args) => compare::run(&args).map(|()| true),
         LabCommand::BenchSim(scale) => scale.run(),
         #[cfg(feature = "language")]
-        LabCommand::Language(args) => rumormill_experiments::language::run(&args),
+        LabCommand::Language(args) => rumormill_experiments::measure::language::run(&args),
         LabCommand::Reproduce { what } => reproduce::run(what),
     }
 }

@@ -335,7 +335,7 @@ fn scale(train: Values, test: Values, scaling: Scaling) -> (Features, Features, 
         }
         (Values::Numbers(train), Values::Numbers(test)) => {
             let columns: Vec<(f64, f64)> =
-                crate::progress::through("the columns' scales", train.columns().into_iter())
+                crate::base::progress::through("the columns' scales", train.columns().into_iter())
                     .map(|column| match scaling {
                         Scaling::Magnitude => (1.0 / largest(column).max(1.0), 0.0),
                         _ => standardization(column.iter().copied()),

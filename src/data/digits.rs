@@ -11,7 +11,7 @@
 use ndarray::Array2;
 
 use super::{Raw, Scaling, Values};
-use crate::sample::KeyedRng;
+use crate::base::sample::KeyedRng;
 
 /// Width and height of an image, in pixels.
 pub const SIDE: usize = 16;

@@ -22,7 +22,7 @@ const TEXTS_MAX: usize = 2000;
 ///
 /// If `has_classes`, no class is held out as a whole. Of such a class, the row with the smallest hash stays in training.
 pub fn split(raw: Raw, has_classes: bool) -> Option<(Raw, Raw)> {
-    let rows = crate::progress::through("the choice of held-out rows", 0..raw.labels.len());
+    let rows = crate::base::progress::through("the choice of held-out rows", 0..raw.labels.len());
     let hashes: Vec<u64> = rows.map(|row| hash(&raw.values, row)).collect();
     let part = match &raw.values {
         Values::Texts(texts) => PART.max((texts.len() / TEXTS_MAX) as u64),

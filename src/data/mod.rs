@@ -8,7 +8,7 @@
 use ndarray::{Array2, ArrayView1, Axis, Slice};
 use serde::{Deserialize, Serialize};
 
-use crate::progress::through;
+use crate::base::progress::through;
 
 mod archive;
 mod assembly;

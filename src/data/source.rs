@@ -14,7 +14,7 @@ use super::{
     AssembleError, Dataset, ModelInput, Raw, archive, conversation, csv, digits, holdout, idx,
     libsvm, text,
 };
-use crate::progress;
+use crate::base::progress;
 
 /// Seed of the built-in task: all nodes draw the same digits.
 const DIGITS_SEED: u64 = 1;

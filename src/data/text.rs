@@ -200,7 +200,8 @@ fn json(text: &str) -> Result<Vec<(Object, usize)>, TextError> {
         let objects = parse::<Vec<Object>>(text).map_err(|error| wrong(&error, error.line()))?;
         return Ok(objects.into_iter().zip(1..).collect());
     }
-    let lines = crate::progress::lines(text).zip(1..).filter(|(text, _)| !text.trim().is_empty());
+    let lines =
+        crate::base::progress::lines(text).zip(1..).filter(|(text, _)| !text.trim().is_empty());
     lines
         .map(|(text, line)| Ok((parse(text).map_err(|error| wrong(&error, line))?, line)))
         .collect()

@@ -17,7 +17,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::names::UnknownName;
+use crate::base::names::UnknownName;
 
 /// How a node misbehaves.
 ///

@@ -13,7 +13,7 @@
 //! Faulty nodes know all honest values. They collude by sending the same value.
 
 use super::{Fault, FaultKind};
-use crate::sample::KeyedRng;
+use crate::base::sample::KeyedRng;
 
 /// How a node lies.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::value::{HonestValues, Liar, Moment};
-use crate::id::{NodeId, Round, Slot};
-use crate::learner::Learner;
-use crate::objective::Objective;
+use crate::base::id::{NodeId, Round, Slot};
+use crate::model::objective::Objective;
 use crate::protocol::Walk;
+use crate::subspace::learner::Learner;
 
 /// Maximum number of honest minibatches that a liar measures. Each one costs a walk. With more of them, the liar
 /// would be so slow that its lies count for little.
@@ -107,13 +107,13 @@ mod tests {
     use super::*;
     use crate::fault::FaultKind;
     use crate::fault::value::Lie;
-    use crate::slope::Gradient;
+    use crate::subspace::projected_gradient::Gradient;
 
     #[test]
     fn liars_simulate_members_once_for_all() {
         let crowds = Crowds::default();
         let value_attack = |kind| {
-            let rng = crate::sample::KeyedRng::from_seed("rumormill v1 test", 1, 0);
+            let rng = crate::base::sample::KeyedRng::from_seed("rumormill v1 test", 1, 0);
             let member = |id| SimulatedMember { id: NodeId([id; 32]), rows: None };
             ValueAttack {
                 liar: Liar::new(Lie::new(kind, None), rng),

@@ -8,18 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::FaultKind;
-use crate::agreement::{Question, Seal, Word};
-use crate::codec::FRAME_LEN_MAX;
-use crate::height::{CertifiedHeight, ChainDigest, Control, RecordSet};
-use crate::id::{Height, NodeId, Origin, RunId};
-use crate::keys::{Keys, Scheme, Signature};
-use crate::ledger::{Context, Segment, SegmentDelta, SegmentLimits};
-use crate::manifest::Manifest;
-use crate::message::{Ballots, Exchange, Frame, Have, Sums};
+use crate::base::codec::FRAME_LEN_MAX;
+use crate::base::id::{Height, NodeId, Origin, RunId};
+use crate::base::keys::{Keys, Scheme, Signature};
+use crate::base::sample::KeyedRng;
+use crate::base::time::Time;
+use crate::consensus::block::{CertifiedHeight, ChainDigest, Control, RecordSet};
+use crate::consensus::genesis::Gathering;
+use crate::consensus::ledger::{Context, Segment, SegmentDelta, SegmentLimits};
+use crate::consensus::simplex::{Question, Seal, Word};
 use crate::protocol::Entry;
-use crate::sample::KeyedRng;
-use crate::start::Gathering;
-use crate::time::Time;
+use crate::protocol::message::{Ballots, Exchange, Frame, Have, Sums};
+use crate::run::manifest::Manifest;
 
 /// Heights of the node's own log that the saboteur remembers. A node exchanges fewer.
 const HEIGHTS_MAX: usize = 20;
@@ -426,9 +426,9 @@ fn malformed(exchange: &Exchange, bytes: Vec<u8>, rng: &mut KeyedRng) -> Vec<Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::height::CertifiedSegment;
-    use crate::message::Stage;
-    use crate::slope::Gradient;
+    use crate::consensus::block::CertifiedSegment;
+    use crate::protocol::message::Stage;
+    use crate::subspace::projected_gradient::Gradient;
 
     /// Positions of the saboteur and of one neighbor in each half.
     const ME: Option<Origin> = Some(Origin(0));

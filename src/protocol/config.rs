@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::CatchUp;
-use crate::id::NodeId;
-use crate::keys::Keys;
-use crate::manifest::Method;
-use crate::slope::Gradient;
-use crate::start::Founding;
-use crate::ticket::Guest;
-use crate::time::Time;
+use crate::base::id::NodeId;
+use crate::base::keys::Keys;
+use crate::base::time::Time;
+use crate::consensus::genesis::Founding;
+use crate::consensus::ticket::Guest;
+use crate::run::manifest::Method;
+use crate::subspace::projected_gradient::Gradient;
 use smart_default::SmartDefault;
 
 /// When gradient events happen. A gradient event is the measurement of one walk, or of a part of it.

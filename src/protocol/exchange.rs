@@ -2,12 +2,12 @@
 
 use super::deciding::{Statement, Taken};
 use super::{Entry, Event, Offence, Output, Passed, Protocol};
-use crate::height::Control;
-use crate::id::{Height, NodeId, Origin};
-use crate::ledger::{InsertError, Inserted};
-use crate::manifest::Manifest;
-use crate::message::{Exchange, Frame, Stage, Start};
-use crate::time::Time;
+use crate::base::id::{Height, NodeId, Origin};
+use crate::base::time::Time;
+use crate::consensus::block::Control;
+use crate::consensus::ledger::{InsertError, Inserted};
+use crate::protocol::message::{Exchange, Frame, Stage, Start};
+use crate::run::manifest::Manifest;
 
 impl Protocol {
     /// Takes a neighbor's frame.

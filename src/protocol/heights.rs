@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::deciding::Situation;
 use super::{Entry, Event, Offence, Output, Protocol};
-use crate::height::{CertifiedHeight, RecordSet};
-use crate::id::NodeId;
-use crate::message::Response;
-use crate::time::Time;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
+use crate::consensus::block::{CertifiedHeight, RecordSet};
+use crate::protocol::message::Response;
 
 impl Protocol {
     /// Goes on with the decision on the lowest open height, and with everything that follows from it.

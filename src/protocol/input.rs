@@ -1,10 +1,10 @@
 //! What comes into the protocol.
 
 use super::{Passed, Walk};
-use crate::id::NodeId;
-use crate::message::Response;
-use crate::step::Distance;
-use crate::time::Time;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
+use crate::protocol::message::Response;
+use crate::subspace::learning_rate::Distance;
 
 /// An event from outside.
 #[derive(Clone, Debug)]

@@ -20,6 +20,7 @@ mod exchange;
 mod heights;
 mod in_process;
 mod input;
+pub mod message;
 mod neighbors;
 mod output;
 mod restore;
@@ -38,12 +39,12 @@ pub use rules::Rules;
 pub use run_state::{FOUNDATION_LEN_MAX, Foundation, RunState};
 pub use training::{Change, LocalPath, Trail, Training, Walk};
 
-use crate::height::{ChainDigest, ModelDigest};
-use crate::id::{Height, NodeId};
-use crate::keys::Keys;
-use crate::manifest::{Manifest, ManifestError};
-use crate::message::Start;
-use crate::time::Time;
+use crate::base::id::{Height, NodeId};
+use crate::base::keys::Keys;
+use crate::base::time::Time;
+use crate::consensus::block::{ChainDigest, ModelDigest};
+use crate::protocol::message::Start;
+use crate::run::manifest::{Manifest, ManifestError};
 
 use neighbors::Tempo;
 use run::Run;
@@ -177,7 +178,7 @@ impl Protocol {
             let has_neighbors = self.neighbors.greeted().next().is_some();
             self.training.keep_time(&self.run, &self.deciding, has_neighbors, now);
             while let Some(peer) = self.neighbors.next_unanswered() {
-                self.send_exchange(peer, crate::message::Stage::Answer, now, out);
+                self.send_exchange(peer, crate::protocol::message::Stage::Answer, now, out);
             }
             for height in self.neighbors.recall(&self.run, &self.deciding, now) {
                 self.training.lose(height);
@@ -373,7 +374,7 @@ impl Protocol {
         has_left.unwrap_or_else(|| self.is_finished() || !self.can_leave())
     }
 
-    /// Tells the protocol the [digest](crate::height::model_digest) of the model after `certified` heights with this
+    /// Tells the protocol the [digest](crate::consensus::block::model_digest) of the model after `certified` heights with this
     /// chain. This node's *final* on height `certified + 1` names it. If the digest comes too late, or the chain is
     /// another one by then, no model is named.
     pub fn tell_model(&mut self, certified: Height, chain: ChainDigest, digest: ModelDigest) {

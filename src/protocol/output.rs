@@ -7,17 +7,17 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{Change, Foundation, Passed, Trail, Walk};
-use crate::agreement::{Ballot, View};
-use crate::audit::Score;
-use crate::guard::Rollback;
-use crate::header::Header;
-use crate::height::{CertifiedHeight, ChainDigest, ModelDigest, RecordSet};
-use crate::id::{Height, NodeId, Origin, Round};
-use crate::ledger::{Evidence, Segment, StoredSegment};
-use crate::manifest::Manifest;
-use crate::message::{Request, Start};
-use crate::start::Founding;
-use crate::time::Time;
+use crate::base::id::{Height, NodeId, Origin, Round};
+use crate::base::time::Time;
+use crate::consensus::block::{CertifiedHeight, ChainDigest, ModelDigest, RecordSet};
+use crate::consensus::genesis::Founding;
+use crate::consensus::header::Header;
+use crate::consensus::ledger::{Evidence, Segment, StoredSegment};
+use crate::consensus::simplex::{Ballot, View};
+use crate::protocol::message::{Request, Start};
+use crate::run::guard::Rollback;
+use crate::run::manifest::Manifest;
+use crate::subspace::audit::Score;
 
 /// An effect to be carried out, in order.
 #[derive(Clone, Debug)]
@@ -53,9 +53,9 @@ pub enum Output {
     Trail(Trail),
     /// Measure slopes with the trailing model. Audits repeat records with the model of their round.
     Repeat(Walk),
-    /// Measure the distance between the model and the base model ([`crate::step`]).
+    /// Measure the distance between the model and the base model ([`crate::subspace::learning_rate`]).
     Distance,
-    /// Measure the loss on the validation rows after these changes, and undo them ([`crate::stopping`]).
+    /// Measure the loss on the validation rows after these changes, and undo them ([`crate::run::stopping`]).
     Validate(Vec<Change>),
     /// Change the coefficients of directions.
     Apply(Vec<Change>),
@@ -67,7 +67,7 @@ pub enum Output {
         from: NodeId,
         /// Number of certified heights.
         certified: Height,
-        /// The digest that voters have signed ([`crate::height::model_digest`]).
+        /// The digest that voters have signed ([`crate::consensus::block::model_digest`]).
         model: ModelDigest,
         /// The headers for the new log's [`Entry::Foundation`].
         handovers: Vec<Header>,

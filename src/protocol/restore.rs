@@ -1,9 +1,9 @@
 //! How a node restores its state from its log.
 
 use super::{Entry, Offence, Output, Protocol};
-use crate::height::ChainDigest;
-use crate::id::Height;
-use crate::time::Time;
+use crate::base::id::Height;
+use crate::base::time::Time;
+use crate::consensus::block::ChainDigest;
 
 impl Protocol {
     /// Tells the protocol that this node may have signed something that its log does not hold, because its key is older
@@ -79,14 +79,14 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::height::RecordSet;
-    use crate::id::{Origin, Round};
-    use crate::keys::Keys;
-    use crate::ledger::{Ledger, Segment};
-    use crate::manifest::{Founders, Manifest};
+    use crate::base::id::{Origin, Round};
+    use crate::base::keys::Keys;
+    use crate::consensus::block::RecordSet;
+    use crate::consensus::ledger::{Ledger, Segment};
     use crate::protocol::deciding::UNSIGNED;
     use crate::protocol::{Config, Input};
-    use crate::slope::Gradient;
+    use crate::run::manifest::{Founders, Manifest};
+    use crate::subspace::projected_gradient::Gradient;
 
     /// A node of a run with four members, 0 to 3; its number is that of its keys.
     fn node(number: u64) -> Protocol {

@@ -1,14 +1,14 @@
 //! What a run is to all its members.
 
-use crate::audit;
-use crate::guard;
-use crate::id::{Height, RunId};
-use crate::keys::Scheme;
-use crate::ledger::{Context, SegmentLimits};
-use crate::manifest::Manifest;
-use crate::pace;
-use crate::round::GROWTH_ROUNDS;
-use crate::stopping;
+use crate::base::id::{Height, RunId};
+use crate::base::keys::Scheme;
+use crate::consensus::ledger::{Context, SegmentLimits};
+use crate::run::guard;
+use crate::run::manifest::Manifest;
+use crate::run::stopping;
+use crate::subspace::audit;
+use crate::subspace::pace;
+use crate::subspace::round::GROWTH_ROUNDS;
 
 use super::run_state::FOUNDATION_LEN_MAX;
 

@@ -1,9 +1,9 @@
 //! What a node of a run knows from the start.
 
 use super::{Cache, Config, Rules};
-use crate::id::NodeId;
-use crate::keys::Keys;
-use crate::manifest::Manifest;
+use crate::base::id::NodeId;
+use crate::base::keys::Keys;
+use crate::run::manifest::Manifest;
 
 /// The rules of the run, this node's key, and its own settings.
 pub(super) struct Run {

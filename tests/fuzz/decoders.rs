@@ -5,20 +5,20 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rumormill::agreement::Question;
-use rumormill::codec;
+use rumormill::base::codec;
+use rumormill::base::id::{Height, NodeId, RunId, Slot};
+use rumormill::base::keys::{Keys, Scheme};
+use rumormill::base::time::Time;
+use rumormill::baselines::peer;
+use rumormill::consensus::block::{CertifiedHeight, Control};
+use rumormill::consensus::ledger::{Context, Segment, SegmentDelta, SegmentLimits};
+use rumormill::consensus::simplex::Question;
 use rumormill::data::cells::{Columns, Missing};
 use rumormill::data::{csv, idx, libsvm};
-use rumormill::height::{CertifiedHeight, Control};
-use rumormill::id::{Height, NodeId, RunId, Slot};
-use rumormill::keys::{Keys, Scheme};
-use rumormill::ledger::{Context, Segment, SegmentDelta, SegmentLimits};
-use rumormill::manifest::{Founders, Manifest};
-use rumormill::message::{Frame, Part, Request, Response};
+use rumormill::protocol::message::{Frame, Part, Request, Response};
 use rumormill::protocol::{Config, Entry, Input, Output, Protocol};
-use rumormill::step::Distance;
-use rumormill::time::Time;
-use rumormill_rivals::peer;
+use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::subspace::learning_rate::Distance;
 
 /// A decoder: its name, a check that runs it on bytes, and real encodings.
 pub struct Target {
@@ -415,7 +415,7 @@ fn packets(all: &[Vec<u8>], skip: usize) -> Vec<Vec<u8>> {
 }
 
 fn vector_peer(index: u64, monna: bool) -> peer::Peer {
-    use rumormill_rivals::{acid, monna as rule};
+    use rumormill::baselines::{acid, monna as rule};
     let ids: Vec<NodeId> = (0..2).map(|i| Keys::simulated(i).id()).collect();
     let schedule = peer::StepSchedule::Linear { step: 0.1 };
     let algorithm = match monna {
@@ -507,8 +507,8 @@ fn libsvm_files() -> Vec<Vec<u8>> {
 
 fn gguf_files() -> Vec<Vec<u8>> {
     let files: [&[u8]; 2] = [
-        include_bytes!("../../src/language/tests/gguf/llama.gguf"),
-        include_bytes!("../../src/language/tests/gguf/qwen2.gguf"),
+        include_bytes!("../../node/language/src/tests/gguf/llama.gguf"),
+        include_bytes!("../../node/language/src/tests/gguf/qwen2.gguf"),
     ];
     files.map(<[u8]>::to_vec).to_vec()
 }

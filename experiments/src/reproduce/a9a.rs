@@ -11,22 +11,22 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
+use rumormill::baselines::acid;
+use rumormill::baselines::dadao::{Constants, Rates};
+use rumormill::baselines::model::Curvature;
+use rumormill::baselines::onebyte::TrackedLb8;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::{Content, DataFormat};
-use rumormill::objective::{ModelSpec, TableModel};
-use rumormill_rivals::acid;
-use rumormill_rivals::dadao::{Constants, Rates};
-use rumormill_rivals::model::Curvature;
-use rumormill_rivals::onebyte::TrackedLb8;
+use rumormill::model::objective::{ModelSpec, TableModel};
 use rumormill_topology::family::Family;
 
 use super::Claims;
-use crate::baseline;
-use crate::event::Clocks;
-use crate::graph::Graph;
-use crate::learning_curve::{CurvePoint, LearningCurve, Looks, follow};
-use crate::network::{Agents, Gossiper, OneByte, dense};
-use crate::problem::{Problem, Sharded};
+use crate::theory::baseline;
+use crate::theory::event::Clocks;
+use crate::theory::graph::Graph;
+use crate::theory::learning_curve::{CurvePoint, LearningCurve, Looks, follow};
+use crate::theory::network::{Agents, Gossiper, OneByte, dense};
+use crate::theory::problem::{Problem, Sharded};
 
 const NODES: usize = 16;
 /// The penalty μ.
@@ -82,7 +82,8 @@ impl Contender {
 pub fn reproduce(data: &Path, seed: u64) -> Result<Claims> {
     let name = data.to_str().context("the file's name is not UTF-8")?;
     // All rows are training rows here, so any test set will do.
-    let dataset = crate::data::load(name, Some(data), Some(DataFormat::Libsvm), Content::Classes)?;
+    let dataset =
+        crate::support::data::load(name, Some(data), Some(DataFormat::Libsvm), Content::Classes)?;
     let rows = dataset.train.rows();
     ensure!(dataset.classes == 2, "{name} has {} classes, not 2", dataset.classes);
     let shards = Shards::Iid.split(&dataset.train.labels, NODES, seed)?;

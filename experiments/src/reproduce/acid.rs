@@ -11,15 +11,15 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-use rumormill::time::Time;
-use rumormill_rivals::acid::{self, Constants};
+use rumormill::base::time::Time;
+use rumormill::baselines::acid::{self, Constants};
 use rumormill_topology::family::Family;
 
 use super::{Claims, spread};
-use crate::event::{self, Clocked, Clocks};
-use crate::graph::Graph;
-use crate::problem::normal;
-use crate::statistics::mean;
+use crate::support::statistics::mean;
+use crate::theory::event::{self, Clocked, Clocks};
+use crate::theory::graph::Graph;
+use crate::theory::problem::normal;
 
 /// Communications per node to cut the squared consensus error a million times: plain, A2CiD2.
 const REFERENCE: [(Family, usize, f64, f64); 8] = [

@@ -13,17 +13,17 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
-use rumormill_rivals::dadao::{Constants, Node, Rates};
-use rumormill_rivals::model::Curvature;
-use rumormill_rivals::onebyte::{Exact, ScalarCodec, TrackedLb8};
+use rumormill::baselines::dadao::{Constants, Node, Rates};
+use rumormill::baselines::model::Curvature;
+use rumormill::baselines::onebyte::{Exact, ScalarCodec, TrackedLb8};
 use rumormill_topology::family::Family;
 
 use super::{Claims, spread_percent};
-use crate::event::{self, Clocked, Clocks, Descent, Effort, Finish};
-use crate::graph::Graph;
-use crate::network::{Agents, OneByte, dense};
-use crate::problem::{LeastSquares, Problem};
-use crate::statistics::mean;
+use crate::support::statistics::mean;
+use crate::theory::event::{self, Clocked, Clocks, Descent, Effort, Finish};
+use crate::theory::graph::Graph;
+use crate::theory::network::{Agents, OneByte, dense};
+use crate::theory::problem::{LeastSquares, Problem};
 
 /// Errors at which events are counted.
 const GOALS: [f64; 3] = [1e-3, 1e-6, 1e-9];

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
-use crate::statistics::mean;
+use crate::support::statistics::mean;
 
 /// What to reproduce.
 #[derive(Subcommand)]
@@ -207,7 +207,7 @@ impl Claims {
 
     fn write(&self, folder: &Path) -> Result<()> {
         let files = self.files.iter().map(|(name, lines)| (*name, lines.join("\n") + "\n"));
-        crate::data::write_all(folder, files.chain([("claims.txt", format!("{self}\n"))]))
+        crate::support::data::write_all(folder, files.chain([("claims.txt", format!("{self}\n"))]))
     }
 }
 

@@ -14,16 +14,16 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use rumormill::data::source::Content;
-use rumormill_rivals::rule::VectorRule::{
+use rumormill::baselines::rule::VectorRule::{
     CenteredClipping, ClippedSum, GeometricMedian, Krum, Mean, Median, Nna, Nnm, TrimmedMean,
 };
+use rumormill::data::source::Content;
 use rumormill_topology::family::{Family, Parameters, generate};
 
 use super::{Claims, spread};
-use crate::attack::Attack;
-use crate::robust::{Arena, ArenaResult, Defense, ImageTask, Threat, run};
-use crate::statistics::mean;
+use crate::support::statistics::mean;
+use crate::theory::attack::Attack;
+use crate::theory::robust::{Arena, ArenaResult, Defense, ImageTask, Threat, run};
 
 const SETUP: Arena =
     Arena { nodes: 26, faulty: 5, batch: 25, beta: 0.99, step: 0.75, span: 50, hidden: &[100] };
@@ -131,7 +131,10 @@ pub fn reproduce(data: &Path, seeds: Range<u64>, steps: usize) -> Result<Claims>
 
 fn task(data: &Path, setup: Arena) -> Result<ImageTask> {
     let name = data.to_str().context("the folder's name is not UTF-8")?;
-    Ok(ImageTask::new(crate::data::load(name, None, None, Content::Classes)?, setup.hidden))
+    Ok(ImageTask::new(
+        crate::support::data::load(name, None, None, Content::Classes)?,
+        setup.hidden,
+    ))
 }
 
 /// Mean accuracy over seeds after `k + 1` spans.

@@ -1,41 +1,10 @@
 //! The command line: commands, exit codes and logs.
 
-mod ask;
-mod background;
-#[cfg(feature = "language")]
-mod chat;
-mod continued;
-mod contradiction;
-mod directory;
-mod doctor;
-mod eval;
-mod init;
-mod invite;
-mod join;
-mod keeping;
-mod local;
-mod local_args;
-mod log;
-mod look;
+mod admin;
+mod common;
 mod model;
-mod models;
-mod node;
-mod options;
-mod predict;
-mod processes;
-mod relay;
-mod report;
-mod running;
-#[cfg(unix)]
-mod service;
-mod share;
-mod signal;
-mod start;
-mod terminal;
 mod topology;
-mod vector;
-mod visit;
-mod watch;
+mod train;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -43,7 +12,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::cli::log::LogFormat;
+use crate::cli::common::log::LogFormat;
 use crate::console::{Unreachable, Usage};
 
 /// Train one model on many machines by gossip, one byte at a time.
@@ -66,42 +35,42 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    Local(Box<local_args::LocalArgs>),
-    Look(Box<look::LookArgs>),
-    Share(Box<share::ShareArgs>),
-    Join(Box<join::JoinArgs>),
-    Init(Box<init::InitArgs>),
-    Node(Box<node::NodeArgs>),
-    Start(background::StartArgs),
-    Stop(background::StopArgs),
+    Local(Box<train::local::args::LocalArgs>),
+    Look(Box<model::look::LookArgs>),
+    Share(Box<train::share::ShareArgs>),
+    Join(Box<train::join::JoinArgs>),
+    Init(Box<train::init::InitArgs>),
+    Node(Box<train::node::NodeArgs>),
+    Start(admin::start::StartArgs),
+    Stop(admin::start::StopArgs),
     /// List the running nodes of this user
     List,
     #[cfg(unix)]
-    Service(service::ServiceArgs),
-    Invite(invite::InviteArgs),
-    Relay(relay::RelayArgs),
-    Doctor(doctor::DoctorArgs),
-    Continue(continued::ContinueArgs),
-    Id(node::IdArgs),
-    Watch(terminal::WatchArgs),
-    Status(ask::StatusArgs),
-    Peers(ask::PeersArgs),
-    Leave(ask::LeaveArgs),
-    Fault(ask::FaultArgs),
-    Checkpoint(model::CheckpointArgs),
-    Export(model::ExportArgs),
-    Eval(eval::EvalArgs),
-    Predict(predict::PredictArgs),
-    Models(models::ModelsArgs),
+    Service(admin::service::ServiceArgs),
+    Invite(train::invite::InviteArgs),
+    Relay(admin::relay::RelayArgs),
+    Doctor(admin::doctor::DoctorArgs),
+    Continue(train::r#continue::ContinueArgs),
+    Id(train::node::IdArgs),
+    Watch(common::terminal::WatchArgs),
+    Status(admin::status::StatusArgs),
+    Peers(admin::status::PeersArgs),
+    Leave(admin::status::LeaveArgs),
+    Fault(admin::status::FaultArgs),
+    Checkpoint(model::checkpoint::CheckpointArgs),
+    Export(model::checkpoint::ExportArgs),
+    Eval(model::eval::EvalArgs),
+    Predict(model::predict::PredictArgs),
+    Models(model::models::ModelsArgs),
     #[cfg(feature = "language")]
-    Chat(chat::ChatArgs),
+    Chat(model::chat::ChatArgs),
     /// Talk with a language model; this program was built without them
     #[cfg(not(feature = "language"))]
     Chat {
         #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
         rest: Vec<String>,
     },
-    Verify(model::VerifyArgs),
+    Verify(model::checkpoint::VerifyArgs),
     Topology(topology::TopologyArgs),
     /// Print a script that completes commands and flags in a shell
     Completions {
@@ -155,46 +124,47 @@ pub fn main() -> ExitCode {
         Command::Local(_) | Command::Doctor(_) | Command::Predict(_) => "warn",
         _ => "info",
     };
-    if let Err(problem) = log::start(cli.log.as_deref().unwrap_or(default), cli.log_format) {
+    if let Err(problem) = common::log::start(cli.log.as_deref().unwrap_or(default), cli.log_format)
+    {
         eprintln!("error: --log: {problem}");
         return ExitCode::from(2);
     }
     raise_file_limit();
     if !matches!(cli.command, Command::Chat { .. }) {
-        signal::obey_as_first_process();
+        common::signal::obey_as_first_process();
     }
     let result = match &cli.command {
-        Command::Local(args) => local::run(args),
-        Command::Look(args) => look::run(args),
-        Command::Share(args) => share::run(args),
-        Command::Join(args) => join::run(args),
-        Command::Init(args) => init::run(args),
-        Command::Node(args) => node::run(args),
-        Command::Start(args) => background::start(args),
-        Command::Stop(args) => background::stop(args),
-        Command::List => background::list(),
+        Command::Local(args) => train::local::run(args),
+        Command::Look(args) => model::look::run(args),
+        Command::Share(args) => train::share::run(args),
+        Command::Join(args) => train::join::run(args),
+        Command::Init(args) => train::init::run(args),
+        Command::Node(args) => train::node::run(args),
+        Command::Start(args) => admin::start::start(args),
+        Command::Stop(args) => admin::start::stop(args),
+        Command::List => admin::start::list(),
         #[cfg(unix)]
-        Command::Service(args) => service::run(args),
-        Command::Invite(args) => invite::invite(args),
-        Command::Relay(args) => relay::run(args),
-        Command::Doctor(args) => doctor::run(args),
-        Command::Continue(args) => continued::run(args),
-        Command::Id(args) => node::print_id(args),
-        Command::Watch(args) => terminal::run(args),
-        Command::Status(args) => ask::status(args),
-        Command::Peers(args) => ask::peers(args),
-        Command::Leave(args) => ask::leave(args),
-        Command::Fault(args) => ask::fault(args),
-        Command::Checkpoint(args) => model::run_checkpoint(args),
-        Command::Export(args) => model::run_export(args),
-        Command::Eval(args) => eval::run(args),
-        Command::Predict(args) => predict::run(args),
-        Command::Models(args) => models::run(args),
+        Command::Service(args) => admin::service::run(args),
+        Command::Invite(args) => train::invite::invite(args),
+        Command::Relay(args) => admin::relay::run(args),
+        Command::Doctor(args) => admin::doctor::run(args),
+        Command::Continue(args) => train::r#continue::run(args),
+        Command::Id(args) => train::node::print_id(args),
+        Command::Watch(args) => common::terminal::run(args),
+        Command::Status(args) => admin::status::status(args),
+        Command::Peers(args) => admin::status::peers(args),
+        Command::Leave(args) => admin::status::leave(args),
+        Command::Fault(args) => admin::status::fault(args),
+        Command::Checkpoint(args) => model::checkpoint::run_checkpoint(args),
+        Command::Export(args) => model::checkpoint::run_export(args),
+        Command::Eval(args) => model::eval::run(args),
+        Command::Predict(args) => model::predict::run(args),
+        Command::Models(args) => model::models::run(args),
         #[cfg(feature = "language")]
-        Command::Chat(args) => chat::run(args),
+        Command::Chat(args) => model::chat::run(args),
         #[cfg(not(feature = "language"))]
         Command::Chat { .. } => Err(anyhow::anyhow!(crate::config::language::ABSENT)),
-        Command::Verify(args) => model::run_verify(args),
+        Command::Verify(args) => model::checkpoint::run_verify(args),
         Command::Topology(args) => topology::run(args),
         Command::Completions { shell } => completions(*shell),
         Command::Man { folder } => manual(folder),

@@ -3,7 +3,7 @@
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use rumormill::progress::{Meter, Progress};
+use rumormill::base::progress::{Meter, Progress};
 
 /// Time after which people want to know what a program does.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -1,7 +1,7 @@
 //! What a run may cost a node, and what it will cost.
 
-use rumormill::height::MODEL_EVERY;
-use rumormill::manifest::{Founders, Manifest};
+use rumormill::consensus::block::MODEL_EVERY;
+use rumormill::run::manifest::{Founders, Manifest};
 
 use crate::config::amount::Bytes;
 use crate::config::node_settings::Participation;

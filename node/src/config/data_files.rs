@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use rumormill::codec;
+use rumormill::base::codec;
 use rumormill::data::source::DIGITS;
 
 use crate::config::inputs::Inputs;

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use rumormill::base::id::NodeId;
 use rumormill::data::Dataset;
 use rumormill::fault::value_attack::Crowds;
 use rumormill::fault::{Fault, FaultKind};
-use rumormill::id::NodeId;
-use rumormill::manifest::Manifest;
-use rumormill::objective::{ModelSpec, Objective, TableModel};
+use rumormill::model::objective::{ModelSpec, Objective, TableModel};
+use rumormill::run::manifest::Manifest;
 use rumormill_topology::Topology;
 
 use crate::config::prepared::Prepared;

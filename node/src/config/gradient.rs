@@ -1,9 +1,9 @@
 //! How a node measures slopes: what the user asks for, and what the model and the machine allow.
 
 use anyhow::{Result, bail};
-use rumormill::manifest::Method;
-use rumormill::objective::Objective;
-use rumormill::slope::Gradient;
+use rumormill::model::objective::Objective;
+use rumormill::run::manifest::Method;
+use rumormill::subspace::projected_gradient::Gradient;
 
 use crate::config::memory::available;
 
@@ -97,11 +97,11 @@ fn lacking(needed: usize, available: Option<usize>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use rumormill::objective::{Evaluation, Scratch, Split};
-    use rumormill::params::TensorSpec;
+    use rumormill::model::objective::{Evaluation, Scratch, Split};
+    use rumormill::model::params::TensorSpec;
 
     use super::*;
-    use rumormill::params::{End, State};
+    use rumormill::model::params::{End, State};
 
     #[test]
     fn names_read_back() {

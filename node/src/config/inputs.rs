@@ -7,9 +7,9 @@ use std::str::FromStr;
 use rumormill::data::cells::{Columns, Missing};
 use rumormill::data::kind::DecimalMark;
 use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource};
-use rumormill::objective::ModelSpec;
-use rumormill::objective::device::Device;
-use rumormill::objective::language::{LanguageSpec, LanguageTask};
+use rumormill::model::objective::ModelSpec;
+use rumormill::model::objective::device::Device;
+use rumormill::model::objective::language::{LanguageSpec, LanguageTask};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smart_default::SmartDefault;
 

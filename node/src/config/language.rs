@@ -7,12 +7,12 @@ use anyhow::{Result, bail};
 use rumormill::data::Dataset;
 use rumormill::data::source::{Found, holds_conversations};
 use rumormill::data::text::{TextFormat, format_of};
-use rumormill::objective::language::{
+use rumormill::model::objective::language::{
     ANSWER, Head, LanguageSpec, LanguageTask, SAMPLES, parse_labels,
 };
-use rumormill::objective::reward::Reward;
-use rumormill::objective::{ModelSpec, Objective};
-use rumormill::params::State;
+use rumormill::model::objective::reward::Reward;
+use rumormill::model::objective::{ModelSpec, Objective};
+use rumormill::model::params::State;
 
 #[cfg(feature = "language")]
 use rumormill::data::{Features, conversation::Example};
@@ -131,7 +131,9 @@ pub fn objective(
     spec: &LanguageSpec,
     dataset: &Dataset,
 ) -> Result<Arc<dyn Objective>> {
-    let Some(path) = &inputs.weights else { bail!(rumormill::objective::BuildError::Weights) };
+    let Some(path) = &inputs.weights else {
+        bail!(rumormill::model::objective::BuildError::Weights)
+    };
     let device = inputs.device.unwrap_or_default();
     rumormill_language::memory::huge_pages(true);
     let folder =

@@ -4,21 +4,21 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
-use rumormill::calibrate::{Rehearsal, TRIALS, scales};
-use rumormill::continuation::Continuation;
+use rumormill::aggregation::Rule;
+use rumormill::base::id::Round;
+use rumormill::base::progress;
 use rumormill::data::shard::Shards;
-use rumormill::direction::{PAGE_SLOTS, different_slots, usual_slots};
-use rumormill::id::Round;
-use rumormill::learner::Task;
-use rumormill::manifest::{
+use rumormill::model::direction::{PAGE_SLOTS, different_slots, usual_slots};
+use rumormill::model::objective::ModelSpec;
+use rumormill::model::params::State;
+use rumormill::run::continuation::Continuation;
+use rumormill::run::manifest::{
     DataMode, Founders, LocalSteps, Manifest, Method, SLOTS_MAX, usual_rounds_per_height,
 };
-use rumormill::objective::ModelSpec;
-use rumormill::params::State;
-use rumormill::progress;
-use rumormill::selection::Rule;
-use rumormill::slope::Gradient;
-use rumormill::step::{LocalStepsChoice, StepChoice};
+use rumormill::subspace::calibrate::{Rehearsal, TRIALS, scales};
+use rumormill::subspace::learner::Task;
+use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
+use rumormill::subspace::projected_gradient::Gradient;
 
 use crate::config::busy::busy;
 use crate::config::defaults::{self, Length};

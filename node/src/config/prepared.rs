@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
-use rumormill::baseline::Baseline;
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
-use rumormill::learner::Task;
-use rumormill::manifest::Manifest;
-use rumormill::objective::device::Device;
-use rumormill::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
-use rumormill::params::State;
+use rumormill::model::objective::device::Device;
+use rumormill::model::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
+use rumormill::model::params::State;
+use rumormill::run::failure::Baseline;
+use rumormill::run::manifest::Manifest;
+use rumormill::subspace::learner::Task;
 
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;

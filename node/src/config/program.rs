@@ -8,9 +8,9 @@ use anyhow::{Context, Result, anyhow, ensure};
 use ndarray::Array2;
 use rumormill::data::shard::Shards;
 use rumormill::data::{Dataset, Features, Table};
-use rumormill::manifest::Manifest;
-use rumormill::objective::{ModelSpec, Objective};
-use rumormill::params::{State, TensorSpec};
+use rumormill::model::objective::{ModelSpec, Objective};
+use rumormill::model::params::{State, TensorSpec};
+use rumormill::run::manifest::Manifest;
 
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;

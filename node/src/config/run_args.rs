@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
+use rumormill::aggregation::Rule;
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
-use rumormill::manifest::Method;
-use rumormill::objective::{ModelSpec, language};
-use rumormill::selection::Rule;
-use rumormill::step::{LocalStepsChoice, StepChoice};
+use rumormill::model::objective::{ModelSpec, language};
+use rumormill::run::manifest::Method;
+use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 
 use crate::config::given::Given;
 use crate::config::inputs::Inputs;

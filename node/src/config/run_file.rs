@@ -11,9 +11,9 @@ use rumormill::data::kind::DecimalMark;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::{DataFormat, DataSource};
 use rumormill::fault::Fault;
-use rumormill::manifest::{DataMode, Manifest, OLDEST_VERSION};
-use rumormill::objective::{ModelSpec, Objective, TableModel};
-use rumormill::params::State;
+use rumormill::model::objective::{ModelSpec, Objective, TableModel};
+use rumormill::model::params::State;
+use rumormill::run::manifest::{DataMode, Manifest, OLDEST_VERSION};
 use serde::{Deserialize, Serialize};
 
 use crate::config::busy::busy;
@@ -321,7 +321,7 @@ mod tests {
     use super::*;
     use rumormill::data::cells::Missing;
     use rumormill::fault::FaultKind;
-    use rumormill::objective::device::Device;
+    use rumormill::model::objective::device::Device;
 
     use crate::config::inputs::{Inputs, YesOrNo};
 

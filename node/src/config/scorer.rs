@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use rumormill::data::conversation::Example;
-use rumormill::manifest::Manifest;
-use rumormill::objective::ModelSpec;
-use rumormill::objective::language::LanguageSpec;
-use rumormill::objective::reward::Reward;
+use rumormill::model::objective::ModelSpec;
+use rumormill::model::objective::language::LanguageSpec;
+use rumormill::model::objective::reward::Reward;
+use rumormill::run::manifest::Manifest;
 use rumormill_language::{Answer, Scorer};
 
 use crate::program::process::{self, Process, excerpt};

@@ -2,10 +2,10 @@
 
 use anyhow::{Context, Result, bail};
 use libp2p::{Multiaddr, PeerId};
-use rumormill::codec;
-use rumormill::id::RunId;
-use rumormill::keys::{Keys, Signature};
-use rumormill::ticket::{self, Guest};
+use rumormill::base::codec;
+use rumormill::base::id::RunId;
+use rumormill::base::keys::{Keys, Signature};
+use rumormill::consensus::ticket::{self, Guest};
 
 use crate::net::{reach, with_peer};
 
@@ -142,7 +142,7 @@ impl TicketLine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rumormill::keys::Scheme;
+    use rumormill::base::keys::Scheme;
 
     #[test]
     fn a_ticket_reads_back_and_parts_of_it_are_refused() {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use rumormill::id::Round;
+use rumormill::base::id::Round;
 use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::daemon::Daemon;
-use crate::daemon::address_book::AddressBook;
-use crate::daemon::evaluator::{Keep, ModelReport, Quality};
-use crate::daemon::line::NodeLine;
+use crate::daemon::compute::trainer::{Keep, ModelReport, Quality};
+use crate::daemon::peers::address_book::AddressBook;
+use crate::daemon::report::summary::NodeLine;
 use crate::daemon::setup::{DaemonError, Ending, FinalModel, NodeEnd, RunLength};
 
 /// Maximum time for closing the network.

@@ -8,30 +8,30 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use libp2p::{Multiaddr, PeerId};
+use rumormill::base::id::{Height, NodeId};
+use rumormill::base::keys::Keys;
+use rumormill::base::time::Time;
+use rumormill::consensus::block::CertifiedHeight;
 use rumormill::data::shard::Shards;
-use rumormill::height::CertifiedHeight;
-use rumormill::id::{Height, NodeId};
-use rumormill::keys::Keys;
-use rumormill::message::Response;
+use rumormill::protocol::message::Response;
 use rumormill::protocol::{Config, Entry, Event, Input, Output, Protocol};
-use rumormill::slope::Gradient;
-use rumormill::time::Time;
+use rumormill::subspace::projected_gradient::Gradient;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, error, info, warn};
 
-use crate::daemon::admission::Door;
-use crate::daemon::allowance::Allowance;
-use crate::daemon::api::{Handle, Pulse};
-use crate::daemon::course::Course;
-use crate::daemon::evaluator::{Evaluator, Measured, ModelReport};
-use crate::daemon::fetch::{Begun, Fetch, FetchError};
-use crate::daemon::misbehave::Faults;
-use crate::daemon::models::{MODELS_MAX, Models, NamedModel};
+use crate::daemon::compute::trainer::{Evaluator, Measured, ModelReport};
+use crate::daemon::fault::Faults;
+use crate::daemon::peers::admission::Door;
+use crate::daemon::peers::presence::Attendance;
 use crate::daemon::peers::{Peers, Pending};
-use crate::daemon::presence::Attendance;
+use crate::daemon::report::api::{Handle, Pulse};
+use crate::daemon::report::history::Course;
+use crate::daemon::report::speed::Speed;
+use crate::daemon::report::status::{Tracker, name_of};
 use crate::daemon::setup::{DaemonError, Ending, NodeEnd, OnModel, Setup};
-use crate::daemon::speed::Speed;
-use crate::daemon::status::{Tracker, name_of};
+use crate::daemon::sync::checkpoints::{MODELS_MAX, Models, NamedModel};
+use crate::daemon::sync::download::{Begun, Fetch, FetchError};
+use crate::daemon::throttle::Allowance;
 use crate::net::{Network, ResponseToken};
 use crate::storage::disk::{Disk, Done, Full, HeldFrames, Parcel};
 use crate::storage::identity::{node_of, peer_of};
@@ -39,36 +39,14 @@ use crate::storage::log::StoreError;
 use crate::storage::restored::Note;
 use crate::storage::resume::{ModelUpdate, resume};
 
-mod address_book;
-mod admission;
-mod allowance;
-pub mod api;
-pub mod budget;
-pub mod classes;
-pub mod control;
-pub mod course;
-mod curve;
-pub mod defense;
+pub mod compute;
 mod ending;
-pub mod evaluator;
-pub mod fetch;
-mod judging;
-pub mod line;
-pub mod metrics;
-mod misbehave;
-mod models;
-mod other_runs;
-pub mod page;
+mod fault;
 mod peers;
-mod presence;
+pub mod report;
 pub mod setup;
-pub mod snapshot;
-mod socket_attack;
-mod speed;
-mod status;
-mod tensorboard;
-pub mod vector;
-pub mod view;
+pub mod sync;
+mod throttle;
 
 /// Why members have different histories, and what helps.
 pub(crate) const TWO_HISTORIES: &str = "Most likely, the node that decides was restored from a backup, and has decided some heights again; \
@@ -457,7 +435,7 @@ impl Daemon {
         let (len, before) = (bytes.len(), self.protocol.stats().signatures);
         self.feed(Input::Frame { from, bytes })?;
         let signatures = self.protocol.stats().signatures.saturating_sub(before);
-        self.afford(from, budget::cost_of_frame(len, signatures));
+        self.afford(from, peers::budget::cost_of_frame(len, signatures));
         Ok(())
     }
 
@@ -685,7 +663,7 @@ impl Daemon {
         }
         let roster = self.protocol.state().roster();
         let Some(origin) = roster.origin(&self.protocol.id()) else { return Ok(()) };
-        let founders = roster.len_at(rumormill::id::Height(0)).max(1);
+        let founders = roster.len_at(rumormill::base::id::Height(0)).max(1);
         let seed = self.protocol.manifest().seed;
         let rows = self
             .work

@@ -1,6 +1,6 @@
 //! How long frames and answers may be.
 
-use rumormill::codec::{FRAME_LEN_MAX, RESPONSE_LEN_MAX};
+use rumormill::base::codec::{FRAME_LEN_MAX, RESPONSE_LEN_MAX};
 
 use super::NetworkConfig;
 

@@ -1,8 +1,8 @@
 //! Finds the usual mistakes of a program before it trains.
 
 use anyhow::{Result, bail, ensure};
-use rumormill::objective::{Objective, Scratch, Split};
-use rumormill::params::{State, TensorSpec};
+use rumormill::model::objective::{Objective, Scratch, Split};
+use rumormill::model::params::{State, TensorSpec};
 
 use super::ProgramObjective;
 

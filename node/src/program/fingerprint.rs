@@ -1,7 +1,7 @@
 //! What the programs of all members must have in common. A node cannot hash their data, so it compares losses.
 
 use anyhow::{Context, Result, ensure};
-use rumormill::params::State;
+use rumormill::model::params::State;
 use serde::{Deserialize, Serialize};
 
 use super::ProgramObjective;

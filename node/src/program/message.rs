@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use rumormill::objective::PARAMETERS_MAX;
-use rumormill::params::TensorSpec;
+use rumormill::model::objective::PARAMETERS_MAX;
+use rumormill::model::params::TensorSpec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -118,7 +118,7 @@ pub(super) fn parse<T: DeserializeOwned>(line: &str) -> Result<T, String> {
 
 #[cfg(test)]
 mod tests {
-    use rumormill::sample::KeyedRng;
+    use rumormill::base::sample::KeyedRng;
 
     use super::*;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
 use parking_lot::Mutex;
-use rumormill::objective::{Evaluation, Objective, Scratch, Split};
-use rumormill::params::{End, State, TensorSpec};
+use rumormill::model::objective::{Evaluation, Objective, Scratch, Split};
+use rumormill::model::params::{End, State, TensorSpec};
 
 use super::Session;
 use super::message::{Query, Reply};

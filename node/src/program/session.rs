@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use parking_lot::FairMutex;
-use rumormill::params::{End, State, TensorSpec};
+use rumormill::model::params::{End, State, TensorSpec};
 use tracing::warn;
 
 use super::message::{self, Description, LINE_LEN_MAX, Query, Reply};
@@ -224,7 +224,7 @@ fn new_file() -> io::Result<tempfile::NamedTempFile> {
     #[cfg(unix)]
     if let Ok(room) = rustix::fs::statvfs("/dev/shm")
         && room.f_bavail.saturating_mul(room.f_frsize)
-            >= 4 * rumormill::objective::PARAMETERS_MAX as u64
+            >= 4 * rumormill::model::objective::PARAMETERS_MAX as u64
         && let Ok(file) = builder.tempfile_in("/dev/shm")
     {
         return Ok(file);

@@ -11,11 +11,13 @@ use std::io::{Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use rumormill::height::ChainDigest;
-use rumormill::id::RunId;
-use rumormill::manifest::Manifest;
-use rumormill::params::{Layout, State, Tensor};
-use rumormill::tensors::{Announced, Dtype, PIECE_LEN, TensorsError, TensorsFile, header};
+use rumormill::base::id::RunId;
+use rumormill::consensus::block::ChainDigest;
+use rumormill::model::params::{Layout, State, Tensor};
+use rumormill::model::safetensors::{
+    Announced, Dtype, PIECE_LEN, TensorsError, TensorsFile, header,
+};
+use rumormill::run::manifest::Manifest;
 
 use crate::storage::file::write_atomically_with;
 
@@ -205,7 +207,7 @@ pub fn path_in(directory: &Path) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rumormill::params::TensorSpec;
+    use rumormill::model::params::TensorSpec;
     use std::io::Cursor;
 
     fn base() -> State {

@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
-use rumormill::id::NodeId;
-use rumormill::message::Request;
+use rumormill::base::id::NodeId;
 use rumormill::protocol::Entry;
+use rumormill::protocol::message::Request;
 use tokio::sync::mpsc;
 
 use crate::storage::log::{Store, StoreError};
@@ -230,9 +230,9 @@ impl Parcel {
 mod tests {
     use super::*;
     use crate::storage::log::Sync;
-    use rumormill::agreement::{Ballot, Seal, Word};
-    use rumormill::id::RunId;
-    use rumormill::keys::Signature;
+    use rumormill::base::id::RunId;
+    use rumormill::base::keys::Signature;
+    use rumormill::consensus::simplex::{Ballot, Seal, Word};
 
     fn said(height: u64) -> Entry {
         let seal = Seal { model: None, signature: Signature([1; 64]) };

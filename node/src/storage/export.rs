@@ -11,9 +11,9 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use ndarray::{ArrayD, IxDyn};
 use rumormill::data::{Dataset, Features};
-use rumormill::objective::ModelSpec;
-use rumormill::params::{State, Tensor};
-use rumormill::tensors::{Announced, Dtype, header};
+use rumormill::model::objective::ModelSpec;
+use rumormill::model::params::{State, Tensor};
+use rumormill::model::safetensors::{Announced, Dtype, header};
 use serde_json::{Value, json};
 
 use crate::storage::file::{write_atomically, write_atomically_with};
@@ -200,7 +200,7 @@ mod tests {
     use std::sync::Arc;
 
     use rumormill::data::digits;
-    use rumormill::objective::{ModelSpec, Objective, TableModel};
+    use rumormill::model::objective::{ModelSpec, Objective, TableModel};
 
     use super::*;
 

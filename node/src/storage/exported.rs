@@ -62,7 +62,7 @@ impl Exported {
     pub(super) fn raw(
         origin: &super::export::Provenance,
         dataset: &rumormill::data::Dataset,
-        state: &rumormill::params::State,
+        state: &rumormill::model::params::State,
     ) -> Result<Exported> {
         Exported::parse(&super::export::encode(origin, dataset, state)?)
     }
@@ -283,8 +283,10 @@ mod tests {
     use std::sync::Arc;
 
     use rumormill::data::digits;
-    use rumormill::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
-    use rumormill::params::State;
+    use rumormill::model::objective::{
+        Evaluation, ModelSpec, Objective, Scratch, Split, TableModel,
+    };
+    use rumormill::model::params::State;
 
     use super::*;
     use crate::storage::export;

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail};
 use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey, ed25519};
-use rumormill::id::NodeId;
+use rumormill::base::id::NodeId;
 
 use super::file::folder_of;
 

@@ -16,10 +16,10 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use rumormill::codec;
-use rumormill::header::Header;
-use rumormill::height::CertifiedHeight;
-use rumormill::id::RunId;
+use rumormill::base::codec;
+use rumormill::base::id::RunId;
+use rumormill::consensus::block::CertifiedHeight;
+use rumormill::consensus::header::Header;
 use rumormill::protocol::{Entry, Foundation};
 
 use super::file::count_written;
@@ -644,9 +644,9 @@ fn word(bytes: &[u8], offset: usize) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rumormill::keys::Signature;
-    use rumormill::ledger::Segment;
-    use rumormill::slope::Gradient;
+    use rumormill::base::keys::Signature;
+    use rumormill::consensus::ledger::Segment;
+    use rumormill::subspace::projected_gradient::Gradient;
 
     const RUN: RunId = RunId([5; 32]);
 
@@ -663,8 +663,11 @@ mod tests {
         })
     }
 
-    fn founding() -> rumormill::start::Founding {
-        rumormill::start::Founding { founders: Vec::new(), signature: Signature([0; 64]) }
+    fn founding() -> rumormill::consensus::genesis::Founding {
+        rumormill::consensus::genesis::Founding {
+            founders: Vec::new(),
+            signature: Signature([0; 64]),
+        }
     }
 
     fn heights(store: &mut Store) -> Vec<(u64, u64)> {
@@ -783,11 +786,15 @@ mod tests {
     fn small_log(path: &Path) -> (Vec<u8>, Vec<Logged>) {
         let directory = path.parent().unwrap();
         let (mut store, _) = Store::open(directory, RUN, Sync::Votes).unwrap();
-        let keys = rumormill::keys::Keys::simulated(1);
-        let limits = rumormill::ledger::SegmentLimits { rounds: 2, bytes_per_round: 8, report: 0 };
-        let context = rumormill::ledger::Context {
+        let keys = rumormill::base::keys::Keys::simulated(1);
+        let limits = rumormill::consensus::ledger::SegmentLimits {
+            rounds: 2,
+            bytes_per_round: 8,
+            report: 0,
+        };
+        let context = rumormill::consensus::ledger::Context {
             run: &RUN,
-            height: rumormill::id::Height(1),
+            height: rumormill::base::id::Height(1),
             scheme: keys.scheme(),
             limits,
         };

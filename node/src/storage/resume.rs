@@ -4,11 +4,11 @@
 //! base model, or taken from a checkpoint. The checkpoint's digest chain must be the one that follows from the log.
 //! Then only later changes are replayed.
 
-use rumormill::id::Height;
-use rumormill::keys::Keys;
-use rumormill::manifest::{Manifest, ManifestError};
-use rumormill::params::State;
+use rumormill::base::id::Height;
+use rumormill::base::keys::Keys;
+use rumormill::model::params::State;
 use rumormill::protocol::{Change, Config, Entry, Output, Protocol};
+use rumormill::run::manifest::{Manifest, ManifestError};
 
 use crate::storage::checkpoint::{CheckpointDelta, CheckpointId};
 use crate::storage::log::Logged;

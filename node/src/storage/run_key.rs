@@ -8,10 +8,10 @@ use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use rumormill::codec;
-use rumormill::keys::Keys;
-use rumormill::manifest::Manifest;
-use rumormill::start::Founding;
+use rumormill::base::codec;
+use rumormill::base::keys::Keys;
+use rumormill::consensus::genesis::Founding;
+use rumormill::run::manifest::Manifest;
 
 use crate::storage::file::write_atomically;
 use crate::storage::identity::Identity;

@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 use ndarray::{Array1, Array2, ArrayView2, Ix2};
 use rumormill::data::kind::Kind;
 use rumormill::data::{Dataset, Features, TableHead};
-use rumormill::params::Layout;
+use rumormill::model::params::Layout;
 
 use super::export::as_in_pytorch;
 use super::exported::{Exported, Layer};
@@ -199,8 +199,8 @@ mod tests {
 
     use rumormill::data::cells::Columns;
     use rumormill::data::source::{Content, DataSource, Found};
-    use rumormill::objective::{Objective, Scratch, Split, TableModel};
-    use rumormill::params::State;
+    use rumormill::model::objective::{Objective, Scratch, Split, TableModel};
+    use rumormill::model::params::State;
 
     use super::*;
     use crate::storage::export::Provenance;

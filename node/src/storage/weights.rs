@@ -5,8 +5,8 @@ use std::io::Write;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use rumormill::params::{State, TensorSpec};
-use rumormill::tensors::{Dtype, TensorsFile, header};
+use rumormill::model::params::{State, TensorSpec};
+use rumormill::model::safetensors::{Dtype, TensorsFile, header};
 
 use crate::storage::checkpoint::announced;
 use crate::storage::export::Provenance;

@@ -6,11 +6,11 @@ use super::super::run::Run;
 use super::super::run_state::RunState;
 use super::super::{Entry, Output};
 use super::Deciding;
-use crate::id::Origin;
-use crate::manifest::Founders;
-use crate::message::Start;
-use crate::start::{Founding, PRESENT_MAX, Presence};
-use crate::time::Time;
+use crate::base::id::Origin;
+use crate::base::time::Time;
+use crate::consensus::genesis::{Founding, PRESENT_MAX, Presence};
+use crate::protocol::message::Start;
+use crate::run::manifest::Founders;
 
 impl Deciding {
     /// Until the run has started: announces this node, and names the founders if it has the run's key.

@@ -6,13 +6,15 @@ use super::super::run::Run;
 use super::super::run_state::{self, RunState, Verdicts};
 use super::super::{Entry, Event, Offence, Output, Rules};
 use super::{Agreement, Decided, Deciding, HeightState};
-use crate::agreement::{Decision, Question, View};
-use crate::height::{CertifiedHeight, CertifiedSegment, ControlKey, RecordSet, VerifiedHeight};
-use crate::id::{Height, NodeId, Origin};
-use crate::keys::Signature;
-use crate::ledger::{Ledger, Segment, counts_of_prefix};
-use crate::round::RoundUpdate;
-use crate::time::Time;
+use crate::base::id::{Height, NodeId, Origin};
+use crate::base::keys::Signature;
+use crate::base::time::Time;
+use crate::consensus::block::{
+    CertifiedHeight, CertifiedSegment, ControlKey, RecordSet, VerifiedHeight,
+};
+use crate::consensus::ledger::{Ledger, Segment, counts_of_prefix};
+use crate::consensus::simplex::{Decision, Question, View};
+use crate::subspace::round::RoundUpdate;
 
 /// Number of heights between records and their audit. At height `h`, height `h − 2` is certified at every node.
 pub(in crate::protocol) const AUDIT_LAG: u64 = 2;

@@ -2,9 +2,9 @@
 
 use super::super::run::Run;
 use super::Deciding;
-use crate::height::{CONTROLS_MAX, Control, ControlKey};
-use crate::id::{Height, NodeId};
-use crate::manifest::Admission;
+use crate::base::id::{Height, NodeId};
+use crate::consensus::block::{CONTROLS_MAX, Control, ControlKey};
+use crate::run::manifest::Admission;
 
 /// Maximum number of strangers' wishes that a neighbor can pass on in a height, besides its own.
 pub(in crate::protocol) const STRANGERS_PASSED: usize = 2;

@@ -2,8 +2,8 @@
 
 use super::super::run::Run;
 use super::Deciding;
-use crate::height::{Control, ControlKey};
-use crate::id::{Height, NodeId};
+use crate::base::id::{Height, NodeId};
+use crate::consensus::block::{Control, ControlKey};
 
 impl Deciding {
     /// Notes that this node wants to give up its vote, and to hand it to this member if one is named.

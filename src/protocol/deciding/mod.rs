@@ -25,14 +25,16 @@ use std::sync::Arc;
 
 use super::run_state::{Foundation, HeightSettings, OwnRecords, Records, RunState};
 use super::{KEPT_HEIGHTS, OPEN_HEIGHTS, Rules, SPARE_HEIGHTS, Stats};
-use crate::agreement::{Decision, Said, View};
-use crate::audit::Score;
-use crate::height::{CertifiedHeight, ChainDigest, Control, ControlKey, RecordSet, SetDigest};
-use crate::id::{Height, NodeId, Origin};
-use crate::ledger::Ledger;
-use crate::manifest::Founders;
-use crate::start::Gathering;
-use crate::time::Time;
+use crate::base::id::{Height, NodeId, Origin};
+use crate::base::time::Time;
+use crate::consensus::block::{
+    CertifiedHeight, ChainDigest, Control, ControlKey, RecordSet, SetDigest,
+};
+use crate::consensus::genesis::Gathering;
+use crate::consensus::ledger::Ledger;
+use crate::consensus::simplex::{Decision, Said, View};
+use crate::run::manifest::Founders;
+use crate::subspace::audit::Score;
 
 use joining::Wishes;
 use skip::Skips;
@@ -320,10 +322,10 @@ impl Deciding {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::keys::Keys;
-    use crate::manifest::Manifest;
+    use crate::base::keys::Keys;
     use crate::protocol::Config;
     use crate::protocol::run::Run;
+    use crate::run::manifest::Manifest;
 
     /// The view of a node on a run with members 0 to 3, of this number of rounds. Two rounds are a height.
     pub(in crate::protocol) fn run_of_four(number: u64, rounds: u64) -> Run {

@@ -3,9 +3,11 @@
 use super::super::Rules;
 use super::super::run::Run;
 use super::Deciding;
-use crate::id::Origin;
-use crate::lb8;
-use crate::ledger::{Evidence, InsertError, Inserted, Segment, SegmentDelta, SegmentRef};
+use crate::base::id::Origin;
+use crate::consensus::ledger::{
+    Evidence, InsertError, Inserted, Segment, SegmentDelta, SegmentRef,
+};
+use crate::subspace::lb8;
 
 /// A neighbor's statement about an origin's segment.
 pub(in crate::protocol) enum Statement {

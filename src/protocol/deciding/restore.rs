@@ -7,13 +7,13 @@ use super::super::run_state::Foundation;
 use super::super::{Offence, Rules};
 use super::Deciding;
 use super::skip::Skips;
-use crate::agreement::Ballot;
-use crate::header::Header;
-use crate::height::RecordSet;
-use crate::id::Origin;
-use crate::ledger::{Evidence, Segment, StoredSegment};
-use crate::start::Founding;
-use crate::time::Time;
+use crate::base::id::Origin;
+use crate::base::time::Time;
+use crate::consensus::block::RecordSet;
+use crate::consensus::genesis::Founding;
+use crate::consensus::header::Header;
+use crate::consensus::ledger::{Evidence, Segment, StoredSegment};
+use crate::consensus::simplex::Ballot;
 
 impl Deciding {
     /// Begins with a foundation, before anything else is restored.

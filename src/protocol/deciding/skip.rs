@@ -1,7 +1,7 @@
 //! Skipping ahead: a node that is far behind begins with the newest model that voters name, and leaves out the history
 //! before it.
 //!
-//! The node follows [headers](crate::header) from the voters it knows. Then the caller fetches the model and its
+//! The node follows [headers](crate::consensus::header) from the voters it knows. Then the caller fetches the model and its
 //! [foundation](super::super::Foundation) from a neighbor, and compares both with what the voters have signed. It goes on with
 //! a new [`Protocol`](super::super::Protocol) that was restored from that foundation.
 
@@ -13,11 +13,11 @@ use super::super::run::Run;
 use super::super::run_state::RunState;
 use super::super::{Offence, Output, Rules};
 use super::Deciding;
-use crate::agreement::Decision;
-use crate::header::{Header, KnownVoters, named};
-use crate::height::{ChainDigest, MODEL_EVERY, ModelDigest};
-use crate::id::{Height, NodeId};
-use crate::time::Time;
+use crate::base::id::{Height, NodeId};
+use crate::base::time::Time;
+use crate::consensus::block::{ChainDigest, MODEL_EVERY, ModelDigest};
+use crate::consensus::header::{Header, KnownVoters, named};
+use crate::consensus::simplex::Decision;
 
 /// Where the model of a node that is far behind comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,7 +95,7 @@ impl Deciding {
         self.skips.is_fetching = false;
     }
 
-    /// Notes the [digest](crate::height::model_digest) of the model after `certified` heights with this chain. This node's
+    /// Notes the [digest](crate::consensus::block::model_digest) of the model after `certified` heights with this chain. This node's
     /// *final* on the next height names it. If the digest comes too late, or the chain is another one by then, no model is
     /// named.
     pub(in crate::protocol) fn tell_model(

@@ -1,17 +1,17 @@
 //! This node's part in the decision on the lowest open height: when it votes, for what, and what it hears.
 //!
-//! The rules of the decision itself are in [`crate::agreement`].
+//! The rules of the decision itself are in [`crate::consensus::simplex`].
 
 use std::sync::Arc;
 
 use super::super::run::Run;
 use super::super::{Entry, Output};
 use super::{Deciding, Disputed};
-use crate::agreement::{Ballot, Duty, Heard, Question, Said, View, Word};
-use crate::height::{RecordSet, SetDigest};
-use crate::id::{Height, Origin};
-use crate::message::Ballots;
-use crate::time::Time;
+use crate::base::id::{Height, Origin};
+use crate::base::time::Time;
+use crate::consensus::block::{RecordSet, SetDigest};
+use crate::consensus::simplex::{Ballot, Duty, Heard, Question, Said, View, Word};
+use crate::protocol::message::Ballots;
 
 /// Maximum number of record sets that are kept before a vote for them is known.
 const UNNAMED_MAX: usize = 8;
@@ -343,7 +343,7 @@ impl Deciding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keys::Keys;
+    use crate::base::keys::Keys;
     use crate::protocol::deciding::tests::run_of_four;
 
     /// It has signed ballots in a decision, and its log does not contain them.

@@ -8,11 +8,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::height::{CertifiedSegment, SetDigest};
-use crate::id::Origin;
-use crate::ledger::VerifiedSegments;
+use crate::base::id::Origin;
+use crate::consensus::block::{CertifiedSegment, SetDigest};
+use crate::consensus::ledger::VerifiedSegments;
 use crate::protocol::run_state::{RunState, Verdicts};
-use crate::round::{RoundUpdate, SlotOrder};
+use crate::subspace::round::{RoundUpdate, SlotOrder};
 
 /// Results shared by the protocols of one run and process.
 #[derive(Clone, Debug, Default)]

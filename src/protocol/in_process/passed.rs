@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use crate::codec::{encoded_len, varint_len};
-use crate::ledger::SegmentRef;
-use crate::message::{Exchange, Frame};
+use crate::base::codec::{encoded_len, varint_len};
+use crate::consensus::ledger::SegmentRef;
+use crate::protocol::message::{Exchange, Frame};
 
 /// A frame of an exchange as a value.
 #[derive(Clone, Debug)]

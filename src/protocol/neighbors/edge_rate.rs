@@ -3,7 +3,7 @@
 use super::super::run::Run;
 use super::super::{EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate};
 use super::Neighbors;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 
 /// Exchanges per second while a run gathers founders or ends. Then latency matters more than bytes.
 const EDGE_RATE_WAITING: f64 = 20.0;

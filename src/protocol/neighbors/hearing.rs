@@ -4,10 +4,10 @@ use super::super::deciding::{Deciding, HeardBallot, STRANGERS_PASSED};
 use super::super::{Event, Output};
 use super::Neighbors;
 use super::link::lens_of;
-use crate::height::ControlKey;
-use crate::id::{Height, NodeId, Origin};
-use crate::message::{Exchange, Request, Stage};
-use crate::time::Time;
+use crate::base::id::{Height, NodeId, Origin};
+use crate::base::time::Time;
+use crate::consensus::block::ControlKey;
+use crate::protocol::message::{Exchange, Request, Stage};
 
 impl Neighbors {
     pub(in crate::protocol) fn count_received(&mut self, bytes: usize) {

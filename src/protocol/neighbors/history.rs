@@ -4,10 +4,10 @@ use super::super::deciding::{CatchUp, Deciding, Followed};
 use super::super::run::Run;
 use super::super::{Event, Output};
 use super::Neighbors;
-use crate::height::MODEL_EVERY;
-use crate::id::NodeId;
-use crate::message::Request;
-use crate::time::Time;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
+use crate::consensus::block::MODEL_EVERY;
+use crate::protocol::message::Request;
 
 impl Neighbors {
     /// Asks a neighbor that is ahead for certified history, or for the headers that lead to the newest model.

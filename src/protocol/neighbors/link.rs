@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::OPEN_HEIGHTS;
-use crate::clock::PoissonClock;
-use crate::height::ControlKey;
-use crate::id::{NodeId, Origin};
-use crate::tally::Wish;
-use crate::time::Time;
+use crate::base::clock::PoissonClock;
+use crate::base::id::{NodeId, Origin};
+use crate::base::time::Time;
+use crate::consensus::block::ControlKey;
+use crate::consensus::tally::Wish;
 
 /// How long an exchange or a request may stay unanswered.
 const ANSWER_WAIT: Time = Time::from_millis(10_000);
@@ -115,7 +115,7 @@ impl Exchanges {
 }
 
 /// What a neighbor has heard of a decision. Everything that was said in it has a place
-/// ([`crate::agreement::Decision::said`]).
+/// ([`crate::consensus::simplex::Decision::said`]).
 #[derive(Debug, Default)]
 pub(super) struct HeardFrom {
     pub(super) height: u64,

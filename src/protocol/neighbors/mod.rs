@@ -19,10 +19,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::deciding::Deciding;
 use super::run::Run;
 use super::{EdgeCount, LINKS_MAX, Output, Stats};
-use crate::clock::PoissonClock;
-use crate::id::{Height, NodeId, Origin};
-use crate::message::{Frame, Start};
-use crate::time::Time;
+use crate::base::clock::PoissonClock;
+use crate::base::id::{Height, NodeId, Origin};
+use crate::base::time::Time;
+use crate::protocol::message::{Frame, Start};
 
 use edge_rate::{HURRY, HURRY_RECORDS};
 use link::Link;
@@ -291,9 +291,9 @@ fn own_origin(run: &Run, deciding: &Deciding) -> Option<Origin> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keys::Keys;
-    use crate::message::{Exchange, Stage};
+    use crate::base::keys::Keys;
     use crate::protocol::deciding::tests::run_of_four;
+    use crate::protocol::message::{Exchange, Stage};
     use crate::protocol::{Config, Input, Protocol};
 
     const END: u64 = 4;

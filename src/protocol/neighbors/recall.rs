@@ -28,8 +28,8 @@ use super::super::deciding::Deciding;
 use super::super::run::Run;
 use super::link::Link;
 use super::{Neighbors, own_origin};
-use crate::id::{Height, NodeId, Origin};
-use crate::time::Time;
+use crate::base::id::{Height, NodeId, Origin};
+use crate::base::time::Time;
 
 /// How long this node waits for neighbors that do not answer, or do not send what they claim to hold. It is longer than
 /// a request may stay unanswered.
@@ -205,8 +205,8 @@ fn holds_more(deciding: &Deciding, me: Option<Origin>, link: &Link, height: u64)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::PoissonClock;
-    use crate::keys::Keys;
+    use crate::base::clock::PoissonClock;
+    use crate::base::keys::Keys;
     use crate::protocol::deciding::tests::run_of_four;
 
     /// The neighbor claims to be far ahead and sends nothing, while the others certify one height per second.

@@ -7,14 +7,14 @@ use super::super::run::Run;
 use super::super::{OPEN_HEIGHTS, Output, Passed};
 use super::link::{Link, lens_of};
 use super::{Neighbors, own_origin};
-use crate::agreement::{Decision, Said};
-use crate::codec::encoded_len;
-use crate::height::RecordSet;
-use crate::id::{Height, NodeId, Origin};
-use crate::ledger::{Evidence, SegmentRef};
-use crate::message::{Ballots, Exchange, Frame, Have, Stage, Sums};
-use crate::tally::{Teller, Wish};
-use crate::time::Time;
+use crate::base::codec::encoded_len;
+use crate::base::id::{Height, NodeId, Origin};
+use crate::base::time::Time;
+use crate::consensus::block::RecordSet;
+use crate::consensus::ledger::{Evidence, SegmentRef};
+use crate::consensus::simplex::{Decision, Said};
+use crate::consensus::tally::{Teller, Wish};
+use crate::protocol::message::{Ballots, Exchange, Frame, Have, Stage, Sums};
 
 /// Approximate maximum number of segment bytes in one frame. The rest waits for the next exchange.
 const SEGMENT_BUDGET: usize = 1 << 18;

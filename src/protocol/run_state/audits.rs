@@ -1,14 +1,14 @@
-//! Who is excluded or suspected after the audits ([`crate::audit`]).
+//! Who is excluded or suspected after the audits ([`crate::subspace::audit`]).
 
 use super::super::rules::Rules;
 use super::outcome::HeightOutcome;
 use super::{Certified, RunState, Verdicts};
-use crate::audit::{
+use crate::base::id::{Height, Origin};
+use crate::base::keys::Signature;
+use crate::subspace::audit::{
     self, AuditScores, Auditor, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW,
 };
-use crate::id::{Height, Origin};
-use crate::keys::Signature;
-use crate::slope::Gradient;
+use crate::subspace::projected_gradient::Gradient;
 
 /// Number of records of a walk that a member repeats, by how it measures.
 pub(in crate::protocol) fn repeated(gradient: Gradient) -> usize {

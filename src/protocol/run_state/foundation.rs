@@ -3,17 +3,17 @@
 //!
 //! All this follows from certified records, so it is the same at every node. With a foundation, a log needs no older
 //! history. Voters sign the bytes of a foundation together with the model, so that other nodes can begin with it
-//! ([`crate::header`]).
+//! ([`crate::consensus::header`]).
 
 use bincode::{Decode, Encode};
 
 use super::super::rules::Rules;
 use super::RunState;
-use crate::codec::{self, DecodeError};
-use crate::digest::ChainDigest;
-use crate::height::CertifiedHeight;
-use crate::id::{Height, NodeId};
-use crate::start::Founding;
+use crate::base::codec::{self, DecodeError};
+use crate::base::digest::ChainDigest;
+use crate::base::id::{Height, NodeId};
+use crate::consensus::block::CertifiedHeight;
+use crate::consensus::genesis::Founding;
 
 /// The longest foundation, in bytes. There is room for a window of the longest heights.
 pub const FOUNDATION_LEN_MAX: usize = 256 << 20;

@@ -2,11 +2,11 @@
 
 use super::super::rules::Rules;
 use super::RunState;
-use crate::height::{CONTROLS_MAX, Control, Electorate, RecordSet, voters_digest};
-use crate::id::{Height, NodeId, Origin};
-use crate::manifest::{Admission, ROSTER_LEN_MAX};
-use crate::ticket::Invitation;
-use crate::voters::{News, Voters, quorum};
+use crate::base::id::{Height, NodeId, Origin};
+use crate::consensus::block::{CONTROLS_MAX, Control, Electorate, RecordSet, voters_digest};
+use crate::consensus::ticket::Invitation;
+use crate::consensus::voters::{News, Voters, quorum};
+use crate::run::manifest::{Admission, ROSTER_LEN_MAX};
 
 /// Each height admits one stranger, and one more per this number of working members. Invented members would leave their
 /// slots empty, so there is a limit.

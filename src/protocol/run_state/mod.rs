@@ -28,15 +28,15 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use super::rules::Rules;
-use crate::audit::Score;
-use crate::digest::{ChainDigest, SetDigest};
-use crate::height::RecordSet;
-use crate::id::{Height, NodeId, Origin};
-use crate::roster::Roster;
-use crate::round::RoundUpdate;
-use crate::start::Founding;
-use crate::step::Lengths;
-use crate::voters::Voters;
+use crate::base::digest::{ChainDigest, SetDigest};
+use crate::base::id::{Height, NodeId, Origin};
+use crate::consensus::block::RecordSet;
+use crate::consensus::genesis::Founding;
+use crate::consensus::roster::Roster;
+use crate::consensus::voters::Voters;
+use crate::subspace::audit::Score;
+use crate::subspace::learning_rate::Lengths;
+use crate::subspace::round::RoundUpdate;
 
 use outcome::HeightOutcome;
 
@@ -83,7 +83,10 @@ impl Certified<'_> {
             |weights: &Vec<f64>| weights.get(origin.index()).is_some_and(|weight| *weight > 0.0);
         // A member that only abstains, as all do when the time is up, has no weight either.
         let has_values = |within| {
-            self.records.part(within, origin).iter().any(|byte| *byte != crate::lb8::ABSTAIN)
+            self.records
+                .part(within, origin)
+                .iter()
+                .any(|byte| *byte != crate::subspace::lb8::ABSTAIN)
         };
         !rules.manifest.is_hardened()
             || weights.clone().any(is_chosen)

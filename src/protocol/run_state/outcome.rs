@@ -9,16 +9,16 @@ use bincode::{Decode, Encode, impl_borrow_decode};
 
 use super::super::rules::Rules;
 use super::{Certified, HeightSettings, RunState};
-use crate::audit::{Sample, Watch};
-use crate::guard::Guard;
-use crate::id::Origin;
-use crate::lb8;
-use crate::ledger::Ledger;
-use crate::pace::{self, Pace};
-use crate::round::RoundUpdate;
-use crate::selection::Reputation;
-use crate::step::{self, Lengths};
-use crate::stopping::{self, Stopping};
+use crate::aggregation::Reputation;
+use crate::base::id::Origin;
+use crate::consensus::ledger::Ledger;
+use crate::run::guard::Guard;
+use crate::run::stopping::{self, Stopping};
+use crate::subspace::audit::{Sample, Watch};
+use crate::subspace::lb8;
+use crate::subspace::learning_rate::{self, Lengths};
+use crate::subspace::pace::{self, Pace};
+use crate::subspace::round::RoundUpdate;
 
 /// Bounds of the step size, as in the manifest.
 const STEP_MIN: f64 = 1.0 / (1 << 24) as f64;
@@ -176,14 +176,16 @@ fn next_step(state: &RunState, rules: &Rules, settings: &HeightSettings, reports
     let manifest = &rules.manifest;
     let after = state.step_of(manifest, settings.height + 1);
     let most = match (manifest.step_auto, manifest.has_local_steps()) {
-        (true, true) => step::longest(&manifest.model, state.step_of(manifest, 0)).min(STEP_MAX),
+        (true, true) => {
+            learning_rate::longest(&manifest.model, state.step_of(manifest, 0)).min(STEP_MAX)
+        }
         (true, false) => STEP_MAX,
         // A given size only falls, if it raises the loss.
         (false, true) => after,
         (false, false) => return after,
     };
     let strides = reports.iter().filter_map(|report| report.first().copied());
-    step::next(settings.step, after, strides).clamp(STEP_MIN.min(most), most)
+    learning_rate::next(settings.step, after, strides).clamp(STEP_MIN.min(most), most)
 }
 
 /// The medians of the losses and times that members have reported.
@@ -291,8 +293,8 @@ impl_borrow_decode!(HeightOutcome);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec;
-    use crate::manifest::Manifest;
+    use crate::base::codec;
+    use crate::run::manifest::Manifest;
 
     fn outcome(lengths: Lengths, pace: Pace) -> HeightOutcome {
         HeightOutcome {

@@ -2,13 +2,13 @@
 
 use super::super::rules::Rules;
 use super::{HeightSettings, RunState};
-use crate::audit::{self, Auditor, Target};
-use crate::id::{Height, Origin};
-use crate::lb8;
-use crate::ledger::Ledger;
-use crate::pace;
-use crate::round::Walks;
-use crate::slope::Gradient;
+use crate::base::id::{Height, Origin};
+use crate::consensus::ledger::Ledger;
+use crate::subspace::audit::{self, Auditor, Target};
+use crate::subspace::lb8;
+use crate::subspace::pace;
+use crate::subspace::projected_gradient::Gradient;
+use crate::subspace::round::Walks;
 
 /// The records that a node holds of a height, with what says which of them count.
 #[derive(Clone, Copy)]

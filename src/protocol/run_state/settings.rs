@@ -4,13 +4,13 @@
 
 use super::super::rules::Rules;
 use super::RunState;
-use crate::audit::Watch;
-use crate::guard::{Guard, Rollback};
-use crate::id::{Height, Origin, Round};
-use crate::ledger::SegmentLimits;
-use crate::manifest::{Manifest, PROBES};
-use crate::pace::Pace;
-use crate::stopping::{Schedule, Stopping};
+use crate::base::id::{Height, Origin, Round};
+use crate::consensus::ledger::SegmentLimits;
+use crate::run::guard::{Guard, Rollback};
+use crate::run::manifest::{Manifest, PROBES};
+use crate::run::stopping::{Schedule, Stopping};
+use crate::subspace::audit::Watch;
+use crate::subspace::pace::Pace;
 
 /// Minimum length of a walk in runs with local steps. Rounds are long, so these bytes cost nothing, and the sizes of short
 /// walks could not be compared.

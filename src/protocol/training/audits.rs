@@ -1,19 +1,19 @@
-//! Audits: repeats walks of other members ([`crate::audit`]).
+//! Audits: repeats walks of other members ([`crate::subspace::audit`]).
 //!
 //! A member's own audits are in the *report* that follows its records of a height. The report begins with one byte on
-//! the step size ([`crate::step`]), and with local steps two bytes on the pace ([`crate::pace`]). A run that can end
-//! early has eight bytes on that ([`crate::stopping`]). Then come the seed of the audits and the bytes that they found.
+//! the step size ([`crate::subspace::learning_rate`]), and with local steps two bytes on the pace ([`crate::subspace::pace`]). A run that can end
+//! early has eight bytes on that ([`crate::run::stopping`]). Then come the seed of the audits and the bytes that they found.
 
 use super::super::deciding::{AUDIT_LAG, Deciding};
 use super::super::run::Run;
 use super::super::run_state::{Records, repeated};
 use super::worker::path_of;
 use super::{Change, Training, Walk};
-use crate::audit::{self, Auditor, Target};
-use crate::digest::SetDigest;
-use crate::id::{Height, Round};
-use crate::keys::Signature;
-use crate::lb8;
+use crate::base::digest::SetDigest;
+use crate::base::id::{Height, Round};
+use crate::base::keys::Signature;
+use crate::subspace::audit::{self, Auditor, Target};
+use crate::subspace::lb8;
 
 /// How the trailing model moves to another round.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,9 +15,9 @@ use super::super::run::Run;
 use super::super::run_state::Records;
 use super::super::{Event, Output};
 use super::Training;
-use crate::id::{Origin, Round};
-use crate::lb8;
-use crate::time::Time;
+use crate::base::id::{Origin, Round};
+use crate::base::time::Time;
+use crate::subspace::lb8;
 
 /// The part of the quotas with which a round closes, in 1/16.
 const ENOUGH_16: u64 = 8;

@@ -4,8 +4,8 @@ use super::super::LAG_ROUNDS;
 use super::super::deciding::Deciding;
 use super::super::run::Run;
 use super::Training;
-use crate::id::Origin;
-use crate::time::Time;
+use crate::base::id::Origin;
+use crate::base::time::Time;
 
 impl Training {
     /// Whether a height has just become complete. It must be closed here. Then either all active members were seen to

@@ -1,11 +1,11 @@
-//! This node's part in an early end ([`crate::stopping`]): the validation loss and the time that it reports.
+//! This node's part in an early end ([`crate::run::stopping`]): the validation loss and the time that it reports.
 
 use super::super::deciding::Deciding;
 use super::super::run::Run;
 use super::worker::Job;
 use super::{Change, Training};
-use crate::id::Round;
-use crate::time::Time;
+use crate::base::id::Round;
+use crate::base::time::Time;
 
 /// A node takes the others' time if its own report was this part of the limit ahead. It has waited while they were away.
 const AHEAD_MAX: f64 = 0.2;

@@ -21,9 +21,9 @@ use std::collections::BTreeMap;
 use super::deciding::Deciding;
 use super::run::Run;
 use super::{Output, Stats, Tempo};
-use crate::clock::PoissonClock;
-use crate::id::Round;
-use crate::time::Time;
+use crate::base::clock::PoissonClock;
+use crate::base::id::Round;
+use crate::base::time::Time;
 
 use closing::Closing;
 use ending::Stopwatch;

@@ -6,13 +6,13 @@ use super::super::run_state::OwnRecords;
 use super::Training;
 use super::audits::AuditPlan;
 use super::worker::Job;
-use crate::id::{NodeId, Origin};
-use crate::keys::Signature;
-use crate::lb8;
-use crate::ledger::Segment;
-use crate::slope::Gradient;
-use crate::stopping;
-use crate::time::Time;
+use crate::base::id::{NodeId, Origin};
+use crate::base::keys::Signature;
+use crate::base::time::Time;
+use crate::consensus::ledger::Segment;
+use crate::run::stopping;
+use crate::subspace::lb8;
+use crate::subspace::projected_gradient::Gradient;
 
 /// This node's part in a height.
 #[derive(Clone, Debug, Default)]

@@ -2,7 +2,7 @@
 //!
 //! A closed round has coefficients. Later records change them, and so does the decision on the round's height. The
 //! differences are applied when the next round closes, or at once when the height is decided. After a rollback
-//! ([`crate::guard`]), the rounds before it stay as they were in the model to which the run has returned.
+//! ([`crate::run::guard`]), the rounds before it stay as they were in the model to which the run has returned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use super::super::run::Run;
 use super::super::run_state::{HeightSettings, Records};
 use super::super::{Event, Output, Rules};
 use super::Training;
-use crate::digest::ChainDigest;
-use crate::direction::Frames;
-use crate::guard::Rollback;
-use crate::id::{Height, Origin, Round};
-use crate::lb8;
-use crate::params::{Update, scaled};
-use crate::round::{
+use crate::aggregation::{RoundRecords, Rule};
+use crate::base::digest::ChainDigest;
+use crate::base::id::{Height, Origin, Round};
+use crate::model::direction::Frames;
+use crate::model::params::{Update, scaled};
+use crate::run::guard::Rollback;
+use crate::subspace::lb8;
+use crate::subspace::projected_gradient::Gradient;
+use crate::subspace::round::{
     Candidates, GROWTH_ROUNDS, RoundUpdate, SlotOrder, Stride, Walks, choose, growth, mean_update,
     round_update,
 };
-use crate::selection::{RoundRecords, Rule};
-use crate::slope::Gradient;
 
 /// In older runs, the smallest part of a round's slots that stands for all of them. With fewer, updates are shorter.
 const FILLED_MIN: f64 = 0.25;

@@ -12,15 +12,15 @@ use super::super::run::Run;
 use super::super::run_state::{HeightSettings, with_update};
 use super::super::{Event, GradientClock, Output};
 use super::{Change, Training};
-use crate::clock::PoissonClock;
-use crate::id::{NodeId, Origin, Round, Slot};
-use crate::lb8;
-use crate::manifest::PROBES;
-use crate::pace;
-use crate::round::CARRIED;
-use crate::slope::Gradient;
-use crate::step::{self, Distance, Path};
-use crate::time::Time;
+use crate::base::clock::PoissonClock;
+use crate::base::id::{NodeId, Origin, Round, Slot};
+use crate::base::time::Time;
+use crate::run::manifest::PROBES;
+use crate::subspace::lb8;
+use crate::subspace::learning_rate::{self, Distance, Path};
+use crate::subspace::pace;
+use crate::subspace::projected_gradient::Gradient;
+use crate::subspace::round::CARRIED;
 
 /// Number of slots that a probing node measures at one state. One loss at the state itself serves them all.
 const PIECE: usize = 8;
@@ -428,14 +428,14 @@ impl Training {
             true => Path {
                 squares: lengths.squares * CARRIED * CARRIED,
                 rescaled: lengths.unscaled * scheduled(last).powi(2),
-                share: step::LOCAL_STEPS_SHARE,
+                share: learning_rate::LOCAL_STEPS_SHARE,
                 slots,
             },
             // All updates have nearly the same length for one step size.
             false => Path {
                 squares: lengths.squares,
                 rescaled: length * self.rounds.closed as f64,
-                share: step::SINGLE_STEP_SHARE,
+                share: learning_rate::SINGLE_STEP_SHARE,
                 slots,
             },
         };
@@ -449,7 +449,8 @@ impl Training {
         };
         let relative = step_of(last) / state.step_of(manifest, height);
         let own = self.own.entry(height).or_default();
-        own.survey.stride = Some(step::encode(multiple.map(|multiple| multiple * relative)));
+        own.survey.stride =
+            Some(learning_rate::encode(multiple.map(|multiple| multiple * relative)));
     }
 
     /// Seconds that this node needs for its part of a round.

@@ -18,7 +18,8 @@ mod net {
             let read = |piece: usize| {
                 let mut decoder = frame::FrameDecoder::new(1 << 16);
                 let mut frames = std::collections::VecDeque::new();
-                let ended = stream.chunks(piece).try_for_each(|part| decoder.feed(part, &mut frames));
+                let ended =
+                    stream.chunks(piece).try_for_each(|part| decoder.feed(part, &mut frames));
                 (ended.is_ok(), frames)
             };
             let (good, frames) = read(usize::from(piece) + 1);

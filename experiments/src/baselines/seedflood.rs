@@ -1,0 +1,96 @@
+//! SeedFlood: each slope floods the graph together with the seed of its direction.
+//!
+//! Kim and Lee 2026 (arXiv 2602.18181). Every node measures along its own random directions. It applies each
+//! slope once, its own or another node's, and passes it on:
+//!
+//! ```text
+//! x ← x − step/n · slope · u(seed)
+//! ```
+//!
+//! A node does not wait for slopes that are under way. The paper's directions lie in a subspace, which saves time for
+//! large models; here they are dense.
+
+use std::collections::BTreeSet;
+
+use rumormill::base::time::Time;
+use rumormill::baselines::peer::{PeerInput, PeerOutput};
+
+use super::{LOSS_PASSES, Rival, Seat, add, ask, direction, read, slope};
+
+/// Slopes of a node that are remembered, so that none is applied twice. More are never under way.
+const REMEMBERED: u64 = 1024;
+
+/// A node.
+#[derive(Clone, Debug)]
+pub struct SeedFlood {
+    seat: Seat,
+    x: Vec<f64>,
+    step: f64,
+    /// Number of slopes that this node has measured.
+    measured: u64,
+    /// The slopes that were applied lately, by node and number.
+    seen: BTreeSet<(usize, u64)>,
+    direction: Vec<f64>,
+}
+
+impl SeedFlood {
+    /// A node at its start.
+    pub fn new(seat: Seat, x: Vec<f64>, step: f64) -> SeedFlood {
+        let direction = vec![0.0; x.len()];
+        SeedFlood { seat, x, step, measured: 0, seen: BTreeSet::new(), direction }
+    }
+
+    /// Applies a slope. Returns `false` if it was known.
+    fn apply(&mut self, origin: usize, number: u64, slope: f64) -> bool {
+        if !self.seen.insert((origin, number)) {
+            return false;
+        }
+        self.seen.remove(&(origin, number.wrapping_sub(REMEMBERED)));
+        direction(origin, number, &mut self.direction);
+        add(&mut self.x, -self.step / self.seat.count() as f64 * slope, &self.direction);
+        true
+    }
+
+    fn pass_on(&self, news: &[f64], but: usize, out: &mut Vec<PeerOutput>) {
+        for &to in self.seat.neighbors.iter().filter(|&&to| to != but && !news.is_empty()) {
+            self.seat.send(to, 0, news, out);
+        }
+    }
+}
+
+impl Rival for SeedFlood {
+    fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
+        match input {
+            PeerInput::Wake => ask(&self.x, out),
+            PeerInput::Gradient(gradient) => {
+                let (me, number) = (self.seat.me, self.measured);
+                self.measured += 1;
+                direction(me, number, &mut self.direction);
+                // All nodes use the value that crosses the links.
+                let slope = f64::from(slope(&gradient, &self.direction) as f32);
+                self.apply(me, number, slope);
+                self.pass_on(&[me as f64, number as f64, slope], me, out);
+                ask(&self.x, out);
+            }
+            PeerInput::Frame { from, bytes } => {
+                let (_, slopes) = read(&bytes);
+                // Numbers of nodes and directions are exact in f32 up to 2²⁴.
+                let (slopes, _) = slopes.as_chunks::<3>();
+                let news = slopes.iter().filter(|[origin, number, slope]| {
+                    self.apply(*origin as usize, *number as u64, *slope)
+                });
+                let news: Vec<f64> = news.flatten().copied().collect();
+                self.pass_on(&news, self.seat.number(from), out);
+            }
+            _ => {}
+        }
+    }
+
+    fn x(&self) -> &[f64] {
+        &self.x
+    }
+
+    fn passes(&self) -> u64 {
+        2 * LOSS_PASSES
+    }
+}

@@ -1,0 +1,249 @@
+//! Visits all schedules of a small decision, as far as time allows.
+//!
+//! Random schedules find only what is likely. Here a few voters go through every order in which their words can arrive,
+//! in a few views. Any word may arrive late, and any voter may time out at any moment. The words of one voter arrive in
+//! the order in which it said them. Equal states are visited once.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use rumormill::base::id::Origin;
+use rumormill::base::keys::Signature;
+use rumormill::consensus::simplex::{Ballot, Decision, Duty, Seal, View, Word};
+
+/// The limits of a small decision.
+#[derive(Clone, Copy, Debug)]
+pub struct World {
+    /// Voters, numbered from zero; the last ones are faulty.
+    pub voters: u16,
+    /// Faulty voters, which may say anything to any voter, in any order.
+    pub faulty: u16,
+    /// Voters that may crash once and forget what they heard from others.
+    pub crashes: u16,
+    /// No voter goes beyond this view.
+    pub views: View,
+}
+
+/// The result of an exploration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Explored {
+    /// Different states.
+    pub states: u64,
+    /// States in which at least one voter has decided.
+    pub decided: u64,
+    /// Whether all states were visited in time.
+    pub is_all: bool,
+}
+
+/// An honest voter: what it has said, and what it has heard from each other voter.
+#[derive(Clone)]
+struct HonestVoter {
+    decision: Decision<()>,
+    said: Vec<(View, Word)>,
+    /// Number of words heard from each honest voter.
+    heard: Vec<usize>,
+    /// Words heard from the faulty voters, in order.
+    lies: Vec<(u16, View, Word)>,
+    has_crashed: bool,
+}
+
+fn ballot((view, word): (View, Word)) -> Ballot {
+    Ballot { view, word, seal: Seal { model: None, signature: Signature([0; 64]) } }
+}
+
+impl World {
+    fn honest(&self) -> u16 {
+        self.voters - self.faulty
+    }
+
+    fn quorum(&self) -> usize {
+        let voters = usize::from(self.voters);
+        rumormill::consensus::voters::quorum(voters, (voters - 1) / 3)
+    }
+
+    fn decision(&self) -> Decision<()> {
+        // The faulty voters lead first.
+        let leaders = (self.honest()..self.voters).chain(0..self.honest());
+        Decision::new(leaders.map(Origin).collect(), self.quorum())
+    }
+
+    /// The value that a voter proposes. There is one value per voter; faulty voters may also vote for that of voter 0.
+    fn value(voter: u16) -> [u8; 32] {
+        [voter as u8 + 1; 32]
+    }
+
+    /// Says everything that a voter can say without waiting.
+    fn speak(&self, nodes: &mut [HonestVoter], speaker: usize) {
+        let me = Origin(speaker as u16);
+        loop {
+            let node = &nodes[speaker];
+            let view = node.decision.view();
+            let word = match (node.decision.owed(me), node.decision.duty(me)) {
+                (Some((view, digest)), _) => Some((view, Word::Final(digest))),
+                (None, _) if view > self.views => None,
+                (None, Some(Duty::Propose)) => {
+                    Some((view, Word::Vote(World::value(speaker as u16))))
+                }
+                (None, Some(Duty::Carry(digest) | Duty::Judge(digest))) => {
+                    Some((view, Word::Vote(digest)))
+                }
+                (None, None) => None,
+            };
+            let Some(word) = word else { break };
+            World::say(&mut nodes[speaker], me, word);
+        }
+    }
+
+    fn say(node: &mut HonestVoter, me: Origin, word: (View, Word)) {
+        node.decision.remember(word.0, &word.1);
+        node.decision.hear(me, ballot(word));
+        node.said.push(word);
+    }
+
+    /// Visits all states that follow from one state.
+    fn next(&self, nodes: &[HonestVoter], visit: &mut impl FnMut(Vec<HonestVoter>)) {
+        let mut step = |node: usize, change: &mut dyn FnMut(&mut Vec<HonestVoter>)| {
+            let mut next = nodes.to_vec();
+            change(&mut next);
+            self.speak(&mut next, node);
+            visit(next);
+        };
+        let crashed = nodes.iter().filter(|node| node.has_crashed).count();
+        for (index, node) in nodes.iter().enumerate() {
+            if node.decision.decided().is_some() {
+                continue;
+            }
+            let me = Origin(index as u16);
+            let view = node.decision.view();
+            if view <= self.views && node.decision.may_skip(me) {
+                step(index, &mut |next| World::say(&mut next[index], me, (view, Word::Skip)));
+            }
+            if !node.has_crashed && crashed < usize::from(self.crashes) {
+                step(index, &mut |next| {
+                    next[index].decision = self.decision();
+                    for word in std::mem::take(&mut next[index].said) {
+                        World::say(&mut next[index], me, word);
+                    }
+                    next[index].heard.fill(0);
+                    next[index].lies.clear();
+                    next[index].has_crashed = true;
+                });
+            }
+            for liar in self.honest()..self.voters {
+                let values = [World::value(liar), World::value(0)];
+                let words =
+                    values.iter().flat_map(|&value| [Word::Vote(value), Word::Final(value)]);
+                for word in words.chain([Word::Skip]) {
+                    for view in 1..=self.views {
+                        let lie = (liar, view, word);
+                        // Each lie is told once, in ascending order. The order makes no difference to the voter that
+                        // hears it.
+                        let last = node.lies.last();
+                        if last.is_some_and(|last| *last >= lie) {
+                            continue;
+                        }
+                        step(index, &mut |next| {
+                            next[index].lies.push(lie);
+                            next[index].decision.hear(Origin(liar), ballot((view, word)));
+                        });
+                    }
+                }
+            }
+            // These steps come last, so that they are followed first.
+            for other in (0..nodes.len()).filter(|&other| other != index) {
+                let Some(&word) = nodes[other].said.get(node.heard[other]) else { continue };
+                step(index, &mut |next| {
+                    next[index].heard[other] += 1;
+                    next[index].decision.hear(Origin(other as u16), ballot(word));
+                });
+            }
+        }
+    }
+
+    fn key(nodes: &[HonestVoter]) -> u128 {
+        let mut bytes = Vec::with_capacity(256);
+        let word = |bytes: &mut Vec<u8>, view: View, word: &Word| {
+            let (kind, value) = match word {
+                Word::Vote(digest) => (1, digest[0]),
+                Word::Skip => (2, 0),
+                Word::Final(digest) => (3, digest[0]),
+            };
+            bytes.extend([view as u8, kind, value]);
+        };
+        for node in nodes {
+            node.said.iter().for_each(|(view, spoken)| word(&mut bytes, *view, spoken));
+            bytes.push(255);
+            bytes.extend(node.heard.iter().map(|&heard| heard as u8));
+            for (liar, view, spoken) in &node.lies {
+                bytes.push(*liar as u8);
+                word(&mut bytes, *view, spoken);
+            }
+            bytes.extend([255, u8::from(node.has_crashed)]);
+        }
+        let hash = blake3::hash(&bytes);
+        u128::from_le_bytes(hash.as_bytes()[..16].try_into().expect("16 bytes"))
+    }
+
+    /// Visits states until none is left or the time is over.
+    ///
+    /// # Errors
+    /// If two honest voters decided differently: all that they said.
+    pub fn explore(&self, limit: Duration) -> Result<Explored, String> {
+        let node = || HonestVoter {
+            decision: self.decision(),
+            said: Vec::new(),
+            heard: vec![0; usize::from(self.honest())],
+            lies: Vec::new(),
+            has_crashed: false,
+        };
+        let mut first: Vec<HonestVoter> = (0..self.honest()).map(|_| node()).collect();
+        (0..first.len()).for_each(|node| self.speak(&mut first, node));
+        let (began, mut found) = (Instant::now(), Explored::default());
+        let (mut seen, mut open) = (HashSet::from([World::key(&first)]), vec![first]);
+        while let Some(nodes) = open.pop() {
+            found.states += 1;
+            let decided: Vec<_> = nodes.iter().filter_map(|node| node.decision.decided()).collect();
+            found.decided += u64::from(!decided.is_empty());
+            if decided.windows(2).any(|pair| pair[0].1 != pair[1].1) {
+                let said: Vec<_> = nodes.iter().map(|node| &node.said).collect();
+                return Err(format!("two decisions: {said:?}"));
+            }
+            if found.states % 1024 == 0 && began.elapsed() > limit {
+                return Ok(found);
+            }
+            self.next(&nodes, &mut |next| {
+                if seen.insert(World::key(&next)) {
+                    open.push(next);
+                }
+            });
+        }
+        Ok(Explored { is_all: true, ..found })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `rumormill-lab explore` runs a longer search.
+    #[test]
+    fn no_schedule_of_a_small_decision_divides_the_honest() {
+        let small = World { voters: 3, faulty: 0, crashes: 0, views: 2 };
+        let found = small.explore(Duration::from_secs(60)).unwrap();
+        assert!(found.is_all && found.decided > 0, "{found:?}");
+        for world in [
+            World { voters: 3, faulty: 0, crashes: 1, views: 3 },
+            World { voters: 4, faulty: 1, crashes: 0, views: 2 },
+        ] {
+            let found = world.explore(Duration::from_secs(3)).unwrap();
+            assert!(found.decided > 0, "{found:?}");
+        }
+    }
+
+    /// With one faulty voter of three the protocol promises nothing. The search must find the disagreement.
+    #[test]
+    fn too_many_faulty_voters_are_found_to_divide_the_others() {
+        let world = World { voters: 3, faulty: 1, crashes: 0, views: 1 };
+        assert!(world.explore(Duration::from_secs(60)).is_err());
+    }
+}

@@ -1,0 +1,192 @@
+//! `rumormill-lab learn`: a sweep for learning, as `soak` is one for agreement.
+//!
+//! A seed draws a table and a network (`case`), which trains with the daemon's defaults. The same model is then trained in one
+//! place (`reference`), and fresh rows judge both. A *point* is a hundredth of accuracy or of R².
+
+mod case;
+mod reference;
+mod table;
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use rayon::prelude::*;
+use rumormill::base::sample::KeyedRng;
+
+use crate::measure::attack_table::sibling_program;
+use crate::scenario::scenario::name_of;
+use case::Case;
+
+/// No run may end more than this number of points below its reference.
+const WORST_POINTS: f64 = 5.0;
+
+/// This share of all runs must end within this number of points.
+const USUAL_SHARE: f64 = 0.95;
+const USUAL_POINTS: f64 = 2.0;
+
+/// Arguments of `learn`.
+#[derive(clap::Args, Clone, Debug)]
+pub struct LearnArgs {
+    /// First seed.
+    #[arg(long, default_value_t = 0)]
+    from: u64,
+    /// Number of seeds.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    seeds: u64,
+    /// Only these seeds.
+    #[arg(long, value_delimiter = ',', value_name = "SEEDS", conflicts_with_all = ["from", "seeds"])]
+    only: Vec<u64>,
+    /// Run real nodes over sockets, one run per core at a time. Starts the `rumormill` program in this program's folder.
+    #[arg(long)]
+    sockets: bool,
+    /// Switch the divergence guard off, to see what it brings.
+    #[arg(long, conflicts_with = "sockets")]
+    no_guard: bool,
+    /// CSV file for all runs.
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// Flags of `rumormill local` that replace defaults, after `--`, such as: -- --selection mean --audits 0
+    #[arg(last = true, value_name = "FLAGS")]
+    flags: Vec<String>,
+}
+
+const HEADER: &str = "seed,rows,columns,classes,model,nodes,gradient,liars,defended,gradients,rollbacks,honest_excluded,failed,score,reference,points_below";
+
+/// The result of a seed.
+struct Row {
+    line: String,
+    /// Points below the reference.
+    below: f64,
+}
+
+fn chance(rng: &mut KeyedRng, probability: f64) -> bool {
+    rng.unit_f64() < probability
+}
+
+fn log_uniform(rng: &mut KeyedRng, low: f64, high: f64) -> f64 {
+    low * (high / low).powf(rng.unit_f64())
+}
+
+impl LearnArgs {
+    /// Runs all seeds. Prints each run when it has ended, and the distribution at the end. Returns whether that is as it should be.
+    ///
+    /// # Errors
+    /// A run cannot be made, or its honest nodes do not end with one model.
+    pub fn run(&self) -> Result<bool> {
+        let program = self.sockets.then(sibling_program).transpose()?;
+        let seeds: Vec<u64> = match self.only.is_empty() {
+            true => (self.from..self.from.saturating_add(self.seeds)).collect(),
+            false => self.only.clone(),
+        };
+        eprintln!("{HEADER}");
+        let row = |seed: &u64| {
+            let row =
+                self.row(*seed, program.as_deref()).with_context(|| format!("seed {seed}"))?;
+            eprintln!("{}", row.line);
+            Ok(row)
+        };
+        let rows: Vec<Row> = seeds.par_iter().with_max_len(1).map(row).collect::<Result<_>>()?;
+        if let Some(path) = &self.out {
+            let text = rows.iter().fold(format!("{HEADER}\n"), |text, row| text + &row.line + "\n");
+            std::fs::write(path, text)
+                .with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        let below: Vec<f64> = rows.iter().map(|row| row.below).collect();
+        print!("{}", distribution(&below));
+        Ok(is_good(&below))
+    }
+
+    fn row(&self, seed: u64, program: Option<&std::path::Path>) -> Result<Row> {
+        let case = Case::draw(seed, &self.flags)?;
+        let mut run = case.prepare()?;
+        run.manifest.guard &= !self.no_guard;
+        let ended = match program {
+            Some(program) => case.run_locally(program, &run)?,
+            None => case.simulate(&run)?,
+        };
+        let (gradient, gradients) = ended.gradients(&run);
+        let reference = reference::score(&run, gradient, gradients)?;
+        let below =
+            if ended.score.is_nan() { f64::INFINITY } else { 100.0 * (reference - ended.score) };
+        let cells = [
+            seed.to_string(),
+            case.table.rows.to_string(),
+            case.table.columns().to_string(),
+            case.table.classes().map_or(String::new(), |classes| classes.to_string()),
+            run.manifest.model.clone(),
+            case.nodes.to_string(),
+            name_of(case.gradient),
+            case.liars.map_or(String::new(), |(count, kind)| format!("{count}:{kind}")),
+            case.is_defended.to_string(),
+            gradients.to_string(),
+            ended.rollbacks.to_string(),
+            ended.honest_excluded.to_string(),
+            ended.has_failed.to_string(),
+            format!("{:.4},{reference:.4},{below:.2}", ended.score),
+        ];
+        Ok(Row { line: cells.join(","), below })
+    }
+}
+
+fn is_good(below: &[f64]) -> bool {
+    let within = |points: f64| below.iter().filter(|below| **below <= points).count();
+    within(WORST_POINTS) == below.len()
+        && within(USUAL_POINTS) as f64 >= (USUAL_SHARE * below.len() as f64).floor()
+}
+
+/// How many runs ended how far below their references.
+fn distribution(below: &[f64]) -> String {
+    let bounds =
+        [f64::NEG_INFINITY, -2.0, -0.5, 0.5, 1.0, USUAL_POINTS, WORST_POINTS, f64::INFINITY];
+    let mut text = "points below the reference  runs\n".to_owned();
+    for bounds in bounds.windows(2) {
+        let count =
+            below.iter().filter(|below| bounds[0] < **below && **below <= bounds[1]).count();
+        text += &format!("{:>12} to {:<10}  {count:>4}\n", bounds[0], bounds[1]);
+    }
+    text + &format!(
+        "the worst run is {:.2} points below\n",
+        below.iter().copied().fold(f64::NEG_INFINITY, f64::max)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(clap::Parser)]
+    struct Parsed {
+        #[command(flatten)]
+        args: LearnArgs,
+    }
+
+    fn below(line: &str, seed: u64) -> f64 {
+        <Parsed as clap::Parser>::parse_from(line.split_whitespace())
+            .args
+            .row(seed, None)
+            .unwrap()
+            .below
+    }
+
+    #[test]
+    fn some_quick_seeds_learn_as_much_as_one_place() {
+        // 34 has probes beside local steps, 277 two distant members, and 327 outliers.
+        for seed in [2, 4, 9, 10, 15, 19, 34, 277, 327] {
+            let below = below("learn", seed);
+            assert!(below < WORST_POINTS, "seed {seed}: {below}");
+        }
+    }
+
+    #[test]
+    fn without_the_guard_steps_that_are_too_long_ruin_a_run() {
+        let [with, without] = ["", "--no-guard"]
+            .map(|flag| below(&format!("learn {flag} -- --step 50 --rounds 800"), 9));
+        assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
+    }
+
+    #[test]
+    fn one_far_run_or_too_many_mediocre_ones_fail_a_sweep() {
+        let with = |bad: &[f64]| is_good(&[&[0.0; 38][..], bad].concat());
+        assert_eq!([with(&[4.0, 4.0]), with(&[4.0; 4]), with(&[5.5, 0.0])], [true, false, false]);
+    }
+}

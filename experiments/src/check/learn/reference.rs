@@ -1,0 +1,98 @@
+//! The reference: the run's model, trained in one place by Adam, with the same kind of gradient and as many.
+
+use anyhow::Result;
+use rumormill::base::sample::KeyedRng;
+use rumormill::model::objective::{Objective, Scratch, Split, TableModel};
+use rumormill::run::manifest::PROBES;
+use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_node::config::prepared::Prepared;
+
+/// The learning rates that are tried, without and with hidden layers. Each falls linearly to zero.
+const RATES: [[f64; 2]; 2] = [[0.1, 0.01], [0.02, 0.003]];
+
+/// Adam's factors for its two moments.
+const KEPT: [f64; 2] = [0.9, 0.99];
+
+/// Number of checkpoints among which validation rows choose.
+const CHECKPOINTS: u64 = 32;
+
+/// Accuracy or R² on the held-out rows. If the run has validation rows, as many rows choose the learning rate and the checkpoint
+/// here. Otherwise, the training loss chooses the learning rate.
+pub(super) fn score(run: &Prepared, gradient: Gradient, gradients: u64) -> Result<f64> {
+    let model = TableModel::new(&run.spec, run.dataset.clone())?;
+    let mut rng = KeyedRng::from_seed("rumormill v20 reference", run.manifest.seed, 0);
+    let rows = rng.permutation(run.task.population as u32);
+    let (validation, training) = rows.split_at(run.manifest.validation_rows as usize);
+    let (mut scratch, mut best) =
+        (Scratch::default(), (f64::INFINITY, model.base(run.manifest.seed)));
+    let mut batch = vec![0; run.manifest.batch as usize];
+    for rate in RATES[usize::from(run.spec.has_hidden_layers())] {
+        let mut params: Vec<f64> =
+            model.base(run.manifest.seed).into_iter().map(f64::from).collect();
+        let (mut slopes, mut moments) = (vec![0.0; params.len()], vec![[0.0_f64; 2]; params.len()]);
+        for step in 1..=gradients {
+            batch.fill_with(|| training[rng.index(training.len() as u32) as usize]);
+            model.gradient(&params, gradient.rows(&batch), &mut slopes, &mut scratch);
+            if gradient == Gradient::Probe {
+                slopes = spsa_estimate(&slopes, &mut rng);
+            }
+            let [first, second] = KEPT.map(|kept| 1.0 - kept.powf(step as f64));
+            let rate = rate * (1.0 - (step - 1) as f64 / gradients as f64) * second.sqrt() / first;
+            for ((param, slope), [mean, square]) in params.iter_mut().zip(&slopes).zip(&mut moments)
+            {
+                *mean += (1.0 - KEPT[0]) * (slope - *mean);
+                *square += (1.0 - KEPT[1]) * (slope * slope - *square);
+                *param -= rate * *mean / (square.sqrt() + 1e-8);
+            }
+            let is_checkpoint =
+                !validation.is_empty() && step % gradients.div_ceil(CHECKPOINTS) == 0;
+            if is_checkpoint || step == gradients {
+                let narrow: Vec<f32> = params.iter().map(|param| *param as f32).collect();
+                let loss = match validation {
+                    [] => model.gradient(&params, training, &mut slopes, &mut scratch),
+                    rows => model.squared_error(&narrow, rows, &mut scratch),
+                };
+                if loss < best.0 {
+                    best = (loss, narrow);
+                }
+            }
+        }
+    }
+    Ok(model.evaluate(&best.1, Split::Test, &mut scratch).accuracy)
+}
+
+/// What probes along random directions of signs find of a gradient, if their differences are exact.
+fn spsa_estimate(gradient: &[f64], rng: &mut KeyedRng) -> Vec<f64> {
+    // One bit for each direction.
+    let signs: Vec<u64> = gradient.iter().map(|_| rng.next_u64()).collect();
+    let signed = |value: f64, bits: u64, probe: usize| {
+        f64::from_bits(value.to_bits() ^ (bits >> probe) << 63)
+    };
+    let mut slopes = [0.0; PROBES];
+    for (value, bits) in gradient.iter().zip(&signs) {
+        slopes
+            .iter_mut()
+            .enumerate()
+            .for_each(|(probe, slope)| *slope += signed(*value, *bits, probe));
+    }
+    let estimate = |bits: &u64| {
+        slopes.iter().enumerate().map(|(probe, slope)| signed(*slope, *bits, probe)).sum::<f64>()
+    };
+    signs.iter().map(|bits| estimate(bits) / PROBES as f64).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mean_of_many_estimates_is_the_gradient() {
+        let (gradient, mut rng) =
+            ([3.0, -1.0, 0.0, 0.5], KeyedRng::from_seed("rumormill v1 test", 1, 0));
+        let estimates: Vec<_> = (0..400).map(|_| spsa_estimate(&gradient, &mut rng)).collect();
+        for (index, expected) in gradient.into_iter().enumerate() {
+            let mean = estimates.iter().map(|estimate| estimate[index]).sum::<f64>() / 400.0;
+            assert!((mean - expected).abs() < 0.1, "{index}: {mean}");
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Commands that measure: attacks, comparisons with other methods, scale and speed.
+
+pub mod attack_table;
+pub mod compare;
+pub(crate) mod figure;
+#[cfg(feature = "language")]
+pub mod language;
+pub mod scale;
+pub mod spread;
+pub mod sweep;

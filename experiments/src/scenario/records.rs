@@ -1,0 +1,422 @@
+//! A run of the record-set algorithm: the daemon's own protocol values on the simulated network.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use rumormill::base::id::{Height, Round};
+use rumormill::base::keys::Keys;
+use rumormill::base::sample::KeyedRng;
+use rumormill::base::time::Time;
+use rumormill::data::shard::Shards;
+use rumormill::fault::wire::ProtocolAttack;
+use rumormill::model::direction::usual_slots;
+use rumormill::model::objective::{Scratch, Split};
+use rumormill::model::params::State;
+use rumormill::protocol::{Config, EdgeRate, Event, GradientClock, Protocol};
+use rumormill::run::manifest::{DataMode, Founders, Manifest, Method};
+use rumormill::subspace::calibrate::{Rehearsal, scales};
+use rumormill::subspace::learning_rate::StepChoice;
+use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_topology::Topology;
+use rumormill_topology::rate::exchanges_per_gradient;
+
+use super::plan::{Plan, clock_seed, neighbor_parts};
+use super::trace::{Sample, Sampler};
+use super::{Assessment, SeedRun, Usage, Verdict};
+use crate::simulator::network::Simulation;
+use crate::simulator::trainer::{LearningTask, ModelTrainer, NodeSpec};
+
+/// Model seconds after which a run that does not end by itself has failed: one day.
+const TIME_LIMIT_S: f64 = 86_400.0;
+
+/// Model seconds without a gradient or a certificate after which a run has failed, if nothing more is planned.
+const STANDSTILL_S: f64 = 1_800.0;
+
+/// Seconds that a finished node waits for others. It is long, because partitions may be long.
+const LINGER_S: f64 = 3_600.0;
+
+/// A simulated network with real models.
+type Network = Simulation<ModelTrainer>;
+
+/// The manifest and the base model of a seed.
+fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
+    let wrong = |problem| plan.usage(problem);
+    let (run, task) = (&plan.scenario.run, &plan.scenario.task);
+    let mut base = plan.base(seed).map_err(wrong)?;
+    let public = task.shards == Shards::Public;
+    let mut manifest = Manifest {
+        name: "simulation".into(),
+        seed,
+        model: task.model.to_string(),
+        data: plan.dataset.name.clone(),
+        data_hash: hex::encode(plan.dataset.hash()),
+        base_hash: hex::encode(base.hash()),
+        data_mode: if public { DataMode::Public } else { DataMode::Private },
+        shards: task.shards.to_string(),
+        rounds: run.rounds,
+        rounds_per_height: plan.rounds_per_height(),
+        slots_per_round: run.slots_per_round.unwrap_or(usual_slots(base.layout().dim())),
+        redundancy: run.redundancy.unwrap_or(run.selection().usual_redundancy()),
+        staleness: run.staleness.unwrap_or(2),
+        batch: task.batch,
+        step_auto: run.step == StepChoice::Auto,
+        selection: run.selection(),
+        audit_permille: run.audit_permille,
+        window: run.window,
+        faulty: run.tolerate,
+        founders: Founders::Members(
+            plan.founders.iter().map(|&node| Keys::simulated(node as u64).id()).collect(),
+        ),
+        method: run.method,
+        guard: run.guard,
+        ..Manifest::template()
+    };
+    manifest = run.paced(manifest, &task.model, base.layout().dim());
+    manifest.check().map_err(|error| wrong(error.to_string()))?;
+    let gradient = run.gradient().for_node(0);
+    // Uneven slopes are divided by their sizes along a path of local steps.
+    let is_sized = manifest.has_local_steps() && plan.objective.is_uneven();
+    if gradient == Gradient::Backprop && !is_sized {
+        manifest.scales =
+            scales(&*plan.objective, &base, manifest.batch, plan.dataset.train.rows());
+        base.set_scales(&manifest.scales).map_err(wrong)?;
+    }
+    let mut rehearsal =
+        Rehearsal::new(&manifest, &*plan.objective, &base, gradient, plan.dataset.train.rows());
+    manifest.scale_exponent = rehearsal.scale_exponent(Round(0));
+    let step = run.step.size().unwrap_or_else(|| rehearsal.step());
+    manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
+    Ok((manifest, base))
+}
+
+/// The local settings of every node.
+fn configs(
+    plan: &Plan,
+    seed: u64,
+    keys: &[Keys],
+    topology: &Topology,
+) -> Result<Vec<Config>, String> {
+    let run = &plan.scenario.run;
+    let parts = plan.probabilities(topology)?;
+    let edges = topology.edge_count() as f64;
+    let least =
+        if run.method == Method::Spsa { exchanges_per_gradient(topology, &parts) } else { 0.0 };
+    let config = |node: usize| {
+        let shares = neighbor_parts(node, topology, &parts).into_iter();
+        Config {
+            clock_seed: clock_seed(seed, node),
+            edge_rate: EdgeRate::PerRound(run.exchanges_per_round.max(least)),
+            edge_shares: shares.map(|(other, part)| (keys[other].id(), part * edges)).collect(),
+            gradient: run.gradient().for_node(node),
+            clock: GradientClock::of(run.method),
+            patience: Time::from_secs_f64(run.patience_s),
+            linger: Time::from_secs_f64(LINGER_S),
+            ..Config::default()
+        }
+    };
+    Ok((0..plan.nodes).map(config).collect())
+}
+
+/// The network of a seed, with all planned actions.
+pub(super) fn network(plan: &Plan, seed: u64) -> Result<Network, Usage> {
+    let (manifest, base) = prepare(plan, seed)?;
+    network_of(plan, seed, manifest, base)
+}
+
+/// The network of a seed, for a run that is made already.
+pub(crate) fn network_of(
+    plan: &Plan,
+    seed: u64,
+    manifest: Manifest,
+    base: State,
+) -> Result<Network, Usage> {
+    let wrong = |problem| plan.usage(problem);
+    let scenario = &plan.scenario;
+    let topology = plan.topology(seed).map_err(wrong)?;
+    let keys: Vec<Keys> = (0..plan.nodes as u64).map(Keys::simulated).collect();
+    let (objective, flipped) = (plan.objective.clone(), plan.flipped.clone());
+    let subject = LearningTask { objective, flipped, population: plan.dataset.train.rows(), base };
+    let configs = configs(plan, seed, &keys, &topology).map_err(wrong)?;
+    let rows = plan.rows(seed);
+    let pupils = keys.iter().zip(rows).zip(&plan.lies);
+    let pupils = pupils.map(|((keys, rows), &lie)| NodeSpec { id: keys.id(), rows, lie }).collect();
+    let trainer = ModelTrainer::new(&manifest, subject, pupils, scenario.run.auditors, seed);
+    let breaks = |node: usize| plan.lies[node].map(|lie| lie.kind).filter(|kind| !kind.is_value());
+    let saboteur = |node: usize| {
+        let rng = KeyedRng::from_seed("rumormill v1 simulated saboteur", seed, node as u64);
+        let run = manifest.run_id();
+        Some(ProtocolAttack::new(breaks(node)?, manifest.clone(), run, keys[node].clone(), rng))
+    };
+    let edges = topology.edges().iter().map(|edge| (edge.a, edge.b)).collect();
+    let link = scenario.link.model();
+    let mut network =
+        Simulation::new(manifest.clone(), keys.clone(), configs, edges, link, seed, trainer);
+    for (node, pass_time) in plan.pass_times(seed).enumerate() {
+        network.nodes[node].saboteur = saboteur(node);
+        network.nodes[node].pass_time = pass_time;
+    }
+    plan.actions().into_iter().for_each(|(time, action)| network.plan(time, action));
+    Ok(network)
+}
+
+/// Runs a seed. `watch` gets every sample.
+///
+/// # Errors
+/// If the seed's network cannot run.
+pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<SeedRun> {
+    let mut network = network(plan, seed)?;
+    if let Some(problem) = network.manifest.cannot_compare(plan.nodes) {
+        eprintln!("warning: {problem}");
+    }
+    let mut evaluator = Evaluator::default();
+    let span = plan.scenario.sample_s.unwrap_or(1.0);
+    let end = plan.scenario.time_s.unwrap_or(TIME_LIMIT_S);
+    let mut samples: Vec<Sample> = Vec::new();
+    let mut moved_s = 0.0;
+    let mut judged = Judged::default();
+    let verdict = loop {
+        let time = (samples.len() as f64 * span).min(end);
+        let idle = network.run(Time::from_secs_f64(time));
+        if let Some(witness) = protocols(plan, &network).next() {
+            judged.look(witness);
+        }
+        let done = idle || is_settled(plan, &network);
+        // The last sample of a finished run is taken at its last event.
+        let time = if done { network.now.as_secs_f64() } else { time };
+        let sample = sample(plan, &network, time, &mut evaluator);
+        watch(&sample);
+        let moved = samples.last().is_none_or(|last| {
+            (last.work, last.rounds, last.up) != (sample.work, sample.rounds, sample.up)
+        });
+        if moved || network.is_planned() {
+            moved_s = time;
+        }
+        samples.push(sample);
+        if up(plan, &network).any(|node| network.trainer.is_out_of_range(node))
+            || (sample.up > 0 && !sample.is_finite())
+        {
+            break Verdict::Diverged;
+        }
+        if done || time >= end || time - moved_s > STANDSTILL_S {
+            break verdict(plan, &network, done);
+        }
+    };
+    report_news(plan, &network, seed);
+    let assessments = assessments(plan, &network, &judged);
+    Ok(SeedRun { seed, verdict, samples, models: Some(models(plan, &network)), assessments })
+}
+
+/// Trust and weights in the rounds that the first honest node closed.
+#[derive(Default)]
+struct Judged {
+    /// By round, then by origin. Rounds that were certified long before a look are missing.
+    rounds: BTreeMap<u64, (Vec<f64>, Vec<f64>)>,
+}
+
+impl Judged {
+    fn look(&mut self, witness: &Protocol) {
+        // Reads all rounds that the node still holds, because their values may have changed since the last look.
+        let held = (0..witness.training().round().0)
+            .rev()
+            .map(|round| (round, witness.training().update_of(Round(round))));
+        let held = held.skip_while(|(_, update)| update.is_none());
+        for (round, update) in held.map_while(|(round, update)| Some((round, update?))) {
+            self.rounds.insert(round, (update.trust.clone(), update.weights.clone()));
+        }
+    }
+
+    /// Mean trust and mean weight of an origin before a round. The weight is divided by the mean over all origins.
+    fn means(&self, origin: usize, until: u64) -> (Option<f64>, Option<f64>) {
+        let rounds = self.rounds.range(..until).map(|(_, judged)| judged);
+        let (mut trust, mut weight, mut all, mut trusted) = (0.0, 0.0, 0.0, 0);
+        for (trusts, weights) in rounds {
+            if let Some(value) = trusts.get(origin) {
+                trust += value;
+                trusted += 1;
+            }
+            if let Some(value) = weights.get(origin) {
+                weight += value;
+                all += weights.iter().sum::<f64>() / weights.len() as f64;
+            }
+        }
+        let share = (all > 0.0).then_some(weight / all);
+        ((trusted > 0).then(|| trust / f64::from(trusted)), share)
+    }
+}
+
+/// Prints the exclusions and replaced heights that the first honest node saw, on stderr.
+fn report_news(plan: &Plan, network: &Network, seed: u64) {
+    let Some(witness) = up(plan, network).next() else { return };
+    let name = |id| (0..plan.nodes).find(|&node| network.trainer.id(node) == id);
+    for (time, event) in &network.nodes[witness].events {
+        let seconds = time.as_secs_f64();
+        match event {
+            Event::Convicted { origin, from, score } => eprintln!(
+                "seed {seed}: {seconds:.2} s: node {:?} excluded from height {} on: audits fit by {:.2} \
+                 ({} repetitions by {} auditors)",
+                name(*origin),
+                from.0,
+                score.correlation,
+                score.samples,
+                score.auditors
+            ),
+            Event::RolledBack(rollback) => eprintln!(
+                "seed {seed}: {seconds:.2} s: the loss rose to {:.4}; back to the model after {} heights",
+                rollback.loss, rollback.to.heights
+            ),
+            Event::Differs { height, .. } => {
+                eprintln!("seed {seed}: {seconds:.2} s: another history after height {}", height.0);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn assessments(plan: &Plan, network: &Network, judged: &Judged) -> Vec<Assessment> {
+    let Some(witness) = up(plan, network).next() else { return Vec::new() };
+    let (events, witness) = (&network.nodes[witness].events, protocol(network, witness));
+    let suspected_from = |id| {
+        events.iter().find_map(|(_, event)| match event {
+            Event::Suspected { origins, from } if origins.contains(&id) => Some(from.0),
+            _ => None,
+        })
+    };
+    let excluded = witness.state().excluded();
+    let scores = witness.deciding().audit_scores();
+    let nodes = 0..plan.nodes;
+    nodes
+        .filter_map(|node| {
+            let id = network.trainer.id(node);
+            let origin = witness.state().roster().origin(&id)?;
+            let per_height = u64::from(witness.manifest().rounds_per_height);
+            let excluded_from = excluded.get(&origin).map(|from| from * per_height);
+            let (trust, weight) = judged.means(origin.index(), excluded_from.unwrap_or(u64::MAX));
+            Some(Assessment {
+                node,
+                suspected_from: suspected_from(id).map(|from| from * per_height),
+                excluded_from,
+                audit_score: scores[origin.index()].map(|score| score.correlation),
+                trust,
+                weight,
+            })
+        })
+        .collect()
+}
+
+/// Honest nodes that are up.
+fn up(plan: &Plan, network: &Network) -> impl Iterator<Item = usize> {
+    plan.honest().filter(|&node| network.nodes[node].protocol.is_some())
+}
+
+/// The protocol values of honest nodes that are up.
+fn protocols<'a>(plan: &Plan, network: &'a Network) -> impl Iterator<Item = &'a Protocol> {
+    up(plan, network).map(|node| protocol(network, node))
+}
+
+fn protocol(network: &Network, node: usize) -> &Protocol {
+    network.nodes[node].protocol.as_ref().expect("the node is up")
+}
+
+/// Number of different chains among the honest nodes that are up.
+fn chains(plan: &Plan, network: &Network) -> usize {
+    BTreeSet::from_iter(protocols(plan, network).map(|protocol| protocol.digest().0)).len()
+}
+
+/// Number of different models among the honest nodes that are up.
+fn models(plan: &Plan, network: &Network) -> usize {
+    BTreeSet::from_iter(up(plan, network).map(|node| network.trainer.state(node).hash())).len()
+}
+
+/// Whether all honest nodes that are up have finished with the same digest, and nothing more is planned.
+///
+/// The rest of the run would only be waiting for nodes that are gone.
+fn is_settled(plan: &Plan, network: &Network) -> bool {
+    let finished = protocols(plan, network).all(Protocol::is_finished);
+    finished && chains(plan, network) == 1 && !network.is_planned()
+}
+
+/// Loss and accuracy of known models. Nodes that wait keep the same model for a long time.
+#[derive(Default)]
+struct Evaluator {
+    scratch: Scratch,
+    known: BTreeMap<[u8; 32], (f64, f64)>,
+}
+
+impl Evaluator {
+    fn quality(&mut self, plan: &Plan, state: &State) -> (f64, f64) {
+        let hash = state.hash();
+        if let Some(quality) = self.known.get(&hash) {
+            return *quality;
+        }
+        // Models that the nodes still hold are soon in the map again.
+        if self.known.len() >= 4 * plan.nodes {
+            self.known.clear();
+        }
+        let evaluation = plan.objective.quality(state, Split::Test, &mut self.scratch);
+        *self.known.entry(hash).or_insert((evaluation.loss, evaluation.accuracy))
+    }
+}
+
+fn sample(plan: &Plan, network: &Network, time_s: f64, evaluator: &mut Evaluator) -> Sample {
+    let mut gathering = Sampler::default();
+    for node in up(plan, network) {
+        let state = network.trainer.state(node);
+        let mut params = vec![0.0; state.layout().dim()];
+        state.write(None, &mut params);
+        let params = params.into_iter().map(f64::from).collect();
+        gathering.add(params, |_| evaluator.quality(plan, state));
+    }
+    let per_height = u64::from(network.manifest.rounds_per_height);
+    let certified = protocols(plan, network).map(Protocol::certified).min();
+    let stats = protocols(plan, network).map(Protocol::stats);
+    let (sent, accepted) = stats.fold((0, 0), |(sent, accepted), stats| {
+        (sent + stats.agreement_bytes, accepted + stats.accepted)
+    });
+    Sample {
+        time_s,
+        work: network.trainer.gradients,
+        bytes: network.links.bytes,
+        rounds: Some(certified.unwrap_or(0) * per_height),
+        agreement: (accepted > 0).then(|| sent as f64 / accepted as f64),
+        ..gathering.finish()
+    }
+}
+
+/// Whether honest nodes agree.
+///
+/// If all rounds are done, their whole chains and models are compared. If the time is up before, their chains are
+/// compared up to the last height that all have certified.
+fn verdict(plan: &Plan, network: &Network, done: bool) -> Verdict {
+    let nodes: Vec<usize> = up(plan, network).collect();
+    if nodes.is_empty() {
+        return Verdict::Unfinished("no honest node is up".into());
+    }
+    let unfinished = nodes.iter().find(|&&node| !protocol(network, node).is_finished());
+    if let (Some(&node), true) = (unfinished, done || plan.scenario.time_s.is_none()) {
+        let missing = protocol(network, node).missing();
+        return Verdict::Unfinished(format!("node {node} is not through: {missing}"));
+    }
+    let differ = |what: &str| Verdict::Differ(format!("honest nodes differ in their {what}"));
+    if unfinished.is_some() {
+        let certified = protocols(plan, network).map(Protocol::certified).min();
+        let digests: BTreeSet<_> = nodes
+            .iter()
+            .filter_map(|&node| {
+                network.nodes[node].events.iter().rev().find_map(|(_, event)| match event {
+                    Event::Certified { height: Height(height), digest, .. }
+                        if Some(height + 1) == certified =>
+                    {
+                        Some(digest.0)
+                    }
+                    _ => None,
+                })
+            })
+            .collect();
+        return if digests.len() > 1 { differ("certified chains") } else { Verdict::Agreed };
+    }
+    match (chains(plan, network), models(plan, network)) {
+        (1, 1) => Verdict::Agreed,
+        (1, _) => differ("models"),
+        _ => differ("chains"),
+    }
+}

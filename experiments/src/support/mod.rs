@@ -1,0 +1,4 @@
+//! Files and statistics, for all experiments.
+
+pub mod data;
+pub(crate) mod statistics;

@@ -1,0 +1,79 @@
+//! Trained classifiers in use: the classes of new texts.
+
+use serde::{Deserialize, Serialize};
+
+use super::folder::Folder;
+use super::load::LanguageError;
+use super::objective::LanguageModel;
+use crate::spec::{Head, LanguageSpec, LanguageTask};
+use rumormill::data::{Dataset, Features, Table, TableHead};
+use rumormill::model::objective::Objective;
+use rumormill::model::params::State;
+
+/// How the classifier of an exported folder was trained. It is the content of [`Trained::FILE`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Trained {
+    /// The settings, as [`LanguageSpec`] writes them.
+    pub model: String,
+    /// The name of every class.
+    pub labels: Vec<String>,
+}
+
+impl Trained {
+    /// The name of the file in an exported folder.
+    pub const FILE: &str = "rumormill.json";
+
+    /// The probability of each class for each text.
+    ///
+    /// # Errors
+    /// If the folder does not have this classifier, or if a text is empty.
+    pub fn probabilities(
+        &self,
+        folder: &Folder,
+        texts: Vec<String>,
+    ) -> Result<Vec<Vec<f32>>, LanguageError> {
+        let spec: Result<LanguageSpec, _> = self.model.parse();
+        let spec = spec.map_err(|problem| {
+            LanguageError::Task(format!("{} has unknown settings: {problem}", Trained::FILE))
+        })?;
+        let is_decoder = folder.config.is_decoder();
+        if !is_decoder && folder.labels.as_ref() != Some(&self.labels) {
+            return Err(LanguageError::Task(format!(
+                "{} has no classifier for the labels {}",
+                folder.path.display(),
+                self.labels.join(", ")
+            )));
+        }
+        // Nothing is trained, but a model needs some trained tensors. These are small.
+        let train = if is_decoder { ".*norm.*" } else { "classifier.*" };
+        let spec = LanguageSpec {
+            task: LanguageTask::Classify,
+            head: Head::Linear,
+            train: Some(train.into()),
+            lora: 0,
+            budget: 0,
+            ..spec
+        };
+        let table = |texts: Vec<String>| Table {
+            labels: vec![0; texts.len()],
+            features: Features::Text(texts),
+            targets: Vec::new(),
+        };
+        let dataset = Dataset {
+            name: "texts".into(),
+            features: 1,
+            classes: self.labels.len(),
+            class_names: self.labels.clone(),
+            columns: Vec::new(),
+            target: None,
+            head: TableHead::default(),
+            notes: Vec::new(),
+            train: table(texts.iter().take(1).cloned().collect()),
+            test: table(texts),
+        };
+        let model = LanguageModel::new(folder, &spec, &dataset)?;
+        let state = State::from_base(model.tensors(), model.base(0));
+        let state = state.map_err(|error| LanguageError::Task(error.to_string()))?;
+        Ok(model.probabilities(&state))
+    }
+}

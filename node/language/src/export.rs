@@ -1,0 +1,229 @@
+//! Writes tuned weights as files that Python's libraries can read.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use serde_json::{Value, json};
+use thiserror::Error;
+
+use super::config::Kind;
+use super::folder::{Folder, FolderError, LABELS};
+use super::load::{exported_name, is_classifier};
+use super::model::ADAPTER_SCALE;
+use super::tokenizer::Tokenizer;
+use super::weights::values_of;
+use rumormill::model::params::{State, Tensor};
+use rumormill::model::safetensors::{Announced, Dtype, header};
+
+/// Why tuned weights could not be written.
+#[derive(Debug, Error)]
+pub enum ExportError {
+    /// The model's folder cannot be read.
+    #[error(transparent)]
+    Folder(#[from] FolderError),
+    /// The system could not write.
+    #[error(transparent)]
+    Write(#[from] io::Error),
+}
+
+/// An encoder's head as one linear layer on the sentence vector. The cosines to the labels' words are part of the
+/// weights.
+pub struct Classifier {
+    /// The weight matrix: one row per class.
+    pub weight: Vec<f32>,
+    /// The bias of each class.
+    pub bias: Vec<f32>,
+    /// The name of each class.
+    pub labels: Vec<String>,
+}
+
+impl Classifier {
+    /// The files with which transformers computes the same classes, with their names: `config.json`, made from that of
+    /// the model's folder, and a Python module.
+    ///
+    /// # Errors
+    /// If `config` is no JSON object.
+    pub fn files(&self, folder: &Folder, config: &[u8]) -> io::Result<[(&'static str, String); 2]> {
+        let mut config: serde_json::Map<String, Value> = serde_json::from_slice(config)?;
+        let numbered = || self.labels.iter().enumerate();
+        let names = numbered().map(|(class, label)| (class.to_string(), json!(label))).collect();
+        let numbers = numbered().map(|(class, label)| (label.clone(), json!(class))).collect();
+        config.insert("id2label".into(), Value::Object(names));
+        config.insert("label2id".into(), Value::Object(numbers));
+        config.insert("architectures".into(), json!(["MeanClassifier"]));
+        let map = json!({ "AutoModelForSequenceClassification": "mean_classifier.MeanClassifier" });
+        config.insert("auto_map".into(), map);
+        // The weights were trained with 32 bits.
+        for key in ["dtype", "torch_dtype"] {
+            config.entry(key).and_modify(|dtype| *dtype = json!("float32"));
+        }
+        let (family, attribute) = match &*folder.config.model_type {
+            "roberta" => ("Roberta", "roberta"),
+            "xlm-roberta" => ("XLMRoberta", "roberta"),
+            "distilbert" => ("DistilBert", "distilbert"),
+            "modernbert" => ("ModernBert", "model"),
+            _ => ("Bert", "bert"),
+        };
+        let python = include_str!("mean_classifier.py").replace("Bert", family);
+        let python = python.replace(".bert", &format!(".{attribute}"));
+        Ok([
+            ("config.json", format!("{:#}\n", Value::Object(config))),
+            ("mean_classifier.py", python),
+        ])
+    }
+}
+
+/// A tensor of the tuned model.
+struct Tuned {
+    dtype: Dtype,
+    shape: Vec<usize>,
+    values: TensorValues,
+}
+
+/// The source of a tensor's values.
+enum TensorValues {
+    /// The values are those of the folder.
+    Kept,
+    /// The values are those of the state's tensor with this index.
+    Trained(usize),
+    /// The values were computed from the state.
+    Computed(Vec<f32>),
+}
+
+/// Writes the whole model as one safetensors file. The folder's tensors keep their names, and the state's tensors
+/// replace the old ones. Adapters are merged into their matrices. An encoder's classifier replaces that of the folder.
+/// Tensors of the folder and of the state are copied piece by piece, so they are never whole in memory.
+///
+/// # Errors
+/// If the state does not belong to this folder's model, or the system cannot read or write.
+pub fn export(
+    folder: &Folder,
+    classifier: Option<&Classifier>,
+    state: &State,
+    out: &mut impl Write,
+) -> Result<(), ExportError> {
+    let mut all: BTreeMap<String, Tuned> = BTreeMap::new();
+    for (name, dtype, shape) in folder.tensors() {
+        all.insert(name.into(), Tuned { dtype, shape: shape.to_vec(), values: TensorValues::Kept });
+    }
+    for (index, tensor) in state.layout().tensors().iter().enumerate() {
+        let (dtype, shape, values) =
+            (Dtype::F32, tensor.shape.clone(), TensorValues::Trained(index));
+        all.insert(tensor.name.clone(), Tuned { dtype, shape, values });
+    }
+    // Adapters that the folder itself contains stay as they are.
+    let of_adapter = |tensor: &Tensor| tensor.name.strip_suffix(".lora_A.weight").map(String::from);
+    let adapters: Vec<String> = state.layout().tensors().iter().filter_map(of_adapter).collect();
+    for name in adapters {
+        merge(&name, folder, state, &mut all)?;
+    }
+    // Python's libraries require the file's format.
+    let mut about = BTreeMap::from([("format".to_owned(), "pt".to_owned())]);
+    if let Some(Classifier { weight, bias, labels }) = classifier {
+        all.retain(|name, _| !is_classifier(name));
+        let width = folder.config.hidden;
+        for (part, shape, values) in
+            [("weight", vec![bias.len(), width], weight), ("bias", vec![bias.len()], bias)]
+        {
+            let values = TensorValues::Computed(values.clone());
+            all.insert(exported_name(folder, part), Tuned { dtype: Dtype::F32, shape, values });
+        }
+        about.insert(LABELS.into(), json!(labels).to_string());
+    }
+    let mut order: Vec<(&String, &Tuned)> = all.iter().collect();
+    // Tensors with larger numbers come first, so that all tensors are aligned.
+    order.sort_by_key(|(_, tuned)| std::cmp::Reverse(tuned.dtype.bitsize()));
+    let announced = |(name, tuned): &(&String, &Tuned)| Announced {
+        name: (*name).clone(),
+        dtype: tuned.dtype,
+        shape: tuned.shape.clone(),
+    };
+    let announced: Vec<Announced> = order.iter().map(announced).collect();
+    out.write_all(&header(&announced, &about))?;
+    for (name, Tuned { values, .. }) in order {
+        match values {
+            TensorValues::Kept => {
+                folder.bytes_of(name, |bytes| Ok::<_, ExportError>(out.write_all(bytes)?))?
+            }
+            TensorValues::Trained(index) => {
+                state.weight_bytes(*index, |bytes| out.write_all(bytes))?
+            }
+            TensorValues::Computed(values) => {
+                values.iter().try_for_each(|value| out.write_all(&value.to_le_bytes()))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Merges an adapter into its matrix.
+fn merge(
+    name: &str,
+    folder: &Folder,
+    state: &State,
+    all: &mut BTreeMap<String, Tuned>,
+) -> Result<(), ExportError> {
+    let mut part = |part: &str| match all.remove(&format!("{name}.{part}.weight")) {
+        Some(Tuned { shape, values: TensorValues::Trained(index), .. }) => {
+            Some((shape, values_of(state, index, None)))
+        }
+        _ => None,
+    };
+    let (Some((down_shape, down)), Some((up_shape, up))) = (part("lora_A"), part("lora_B")) else {
+        return Ok(());
+    };
+    let (rank, inputs, outputs) = (down_shape[0], down_shape[1], up_shape[0]);
+    let matrix = format!("{name}.weight");
+    let shape = vec![outputs, inputs];
+    let mut values = match all.get(&matrix) {
+        Some(Tuned { values: TensorValues::Trained(index), .. }) => values_of(state, *index, None),
+        _ => {
+            let mut values = Vec::new();
+            folder.values(&matrix, &shape, &mut values)?;
+            values
+        }
+    };
+    for (row, up) in values.chunks_exact_mut(inputs).zip(up.chunks_exact(rank)) {
+        for (factor, down) in up.iter().zip(down.chunks_exact(inputs)) {
+            let factor = factor * ADAPTER_SCALE as f32;
+            row.iter_mut().zip(down).for_each(|(value, down)| *value += factor * down);
+        }
+    }
+    let values = TensorValues::Computed(values);
+    all.insert(matrix, Tuned { dtype: Dtype::F32, shape, values });
+    Ok(())
+}
+
+/// The configuration and the tokenizer of a model of llama2.c as the files of a folder, with their names.
+pub fn export_files(folder: &Folder) -> Vec<(&'static str, String)> {
+    let config = &folder.config;
+    let tied = matches!(config.kind, Kind::Decoder { tied: true, .. });
+    let object = json!({
+        "architectures": ["LlamaForCausalLM"],
+        "model_type": "llama",
+        "hidden_act": "silu",
+        "hidden_size": config.hidden,
+        "intermediate_size": config.inner,
+        "num_hidden_layers": config.layers,
+        "num_attention_heads": config.heads,
+        "num_key_value_heads": config.key_heads,
+        "max_position_embeddings": config.positions,
+        "rms_norm_eps": 1e-5,
+        "rope_theta": 10000.0,
+        "vocab_size": config.vocabulary,
+        "tie_word_embeddings": tied,
+        "bos_token_id": 1,
+        "eos_token_id": folder.ends,
+        "torch_dtype": "float32",
+    });
+    let mut files = vec![("config.json", format!("{object:#}\n"))];
+    if let Tokenizer::Scored(scored) = &folder.tokenizer {
+        let about = json!({
+            "tokenizer_class": "PreTrainedTokenizerFast",
+            "bos_token": "<s>", "eos_token": "</s>", "unk_token": "<unk>",
+        });
+        files.push(("tokenizer.json", format!("{}\n", scored.to_json())));
+        files.push(("tokenizer_config.json", format!("{about:#}\n")));
+    }
+    files
+}

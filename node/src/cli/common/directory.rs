@@ -1,0 +1,290 @@
+//! The data directory of a node: its default place, checks before the start, and the files that the node needs.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use libp2p::{Multiaddr, PeerId};
+use rumormill::base::id::{Height, NodeId, RunId};
+use rumormill::base::keys::Scheme;
+use rumormill::consensus::genesis::Founding;
+use rumormill::consensus::ledger::{Context as Statement, SegmentLimits};
+use rumormill::consensus::ticket::Guest;
+use rumormill::model::params::State;
+use rumormill::protocol::Entry;
+use rumormill::protocol::message::Part;
+use rumormill::run::manifest::{Admission, Founders, Manifest};
+
+use crate::config::run_file::RunFile;
+use crate::config::ticket::TicketLine;
+use crate::daemon::sync::download;
+use crate::storage::checkpoint::{self, CheckpointDelta};
+use crate::storage::file::{write_atomically, write_secret};
+use crate::storage::identity::{FILE_NAME, Identity, peer_of};
+use crate::storage::log::{LOG_NAME, Logged};
+use crate::storage::resume::begins_at;
+use crate::storage::running;
+
+/// The data directory that the user has named, or the default one of a run. `run` is the short form of its identity.
+pub(crate) fn directory_or_default(named: Option<&Path>, run: &str) -> Result<PathBuf> {
+    match named {
+        Some(directory) => Ok(directory.to_owned()),
+        None => Ok(home()?.join(run)),
+    }
+}
+
+/// The data directory that a command is about: the named one, that of `run.toml` in this folder, or the one that a node
+/// used last.
+pub(crate) fn existing_directory(named: Option<&Path>) -> Result<PathBuf> {
+    if let Some(named) = named {
+        return Ok(named.to_owned());
+    }
+    if let Ok(file) = RunFile::read(Path::new("run.toml")) {
+        let directory = home()?.join(file.run.run_id().short());
+        if directory.exists() {
+            return Ok(directory);
+        }
+    }
+    let home = home()?;
+    let entries = std::fs::read_dir(&home).into_iter().flatten().flatten();
+    let running = running::nodes(&home).into_iter().map(|(directory, _)| directory);
+    let used = entries.map(|entry| entry.path()).chain(running).map(|path| path.join(LOG_NAME));
+    let used = used.filter_map(|log| Some((log.metadata().ok()?.modified().ok()?, log)));
+    let last = used.max().and_then(|(_, log)| Some(log.parent()?.to_owned()));
+    last.with_context(|| {
+        format!(
+            "no node was started here yet: {} has no ledger; name a folder with --data-dir; `rumormill predict` \
+             uses the model of a local run",
+            home.display()
+        )
+    })
+}
+
+/// The folder of all data directories.
+pub(crate) fn home() -> Result<PathBuf> {
+    let base = match (std::env::var_os("XDG_DATA_HOME"), std::env::var_os("HOME")) {
+        (Some(data), _) if Path::new(&data).is_absolute() => PathBuf::from(data),
+        (_, Some(home)) if !home.is_empty() => Path::new(&home).join(".local/share"),
+        _ => bail!("neither XDG_DATA_HOME nor HOME is set; name a folder with --data-dir"),
+    };
+    Ok(base.join("rumormill"))
+}
+
+/// Refuses a folder of --export that exists or cannot be made, before anything is trained.
+pub(crate) fn check_new_folder(folder: Option<&Path>) -> Result<()> {
+    let Some(folder) = folder else { return Ok(()) };
+    if folder.exists() {
+        bail!("{} exists; name a new folder with --export", folder.display());
+    }
+    let created = std::fs::create_dir_all(folder).and_then(|()| std::fs::remove_dir(folder));
+    created.with_context(|| format!("--export: cannot make {}", folder.display()))
+}
+
+/// If the run continues another one, keeps its base model for this node, and for nodes that join.
+pub(crate) fn keep_base(
+    file: &mut RunFile,
+    directory: &Path,
+    fetched: Option<Vec<u8>>,
+) -> Result<()> {
+    let kept = download::path_of(directory, Height(0), Part::Model);
+    match fetched {
+        Some(model) => write_atomically(&kept, model)?,
+        None if file.run.continues.is_none() || kept.exists() => {}
+        None => {
+            let named = file.node.inputs.base.as_ref().context(
+                "this run continues another one, but its base model is not here; join with `rumormill join \
+                 ADDRESS`, or name the file in node.base",
+            )?;
+            let model = std::fs::read(named).with_context(|| format!("node.base: {named}"))?;
+            write_atomically(&kept, model)?;
+        }
+    }
+    if file.run.continues.is_some() {
+        file.node = file.node.clone().with_base(&kept);
+    }
+    Ok(())
+}
+
+/// The checkpoints from which the node may continue: the last one, and the one with which the log begins.
+///
+/// The first one that fits is used. Without one, the model is replayed, as far back as the log goes. A checkpoint from
+/// before the log's beginning is of no use.
+pub(crate) fn checkpoints_of(
+    directory: &Path,
+    log: &[Logged],
+    run: RunId,
+    base: &State,
+) -> Vec<CheckpointDelta> {
+    let first = begins_at(log).map(|height| checkpoint::base_path(directory, height));
+    let paths = std::iter::once(checkpoint::path_in(directory)).chain(first);
+    let begins = begins_at(log).unwrap_or(0);
+    let read = |path: PathBuf| {
+        let read = path.exists().then(|| checkpoint::read(&path, run, base))?;
+        read.inspect_err(|error| tracing::warn!("{error:#}; the model is replayed without it"))
+            .ok()
+            .filter(|checkpoint| checkpoint.id.height >= begins)
+            .map(|checkpoint| checkpoint.beyond(base))
+    };
+    paths.filter_map(read).collect()
+}
+
+/// The relays that the user has named, now or at an earlier start.
+pub(crate) fn kept_relays(directory: &Path, named: &[Multiaddr]) -> Result<Vec<Multiaddr>> {
+    let path = directory.join("relays");
+    if named.is_empty() {
+        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        return Ok(text.lines().filter_map(|line| line.parse().ok()).collect());
+    }
+    crate::storage::file::create_private_folder(directory)
+        .with_context(|| directory.display().to_string())?;
+    let text: String = named.iter().map(|relay| format!("{relay}\n")).collect();
+    write_atomically(&path, text)?;
+    Ok(named.to_vec())
+}
+
+/// Puts the data files where other nodes can fetch them, or takes them away.
+pub(crate) fn share_data(directory: &Path, files: Option<Vec<u8>>) -> Result<()> {
+    let path = download::path_of(directory, Height(0), Part::Data);
+    match files {
+        Some(files) => write_atomically(&path, files),
+        None if path.exists() => {
+            std::fs::remove_file(&path).with_context(|| path.display().to_string())
+        }
+        None => Ok(()),
+    }
+}
+
+/// The ticket with which this node joins: the given one, or the one that was saved earlier. Also returns who has invited.
+pub(crate) fn guest(
+    ticket: Option<&TicketLine>,
+    directory: &Path,
+    manifest: &Manifest,
+) -> Result<Option<(Guest, PeerId)>> {
+    let path = directory.join("ticket");
+    let saved = match ticket {
+        None if path.exists() => {
+            let text =
+                std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+            Some(TicketLine::parse(&text).with_context(|| path.display().to_string())?)
+        }
+        _ => None,
+    };
+    let Some(ticket) = ticket.or(saved.as_ref()) else { return Ok(None) };
+    let Some(guest) = ticket.secret.map(|secret| secret.guest()) else { return Ok(None) };
+    let run = manifest.run_id();
+    let is_valid = |key: NodeId| guest.ticket.is_valid(&run, Scheme::Ed25519, &key);
+    if !manifest.key.is_some_and(is_valid) {
+        bail!(
+            "this ticket is for another run, not '{}'; ask the run's creator for a new one",
+            manifest.name
+        );
+    }
+    write_secret(&path, &(ticket.to_text() + "\n"))?;
+    Ok(Some((guest, ticket.inviter)))
+}
+
+/// Fails early if the run does not admit this node.
+pub(crate) fn check_admission(
+    manifest: &Manifest,
+    identity: &Identity,
+    has_key: bool,
+) -> Result<()> {
+    let is_founder = match &manifest.founders {
+        Founders::Members(members) => members.contains(&identity.node_id()),
+        Founders::Minimum(_) => false,
+    };
+    match manifest.admission {
+        Admission::Invited if !is_founder && !has_key => bail!(
+            "this run is for invited members: ask the run's creator for a ticket, and use \
+             `rumormill join TICKET`"
+        ),
+        Admission::Closed if !is_founder => bail!(
+            "this run is closed, and its run.toml does not name this node; its founders must \
+             include {}",
+            identity.node_id()
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a ledger that another node wrote. Otherwise this node would sign records that it did not measure.
+pub(crate) fn check_owner(
+    directory: &Path,
+    entries: &[Logged],
+    manifest: &Manifest,
+    identity: &Identity,
+) -> Result<()> {
+    let me = identity.node_id();
+    let mut run = manifest.run_id();
+    let mut members = match &manifest.founders {
+        Founders::Members(members) => members.clone(),
+        Founders::Minimum(_) => Vec::new(),
+    };
+    let name = |node: NodeId| peer_of(node).map_or(node.to_string(), |peer| peer.to_string());
+    let refuse = |owner: Option<NodeId>| {
+        bail!(
+            "{} was written by {}, but {} is the key of {}: put the two that belong together into one \
+             directory",
+            directory.join(LOG_NAME).display(),
+            owner.map_or("another node".into(), name),
+            directory.join(FILE_NAME).display(),
+            name(me)
+        )
+    };
+    for Logged { entry, .. } in entries {
+        match entry {
+            Entry::Founded(founding) => {
+                run = Founding::id(&run, &founding.founders);
+                members.extend(&founding.founders);
+            }
+            Entry::Foundation(foundation, _) => {
+                if let Some(founding) = foundation.founding() {
+                    run = Founding::id(&run, &founding.founders);
+                }
+                members.extend(foundation.members());
+            }
+            Entry::Own { height, segment } => {
+                let limits = SegmentLimits { rounds: 0, bytes_per_round: 0, report: 0 };
+                let height = Height(*height);
+                let context = Statement { run: &run, height, scheme: Scheme::Ed25519, limits };
+                let signed_by = |node: &NodeId| segment.is_signed_by(&context, node);
+                return match signed_by(&me) {
+                    true => Ok(()),
+                    false => refuse(members.into_iter().find(signed_by)),
+                };
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a directory with the run file of another run. An unreadable run file is written again.
+pub(crate) fn check_run_file(directory: &Path, file: &RunFile) -> Result<()> {
+    let path = directory.join("run.toml");
+    if !path.exists() {
+        return Ok(());
+    }
+    match RunFile::read(&path) {
+        Ok(kept) if kept.run.run_id() == file.run.run_id() => {}
+        Ok(kept) => bail!(
+            "{} is of run {}, this is run {}; use another data directory",
+            path.display(),
+            kept.run.run_id(),
+            file.run.run_id()
+        ),
+        Err(error) => {
+            tracing::warn!("{error:#}; the file is written again");
+            std::fs::remove_file(&path).with_context(|| path.display().to_string())?;
+        }
+    }
+    Ok(())
+}
+
+/// Saves the run file next to the ledger, so that the directory explains itself.
+pub(crate) fn keep_run_file(directory: &Path, file: &RunFile) -> Result<()> {
+    let path = directory.join("run.toml");
+    if path.exists() {
+        return Ok(());
+    }
+    write_atomically(&path, &file.render()?)
+}

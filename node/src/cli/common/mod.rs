@@ -1,0 +1,7 @@
+//! What several commands need: the data directory, the log, signals, the terminal view, and requests to other machines.
+
+pub(crate) mod directory;
+pub(crate) mod log;
+pub(crate) mod signal;
+pub(crate) mod terminal;
+pub(crate) mod visit;

@@ -1,0 +1,88 @@
+//! How the user or the system ends this program.
+
+#[cfg(unix)]
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Whether a command waits for signals, to end in its own way.
+static IS_AWAITED: AtomicBool = AtomicBool::new(false);
+
+/// Lets signals end the first process of a container before its command waits for them. The system would ignore them.
+pub(crate) fn obey_as_first_process() {
+    if std::process::id() != 1 {
+        return;
+    }
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
+        return;
+    };
+    std::thread::spawn(move || {
+        runtime.block_on(interrupt());
+        if !IS_AWAITED.load(Ordering::Relaxed) {
+            std::process::exit(143);
+        }
+    });
+}
+
+/// Waits until the user or the system wants this program to end, or its terminal is closed.
+pub(crate) async fn signal() {
+    IS_AWAITED.store(true, Ordering::Relaxed);
+    tokio::select! {
+        () = interrupt() => {}
+        () = hangup() => {}
+    }
+}
+
+/// Waits until the user or the system wants this program to end.
+pub(crate) async fn interrupt() {
+    #[cfg(unix)]
+    {
+        use tokio::signal::unix::{SignalKind, signal};
+        if let Ok(mut terminate) = signal(SignalKind::terminate()) {
+            tokio::select! {
+                _ = tokio::signal::ctrl_c() => {}
+                _ = terminate.recv() => {}
+            }
+            return;
+        }
+    }
+    if tokio::signal::ctrl_c().await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Waits until the terminal is closed. `nohup` wants the program to go on then.
+async fn hangup() {
+    #[cfg(unix)]
+    {
+        use std::io::{IsTerminal, stderr, stdout};
+        use tokio::signal::unix::{SignalKind, signal};
+        // A closed terminal is none any more, so this is asked before.
+        let (is_stdout_terminal, is_stderr_terminal) =
+            (stdout().is_terminal(), stderr().is_terminal());
+        if !ignores_hangup()
+            && let Ok(mut hangup) = signal(SignalKind::hangup())
+            && hangup.recv().await.is_some()
+        {
+            // The next line on that terminal would end the program before it has written its model.
+            if let Ok(nowhere) = std::fs::File::options().write(true).open("/dev/null") {
+                let _ = is_stdout_terminal.then(|| rustix::stdio::dup2_stdout(&nowhere));
+                let _ = is_stderr_terminal.then(|| rustix::stdio::dup2_stderr(&nowhere));
+            }
+            return;
+        }
+    }
+    std::future::pending::<()>().await;
+}
+
+/// Whether this program was started so that the end of its terminal does not matter, or cannot tell.
+#[cfg(unix)]
+fn ignores_hangup() -> bool {
+    static IGNORES: LazyLock<bool> = LazyLock::new(|| {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+        let ignored = ignored.and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
+        // The signal's number is 1, and so is its bit.
+        ignored.is_none_or(|signals| signals & 1 == 1)
+    });
+    *IGNORES
+}

@@ -1,0 +1,230 @@
+//! A run in the terminal: `rumormill watch`, and `--ui`.
+
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use ratatui::Frame;
+use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
+use ratatui::layout::{Constraint, Layout, Rect};
+use ratatui::style::{Color, Style};
+use ratatui::text::Line;
+use ratatui::widgets::{
+    Axis, Block, Cell, Chart, Dataset, Gauge, GraphType, Paragraph, Row, Table,
+};
+use tokio::runtime::Handle as Runtime;
+
+use crate::cli::common::directory::existing_directory;
+use crate::console::span;
+use crate::daemon::report::api::{Answer, Handle, Request};
+use crate::daemon::report::control::ask;
+use crate::daemon::report::history::Point;
+use crate::daemon::report::page;
+use crate::daemon::report::view::{Measure, MemberState, Panel, RunView};
+
+/// Time between two looks at the node.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Show a running node in the terminal: loss, accuracy, members, and what it waits for. Press q to leave; the node goes on
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct WatchArgs {
+    /// The node's data directory (default: that of run.toml here, or the one that was used last)
+    #[arg(value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
+    data_dir: Option<PathBuf>,
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &WatchArgs) -> Result<u8> {
+    let directory = existing_directory(args.data_dir.as_deref())?;
+    let mut view = look(&directory)?;
+    if std::io::stdout().is_terminal() {
+        show("q leaves", || {
+            // If there is no view any more, the node has ended.
+            view = look(&directory).ok()?;
+            Some(view.clone())
+        })?;
+    }
+    let quality = view.quality().unwrap_or_else(|| "not measured yet".into());
+    crate::console::print(&format!("{}, {quality}\n", view.progress()))?;
+    Ok(0)
+}
+
+fn look(directory: &Path) -> Result<RunView> {
+    match ask(directory, &Request::View)? {
+        Answer::View(view) => Ok(*view),
+        _ => bail!("the node sent no view; it may have another version"),
+    }
+}
+
+/// Shows the run of these nodes, which are in this process, until it ends. `q` shows the usual lines instead, and Ctrl-C
+/// stops the nodes.
+///
+/// # Errors
+/// The terminal cannot be used.
+pub(crate) fn show_nodes(runtime: &Runtime, nodes: &[Handle]) -> Result<()> {
+    let wish = show("q leaves this view, Ctrl-C stops", || {
+        runtime.block_on(page::view_of_all(nodes)).filter(|view| !view.is_finished)
+    })?;
+    match wish {
+        KeyPress::Stop => nodes.iter().for_each(Handle::stop),
+        KeyPress::Leave => eprintln!("the run goes on; Ctrl-C stops it"),
+        KeyPress::Stay => {}
+    }
+    Ok(())
+}
+
+/// What somebody at the keyboard wants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum KeyPress {
+    Stay,
+    Leave,
+    Stop,
+}
+
+/// Shows views until there is none any more, or the user leaves.
+fn show(help: &str, mut look: impl FnMut() -> Option<RunView>) -> Result<KeyPress> {
+    let mut terminal = ratatui::try_init().context("cannot use this terminal")?;
+    // The library never returns from reading a closed terminal, so nothing may wait for this thread.
+    let (sender, keys) = std::sync::mpsc::sync_channel(0);
+    std::thread::spawn(move || while sender.send(wish().unwrap_or(KeyPress::Leave)).is_ok() {});
+    let last = loop {
+        let Some(view) = look() else { break KeyPress::Stay };
+        if terminal.draw(|frame| draw(frame, &view, help)).is_err() {
+            break KeyPress::Stay;
+        }
+        if let Ok(key @ (KeyPress::Leave | KeyPress::Stop)) = keys.recv_timeout(2 * PAUSE) {
+            break key;
+        }
+    };
+    if ratatui::try_restore().is_err() {
+        // Dropping it would complain on the closed terminal, and panic.
+        std::mem::forget(terminal);
+    }
+    Ok(last)
+}
+
+/// Waits for a pause, or until the user presses a key.
+fn wish() -> Result<KeyPress> {
+    if !event::poll(PAUSE)? {
+        return Ok(KeyPress::Stay);
+    }
+    let Event::Key(key) = event::read()? else { return Ok(KeyPress::Stay) };
+    let is_control = key.modifiers.contains(KeyModifiers::CONTROL);
+    Ok(match key.code {
+        KeyCode::Char('c') if is_control => KeyPress::Stop,
+        KeyCode::Char('q') | KeyCode::Esc => KeyPress::Leave,
+        _ => KeyPress::Stay,
+    })
+}
+
+fn draw(frame: &mut Frame<'_>, view: &RunView, help: &str) {
+    let rows = [
+        Constraint::Length(2),
+        Constraint::Length(1),
+        Constraint::Min(8),
+        Constraint::Length(view.members.len().min(12) as u16 + 2),
+        Constraint::Length(1),
+    ];
+    let [head, progress, curves, members, foot] = Layout::vertical(rows).areas(frame.area());
+    let quality = view.quality().unwrap_or_else(|| "the first measurement comes soon".into());
+    let state = match &view.waits {
+        _ if view.is_finished => "finished".into(),
+        Some(reason) => format!("waits: {reason}"),
+        None => "training".into(),
+    };
+    let title = format!("{}: {} on {} · {state}", view.name, view.model, view.data);
+    frame.render_widget(Paragraph::new(vec![Line::from(title), Line::from(quality)]), head);
+    let left = view.seconds_left.map(|left| format!(" · {} left", span(left))).unwrap_or_default();
+    let done = if view.rounds > 0 { view.round as f64 / view.rounds as f64 } else { 0.0 };
+    let label = format!("{}{left}", view.progress());
+    let gauge = Gauge::default().ratio(done.clamp(0.0, 1.0)).label(label);
+    frame.render_widget(gauge.gauge_style(Style::new().fg(Color::Blue)), progress);
+    let halves = [Constraint::Percentage(50), Constraint::Percentage(50)];
+    let [left, right] = Layout::horizontal(halves).areas(curves);
+    let panels = Measure::new(&view.model).panels().into_iter();
+    for ((panel, area), color) in panels.zip([left, right]).zip([Color::Blue, Color::Green]) {
+        curve(frame, area, panel, &view.points, color);
+    }
+    let lines = view.members.iter().take(12).map(|member| {
+        let (name, color) = match member.state {
+            MemberState::Working => ("working", Color::Blue),
+            MemberState::Away => ("away", Color::Gray),
+            MemberState::Suspected => ("suspected", Color::Yellow),
+            MemberState::Excluded => ("excluded", Color::Red),
+        };
+        let why = member.why.as_ref().map(|why| format!(" {why}")).unwrap_or_default();
+        let here = if member.is_here { "this node" } else { "" };
+        Row::new([
+            Cell::from(member.node.clone()),
+            Cell::from(format!("{name}{why}")).style(Style::new().fg(color)),
+            Cell::from(here),
+        ])
+    });
+    let widths = [Constraint::Length(54), Constraint::Min(20), Constraint::Length(10)];
+    let count = format!("members: {}", view.members.len());
+    frame.render_widget(Table::new(lines, widths).block(Block::bordered().title(count)), members);
+    let sent = format!("{:.1} MB sent · {help}", view.bytes_sent as f64 / 1e6);
+    frame.render_widget(Paragraph::new(sent), foot);
+}
+
+fn curve(frame: &mut Frame<'_>, area: Rect, (title, value): Panel, points: &[Point], color: Color) {
+    let line: Vec<(f64, f64)> = points.iter().map(|point| (point.seconds, value(point))).collect();
+    let range = |coordinate: fn(&(f64, f64)) -> f64| {
+        let least = line.iter().map(coordinate).fold(f64::INFINITY, f64::min);
+        let most = line.iter().map(coordinate).fold(f64::NEG_INFINITY, f64::max);
+        if least < most { [least, most] } else { [0.0, 1.0] }
+    };
+    let (x, y) = (range(|point| point.0), range(|point| point.1));
+    let dataset = Dataset::default()
+        .graph_type(GraphType::Line)
+        .marker(ratatui::symbols::Marker::Braille)
+        .style(Style::new().fg(color))
+        .data(&line);
+    let chart = Chart::new(vec![dataset])
+        .block(Block::bordered().title(title))
+        .x_axis(Axis::default().bounds(x).labels(x.map(span)))
+        .y_axis(Axis::default().bounds(y).labels(y.map(|value| format!("{value:.2}"))));
+    frame.render_widget(chart, area);
+}
+
+#[cfg(test)]
+mod tests {
+    use ratatui::Terminal;
+    use ratatui::backend::TestBackend;
+
+    use super::*;
+    use crate::daemon::report::view::MemberView;
+
+    #[test]
+    fn the_screen_shows_the_curve_and_who_is_excluded() {
+        let point = |step| Point { step, seconds: step as f64, loss: 2.0, ..Point::default() };
+        let liar = MemberView {
+            node: "liar".into(),
+            is_here: false,
+            state: MemberState::Excluded,
+            why: Some("from round 40 on, by audits".into()),
+        };
+        let view = RunView {
+            model: "mlp:32".into(),
+            round: 50,
+            rounds: 100,
+            seconds_left: Some(90.0),
+            points: vec![point(0), Point { loss: 0.5, accuracy: 0.9, ..point(50) }],
+            members: vec![liar],
+            ..RunView::default()
+        };
+        for (width, height) in [(100, 30), (20, 6), (1, 1)] {
+            let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
+            terminal.draw(|frame| draw(frame, &view, "")).unwrap();
+            let text = terminal.backend().to_string();
+            if width == 100 {
+                for part in
+                    ["mlp:32", "accuracy 90.00 %", "1 min 30 s left", "excluded from round 40"]
+                {
+                    assert!(text.contains(part), "{part} in\n{text}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! `rumormill eval`: how good a model is.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail};
+use rumormill::data::Dataset;
+use rumormill::data::source::DataFormat;
+use rumormill::model::objective::{Evaluation, Objective, Scratch, Split};
+use serde_json::json;
+
+use crate::cli::common::directory::{existing_directory, home};
+use crate::cli::model::checkpoint::{ModelSource, model};
+use crate::cli::model::models::description;
+use crate::config::busy::busy;
+use crate::console::report;
+use crate::daemon::report::classes::ClassReport;
+use crate::daemon::report::view::Measure;
+use crate::daemon::setup::FinalModel;
+use crate::storage::file::newest;
+use crate::storage::log::LOG_NAME;
+use crate::storage::models::{self, HeldOut, KeptModel, MODEL};
+
+/// Measure the model on held-out rows, or on other data of the same form
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct EvalArgs {
+    #[command(flatten)]
+    source: ModelSource,
+    /// Show what a local run measured at its end, by the name in `rumormill models` (default: the last one, unless a node ran later)
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["checkpoint", "data", "program"])]
+    model: Option<String>,
+    /// Other data. If the run's data are a .csv or .libsvm file: such a file, of which all rows are used. Otherwise: a
+    /// folder of idx files, of which the held-out rows are used
+    #[arg(long)]
+    data: Option<String>,
+    /// Format of the data file, overriding its suffix: csv, libsvm, idx
+    #[arg(long, requires = "data")]
+    format: Option<DataFormat>,
+    /// The command that computes the model, if the run was made with --program
+    #[arg(long, value_name = "COMMAND", conflicts_with = "data")]
+    program: Option<crate::program::Program>,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs `rumormill eval`.
+pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
+    if let Some(kept) = kept_model(args)? {
+        let held_out = kept.about.held_out.as_ref().with_context(|| {
+            format!("{:?} is no model of a local run; name its node's --data-dir, or use `rumormill predict`", kept.name())
+        })?;
+        eprintln!("using the model {:?} ({})", kept.name(), description(&kept));
+        return report(args.json, &held_out.object, &held_out.text);
+    }
+    let (mut file, mut prepared, id, state) = model(&args.source)?;
+    if args.program.is_some() {
+        file.node.inputs.program.clone_from(&args.program);
+        prepared = file.prepare()?;
+    }
+    prepared.works()?;
+    let judge = |objective: &dyn Objective| {
+        busy("judging the model", || {
+            objective.quality(&state, Split::Test, &mut Scratch::default())
+        })
+    };
+    let (name, evaluation, judged) = match &args.data {
+        None => {
+            let held_out = judge(&*prepared.task.objective);
+            (format!("held-out rows of {}", file.run.data), held_out, Arc::clone(&prepared.dataset))
+        }
+        Some(data) => {
+            let dataset = file.other_data(data, args.format)?;
+            let ours = &prepared.dataset;
+            if (dataset.features, dataset.classes) != (ours.features, ours.classes) {
+                bail!(
+                    "{data} has {} features and {} classes, but the data of the run have {} and {}",
+                    dataset.features,
+                    dataset.classes,
+                    ours.features,
+                    ours.classes
+                );
+            }
+            let dataset = Arc::new(dataset);
+            let (objective, _) = file.model(&dataset)?;
+            (data.clone(), judge(&*objective), dataset)
+        }
+    };
+    prepared.works()?;
+    let judged_model = FinalModel {
+        failure: None,
+        state: &state,
+        test: &evaluation,
+        round: id.round,
+        is_finished: false,
+    };
+    let HeldOut { object, text } = describe(&name, &judged, &file.run.model, &judged_model);
+    report(args.json, &object, &text)
+}
+
+/// The kept model that is meant, unless it is the model of a data directory.
+fn kept_model(args: &EvalArgs) -> Result<Option<KeptModel>> {
+    if let Some(name) = &args.model {
+        let found = models::kept(&home()?).into_iter().find(|kept| kept.name() == *name);
+        return found
+            .map(Some)
+            .with_context(|| format!("there is no model {name:?}; `rumormill models` lists them"));
+    }
+    let ModelSource { data_dir, checkpoint } = &args.source;
+    if data_dir.is_some() || checkpoint.is_some() || args.data.is_some() || args.program.is_some() {
+        return Ok(None);
+    }
+    let changed = |file: std::path::PathBuf| file.metadata().and_then(|file| file.modified()).ok();
+    let node = existing_directory(None).ok().and_then(|node| changed(newest(&node).join(LOG_NAME)));
+    let last = models::kept(&home()?).into_iter().find(|kept| kept.about.held_out.is_some());
+    Ok(last.filter(|kept| changed(kept.path.join(MODEL)) > node))
+}
+
+/// The quality of a model of this kind on some rows of a data set, which have this name.
+pub(crate) fn describe(
+    name: &str,
+    dataset: &Dataset,
+    kind: &str,
+    model: &FinalModel<'_>,
+) -> HeldOut {
+    let FinalModel { state, test, round, .. } = *model;
+    let Evaluation { loss, accuracy, count, .. } = *test;
+    let confusion = ClassReport::new(&dataset.class_names, &test.confusion);
+    let rmse = dataset.target.map(|(scale, _)| loss.sqrt() / scale);
+    let mut object = json!({
+        "data": name, "rows": count, "loss": loss, "accuracy": accuracy,
+        "round": round, "state_hash": hex::encode(state.hash()),
+    });
+    if let Some(rmse) = rmse {
+        object["rmse"] = json!(rmse);
+    }
+    if let Some(confusion) = &confusion {
+        object["per_class"] = json!(confusion);
+    }
+    let text = format!(
+        "{name}: {} over {count} rows, after {round} rounds\n{}{}",
+        Measure::new(kind).quality(accuracy, loss),
+        rmse.map(|rmse| format!("root mean square error: {rmse:.4}\n")).unwrap_or_default(),
+        confusion.map(|confusion| confusion.to_text()).unwrap_or_default(),
+    );
+    HeldOut { object, text }
+}

@@ -1,0 +1,9 @@
+//! Commands on models and data.
+
+#[cfg(feature = "language")]
+pub(crate) mod chat;
+pub(crate) mod checkpoint;
+pub(crate) mod eval;
+pub(crate) mod look;
+pub(crate) mod models;
+pub(crate) mod predict;

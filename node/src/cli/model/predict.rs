@@ -1,0 +1,251 @@
+//! `rumormill predict`: what a trained model says about other rows.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use rumormill::data::cells::{Columns, Missing, canonical};
+use rumormill::data::source::{
+    Content, DIGITS, DataFormat, DataSource, Found, Look, is_tsv, read_unpacked,
+};
+use rumormill::data::{Features, ModelInput, Values, csv};
+
+use crate::cli::common::directory::home;
+use crate::cli::model::models::{description, named};
+use crate::config::inputs::YesOrNo;
+use crate::config::language::look;
+use crate::daemon::report::classes::ClassReport;
+use crate::storage::exported::{Exported, Prediction};
+use crate::storage::file::write_atomically;
+use crate::storage::models;
+
+#[cfg(feature = "language")]
+mod texts;
+
+/// Predict classes, numbers or texts with a trained model. The result is a line per row, as CSV.
+///
+/// A language model that was trained as a classifier gives classes. Any other one answers or continues each text.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct PredictArgs {
+    /// The model: a folder of --export, its file, a name that `rumormill models` lists, or the folder of a language model
+    /// (default: the model of the last run that has not failed)
+    #[arg(long, value_name = "PATH")]
+    model: Option<PathBuf>,
+    /// Rows in a .csv, .tsv or .libsvm file, with or without labels, or - for standard input; or a folder of idx files, of which the held-out rows are used.
+    /// A language model reads texts from a .csv, .tsv or .jsonl file, or from the lines of a .txt file
+    #[arg(long)]
+    data: String,
+    /// Whether the first line of the file names the columns (default: the file decides)
+    #[arg(long, value_name = "YES|NO")]
+    header: Option<YesOrNo>,
+    /// Columns to leave out, by name or by number from 1, separated by commas. Needed if the file does not name them
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
+    ignore_columns: Vec<String>,
+    /// Columns to copy into the result, such as an id, by name or by number from 1, separated by commas
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
+    keep: Vec<String>,
+    /// The column with the texts for a language model: its name, or its number from 1
+    #[arg(long, value_name = "COLUMN")]
+    text_column: Option<String>,
+    /// Adapters for a language model that writes texts: the folder `adapter` of an export, or a LoRA folder of PEFT
+    #[arg(long, value_name = "DIR")]
+    adapter: Option<PathBuf>,
+    /// Maximum number of tokens that a language model writes per text
+    #[arg(long, value_name = "N", default_value_t = 128)]
+    max_tokens: usize,
+    /// File to write, instead of stdout
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
+    let path = match &args.model {
+        Some(model) => named(model),
+        None => last()?,
+    };
+    if is_language_model(&path) {
+        #[cfg(feature = "language")]
+        return texts::run(&path, args);
+        #[cfg(not(feature = "language"))]
+        bail!(crate::config::language::ABSENT);
+    }
+    let model = Exported::read(&path).context("--model")?;
+    // Standard input can be read only once.
+    let input = match args.data.as_str() {
+        "-" => {
+            let mut bytes = Vec::new();
+            std::io::stdin().read_to_end(&mut bytes).context("cannot read standard input")?;
+            Some(bytes)
+        }
+        _ => None,
+    };
+    let look = |path: &Path| match &input {
+        Some(bytes) => Ok(Found::bytes(bytes.clone())),
+        None => look(path),
+    };
+    let (predictions, labels) = predictions(&model, args, &look)?;
+    let kept = kept(args, predictions.len(), &look)?;
+    let mut lines = ::csv::Writer::from_writer(Vec::new());
+    let names = ["prediction", "probability"].into_iter();
+    let names = names.take(1 + usize::from(!model.classes.is_empty()));
+    lines.write_record(args.keep.iter().map(String::as_str).chain(names))?;
+    for (row, prediction) in predictions.iter().enumerate() {
+        kept.iter().try_for_each(|column| lines.write_field(&column[row]))?;
+        match prediction {
+            // The model computes in f32, so more digits would be noise.
+            Prediction::Number(number) => lines.write_record([(*number as f32).to_string()])?,
+            Prediction::Class(class, probability) => {
+                let probability = probability.map(|share| format!("{share:.4}"));
+                lines.write_record([&model.classes[*class], &probability.unwrap_or_default()])?;
+            }
+        }
+    }
+    write(lines, args)?;
+    if let Some(score) = score(&model, &predictions, &labels) {
+        eprintln!("{} rows, {score}", predictions.len());
+        let classes = predictions.iter().map(|prediction| match prediction {
+            Prediction::Class(class, _) => *class,
+            Prediction::Number(_) => 0,
+        });
+        if let Some(report) = ClassReport::compare(&model.classes, classes, &labels) {
+            eprint!("{}", report.to_text());
+        }
+    }
+    Ok(0)
+}
+
+/// The model of the last run. Says which one that is.
+fn last() -> Result<PathBuf> {
+    if let Some(name) = models::last_without_model(&home()?) {
+        bail!(
+            "the last run, {name:?}, left no model; name another one with --model (`rumormill models` lists them)"
+        );
+    }
+    let kept = models::kept(&home()?);
+    let last = match (kept.iter().find(|model| !model.about.has_failed), kept.first()) {
+        (Some(last), _) => last.clone(),
+        (None, Some(failed)) => bail!(
+            "the training of {:?} has failed; train again, or name it with --model",
+            failed.name()
+        ),
+        (None, None) => bail!("no model was trained here yet; name one with --model"),
+    };
+    if kept[0].about.has_failed {
+        eprintln!("the training of the last model, {:?}, has failed", kept[0].name());
+    }
+    eprintln!("using the model {:?} ({})", last.name(), description(&last));
+    Ok(last.path)
+}
+
+/// Whether the model at this path reads texts. Models for tables and images have no configuration.
+fn is_language_model(path: &Path) -> bool {
+    let named = path.to_string_lossy();
+    path.join("config.json").is_file()
+        || [".bin", ".gguf"].iter().any(|end| named.ends_with(end))
+        || named.starts_with("hub:")
+}
+
+/// The columns that are copied into the result.
+fn kept(args: &PredictArgs, rows: usize, look: Look<'_>) -> Result<Vec<Vec<String>>> {
+    if args.keep.is_empty() {
+        return Ok(Vec::new());
+    }
+    let path = Path::new(&args.data);
+    let bytes = read_unpacked(path, look).context("--keep needs a table")?;
+    let column = |asked: &String| csv::column(&bytes, is_tsv(path), asked, rows);
+    args.keep.iter().map(column).collect::<Result<_, _>>().with_context(|| args.data.clone())
+}
+
+/// Writes the result to where the user wants it.
+fn write(lines: ::csv::Writer<Vec<u8>>, args: &PredictArgs) -> Result<()> {
+    let text = String::from_utf8(lines.into_inner()?)?;
+    match &args.out {
+        Some(path) => write_atomically(path, text),
+        None => crate::console::print(&text),
+    }
+}
+
+/// The predictions, and the labels if the data have them.
+fn predictions(
+    model: &Exported,
+    args: &PredictArgs,
+    look: Look<'_>,
+) -> Result<(Vec<Prediction>, Vec<String>)> {
+    let columns = Columns {
+        header: args.header.map(|answer| answer == YesOrNo::Yes),
+        // The mean of the training rows, as the model knows it.
+        missing: Missing::Mean,
+        ignored: args.ignore_columns.clone(),
+        ..Columns::default()
+    };
+    let path = Path::new(&args.data);
+    if args.data == DIGITS || path.is_dir() {
+        let (content, format) = (Content::Classes, Some(DataFormat::Idx));
+        let source = DataSource { data: args.data.clone(), test: None, format, content, columns };
+        let dataset = source.load(look)?;
+        let Features::U8 { .. } = dataset.test.features else {
+            bail!("{} has no images", args.data)
+        };
+        let name = |class: &u16| dataset.class_names[usize::from(*class)].clone();
+        let labels = dataset.test.labels.iter().map(name).collect();
+        return Ok((model.predict(&dataset.test.features)?, labels));
+    }
+    let content = Content::Classes;
+    let source = DataSource { data: args.data.clone(), test: None, format: None, content, columns };
+    let raw = source.load_rows(ModelInput { head: &model.head, features: model.features }, look)?;
+    raw.notes
+        .iter()
+        .filter(|note| note.starts_with("warning"))
+        .for_each(|note| eprintln!("{note}"));
+    if let Values::Numbers(rows) = &raw.values
+        && let missing @ 1.. = rows.iter().filter(|value| value.is_nan()).count()
+    {
+        eprintln!(
+            "warning: {} lacks {missing} of its numbers; the mean of the training rows stands for each",
+            args.data
+        );
+    }
+    let predict = |mut row: Vec<f64>| {
+        // LIBSVM leaves out columns of zeros at the end.
+        row.resize(model.features, 0.0);
+        model.predict_row(&row)
+    };
+    let predictions: Result<_> = match &raw.values {
+        Values::Numbers(rows) => rows.rows().into_iter().map(|row| predict(row.to_vec())).collect(),
+        Values::Bytes(rows) => {
+            let numbers =
+                |row: ndarray::ArrayView1<'_, u8>| row.iter().map(|&byte| byte.into()).collect();
+            rows.rows().into_iter().map(|row| predict(numbers(row))).collect()
+        }
+        Values::Texts(_) => bail!("{} has no numbers", args.data),
+    };
+    Ok((predictions?, raw.labels))
+}
+
+/// How good the predictions are, if the labels are known.
+fn score(model: &Exported, predictions: &[Prediction], labels: &[String]) -> Option<String> {
+    if labels.iter().all(String::is_empty) {
+        return None;
+    }
+    let count = labels.len() as f64;
+    if model.classes.is_empty() {
+        let targets: Vec<f64> =
+            labels.iter().map(|label| label.parse().ok()).collect::<Option<_>>()?;
+        let mean = targets.iter().sum::<f64>() / count;
+        let numbers = predictions.iter().filter_map(|prediction| match prediction {
+            Prediction::Number(number) => Some(number),
+            Prediction::Class(..) => None,
+        });
+        let errors: f64 = numbers.zip(&targets).map(|(found, is)| (found - is).powi(2)).sum();
+        let squares: f64 = targets.iter().map(|target| (target - mean).powi(2)).sum();
+        let rmse = (errors / count).sqrt();
+        return Some(format!("R² {:.4}, root mean square error {rmse:.4}", 1.0 - errors / squares));
+    }
+    let is_right = |(prediction, label): &(&Prediction, &String)| {
+        matches!(prediction, Prediction::Class(class, _)
+            if canonical(&model.classes[*class]) == canonical(label))
+    };
+    let right = predictions.iter().zip(labels).filter(is_right).count();
+    Some(format!("accuracy {:.2} %", 100.0 * right as f64 / count))
+}

@@ -1,0 +1,149 @@
+//! `rumormill init`: writes a commented `run.toml`.
+
+use std::path::PathBuf;
+
+use anyhow::{Result, bail};
+use rumormill::data::source::DIGITS;
+use rumormill::model::objective::Split;
+use rumormill::run::manifest::{Admission, Founders, Manifest, Method};
+
+use crate::config::gradient::GradientChoice;
+use crate::config::inputs::Inputs;
+use crate::config::node_settings::NodeSettings;
+use crate::config::run_args::RunArgs;
+use crate::config::run_file::RunFile;
+use crate::storage::checkpoint::write_base;
+use crate::storage::file::write_atomically;
+use crate::storage::identity::Identity;
+
+/// Write run.toml, the commented file that every node of the run needs.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct InitArgs {
+    /// The file to write
+    #[arg(long, default_value = "run.toml", value_name = "FILE")]
+    pub out: PathBuf,
+    /// Number of founders, 1 to 128. The run starts when this many nodes are present, and they vote [default: 3; always
+    /// 1 with --admission invited]
+    #[arg(long)]
+    pub members: Option<u16>,
+    /// Nodes that may join later: open (all nodes, but only members with a ticket get a vote), invited (only nodes with
+    /// a ticket of `rumormill invite`), closed (none; the file names the founders)
+    #[arg(long, default_value = "open", value_parser = admission)]
+    pub admission: Admission,
+    /// Overwrite an existing file
+    #[arg(long)]
+    pub force: bool,
+    /// Allow faults to be injected into the run's nodes
+    #[arg(long)]
+    pub lab: bool,
+    /// What to train.
+    #[command(flatten)]
+    pub run: RunArgs,
+}
+
+pub(crate) fn admission(name: &str) -> Result<Admission, String> {
+    match name {
+        "open" => Ok(Admission::Open),
+        "invited" => Ok(Admission::Invited),
+        "closed" => Err("closed needs the founders' node ids: write the file with open, then set \
+                         admission = \"closed\" and founders = { members = [\"NODE ID\", …] } in \
+                         it; `rumormill id` prints a node id"
+            .into()),
+        _ => Err("expected open, invited or closed".into()),
+    }
+}
+
+fn members(args: &InitArgs) -> u16 {
+    let is_invited = args.admission == Admission::Invited;
+    args.members.unwrap_or(if is_invited { 1 } else { 3 })
+}
+
+/// Writes the file of a new run, and its key next to it.
+pub(crate) fn create(args: &InitArgs) -> Result<RunFile> {
+    if args.out.exists() && !args.force {
+        bail!("{} exists; --force overwrites it, --out names another file", args.out.display());
+    }
+    let key_path = crate::storage::run_key::path_of(&args.out);
+    if key_path.exists() && !args.force {
+        bail!(
+            "{} exists, the key of another run: move it away, or name another file with --out",
+            key_path.display()
+        );
+    }
+    let run = crate::cli::model::models::with_earlier_model(&args.run).defended();
+    let key = Identity::generate();
+    let mut prepared = run.prepare(Founders::Minimum(members(args)), 1, 1, GradientChoice::Auto)?;
+    if prepared.manifest.guard {
+        prepared.set_baseline(&prepared.judge_base(Split::Glance));
+    }
+    // More members may come.
+    if let Some(problem) = prepared
+        .manifest
+        .cannot_compare(usize::MAX)
+        .filter(|_| args.run.selection.is_some() || run.method == Method::Spsa)
+    {
+        eprintln!("warning: {problem}");
+    }
+    let mut file = RunFile {
+        node: NodeSettings { inputs: with_whole_paths(&run.inputs), ..NodeSettings::default() },
+        run: Manifest {
+            lab: args.lab,
+            key: Some(key.node_id()),
+            admission: args.admission,
+            ..prepared.manifest
+        },
+        faults: None,
+    };
+    file.run.check()?;
+    if file.run.continues.is_some() {
+        let path = args.out.with_extension("base.safetensors");
+        file.node = file.node.with_base(&write_base(&path, &file.run, &prepared.task.base)?);
+    }
+    write_atomically(&args.out, &file.render()?)?;
+    crate::storage::run_key::write(&args.out, &key)?;
+    Ok(file)
+}
+
+/// The inputs with paths that are right in any folder.
+pub(crate) fn with_whole_paths(inputs: &Inputs) -> Inputs {
+    let whole = |path: &String| match std::fs::canonicalize(path) {
+        Ok(found) if path != DIGITS => found.to_string_lossy().into_owned(),
+        _ => path.clone(),
+    };
+    let is_hub = |weights: &String| crate::config::hub::is_named(std::path::Path::new(weights));
+    Inputs {
+        data: whole(&inputs.data),
+        test: inputs.test.as_ref().map(whole),
+        weights: inputs
+            .weights
+            .clone()
+            .map(|weights| if is_hub(&weights) { weights } else { whole(&weights) }),
+        ..inputs.clone()
+    }
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &InitArgs) -> Result<u8> {
+    let file = create(args)?;
+    let members = members(args);
+    eprintln!(
+        "wrote {} (run {}) and {}, the secret key that starts the run: do not share it",
+        args.out.display(),
+        file.run.run_id().short(),
+        crate::storage::run_key::path_of(&args.out).display()
+    );
+    match args.admission {
+        Admission::Invited => eprintln!(
+            "start your node with `rumormill node --run {0}`; others join with the line that `rumormill invite --run {0}` \
+             prints then",
+            args.out.display()
+        ),
+        _ => eprintln!(
+            "start {} with `rumormill node --run {} --data-dir DIR`; other nodes may join, but have \
+             no vote without a ticket",
+            if members == 1 { "your node".into() } else { format!("{members} nodes") },
+            args.out.display()
+        ),
+    }
+    Ok(0)
+}

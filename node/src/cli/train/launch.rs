@@ -1,0 +1,383 @@
+//! Starts a node and runs it to its end, for `node`, `join` and `share`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use rumormill::base::id::NodeId;
+use rumormill::protocol::{Config, LogSource};
+
+use crate::cli::common::directory::{
+    check_admission, check_new_folder, check_owner, check_run_file, checkpoints_of,
+    directory_or_default, guest, home, keep_base, keep_run_file, share_data,
+};
+use crate::cli::runtime;
+use crate::cli::train::r#continue::follow;
+use crate::cli::train::options::{Options, neighbors, network_config, protocol_config};
+use crate::cli::train::progress::watch;
+use crate::cli::train::running::{AbortOnDrop, run_nodes};
+use crate::cli::train::save::{Keeper, NodeFolder, report_failure};
+use crate::config::cost::{self, Limits};
+use crate::config::data_files;
+use crate::config::fault::Lab;
+use crate::config::prepared::cores;
+use crate::config::run_file::RunFile;
+use crate::config::ticket::TicketLine;
+use crate::console::{Unreachable, usage};
+use crate::daemon::report::api::Handle;
+use crate::daemon::report::history::CourseFiles;
+use crate::daemon::report::summary::NodeLine;
+use crate::daemon::report::view::Measure;
+use crate::daemon::setup::{Checkpoints, Ending, NodeEnd, Setup};
+use crate::daemon::{Daemon, TWO_HISTORIES};
+use crate::storage::checkpoint;
+use crate::storage::file::{make_private, newest, remove_parts};
+use crate::storage::identity::{DirectoryLock, Identity, node_of};
+use crate::storage::log::{self, LOG_NAME, Store, StoreError};
+use crate::storage::restored;
+use crate::storage::run_key;
+use crate::storage::running::Registration;
+
+/// A node that is to be started.
+#[derive(Clone, Debug)]
+pub(crate) struct Launch {
+    /// The run, and the node's settings.
+    pub file: RunFile,
+    /// Where the run file is, if the run's key may be next to it.
+    pub run_path: Option<PathBuf>,
+    /// The data directory.
+    pub directory: PathBuf,
+    /// The file of the base model, if it was fetched.
+    pub base: Option<Vec<u8>>,
+    /// The ticket with which the node joins.
+    pub ticket: Option<TicketLine>,
+    /// The packed data files, if other nodes may fetch them.
+    pub shared_data: Option<Vec<u8>>,
+}
+
+impl Launch {
+    /// A node of this run. If the node has followed another run, it continues there.
+    pub(crate) fn new(
+        file: RunFile,
+        run_path: Option<PathBuf>,
+        options: &Options,
+    ) -> Result<Launch> {
+        let run = file.run.run_id().short();
+        let directory = directory_or_default(options.data_dir.as_deref(), &run)?;
+        match Launch::followed(&directory)? {
+            Some(followed) => Ok(followed),
+            None => Ok(Launch { run_path, ..Launch::in_directory(file, directory) }),
+        }
+    }
+
+    /// The run that the node of a data directory has followed, if there is one.
+    pub(crate) fn followed(directory: &Path) -> Result<Option<Launch>> {
+        let newest = newest(directory);
+        if newest == *directory {
+            return Ok(None);
+        }
+        let file = RunFile::read(&newest.join("run.toml"))?;
+        Ok(Some(Launch::in_directory(file, newest)))
+    }
+
+    /// A node of this run with this data directory.
+    pub(crate) fn in_directory(file: RunFile, directory: PathBuf) -> Launch {
+        let (run_path, base, ticket, shared_data) = (None, None, None, None);
+        Launch { file, run_path, directory, base, ticket, shared_data }
+    }
+}
+
+/// What a command does as soon as the node is running.
+pub(crate) type OnStarted = Box<dyn FnOnce(Handle) + Send>;
+
+/// Runs a node to its end, and then in the runs that it follows. Returns the exit code.
+pub(crate) fn run(
+    mut plan: Launch,
+    options: &Options,
+    mut on_started: Option<OnStarted>,
+) -> Result<u8> {
+    let timeout = match options.timeout.map(Duration::try_from_secs_f64).transpose() {
+        Ok(timeout) if timeout != Some(Duration::ZERO) => timeout,
+        _ => {
+            return Err(usage("--timeout must be a positive number"));
+        }
+    };
+    if !(options.exchanges_per_round > 0.0 && options.exchanges_per_round.is_finite()) {
+        return Err(usage("--exchanges-per-round must be a positive number"));
+    }
+    let runtime = runtime()?;
+    loop {
+        let (directory, inputs) = (plan.directory.clone(), plan.file.node.inputs.clone());
+        if let Some(code) = runtime.block_on(start(plan, options, timeout, on_started.take()))? {
+            return Ok(code);
+        }
+        // The node continues in the new run. A later start of the same command does so, too.
+        plan = Launch::followed(&directory)?
+            .context("the run that this node follows was not saved")?;
+        plan.file.node.inputs.take_commands(&inputs);
+    }
+}
+
+/// Runs a node to its end. Returns the exit code, or `None` if it continues in another run.
+async fn start(
+    plan: Launch,
+    args: &Options,
+    timeout: Option<Duration>,
+    on_started: Option<OnStarted>,
+) -> Result<Option<u8>> {
+    let Launch { mut file, run_path, directory, base, ticket, shared_data } = plan;
+    check_new_folder(args.export.as_deref())?;
+    let run = file.run.run_id();
+    let _lock = DirectoryLock::acquire(&directory)?;
+    make_private(&directory);
+    keep_base(&mut file, &directory, base)?;
+    remove_parts(&directory);
+    let shared = match shared_data {
+        Some(files) => Some(files),
+        None => data_files::pack_settings(&file.node.inputs)?,
+    };
+    share_data(&directory, shared)?;
+    // A key that is older than its log may have signed more than the log says.
+    // The key of a local run's process is as new as its log.
+    let known = Identity::exists(&directory) && !args.with_parent;
+    let identity = Identity::load_or_create(&directory)?;
+    #[cfg(feature = "language")]
+    crate::config::scorer::check(
+        &file.run,
+        file.node.inputs.reward.as_deref().unwrap_or_default(),
+    )?;
+    let mut prepared = file.prepare()?;
+    prepared.works()?;
+    prepared.task.threads = cores();
+    let notes = [prepared.dataset.notes(), prepared.task.objective.notes()].concat();
+    notes.iter().for_each(|note| tracing::info!("{note}"));
+    let mut part = file.node.part.clone();
+    args.part.put_into(&mut part);
+    let (gradient, why) = part.gradient.within(file.run.method)?.decide(
+        &*prepared.task.objective,
+        file.run.batch as usize,
+        1,
+    )?;
+    why.iter().for_each(|why| tracing::info!("{why}"));
+    if !directory.join(LOG_NAME).exists() {
+        check_run_file(&directory, &file)?;
+    } else if args.rejoin {
+        check_run_file(&directory, &file)?;
+        let aside = restored::set_history_aside(&directory)?;
+        tracing::warn!(
+            "this node's history is in {} now; it fetches that of the other members",
+            aside.display()
+        );
+    }
+    let instance = restored::note(&directory);
+    let source = match &instance {
+        _ if args.rejoin => LogSource::Dropped,
+        Some(note) if note.is_copy => LogSource::Copy,
+        _ => LogSource::Own,
+    };
+    let (store, entries) = match Store::open(&directory, run, part.sync) {
+        Err(StoreError::Damaged { path, offset, problem }) if args.repair => {
+            let copy = log::cut_off(&path, offset)?;
+            tracing::warn!(
+                "{} was damaged at byte {offset} ({problem}): the rest is dropped and fetched from \
+                 peers; {} is a copy of the whole file",
+                path.display(),
+                copy.display()
+            );
+            Store::open(&directory, run, part.sync)?
+        }
+        opened => opened?,
+    };
+    check_owner(&directory, &entries, &file.run, &identity)?;
+    check_run_file(&directory, &file)?;
+    keep_run_file(&directory, &file)?;
+    let (run_key, founding) = match &run_path {
+        None => (None, None),
+        Some(path) => (run_key::take(path, &file.run)?, run_key::read_start(path)?),
+    };
+    let (guest, inviter) = guest(ticket.as_ref(), &directory, &file.run)?.unzip();
+    if entries.is_empty() {
+        // If the manifest names no founders, the node with the run's key starts the run.
+        check_admission(&file.run, &identity, guest.is_some() || run_key.is_some())?;
+    }
+    let checkpoints = checkpoints_of(&directory, &entries, run, &prepared.task.base);
+    let every = match part.checkpoint_s {
+        0.0 => None,
+        seconds => Some(Duration::try_from_secs_f64(seconds).context("node.checkpoint_s")?),
+    };
+    tracing::info!(
+        "run {} ({} on {}), peer id {}, data directory {}",
+        run.short(),
+        file.run.model,
+        file.run.data,
+        identity.peer_id(),
+        directory.display()
+    );
+    let limits = if args.with_parent { Limits::default() } else { Limits::new(&part, &file.run) };
+    if !args.with_parent
+        && (entries.is_empty() || limits.written_per_day.or(limits.sent_per_month).is_some())
+    {
+        prepared.time_gradient(gradient);
+        tracing::info!("{}", cost::statement(&prepared, limits));
+    }
+    let page = args.show.listen().await?;
+    if let Some(page) = &page {
+        tracing::info!("watch it at http://{}/", page.local_addr()?);
+    }
+    let mut peers = args.peer.clone();
+    peers.extend(part.peers.iter().cloned());
+    let lab = file
+        .run
+        .lab
+        .then(|| Lab { fault: file.faults, ..Lab::new(&prepared, colluders(args, &identity)) });
+    let config = Config {
+        gradient,
+        run_key: run_key.as_ref().map(|key| key.keys.clone()),
+        founding,
+        guest,
+        log: source,
+        catch_up: part.catch_up,
+        model_wait: rumormill::base::time::Time::from_millis(1_000),
+        ..protocol_config(args, &part, &identity, file.run.method)?
+    };
+    let network = network_config(args, &file.run, &part, &peers, &directory)?;
+    let neighbors = neighbors(args, &part, peers)?;
+    let objective = Arc::clone(&prepared.task.objective);
+    let keeper = Keeper {
+        file: file.clone(),
+        dataset: Arc::clone(&prepared.dataset),
+        export: args.export.clone(),
+        is_local: args.with_parent,
+    };
+    let folder = NodeFolder::default();
+    let (on_model, was_written) = keeper.clone().for_node(Arc::clone(&folder), &directory);
+    let peer = identity.peer_id().to_string();
+    let curves = format!("{}-{}", run.short(), &peer[peer.len().saturating_sub(6)..]);
+    let setup = Setup {
+        follows_course: true,
+        course_files: CourseFiles {
+            metrics: Some(directory.join("metrics.jsonl")),
+            // A restart goes on with the same curves.
+            tensorboard: args.show.curves(&curves),
+        },
+        directory: Some(directory.clone()),
+        start_file: run_path.filter(|_| run_key.is_some()).map(|path| run_key::start_of(&path)),
+        on_model: Some(on_model),
+        store,
+        distrust_log: known,
+        instance,
+        inviter: inviter.and_then(node_of),
+        entries,
+        going_on_from: checkpoints,
+        checkpoints: Some(Checkpoints {
+            path: checkpoint::path_in(&directory),
+            every,
+            directory: directory.clone(),
+        }),
+        retain_heights: part.retain_heights,
+        timeout,
+        stay: args.stay,
+        limits,
+        lab,
+        ..Setup::new(prepared, identity, config, network, neighbors)
+    };
+    let has_run_key = run_key.is_some();
+    let (daemon, handle) = Daemon::new(setup)?;
+    // Of the processes of a local run, the first one names the model.
+    folder.get_or_init(|| (args.index == 0).then(|| keeper.folder_of_node(&directory)).flatten());
+    #[cfg(unix)]
+    let _socket = crate::daemon::report::control::Socket::open(&directory, handle.clone())
+        .inspect_err(|error| {
+            tracing::warn!(%error, "cannot open the local interface, so `rumormill status` does \
+                                    not work")
+        })
+        .ok();
+    // Without a place for this, only `rumormill list` misses the node.
+    let _listed = home().ok().and_then(|home| Registration::new(&home, &directory).ok());
+    let _watcher = AbortOnDrop::spawn(watch(handle.clone(), has_run_key, args.stay));
+    if args.with_parent {
+        let handle = handle.clone();
+        std::thread::spawn(move || {
+            // Nothing is written to it. So this waits until the parent process has ended, however it ended.
+            let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+            handle.stop();
+        });
+    }
+    if let Some(on_started) = on_started {
+        on_started(handle.clone());
+    }
+    let outcomes = run_nodes(vec![daemon], vec![handle], &args.show, page).await?;
+    let outcome = outcomes.into_iter().next().context("one node has one outcome")?;
+    if let Some(next) = &outcome.next {
+        follow(&directory, file.node, next)?;
+        tracing::info!("this node goes on in run {}", next.manifest.run_id().short());
+        return Ok(None);
+    }
+    was_written.try_iter().collect::<Result<()>>()?;
+    if let Some(failure) = objective.failure() {
+        anyhow::bail!("{failure}; the same command goes on from the last certified height");
+    }
+    finish(args, &file.run.model, &outcome).map(Some)
+}
+
+/// The nodes that are known to misbehave, including this one.
+fn colluders(args: &Options, identity: &Identity) -> Vec<NodeId> {
+    let own = std::iter::once(identity.node_id());
+    let mut all: Vec<NodeId> = own.chain(args.colluder.iter().copied()).collect();
+    all.sort_unstable();
+    all.dedup();
+    all
+}
+
+fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
+    let status = &outcome.snapshot.status;
+    let line = NodeLine { index: args.index, ..outcome.snapshot.line.clone() };
+    let measure = Measure::new(model);
+    if args.json {
+        crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;
+    } else if outcome.ending == Ending::Certified {
+        crate::console::print(&format!(
+            "certified: {} rounds, {} members, digest {}\nmodel {}, held-out {}, \
+             {} slopes measured here\n",
+            status.round,
+            status.members,
+            line.digest.as_deref().unwrap_or_default(),
+            line.state_hash.as_deref().unwrap_or_default(),
+            measure.quality(line.accuracy, line.loss),
+            line.probes
+        ))?;
+        eprintln!(
+            "`rumormill export` writes the model for PyTorch, and `rumormill eval` measures it"
+        );
+    }
+    if !status.differing.is_empty() {
+        eprintln!(
+            "error: {} of this run had another history than this node: {}. {TWO_HISTORIES}",
+            if status.differing.len() == 1 { "a member" } else { "members" },
+            status.differing.join(", ")
+        );
+        return Ok(3);
+    }
+    match outcome.ending {
+        Ending::Certified => Ok(line.failure.map_or(0, |failure| report_failure(failure, measure))),
+        Ending::Stopped => {
+            tracing::info!(
+                "stopped after {} certified heights; the same command goes on from there",
+                status.certified
+            );
+            Ok(0)
+        }
+        Ending::Followed => Ok(0),
+        Ending::TimedOut if !outcome.has_met_peers && status.members != 1 => Err(Unreachable(
+            "no peer was reached in time; check that other nodes run with the same run.toml on \
+                 the same network, name one with --peer ADDRESS, or use `rumormill join`"
+                .into(),
+        )
+        .into()),
+        Ending::TimedOut => {
+            eprintln!("error: time is up; still missing: {}", line.missing);
+            Ok(3)
+        }
+    }
+}

@@ -1,0 +1,402 @@
+//! `rumormill local`: a whole run on one machine, every node with its own swarm and sockets.
+
+pub(crate) mod args;
+pub(crate) mod baselines;
+pub(crate) mod processes;
+pub(crate) mod report;
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use indicatif::{ProgressBar, ProgressStyle};
+use rumormill::aggregation::Rule;
+use rumormill::fault::Fault;
+use rumormill::model::objective::Split;
+use rumormill::protocol::Config;
+use rumormill::run::manifest::{Founders, Method};
+use rumormill_topology::Topology;
+
+use crate::cli::common::directory::check_new_folder;
+use crate::cli::model::models::with_earlier_model;
+use crate::cli::train::local::args::{
+    AlgorithmName, Cast, LocalArgs, config, edge_shares, exchanges_per_round, gradients, identity,
+    network, required, runtime, shares_of, topology,
+};
+use crate::cli::train::local::report::Summary;
+use crate::cli::train::running::{AbortOnDrop, run_nodes};
+use crate::cli::train::save::{Keeper, report_failure};
+use crate::config::fault::{Lab, cast, sends_too_much};
+use crate::config::prepared::{Prepared, cores, round_s};
+use crate::config::run_file::RunFile;
+use crate::console::{span, usage};
+use crate::daemon::Daemon;
+use crate::daemon::report::api::Handle;
+use crate::daemon::report::history::CourseFiles;
+use crate::daemon::report::snapshot::Snapshot;
+use crate::daemon::report::summary::NodeLine;
+use crate::daemon::report::view::Measure;
+use crate::daemon::setup::{FinalModel, OnModel, Peering, Setup};
+use crate::net::{allow_oversized, network_limits};
+use crate::storage::identity::Identity;
+use crate::storage::models::RunFolder;
+
+/// Runs the command. The exit code is 0 when all honest nodes agree, 6 if their training has failed, 5 if the run was stopped, and 3
+/// otherwise.
+pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
+    let args = &LocalArgs { run: with_earlier_model(&args.run), ..args.clone() };
+    for (name, rate) in [("--edge-rate", args.edge_rate), ("--gradient-rate", args.gradient_rate)] {
+        if rate.is_some_and(|rate| !(rate > 0.0 && rate.is_finite())) {
+            return Err(usage(format!("{name} must be a positive number")));
+        }
+    }
+    if !(args.timeout.is_none_or(|timeout| timeout > 0.0 && timeout < 1e9)
+        && args.exchanges_per_round > 0.0)
+    {
+        return Err(usage("--timeout and --exchanges-per-round must be positive"));
+    }
+    check_new_folder(args.export.as_deref())?;
+    let topology = topology(args)?;
+    if !args.algorithm.is_record_set() {
+        if !args.faulty.is_empty() {
+            return Err(usage(
+                "--faulty is for record sets; see `rumormill-lab sim` for faults of \
+                               the vector algorithms",
+            ));
+        }
+        if args.run.method == Method::Spsa {
+            return Err(usage(
+                "--method spsa is not for the vector algorithms; leave --algorithm out",
+            ));
+        }
+        if args.run.from.is_some() {
+            return Err(usage("--from is not for the vector algorithms; see --algorithm"));
+        }
+        return crate::cli::train::local::baselines::run(args, &topology);
+    }
+    if args.vector.trace.is_some() {
+        return Err(usage("--trace is for the vector algorithms; see --algorithm"));
+    }
+    let identities: Vec<Identity> =
+        (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();
+    let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
+    let mut settings = args.run.clone();
+    if args.algorithm == AlgorithmName::Justonebyte {
+        settings.staleness = Some(1);
+    }
+    let lies = args.faulty.iter().any(|cast| cast.fault.kind.is_value());
+    if lies && identities.len() >= 4 && settings.method != Method::Spsa {
+        settings = settings.defended();
+    }
+    let processes = if args.processes { identities.len() } else { 0 };
+    let mut prepared = settings.prepare(founders, identities.len(), processes, required(args))?;
+    let faults = match cast(&args.faulty, &topology, &prepared.manifest) {
+        Ok(faults) => faults,
+        Err(problem) => return Err(usage(problem)),
+    };
+    prepared.manifest.lab = !args.faulty.is_empty();
+    prepared.task.threads = (cores() / topology.node_count()).max(1);
+    let gradients = gradients(args, &prepared, topology.node_count())?;
+    let shares = edge_shares(args, &topology)?;
+    let exchanges_per_round = exchanges_per_round(args, &topology, &shares);
+    let args = &LocalArgs { exchanges_per_round, ..args.clone() };
+
+    if args.baseline {
+        prepared.manifest.time_limit_ms = prepared.manifest.time_limit_ms.div_ceil(2);
+    }
+    // If a time limit has no room for all held-out rows, some suffice for the base model.
+    let times = prepared.judging_s.zip(prepared.manifest.time_limit_s());
+    let is_long = times.is_some_and(|(judging_s, limit_s)| judging_s > 0.02 * limit_s);
+    let before = prepared.judge_base(if is_long { Split::Glance } else { Split::Test });
+    prepared.set_baseline(&before);
+    announce(args, &topology, &prepared);
+    let results = (!args.processes).then(|| Arc::new(Results::open(args, &prepared)));
+    let runtime = runtime(&topology)?;
+    let run = |faults: &[Option<Fault>], results: Option<&Arc<Results>>| {
+        let gradients = &gradients;
+        let nodes = Cast { args, topology: &topology, shares: &shares, gradients, faults };
+        match args.processes {
+            true => crate::cli::train::local::processes::run(&nodes, &identities, &prepared),
+            false => runtime.block_on(tasks(&nodes, &identities, &prepared, results)),
+        }
+    };
+    let baseline = match args.baseline {
+        true => {
+            eprintln!("first the run without faults");
+            let lines = run(&vec![None; identities.len()], None)?;
+            if lines.iter().any(|line| line.stopped) {
+                return Ok(5);
+            }
+            let honest = || lines.iter().zip(&faults).filter(|(_, fault)| fault.is_none());
+            let sum: f64 = honest().map(|(line, _)| line.accuracy).sum();
+            Some(sum / honest().count() as f64)
+        }
+        false => None,
+    };
+    let started = Instant::now();
+    let lines = run(&faults, results.as_ref())?;
+    prepared.works()?;
+    let mut summary = Summary::new(args, &topology, started.elapsed().as_secs_f64(), lines);
+    summary.measure = Measure::new(&prepared.manifest.model);
+    summary.slots_per_round = Some(prepared.manifest.slots_per_round);
+    summary.rmse = prepared.dataset.target.map(|(scale, _)| summary.loss.mean.sqrt() / scale);
+    (summary.baseline_accuracy, summary.loss.before) = (baseline, Some(before.loss));
+    if args.json {
+        crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
+        // The Python package reads stdout, and shows its user the rest.
+        if args.run.inputs.program.is_some() {
+            eprint!("{}", summary.to_text());
+        }
+    } else {
+        crate::console::print(&summary.to_text())?;
+        if let Some(peak) = crate::config::memory::peak().filter(|_| !args.processes) {
+            eprintln!("at most {} MB of memory were used", peak / 1_000_000);
+        }
+        if let Some(folder) = results.as_ref().and_then(|results| results.folder.as_ref()) {
+            eprintln!("{} has the curve and the numbers of this run", folder.path.display());
+        }
+        eprintln!(
+            "next: train your own table with --data FILE, or with friends by `rumormill share`"
+        );
+    }
+    for warning in summary.warnings(args) {
+        eprintln!("warning: {warning}");
+    }
+    Ok(match summary.agreement.identical {
+        Some(true) => summary.failure.map_or(0, |failure| report_failure(failure, summary.measure)),
+        _ if summary.stopped_at().is_some() => 5,
+        _ => 3,
+    })
+}
+
+/// Where the results of this run are: its curve, its numbers and its model.
+struct Results {
+    keeper: Keeper,
+    folder: Option<RunFolder>,
+}
+
+impl Results {
+    fn open(args: &LocalArgs, prepared: &Prepared) -> Results {
+        let file = RunFile {
+            run: prepared.manifest.clone(),
+            node: args.run.node_settings(),
+            faults: None,
+        };
+        let keeper = Keeper {
+            file,
+            dataset: Arc::clone(&prepared.dataset),
+            export: args.export.clone(),
+            is_local: true,
+        };
+        if !keeper.is_kept() && args.export.is_none() {
+            eprintln!("this model is large, so only --export FOLDER would keep it");
+        }
+        Results { folder: keeper.new_folder(), keeper }
+    }
+}
+
+fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
+    let manifest = &prepared.manifest;
+    eprintln!(
+        "{} nodes, {} edges; {} on {} ({} parameters, {} rows to train on, {} held out, {} shards); \
+         {}rounds of {}{} slots",
+        topology.node_count(),
+        topology.edge_count(),
+        manifest.model,
+        manifest.data,
+        prepared.task.base.layout().dim(),
+        prepared.task.population,
+        prepared.dataset.test.rows(),
+        args.run.shards,
+        match (manifest.time_limit_ms, manifest.validation_rows) {
+            (0, 0) => format!("{} ", manifest.rounds_total()),
+            (0, _) => format!("up to {} ", manifest.rounds_total()),
+            _ => String::new(),
+        },
+        match manifest.local_steps {
+            1 => String::new(),
+            steps => format!("{steps} steps and "),
+        },
+        manifest.slots_per_round,
+    );
+    let notes = [prepared.dataset.notes(), prepared.task.objective.notes()].concat();
+    notes.iter().for_each(|note| eprintln!("{note}"));
+    let nodes = topology.node_count();
+    if manifest.method == Method::Spsa {
+        eprintln!(
+            "SPSA: forward passes only, one byte each; Poisson clocks for gradients and edges, with DADAO's rates; selection by {}",
+            if manifest.selection == Rule::Nna {
+                "MoNNA".into()
+            } else {
+                manifest.selection.to_string()
+            }
+        );
+    }
+    manifest.cannot_compare(nodes).iter().for_each(|problem| eprintln!("warning: {problem}"));
+    if manifest.validation_rows > 0 {
+        eprintln!(
+            "{} of the training rows are for validation: the run ends when their loss no longer falls",
+            manifest.validation_rows
+        );
+    }
+    let all_s = prepared.seconds(nodes);
+    let seconds = prepared.expected_s(nodes);
+    let sent = prepared.sent_per_round(nodes) * manifest.rounds_total() as f64 * seconds / all_s;
+    let time = match manifest.time_limit_s() {
+        Some(limit_s) => format!("takes at most {} and ", span(limit_s)),
+        // Exchanges take most of a shorter run, and their time is not known yet.
+        None if seconds < 30.0 => String::new(),
+        None => format!("takes about {} and ", span(seconds)),
+    };
+    let (sent, per_hour) = match seconds > 3600.0 {
+        true => (sent * 3600.0 / seconds, " per hour"),
+        false => (sent, ""),
+    };
+    eprintln!(
+        "this {time}needs about {} MB of memory; each node sends about {:.1} MB{per_hour}",
+        prepared.memory(nodes) / 1_000_000,
+        sent / 1e6
+    );
+    let timeout_s = args.timeout_s(seconds);
+    if seconds > timeout_s {
+        eprintln!(
+            "warning: --timeout ends it after {}; take fewer --rounds, or --seconds {:.0}",
+            span(timeout_s),
+            0.8 * timeout_s
+        );
+    }
+}
+
+/// Runs all nodes as tasks of this process.
+async fn tasks(
+    cast: &Cast<'_>,
+    identities: &[Identity],
+    prepared: &Prepared,
+    results: Option<&Arc<Results>>,
+) -> Result<Vec<NodeLine>> {
+    let &Cast { args, topology, shares, gradients, faults } = cast;
+    let nodes = identities.len();
+    let ids: Vec<_> = identities.iter().map(Identity::node_id).collect();
+    let faulty = ids.iter().zip(faults).filter(|(_, fault)| fault.is_some());
+    let lab = Lab::new(prepared, faulty.map(|(id, _)| *id).collect());
+    let started = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    let curves = format!("{}-{}", prepared.manifest.name, started.unwrap_or_default().as_secs());
+    let (written, was_written) = std::sync::mpsc::channel();
+    let mut on_model = results.cloned().map(|results| -> OnModel {
+        Box::new(move |model: FinalModel<'_>| {
+            let _ = written.send(results.keeper.write(results.folder.as_ref(), &model));
+        })
+    });
+    let mut daemons = Vec::with_capacity(nodes);
+    let mut handles = Vec::with_capacity(nodes);
+    let mut addresses = Vec::with_capacity(nodes);
+    for (index, identity) in identities.iter().enumerate() {
+        let fault = faults[index];
+        let mut network = network_limits(network(args, topology, &ids, index)?);
+        if sends_too_much(fault) {
+            allow_oversized(&mut network);
+        }
+        let is_first_honest = fault.is_none() && faults[..index].iter().all(Option::is_some);
+        let config = Config {
+            edge_shares: shares_of(topology, shares, index)
+                .map(|(neighbor, share)| (ids[neighbor], share))
+                .collect(),
+            ..config(args, gradients, index)
+        };
+        let identity = Identity::from_seed(*identity.seed());
+        // The others are known once they listen.
+        let neighbors = Peering::Only(BTreeMap::new());
+        let setup = Setup {
+            on_model: on_model.take_if(|_| is_first_honest),
+            timeout: Some(Duration::from_secs_f64(args.timeout_s(prepared.expected_s(nodes)))),
+            lab: fault.map(|fault| Lab { fault: Some(fault), ..lab.clone() }),
+            follows_course: is_first_honest,
+            gradient_s: Some(round_s(&prepared.spec, prepared.walk_s, nodes)),
+            course_files: match is_first_honest {
+                true => CourseFiles {
+                    metrics: results.and_then(|results| {
+                        Some(results.folder.as_ref()?.path.join("metrics.jsonl"))
+                    }),
+                    tensorboard: args.show.curves(&curves),
+                },
+                false => CourseFiles::default(),
+            },
+            ..Setup::new(prepared.clone(), identity, config, network, neighbors)
+        };
+        let (mut daemon, handle) = Daemon::new(setup)?;
+        addresses.push(daemon.listening().await);
+        daemons.push(daemon);
+        handles.push(handle);
+    }
+    for (index, daemon) in daemons.iter_mut().enumerate() {
+        let neighbors = topology.neighbors(index).into_iter();
+        let neighbors =
+            neighbors.map(|neighbor| (ids[neighbor], addresses[neighbor].clone())).collect();
+        daemon.set_neighbors(Peering::Only(neighbors));
+    }
+    let honest = faults.iter().zip(&handles).filter(|(fault, _)| fault.is_none());
+    let honest: Vec<Handle> = honest.map(|(_, handle)| handle.clone()).collect();
+    // The first one measures the course.
+    let others = handles.iter().filter(|handle| !handle.progress.same_channel(&honest[0].progress));
+    let all: Vec<Handle> = honest[..1].iter().chain(others).cloned().collect();
+    let page = args.show.listen().await?;
+    if let Some(page) = &page {
+        eprintln!("watch it at http://{}/", page.local_addr()?);
+    }
+    let watcher = (!args.show.ui).then(|| AbortOnDrop::spawn(watch(honest.clone())));
+    let lies = faults.iter().any(Option::is_some);
+    let ender = lies.then(|| AbortOnDrop::spawn(end_together(honest, handles)));
+    let outcomes = run_nodes(daemons, all, &args.show, page).await?;
+    drop((watcher, ender));
+    was_written.try_iter().collect::<Result<()>>()?;
+    let lines = outcomes.into_iter().map(|outcome| outcome.snapshot.line).enumerate();
+    Ok(lines.map(|(index, line)| NodeLine { index, ..line }).collect())
+}
+
+/// Stops all nodes as soon as the honest ones have certified the same end. A faulty node may never reach it, and the
+/// honest nodes would wait for it in vain.
+async fn end_together(honest: Vec<Handle>, all: Vec<Handle>) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let ends: std::collections::BTreeSet<Option<String>> =
+            honest.iter().map(|handle| handle.progress.borrow().finished.clone()).collect();
+        if ends.len() == 1 && !ends.contains(&None) {
+            all.iter().for_each(Handle::stop);
+            return;
+        }
+    }
+}
+
+/// Shows progress on stderr until it is aborted: a bar on a terminal, otherwise a line every few seconds.
+async fn watch(handles: Vec<Handle>) {
+    let terminal = std::io::stderr().is_terminal();
+    let bar = if terminal { ProgressBar::new(1) } else { ProgressBar::hidden() };
+    let style = "{bar:32} {msg}  {elapsed}";
+    bar.set_style(ProgressStyle::with_template(style).expect("a valid template"));
+    let started = Instant::now();
+    let mut printed_at = Instant::now();
+    loop {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let progress: Vec<_> =
+            handles.iter().map(|handle| handle.progress.borrow().clone()).collect();
+        let slots: u64 = progress.iter().map(|node| node.slots).sum();
+        let rate = slots as f64 / started.elapsed().as_secs_f64();
+        if progress[0].finished.is_some() {
+            return;
+        }
+        let Some(Snapshot { view, .. }) = handles[0].snapshot().await else { return };
+        bar.set_length(if view.rounds > 0 { view.rounds } else { u64::MAX });
+        bar.set_position(view.round);
+        let quality = view.quality().map(|quality| quality + ", ").unwrap_or_default();
+        let left =
+            view.seconds_left.map(|left| format!(", {} left", span(left))).unwrap_or_default();
+        let message = format!("{}  {quality}{rate:.0} slopes/s{left}", view.progress());
+        bar.set_message(message.clone());
+        if !terminal && printed_at.elapsed() > Duration::from_secs(2) {
+            printed_at = Instant::now();
+            eprintln!("{message}");
+        }
+    }
+}

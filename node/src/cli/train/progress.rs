@@ -1,0 +1,110 @@
+//! What a running node tells its user.
+
+use std::time::{Duration, Instant};
+
+use crate::console::span;
+use crate::daemon::report::api::{Handle, Pulse};
+use crate::daemon::report::snapshot::Snapshot;
+use crate::net::{Reach, reach};
+
+/// Time after which a node without peers explains what to do.
+const NO_PEER_WARNING: Duration = Duration::from_secs(20);
+
+/// While nothing but the progress changes, the node's age grows by this factor from line to line. A month has about 500 lines.
+const PAUSE_GROWTH: f64 = 1.02;
+
+/// Logs the progress, at first every few seconds. The node that has the run's key starts the run.
+pub(crate) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
+    let (mut before, mut explained, started) = (None, false, Instant::now());
+    let (mut finished, mut last_line) = (false, None);
+    let mut defense = None;
+    loop {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let Some(Snapshot { status, view, gathering, other_runs, .. }) = handle.snapshot().await
+        else {
+            return;
+        };
+        let (peers, waits_for) = (status.peers.len(), view.waits.clone());
+        if gathering.is_none()
+            && defense.replace(status.defense.clone()).as_ref() != Some(&status.defense)
+        {
+            tracing::info!("the run {}", status.defense);
+        }
+        explained |= peers > 0;
+        let waits = gathering.is_some() || waits_for.is_some();
+        if !explained && waits && started.elapsed() >= NO_PEER_WARNING {
+            explained = true;
+            match status.members {
+                0 | 1 => {
+                    tracing::warn!("{}", no_peer_warning(&handle.progress.borrow(), other_runs))
+                }
+                _ => tracing::warn!(
+                    "no member answers at its last address. Check that one of them runs, and the relay if the run has one; \
+                     `rumormill doctor` checks this machine"
+                ),
+            }
+        }
+        if stays && view.is_finished {
+            if !std::mem::replace(&mut finished, true) {
+                tracing::info!(
+                    "the run is finished; this node stays for late friends, until Ctrl-C"
+                );
+            }
+            continue;
+        }
+        let state = (status.round, status.probes, peers, waits_for.is_some());
+        if before.replace((state, gathering)) == Some((state, gathering)) {
+            continue;
+        }
+        let (kind, age) = ((gathering, waits_for.is_some()), started.elapsed());
+        if last_line.is_some_and(|(was, then): (_, Duration)| {
+            was == kind && age < then.mul_f64(PAUSE_GROWTH)
+        }) {
+            continue;
+        }
+        last_line = Some((kind, age));
+        match (gathering, waits_for) {
+            (Some((present, needed)), _) if has_run_key => tracing::info!(
+                "the run starts when {needed} nodes are present; now there are {present}"
+            ),
+            (Some((present, needed)), _) => tracing::info!(
+                "waiting for the node that has run.key to start the run: {present} of {needed} \
+                 founders are present, {peers} connected",
+            ),
+            (None, Some(reason)) => {
+                tracing::info!(round = status.round, peers, "waits: {reason}");
+            }
+            (None, None) => {
+                let quality = view.quality().map(|text| text + ", ").unwrap_or_default();
+                let left = view.seconds_left.map(|left| span(left) + " left, ").unwrap_or_default();
+                tracing::info!(
+                    "{}, {quality}{left}{:.1} MB sent, {peers} peers",
+                    view.progress(),
+                    view.bytes_sent as f64 / 1e6,
+                );
+            }
+        }
+    }
+}
+
+/// The warning of a node that has found no peer for a while.
+fn no_peer_warning(progress: &Pulse, other_runs: usize) -> String {
+    let mut text = String::from("no peer was found yet. ");
+    if other_runs > 0 {
+        text += "There are nodes of other runs here: every machine needs the same run.toml, or `rumormill join`. ";
+    }
+    match progress.addresses.first() {
+        Some(address) => {
+            text += &format!("On another machine run: rumormill join {address} ");
+            text += match reach(address) {
+                Reach::Loopback => "(this address works only on this machine). ",
+                Reach::Private => {
+                    "(this address works only in this network; `rumormill share` prints a line for other networks). "
+                }
+                Reach::Public | Reach::Relayed => "",
+            };
+        }
+        None => text += "This machine has no network address. ",
+    }
+    text + "`rumormill doctor` checks what may be in the way"
+}

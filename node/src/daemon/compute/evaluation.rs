@@ -1,0 +1,71 @@
+//! Judges a run's final model on the held-out rows: once per process, and within the run's time limit.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rumormill::model::objective::{Evaluation, Objective};
+use rumormill::subspace::learner::Learner;
+
+use crate::config::busy::busy;
+
+/// The last judgment of this process. The nodes of a local run end with one model.
+static LAST: Mutex<Option<Judgment>> = Mutex::new(None);
+
+struct Judgment {
+    objective: Weak<dyn Objective>,
+    state_hash: [u8; 32],
+    evaluation: Evaluation,
+}
+
+/// What a node needs to judge its final model.
+pub(crate) struct Judge {
+    /// The learner's objective.
+    pub(crate) objective: Weak<dyn Objective>,
+    /// After this time, the remaining rows are left out.
+    pub(crate) limit: Option<Duration>,
+}
+
+impl Judge {
+    /// The quality of the learner's model, which has this hash.
+    pub(crate) fn judge(&self, learner: &mut Learner, state_hash: [u8; 32]) -> Evaluation {
+        let mut last = LAST.lock();
+        let is_same = |last: &&Judgment| {
+            last.state_hash == state_hash && last.objective.ptr_eq(&self.objective)
+        };
+        if let Some(last) = last.as_ref().filter(is_same) {
+            return last.evaluation.clone();
+        }
+        let evaluation = self.measure(learner);
+        if let Some(rows) = learner
+            .objective()
+            .held_out_rows()
+            .filter(|rows| self.limit.is_some() && *rows > evaluation.count)
+        {
+            eprintln!(
+                "the time limit left room to judge {} of the {rows} held-out rows; `rumormill predict` judges all rows of a file",
+                evaluation.count
+            );
+        }
+        let objective = self.objective.clone();
+        last.insert(Judgment { objective, state_hash, evaluation }).evaluation.clone()
+    }
+
+    fn measure(&self, learner: &mut Learner) -> Evaluation {
+        let (hurry, (working, ended)) = (Arc::new(AtomicBool::new(false)), channel::<()>());
+        let signal = self.limit.map(|_| Arc::clone(&hurry));
+        // Training is over, so another thread leaves the evaluator's pool and uses all cores.
+        let measured = std::thread::scope(|scope| {
+            let thread = scope.spawn(move || {
+                let _working = working;
+                busy("judging the model on the held-out rows", || learner.final_quality(signal))
+            });
+            let is_late = |limit| ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout);
+            hurry.store(self.limit.is_some_and(is_late), Ordering::Relaxed);
+            thread.join()
+        });
+        measured.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+}

@@ -1,0 +1,379 @@
+//! The evaluator: a thread that holds the model and measures slopes.
+//!
+//! It executes commands in order. So a walk is measured with exactly the changes that were applied before it. Computing
+//! never blocks the network, because results come back through a channel.
+
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, Once};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use rumormill::fault::value_attack::ValueAttack;
+use rumormill::model::objective::{Evaluation, Objective, Split};
+use rumormill::model::params::State;
+use rumormill::protocol::{Change, Trail, Walk};
+use rumormill::run::manifest::Manifest;
+use rumormill::subspace::learner::{Learner, Task};
+use rumormill::subspace::learning_rate::Distance;
+use tokio::sync::{mpsc, oneshot};
+use tracing::{info, warn};
+
+use crate::config::prepared::JUDGING_SHARE;
+use crate::daemon::compute::evaluation::Judge;
+
+/// Maximum number of waiting commands. One measurement is under way at a time, and a round brings one list of changes.
+const COMMANDS_MAX: usize = 1024;
+
+/// Maximum number of waiting results. One measurement is under way at a time.
+const RESULTS_MAX: usize = 4;
+
+/// Maximum number of changes per call. While a node catches up, many lists of changes wait. Together they cost less.
+const CHANGES_MAX: usize = 64;
+
+/// The result of a measurement.
+#[derive(Clone, Debug)]
+pub enum Measured {
+    /// The slopes of a walk.
+    Slopes(Walk, Vec<f64>),
+    /// The model's distance from the base model ([`Learner::distance`]).
+    Distance(Distance),
+    /// The validation loss ([`Learner::validate`]).
+    Validated(Option<f64>),
+}
+
+/// A report on the present model.
+#[derive(Clone, Debug)]
+pub struct ModelReport {
+    /// BLAKE3 of layout and parameters.
+    pub state_hash: [u8; 32],
+    /// Quality on the held-out rows.
+    pub test: Evaluation,
+    /// Whether a parameter is near the end of its integer range.
+    pub out_of_range: bool,
+}
+
+/// How good the present model is.
+#[derive(Clone, Debug)]
+pub struct Quality {
+    /// Mean loss over some training rows.
+    pub train_loss: f64,
+    /// Quality on the held-out rows.
+    pub test: Evaluation,
+    /// How long the measurement took, without waiting for other nodes of the process.
+    pub took: Duration,
+}
+
+/// Gets the model of a report, and its quality on the held-out rows.
+pub type Keep = Box<dyn FnOnce(&State, &Evaluation) + Send>;
+
+enum EvaluatorJob {
+    Apply(Vec<Change>),
+    Measure(Walk),
+    Trail(Trail),
+    Repeat(Walk),
+    Distance,
+    Validate(Vec<Change>),
+    Rows(Arc<Vec<u32>>),
+    Deceive(Option<Box<ValueAttack>>),
+    Report(oneshot::Sender<ModelReport>, Option<Keep>),
+    Quality(oneshot::Sender<Quality>),
+    Add(Box<State>),
+    Replace(Box<State>),
+    Show(Vec<Change>, Box<dyn FnOnce(&State) + Send>),
+}
+
+/// A handle to the evaluator's thread. Dropping it ends the thread.
+pub struct Evaluator {
+    commands: Option<SyncSender<EvaluatorJob>>,
+    thread: Option<JoinHandle<()>>,
+    objective: Arc<dyn Objective>,
+}
+
+impl Evaluator {
+    /// Starts the thread. The receiver gives the results in the order of the requests.
+    pub fn start(task: Task, manifest: &Manifest) -> (Evaluator, mpsc::Receiver<Measured>) {
+        let (manifest, objective) = (manifest.clone(), Arc::clone(&task.objective));
+        let (commands, inbox) = sync_channel(COMMANDS_MAX);
+        let (results, outbox) = mpsc::channel(RESULTS_MAX);
+        let thread = std::thread::Builder::new()
+            .name("evaluator".into())
+            .spawn(move || {
+                within(task.threads, move || {
+                    let limit = manifest
+                        .time_limit_s()
+                        .map(|limit_s| Duration::from_secs_f64(JUDGING_SHARE * limit_s));
+                    let judge = Judge { objective: Arc::downgrade(&task.objective), limit };
+                    let learner = Learner::new(task, &manifest);
+                    let finds_step = manifest.step_auto;
+                    let value_attack = None;
+                    EvaluatorThread { learner, judge, value_attack, finds_step }
+                        .work(&inbox, &results);
+                });
+            })
+            .expect("the system can start a thread");
+        (Evaluator { commands: Some(commands), thread: Some(thread), objective }, outbox)
+    }
+
+    /// Changes coefficients.
+    pub fn apply(&self, changes: Vec<Change>) {
+        self.send(EvaluatorJob::Apply(changes));
+    }
+
+    /// Asks for the slopes of a walk.
+    pub fn measure(&self, walk: Walk) {
+        self.send(EvaluatorJob::Measure(walk));
+    }
+
+    /// Moves the trailing model.
+    pub fn trail(&self, trail: Trail) {
+        self.send(EvaluatorJob::Trail(trail));
+    }
+
+    /// Asks for the slopes of a walk at the trailing model. They are true even if the node lies.
+    pub fn repeat(&self, walk: Walk) {
+        self.send(EvaluatorJob::Repeat(walk));
+    }
+
+    /// Asks for the model's distance from the base model.
+    pub fn distance(&self) {
+        self.send(EvaluatorJob::Distance);
+    }
+
+    /// Asks for the validation loss after the changes in `taken_back`.
+    pub fn validate(&self, taken_back: Vec<Change>) {
+        self.send(EvaluatorJob::Validate(taken_back));
+    }
+
+    /// From now on, minibatches are drawn from these rows.
+    pub fn set_rows(&self, rows: Arc<Vec<u32>>) {
+        self.send(EvaluatorJob::Rows(rows));
+    }
+
+    /// From now on, lies about the node's own slopes. With `None`, tells the truth again.
+    pub fn deceive(&self, value_attack: Option<ValueAttack>) {
+        self.send(EvaluatorJob::Deceive(value_attack.map(Box::new)));
+    }
+
+    /// Asks for a report on the model, after everything that was sent so far.
+    pub fn report(&self, keep: Option<Keep>) -> oneshot::Receiver<ModelReport> {
+        let (reply, report) = oneshot::channel();
+        self.send(EvaluatorJob::Report(reply, keep));
+        report
+    }
+
+    /// Asks how good the model is, after everything that was sent so far.
+    pub fn quality(&self) -> oneshot::Receiver<Quality> {
+        let (reply, quality) = oneshot::channel();
+        self.send(EvaluatorJob::Quality(reply));
+        quality
+    }
+
+    /// Adds the difference between a checkpoint's model and the base model. The difference does not include changes
+    /// that are applied separately, before or after this call.
+    pub fn add(&self, beyond: State) {
+        self.send(EvaluatorJob::Add(Box::new(beyond)));
+    }
+
+    /// Replaces the model.
+    pub fn replace(&self, state: State) {
+        self.send(EvaluatorJob::Replace(Box::new(state)));
+    }
+
+    /// Shows the model after everything that was sent so far. The changes in `taken_back` are applied first, and undone
+    /// afterwards.
+    pub fn show(&self, taken_back: Vec<Change>, look: impl FnOnce(&State) + Send + 'static) {
+        self.send(EvaluatorJob::Show(taken_back, Box::new(look)));
+    }
+
+    /// Whether its objective can compute nothing any more. The thread still holds the model then.
+    pub fn has_failed(&self) -> bool {
+        self.objective.failure().is_some()
+    }
+
+    /// Why the thread has ended. It ends by itself only if it cannot compute something.
+    pub fn failure(&mut self) -> String {
+        self.commands = None;
+        let ended = self.thread.take().map(JoinHandle::join);
+        let Some(Err(payload)) = ended else { return "its thread has ended".into() };
+        let text = payload.downcast_ref::<String>().map(String::as_str);
+        text.or_else(|| payload.downcast_ref().copied()).unwrap_or("no reason was given").to_owned()
+    }
+
+    /// Sends a command. The queue is far longer than the protocol needs. If it is full all the same, the sender waits,
+    /// because computing is then the bottleneck.
+    fn send(&self, command: EvaluatorJob) {
+        let Some(commands) = &self.commands else { return };
+        if let Err(TrySendError::Full(command)) = commands.try_send(command) {
+            // The thread never waits for the sender's loop: its results fit their channel.
+            let _ = commands.send(command);
+        }
+    }
+}
+
+impl Drop for Evaluator {
+    fn drop(&mut self) {
+        self.commands = None;
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Runs the evaluator with this number of threads for parallel loops, including its own.
+///
+/// Otherwise the matrix products of a language model use all cores in every evaluator of a process. Eight evaluators
+/// then slow each other down.
+#[cfg(feature = "language")]
+fn within(threads: usize, work: impl FnOnce() + Send) {
+    match rayon::ThreadPoolBuilder::new().num_threads(threads.max(1)).build() {
+        Ok(pool) => pool.install(work),
+        Err(error) => {
+            tracing::warn!(%error, "cannot start a pool of threads for the evaluator");
+            work();
+        }
+    }
+}
+
+#[cfg(not(feature = "language"))]
+fn within(_: usize, work: impl FnOnce()) {
+    work();
+}
+
+struct EvaluatorThread {
+    learner: Learner,
+    judge: Judge,
+    /// How the node lies about its slopes, if it does.
+    value_attack: Option<Box<ValueAttack>>,
+    /// Whether the members find the step size, instead of the user.
+    finds_step: bool,
+}
+
+/// The user is told once that steps are too long, and not by every node of the process.
+static SHORTENED: Once = Once::new();
+
+impl EvaluatorThread {
+    fn work(mut self, inbox: &Receiver<EvaluatorJob>, results: &mpsc::Sender<Measured>) {
+        let mut next = None;
+        while let Some(command) = next.take().or_else(|| inbox.recv().ok()) {
+            let learner = &mut self.learner;
+            let measured = match command {
+                EvaluatorJob::Apply(mut changes) => {
+                    while next.is_none() && changes.len() < CHANGES_MAX {
+                        match inbox.try_recv() {
+                            Ok(EvaluatorJob::Apply(more)) => changes.extend(more),
+                            Ok(other) => next = Some(other),
+                            Err(_) => break,
+                        }
+                    }
+                    learner.apply(&changes);
+                    continue;
+                }
+                EvaluatorJob::Measure(walk) => {
+                    let slopes = match &mut self.value_attack {
+                        None => learner.measure(&walk),
+                        Some(lie) => lie.measure(learner, &walk),
+                    };
+                    if learner.shortened() < 1.0 {
+                        SHORTENED.call_once(|| {
+                            match self.finds_step {
+                                true => info!("the loss rose, so local steps were shortened"),
+                                false => warn!("the loss rose, so local steps were shortened; a smaller --step avoids this"),
+                            }
+                        });
+                    }
+                    Measured::Slopes(walk, slopes)
+                }
+                EvaluatorJob::Repeat(walk) => {
+                    let slopes = learner.repeat(&walk);
+                    Measured::Slopes(walk, slopes)
+                }
+                EvaluatorJob::Distance => Measured::Distance(learner.distance()),
+                EvaluatorJob::Validate(taken_back) => {
+                    Measured::Validated(learner.validate(&taken_back))
+                }
+                EvaluatorJob::Trail(trail) => {
+                    learner.trail(&trail);
+                    continue;
+                }
+                EvaluatorJob::Rows(rows) => {
+                    learner.set_rows(rows);
+                    continue;
+                }
+                EvaluatorJob::Deceive(value_attack) => {
+                    self.value_attack = value_attack;
+                    continue;
+                }
+                EvaluatorJob::Report(reply, keep) => {
+                    let report = self.report();
+                    let (objective, state) = (self.learner.objective(), self.learner.state());
+                    if let Some(keep) = keep {
+                        objective.finish(state);
+                        keep(state, &report.test);
+                    }
+                    let _ = reply.send(report);
+                    continue;
+                }
+                EvaluatorJob::Quality(reply) => {
+                    learner.waited();
+                    let started = Instant::now();
+                    let (train_loss, test) = (learner.train_loss(), learner.quality(Split::Glance));
+                    let took = started.elapsed().saturating_sub(learner.waited());
+                    let _ = reply.send(Quality { train_loss, test, took });
+                    continue;
+                }
+                EvaluatorJob::Add(beyond) => {
+                    learner.add(&beyond);
+                    continue;
+                }
+                EvaluatorJob::Replace(state) => {
+                    learner.replace(*state);
+                    continue;
+                }
+                EvaluatorJob::Show(changes, look) => {
+                    learner.show(&changes, look);
+                    continue;
+                }
+            };
+            if results.blocking_send(measured).is_err() {
+                return;
+            }
+        }
+    }
+
+    fn report(&mut self) -> ModelReport {
+        let state_hash = self.learner.state().hash();
+        let test = self.judge.judge(&mut self.learner, state_hash);
+        ModelReport { state_hash, test, out_of_range: self.learner.is_out_of_range() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rumormill::base::id::{NodeId, Round, Slot};
+    use rumormill::model::objective::TableModel;
+    use rumormill::subspace::projected_gradient::Gradient;
+
+    use super::*;
+
+    #[test]
+    fn a_thread_that_cannot_compute_says_why_it_ended() {
+        let dataset = Arc::new(rumormill::data::digits::dataset(1));
+        // The minibatches have rows that do not exist.
+        let population = 1000 * dataset.train.rows();
+        let objective: Arc<dyn Objective> = Arc::new(TableModel::mlp(dataset, &[], 0.0));
+        let base = State::from_base(objective.tensors(), objective.base(1)).unwrap();
+        let task = Task { objective, rows: None, population, base, threads: 1 };
+        let (mut evaluator, mut results) = Evaluator::start(task, &Manifest::template());
+        let (gradient, slots) = (Gradient::Backprop, [Slot(3)].into());
+        let owner = NodeId([2; 32]);
+        let walk = Walk { round: Round(9), slots, owner, rows: gradient, gradient, path: None };
+        evaluator.measure(walk.clone());
+        assert!(results.blocking_recv().is_none());
+        // The thread has ended; nothing takes this.
+        evaluator.measure(walk);
+        let failure = evaluator.failure();
+        // The text comes from ndarray, and depends on how that was built.
+        let unsaid = ["", "its thread has ended", "no reason was given"];
+        assert!(!unsaid.contains(&&*failure), "{failure}");
+    }
+}

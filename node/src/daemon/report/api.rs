@@ -1,0 +1,282 @@
+//! Requests to a running node, and its answers.
+
+use libp2p::Multiaddr;
+use rumormill::fault::Fault;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::config::amount::Bytes;
+use crate::daemon::report::defense::Defense;
+use crate::daemon::report::snapshot::Snapshot;
+use crate::daemon::report::view::RunView;
+use crate::net::LinkStatus;
+
+/// What other tasks wait for. It is cheap, and stays readable while the node ends.
+#[derive(Clone, Debug, Default)]
+pub struct Pulse {
+    /// Rounds closed.
+    pub round: u64,
+
+    /// Slopes measured.
+    pub slots: u64,
+    /// The addresses at which others reach it, the best first.
+    pub addresses: Vec<Multiaddr>,
+
+    /// The digest chain, once every round is certified.
+    pub finished: Option<String>,
+}
+
+/// A handle to a running node.
+#[derive(Clone)]
+pub struct Handle {
+    pub(crate) stop: mpsc::Sender<()>,
+    pub(crate) commands: mpsc::Sender<Call>,
+    /// The node's progress.
+    pub progress: watch::Receiver<Pulse>,
+}
+
+impl Handle {
+    /// Asks the node to stop.
+    pub fn stop(&self) {
+        // If the channel is full, an earlier request is still waiting.
+        let _ = self.stop.try_send(());
+    }
+
+    /// The run, as the node sees it; `None` if the node has ended.
+    pub async fn snapshot(&self) -> Option<Snapshot> {
+        let (reply, snapshot) = oneshot::channel();
+        self.commands.send(Call::Snapshot(reply)).await.ok()?;
+        snapshot.await.ok()
+    }
+
+    /// Sends a request to the node; `None` if the node has ended.
+    pub async fn ask(&self, request: Request) -> Option<Answer> {
+        let (reply, answer) = oneshot::channel();
+        self.commands.send(Call::Ask(request, reply)).await.ok()?;
+        answer.await.ok()
+    }
+}
+
+/// A request to a running node.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "request", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Request {
+    /// Start to misbehave.
+    FaultSet {
+        /// The fault.
+        fault: Fault,
+    },
+    /// Stop misbehaving.
+    FaultClear,
+    /// Report the node's status.
+    Status,
+    /// Report what the node knows about every member.
+    Peers,
+    /// Show the run: course, members and links.
+    View,
+    /// Write a checkpoint into the data directory.
+    Checkpoint,
+    /// Stop, and keep the vote.
+    Stop,
+    /// Give up this node's vote for good, and stop.
+    Leave {
+        /// The member that gets the vote: its name, or the end of it.
+        to: Option<String>,
+    },
+}
+
+/// The answer to a request.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "answer", rename_all = "kebab-case")]
+pub enum Answer {
+    /// The request was carried out.
+    Done,
+    /// The request was refused.
+    Refused {
+        /// The reason.
+        reason: String,
+    },
+    /// The node's status.
+    Status(Box<Status>),
+    /// The run, as the node sees it.
+    View(Box<RunView>),
+    /// The checkpoint is written.
+    Checkpoint {
+        /// Number of certified heights in it.
+        height: u64,
+        /// The first round that is not part of it.
+        round: u64,
+    },
+    /// What the node knows about every member.
+    Peers {
+        /// One line per member, by roster position.
+        members: Vec<MemberLine>,
+    },
+}
+
+impl Answer {
+    /// The answer, or the reason of a refusal as an error.
+    pub(crate) fn accepted(self) -> anyhow::Result<Answer> {
+        if let Answer::Refused { reason } = self { anyhow::bail!(reason) } else { Ok(self) }
+    }
+}
+
+/// What a node knows about a member of the run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MemberLine {
+    /// Its libp2p name.
+    pub node: String,
+    /// Whether it is a neighbor now.
+    pub connected: bool,
+    /// Mean weight of its records in the rounds closed here, relative to the mean over all members.
+    pub weight: Option<f64>,
+    /// Mean trust in the same rounds, in [−1, 1]; `None` if the selection rule does not compare members.
+    pub trust: Option<f64>,
+    /// Correlation of its bytes with their repetitions by auditors; `None` while there are too few.
+    pub audit_score: Option<f64>,
+    /// Whether it is suspected after audits, which do not suffice to exclude it. Meanwhile, its records have no
+    /// weight.
+    pub suspected: bool,
+    /// The first round in which its records do not count, if it is excluded.
+    pub excluded_from_round: Option<u64>,
+    /// Why it is excluded.
+    pub cause: Option<Cause>,
+}
+
+/// Why a member is excluded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Cause {
+    /// Its bytes do not match what auditors measured for the same slots.
+    Audits,
+    /// It signed two statements that cannot both be honest.
+    Equivocation,
+}
+
+rumormill::named!(Cause, "cause");
+
+/// The status of a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// The run's identity.
+    pub run: String,
+    /// This node's libp2p name.
+    pub node: String,
+    /// Rounds closed.
+    pub round: u64,
+    /// Rounds of the run.
+    pub rounds: u64,
+    /// Heights certified.
+    pub certified: u64,
+    /// Heights of the run.
+    pub heights: u64,
+    /// Slopes measured here.
+    pub probes: u64,
+    /// What was counted since the node was started.
+    pub counts: rumormill::protocol::Stats,
+    /// Members.
+    pub members: usize,
+    /// Members that decide which records count, by standing.
+    pub voters: Vec<String>,
+    /// Maximum number of these voters that may be faulty.
+    pub tolerated: usize,
+    /// The liars that the run withstands now.
+    pub defense: Defense,
+    /// The number of voters that can leave before the run waits for one of them. `None` if it waits already.
+    pub spare_voters: Option<usize>,
+    /// Nodes that have another history of the same run.
+    pub differing: Vec<String>,
+    /// libp2p names of the neighbors.
+    pub peers: Vec<String>,
+    /// The links to them.
+    pub neighbors: Vec<LinkStatus>,
+    /// Bytes that the node has sent in this calendar month, also before a restart.
+    pub bytes_sent_this_month: u64,
+    /// The day on which the node measures again, if its traffic of this month is used up.
+    pub follows_until: Option<String>,
+    /// Whether the node rests between two heights, to keep its limits.
+    pub resting: bool,
+    /// The addresses at which others reach this node, the best first.
+    pub addresses: Vec<String>,
+    /// What the node waits for, if it waits.
+    pub stalled: Option<String>,
+    /// Excluded members. Their records do not count.
+    pub excluded: Vec<String>,
+    /// The injected fault, if there is one.
+    pub fault: Option<Fault>,
+}
+
+/// A request on its way to the node's loop, with the place for its answer.
+pub(crate) enum Call {
+    Ask(Request, oneshot::Sender<Answer>),
+    Snapshot(oneshot::Sender<Snapshot>),
+}
+
+impl Status {
+    pub(crate) fn to_text(&self) -> String {
+        let mut text = format!(
+            "run       {}\nnode      {}\nround     {} of {}\ncertified {} of {} heights\nslopes    \
+             {}\nmembers   {}\npeers     {}\n",
+            self.run,
+            self.node,
+            self.round,
+            self.rounds,
+            self.certified,
+            self.heights,
+            self.probes,
+            self.members,
+            self.peers.len()
+        );
+        for link in &self.neighbors {
+            text += &format!(
+                "          {}  {}, {}{} sent, {} received\n",
+                link.node,
+                if link.relayed { "relayed" } else { "direct" },
+                link.round_trip_ms.map(|time| format!("{time:.1} ms, ")).unwrap_or_default(),
+                Bytes(link.bytes_sent as f64),
+                Bytes(link.bytes_received as f64)
+            );
+        }
+        text +=
+            &format!("traffic   {} sent in this month\n", Bytes(self.bytes_sent_this_month as f64));
+        if let Some(day) = &self.follows_until {
+            text +=
+                &format!("follows   until {day} (UTC), because --traffic-per-month is used up\n");
+        }
+        if self.resting {
+            text += "rests     between two heights, to keep --writes-per-day\n";
+        }
+        for (index, address) in self.addresses.iter().enumerate() {
+            text += &format!("{:<9} {address}\n", if index == 0 { "address" } else { "" });
+        }
+        let lies = match self.tolerated {
+            0 => "no lying voter is tolerated".into(),
+            most => format!("{most} of them may lie"),
+        };
+        let leaving = match self.spare_voters {
+            None => String::new(),
+            Some(0) if self.voters == [self.node.as_str()] => "; it decides alone".into(),
+            Some(0) => "; if one more leaves, the run waits".into(),
+            Some(more) => format!("; {more} more can leave before the run waits"),
+        };
+        text += &format!("voters    {} ({lies}{leaving})\n", self.voters.len());
+        for voter in &self.voters {
+            text += &format!("          {voter}\n");
+        }
+        text += &format!("liars     the run {}\n", self.defense);
+        for node in &self.differing {
+            text += &format!("DIFFERS   {node} has another history of this run\n");
+        }
+        if let Some(reason) = &self.stalled {
+            text += &format!("waits     {reason}\n");
+        }
+        for node in &self.excluded {
+            text += &format!("excluded  {node}\n");
+        }
+        if let Some(fault) = &self.fault {
+            text += &format!("fault     {fault}\n");
+        }
+        text
+    }
+}

@@ -1,0 +1,90 @@
+//! How many liars a run withstands with its present members.
+
+use std::fmt;
+
+use rumormill::aggregation::Rule;
+use rumormill::protocol::Protocol;
+use rumormill::run::manifest::Manifest;
+use rumormill::subspace::audit::DOUBTERS_MIN;
+use serde::{Deserialize, Serialize};
+
+/// The liars that a run withstands now.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Defense {
+    /// Among the voters.
+    pub votes: usize,
+    /// Among the members whose gradients count.
+    pub updates: usize,
+    /// What protects the updates, or would with four working members. Empty if nothing does.
+    pub by: Vec<String>,
+}
+
+impl Defense {
+    /// That of a run with these numbers of voters and of working members.
+    pub(crate) fn new(manifest: &Manifest, voters: usize, working: usize) -> Defense {
+        let selects =
+            manifest.selection != Rule::Mean && manifest.cannot_compare(DOUBTERS_MIN + 1).is_none();
+        let rule = selects.then(|| match manifest.selection {
+            Rule::Nna | Rule::Nnm => "MoNNA".to_owned(),
+            rule => format!("the rule {rule}"),
+        });
+        let by: Vec<String> = rule
+            .into_iter()
+            .chain((manifest.audit_permille > 0).then(|| "audits".into()))
+            .collect();
+        let updates = if by.is_empty() { 0 } else { manifest.faulty_of(working) };
+        Defense { votes: manifest.faulty_of(voters), updates, by }
+    }
+
+    /// That of a node's run.
+    pub(crate) fn of(protocol: &Protocol) -> Defense {
+        let (manifest, state) = (protocol.manifest(), protocol.state());
+        Defense::new(manifest, state.voters().voting().len(), state.active(manifest).len())
+    }
+}
+
+impl fmt::Display for Defense {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let liars = |count: usize| match count {
+            0 => "no liar".to_owned(),
+            1 => "1 liar".to_owned(),
+            count => format!("{count} liars"),
+        };
+        write!(
+            f,
+            "withstands {} in its votes and {} in its updates",
+            liars(self.votes),
+            liars(self.updates)
+        )?;
+        match (self.by.join(" and "), self.updates) {
+            (by, _) if by.is_empty() => f.write_str(", which are a plain mean"),
+            (by, 0) => write!(f, "; from four working members on, it uses {by}"),
+            (by, _) => write!(f, ", by {by}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_defense_follows_the_members() {
+        let run = Manifest {
+            selection: Rule::Nna,
+            redundancy: 3,
+            audit_permille: 50,
+            ..Manifest::template()
+        };
+        let text = |run: &Manifest, voters, working| Defense::new(run, voters, working).to_string();
+        assert!(text(&run, 1, 2).ends_with(
+            "no liar in its updates; from four working members on, it uses MoNNA and audits"
+        ));
+        assert_eq!(
+            text(&run, 4, 7),
+            "withstands 1 liar in its votes and 2 liars in its updates, by MoNNA and audits"
+        );
+        let blind = Manifest { redundancy: 1, audit_permille: 0, ..run };
+        assert!(text(&blind, 7, 7).ends_with("no liar in its updates, which are a plain mean"));
+    }
+}

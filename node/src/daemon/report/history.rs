@@ -1,0 +1,220 @@
+//! The course of training: loss and accuracy over time. The node measures them now and then while it trains.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rumormill::data::Dataset;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tracing::warn;
+
+use crate::daemon::Daemon;
+use crate::daemon::compute::trainer::Quality;
+use crate::daemon::report::classes::ClassReport;
+use crate::daemon::report::view::Measure;
+use crate::daemon::report::{curve, tensorboard};
+
+/// Minimum time between two measurements.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A measurement may take one part in this number of the evaluator's time: at first, and once there are some points.
+const SHARE: [u32; 2] = [12, 50];
+
+/// The pause also grows to one part in this number of the time since the start. So the file grows by the logarithm of the
+/// time: about 3,000 lines in the first day, and 1,700 more in a month.
+const DENSITY: u32 = 500;
+
+/// Maximum number of points that are kept. With more, every second one is dropped.
+const POINTS_MAX: usize = 256;
+
+/// A measurement of the model. The names are those that tools for curves expect. If a run learns from rewards, the accuracy
+/// is the mean reward, and the losses are its negative.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Point {
+    /// Rounds closed.
+    pub step: u64,
+    /// Seconds since the node was started.
+    pub seconds: f64,
+    /// Mean loss over some training rows.
+    #[serde(rename = "train/loss")]
+    pub train_loss: f64,
+    /// Mean loss over the held-out rows.
+    #[serde(rename = "eval/loss")]
+    pub loss: f64,
+    /// Share of the held-out rows that are classified correctly.
+    #[serde(rename = "eval/accuracy")]
+    pub accuracy: f64,
+    /// Bytes of frames sent.
+    pub bytes_sent: u64,
+    /// Bytes of frames received.
+    pub bytes_received: u64,
+    /// Whether the run was finished.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub finished: bool,
+}
+
+/// Where measurements are written.
+#[derive(Clone, Debug, Default)]
+pub struct CourseFiles {
+    /// A file with a line of JSON for each. The curve is drawn next to it.
+    pub metrics: Option<PathBuf>,
+    /// A folder for TensorBoard.
+    pub tensorboard: Option<PathBuf>,
+}
+
+/// The measurements of this node since its start.
+pub(crate) struct Course {
+    pub(crate) points: Vec<Point>,
+    /// The classes at the last measurement.
+    pub(crate) classes: Option<ClassReport>,
+    dataset: Arc<Dataset>,
+    files: CourseFiles,
+    asked: Option<oneshot::Receiver<Quality>>,
+    due: Instant,
+    /// Whether the final model was asked about. It changes no more.
+    is_complete: bool,
+}
+
+impl Course {
+    pub(crate) fn new(mut files: CourseFiles, dataset: Arc<Dataset>) -> Course {
+        files.tensorboard = files.tensorboard.and_then(|folder| {
+            let file = tensorboard::new_file(&folder);
+            let written = std::fs::create_dir_all(&folder)
+                .and_then(|()| std::fs::write(&file, tensorboard::beginning()));
+            written.inspect_err(|error| warn!("{}: {error}", file.display())).ok().map(|()| file)
+        });
+        Course {
+            points: Vec::new(),
+            classes: None,
+            dataset,
+            files,
+            asked: None,
+            due: Instant::now(),
+            is_complete: false,
+        }
+    }
+
+    /// For numbers to predict: the last root mean square error, in their unit.
+    pub(crate) fn rmse(&self) -> Option<f64> {
+        Some(self.points.last()?.loss.sqrt() / self.dataset.target?.0)
+    }
+
+    /// Keeps a point. Old ones become fewer.
+    fn add(&mut self, point: Point) {
+        if self.points.len() >= POINTS_MAX {
+            let mut index = 0;
+            self.points.retain(|_| {
+                index += 1;
+                index % 2 == 1
+            });
+        }
+        self.points.push(point);
+    }
+}
+
+impl Daemon {
+    /// Takes a measurement that is ready, and asks for the next one when it is due.
+    pub(crate) fn follow_course(&mut self) {
+        let Some(course) = &mut self.course else { return };
+        match &mut course.asked {
+            Some(asked) => match asked.try_recv() {
+                Ok(quality) => {
+                    course.asked = None;
+                    let age = self.life.started.elapsed() / DENSITY;
+                    let share = (25 * course.points.len() as u32).clamp(SHARE[0], SHARE[1]);
+                    course.due = Instant::now() + PAUSE.max(share * quality.took).max(age);
+                    self.note_quality(quality);
+                }
+                Err(oneshot::error::TryRecvError::Empty) => {}
+                // The evaluator has ended, which the loop notices.
+                Err(oneshot::error::TryRecvError::Closed) => course.asked = None,
+            },
+            None if Instant::now() >= course.due
+                && self.protocol.is_started()
+                && !course.is_complete =>
+            {
+                course.is_complete = self.protocol.is_finished();
+                course.asked = Some(self.work.evaluator.quality());
+            }
+            None => {}
+        }
+    }
+
+    /// Draws the course into `curve.svg`, in the folder of its file.
+    pub(crate) fn draw_course(&self) {
+        let Some(course) = self.course.as_ref().filter(|course| course.points.len() > 1) else {
+            return;
+        };
+        let measure = Measure::new(&self.protocol.manifest().model);
+        if let Some(file) = &course.files.metrics
+            && let Err(error) =
+                curve::draw(&file.with_file_name("curve.svg"), &course.points, measure)
+        {
+            warn!("{error:#}");
+        }
+    }
+
+    /// Adds a measurement to the course, and to its file. It is left out if the model's answers could not be scored.
+    pub(crate) fn note_quality(&mut self, quality: Quality) {
+        if quality.test.accuracy.is_nan() {
+            return;
+        }
+        let stats = self.protocol.stats();
+        // JSON has no infinity.
+        let finite = |loss: f64| if loss.is_finite() { loss } else { f64::MAX };
+        let point = Point {
+            step: self.protocol.training().round().0,
+            seconds: self.life.started.elapsed().as_secs_f64(),
+            train_loss: finite(quality.train_loss),
+            loss: finite(quality.test.loss),
+            accuracy: quality.test.accuracy,
+            bytes_sent: stats.bytes_sent,
+            bytes_received: stats.bytes_received,
+            finished: self.protocol.is_finished(),
+        };
+        let Some(course) = &mut self.course else { return };
+        course.classes = ClassReport::new(&course.dataset.class_names, &quality.test.confusion)
+            .map(ClassReport::shortened);
+        // The end of a run changes the model without a further round.
+        let is_same = |last: &Point| {
+            (last.step, last.finished) == (point.step, point.finished)
+                && (!point.finished || last.loss == point.loss)
+        };
+        if course.points.last().is_some_and(is_same) {
+            return;
+        }
+        course.add(point);
+        let line = serde_json::to_string(&point).map(|line| line + "\n").unwrap_or_default();
+        let CourseFiles { metrics, tensorboard } = &course.files;
+        let both = [(metrics, line.into_bytes()), (tensorboard, tensorboard::measurement(&point))];
+        for (path, bytes) in both {
+            let Some(path) = path.clone() else { continue };
+            self.disk.run(move |_| {
+                let file = std::fs::OpenOptions::new().create(true).append(true).open(&path);
+                if let Err(error) = file.and_then(|mut file| file.write_all(&bytes)) {
+                    warn!("{}: {error}", path.display());
+                }
+                None
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_course_stays_short_and_keeps_its_ends() {
+        let mut course =
+            Course::new(CourseFiles::default(), Arc::new(rumormill::data::digits::dataset(1)));
+        for step in 0..10_000 {
+            course.add(Point { step, ..Point::default() });
+        }
+        assert!((POINTS_MAX / 2..=POINTS_MAX).contains(&course.points.len()));
+        assert_eq!((course.points[0].step, course.points.last().unwrap().step), (0, 9999));
+        assert!(course.points.is_sorted_by_key(|point| point.step));
+    }
+}

@@ -1,0 +1,16 @@
+//! What a node tells its user: status, web page, metrics and its summary.
+
+pub mod api;
+pub mod classes;
+pub mod control;
+pub(crate) mod curve;
+pub mod defense;
+pub mod history;
+pub mod metrics;
+pub mod page;
+pub mod snapshot;
+pub(crate) mod speed;
+pub(crate) mod status;
+pub mod summary;
+pub(crate) mod tensorboard;
+pub mod view;

@@ -1,0 +1,135 @@
+//! One picture of a run. `status`, `peers`, the page, the terminal, the metrics, the log and the last line all show parts of it.
+
+use libp2p::{Multiaddr, PeerId};
+use rumormill::base::id::{NodeId, Origin};
+
+use crate::daemon::Daemon;
+use crate::daemon::report::api::{Cause, MemberLine, Status};
+use crate::daemon::report::defense::Defense;
+use crate::daemon::report::status::name_of;
+use crate::daemon::report::summary::{NodeLine, Passes};
+use crate::daemon::report::view::RunView;
+
+/// A run, as a node sees it at one moment. Each part has the keys of one `--json` output or route. They agree, because the later parts
+/// are made from the earlier ones.
+#[derive(Clone, Debug)]
+pub struct Snapshot {
+    /// `rumormill status`.
+    pub status: Status,
+    /// The last line. What only the end can say is still missing.
+    pub line: NodeLine,
+    /// `rumormill peers`.
+    pub members: Vec<MemberLine>,
+    /// The page and the terminal.
+    pub view: RunView,
+    /// Before the start: the number of founders that are present, and the number that is needed.
+    pub gathering: Option<(usize, usize)>,
+    /// Nodes of other runs that it has met.
+    pub other_runs: usize,
+}
+
+impl Daemon {
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let status = self.status();
+        let line = self.line(&status);
+        let members = self.member_lines(&line);
+        let view = self.view(&status, &members);
+        let gathering = self.protocol.deciding().gathering(self.now());
+        let other_runs = self.peers.other_runs.len();
+        Snapshot { status, line, members, view, gathering, other_runs }
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        let (state, links) = (self.protocol.state(), self.peers.links.values());
+        let name = |origin: &Origin| state.roster().id(*origin).map(name_of);
+        Status {
+            run: self.protocol.rules().id.to_string(),
+            node: name_of(&self.protocol.id()),
+            round: self.protocol.training().round().0,
+            rounds: self.length().rounds,
+            certified: self.protocol.certified(),
+            heights: self.protocol.state().heights(self.protocol.manifest()),
+            probes: self.protocol.stats().slots,
+            counts: self.protocol.stats(),
+            members: state.roster().members(),
+            voters: state.voters().voting().iter().filter_map(name).collect(),
+            tolerated: self.tolerated(),
+            defense: Defense::of(&self.protocol),
+            spare_voters: self.spare_voters(),
+            differing: self.differing().iter().map(PeerId::to_string).collect(),
+            peers: links.clone().map(PeerId::to_string).collect(),
+            addresses: self.tracker.addresses.iter().map(Multiaddr::to_string).collect(),
+            stalled: self.waits_for(),
+            neighbors: links.filter_map(|peer| self.network.link(*peer)).collect(),
+            bytes_sent_this_month: self.allowance.sent(),
+            follows_until: self.allowance.follows_until(),
+            resting: self.protocol.is_resting(),
+            excluded: state.excluded().keys().filter_map(name).collect(),
+            fault: self.faults.fault,
+        }
+    }
+
+    fn line(&self, status: &Status) -> NodeLine {
+        let Status { round, probes, counts, fault, .. } = *status;
+        let (forward, backward, audits) = (counts.forward, counts.backward, counts.audit_passes);
+        let running_s = counts.running.as_secs_f64();
+        let rounds = self.tracker.weighed.max(1) as f64;
+        let mean = |sums: &[f64]| sums.iter().map(|sum| sum / rounds).collect();
+        let per_height = u64::from(self.protocol.manifest().rounds_per_height);
+        let excluded = self.protocol.state().excluded().into_iter();
+        let excluded =
+            excluded.map(|(origin, height)| (origin.index(), height.saturating_mul(per_height)));
+        let scores = self.protocol.deciding().audit_scores().into_iter();
+        NodeLine {
+            peer_id: status.node.clone(),
+            faulty: fault.is_some(),
+            fault,
+            weights: mean(&self.tracker.weights),
+            trust: mean(&self.tracker.trust),
+            excluded: excluded.collect(),
+            audit_scores: scores.map(|score| Some(score?.correlation)).collect(),
+            probes,
+            gradient: Some(self.work.gradient),
+            passes: Some(Passes { forward, backward, audits }),
+            step: Some(self.protocol.step_size()),
+            round,
+            length: Some(self.length()),
+            rollbacks: self.protocol.state().guard().map_or(0, |guard| guard.rollbacks()),
+            digest: Some(self.protocol.digest().to_string()),
+            bytes_in: counts.bytes_received,
+            bytes_out: counts.bytes_sent,
+            idle_fraction: (counts.idle.as_secs_f64() / running_s.max(1e-9)).min(1.0),
+            accepted: counts.accepted,
+            accepted_bytes: counts.accepted_bytes,
+            dropped: counts.dropped,
+            running_s,
+            edges: self.protocol.neighbors().edges().map(Into::into).collect(),
+            ..NodeLine::default()
+        }
+    }
+
+    fn member_lines(&self, line: &NodeLine) -> Vec<MemberLine> {
+        let (state, NodeLine { weights, trust, audit_scores, .. }) = (self.protocol.state(), line);
+        let (failed, suspected) = (state.failed_audits(), state.suspected());
+        let usual = weights.iter().sum::<f64>() / weights.len().max(1) as f64;
+        let member = |(origin, id): (Origin, &NodeId)| {
+            let excluded = line.excluded.iter().find(|(index, _)| *index == origin.index());
+            let cause =
+                if failed.contains_key(&origin) { Cause::Audits } else { Cause::Equivocation };
+            MemberLine {
+                node: name_of(id),
+                connected: self.peers.links.contains_key(id),
+                weight: weights
+                    .get(origin.index())
+                    .filter(|_| usual > 0.0)
+                    .map(|mean| mean / usual),
+                trust: trust.get(origin.index()).copied(),
+                audit_score: audit_scores[origin.index()],
+                suspected: suspected.contains(&origin),
+                excluded_from_round: excluded.map(|(_, round)| *round),
+                cause: excluded.map(|_| cause),
+            }
+        };
+        state.roster().ids().map(member).collect()
+    }
+}

@@ -1,0 +1,123 @@
+//! A node's last line, as `--json` prints it.
+
+use rumormill::fault::Fault;
+use rumormill::protocol::EdgeCount;
+use rumormill::run::failure::Failure;
+use rumormill::subspace::projected_gradient::Gradient;
+use serde::{Deserialize, Serialize};
+
+use crate::daemon::report::status::name_of;
+use crate::daemon::setup::RunLength;
+
+/// The result of one node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeLine {
+    /// Position in the topology.
+    pub index: usize,
+    /// libp2p name.
+    pub peer_id: String,
+    /// Whether it was told to misbehave.
+    pub faulty: bool,
+    /// The fault.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<Fault>,
+    /// Mean weight of every node in the rounds that this one closed, by roster position.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub weights: Vec<f64>,
+    /// Mean trust of every node in the same rounds; empty if the selection rule does not compare members.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub trust: Vec<f64>,
+    /// Roster positions of the excluded nodes, with the first round in which their records did not count.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded: Vec<(usize, u64)>,
+    /// Final audit score of every node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub audit_scores: Vec<Option<f64>>,
+    /// Share of held-out rows that the model classifies correctly.
+    pub accuracy: f64,
+    /// Mean held-out loss.
+    pub loss: f64,
+    /// Vector algorithms: mean loss over all training rows, with the model's penalty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub train_loss: Option<f64>,
+    /// Number of measured slopes, or of computed gradients.
+    pub probes: u64,
+    /// Record sets: how the node measured slopes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gradient: Option<Gradient>,
+    /// Record sets: passes through the model, including audits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passes: Option<Passes>,
+    /// Record sets: the last step size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<f64>,
+    /// Rounds closed, or units of time.
+    pub round: u64,
+    /// Record sets: how long the run is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub length: Option<RunLength>,
+    /// Record sets: how often the run has returned to an earlier model, because its loss became far worse.
+    pub rollbacks: u32,
+    /// Record sets: how training has failed, if it has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
+    /// Record sets: the digest chain.
+    pub digest: Option<String>,
+    /// Record sets: BLAKE3 hash of the parameters.
+    pub state_hash: Option<String>,
+    /// Bytes of frames received.
+    pub bytes_in: u64,
+    /// Bytes of frames sent.
+    pub bytes_out: u64,
+    /// Whether the end is certified at this node; `None` for vector algorithms.
+    pub certified: Option<bool>,
+    /// Whether the user or `--timeout` stopped it before the end.
+    pub stopped: bool,
+    /// Time without anything to measure, as a share of the run.
+    pub idle_fraction: f64,
+    /// Records of others accepted for the first time.
+    pub accepted: u64,
+    /// Bytes of these records.
+    pub accepted_bytes: u64,
+    /// Own records that came too late to be certified. They do not count.
+    pub dropped: u64,
+    /// Bytes that the sockets wrote.
+    pub transport_bytes_out: u64,
+    /// What was missing at the end, if anything.
+    pub missing: String,
+    /// Whether a parameter is about to leave its integer range. Then the run has diverged.
+    pub out_of_range: bool,
+    /// How long the run took at this node.
+    pub running_s: f64,
+    /// Per neighbor: how often the clock fired, and exchanges completed.
+    pub edges: Vec<EdgeEnd>,
+}
+
+/// Passes of minibatches through the model.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Passes {
+    /// Forward passes.
+    pub forward: u64,
+    /// Backward passes.
+    pub backward: u64,
+    /// How many of both were for audits.
+    pub audits: u64,
+}
+
+/// One end of an edge: this node's half of its clock.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EdgeEnd {
+    /// libp2p name of the neighbor.
+    pub peer_id: String,
+    /// How often the clock fired.
+    pub fired: u64,
+    /// Exchanges completed.
+    pub completed: u64,
+}
+
+impl From<EdgeCount> for EdgeEnd {
+    fn from(edge: EdgeCount) -> EdgeEnd {
+        EdgeEnd { peer_id: name_of(&edge.peer), fired: edge.fired, completed: edge.completed }
+    }
+}

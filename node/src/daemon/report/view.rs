@@ -1,0 +1,312 @@
+//! What people look at while a run trains: the course, the members and the links.
+
+use std::collections::BTreeSet;
+
+use rumormill::base::id::Origin;
+use rumormill::run::failure::Failure;
+use rumormill::subspace::pace::Pace;
+use serde::{Deserialize, Serialize};
+
+use crate::daemon::Daemon;
+use crate::daemon::report::api::{MemberLine, Status};
+use crate::daemon::report::classes::ClassReport;
+use crate::daemon::report::history::{Course, Point};
+
+/// A run, as a node sees it now.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct RunView {
+    /// The run's name.
+    pub name: String,
+    /// Its model.
+    pub model: String,
+    /// Its data.
+    pub data: String,
+    /// Rounds closed.
+    pub round: u64,
+    /// Rounds of the run, as far as they are known. Zero if they are not.
+    pub rounds: u64,
+    /// Seconds since the node was started.
+    pub seconds: f64,
+    /// Seconds until the end, at the present speed.
+    pub seconds_left: Option<f64>,
+    /// Loss and accuracy so far.
+    pub points: Vec<Point>,
+    /// Precision, recall and confusion of the first classes, on held-out rows.
+    pub per_class: Option<ClassReport>,
+    /// For numbers to predict: the root mean square error on held-out rows, in their unit.
+    pub rmse: Option<f64>,
+    /// Bytes of frames sent. In `local`, by all nodes.
+    pub bytes_sent: u64,
+    /// The members, in the order in which they joined.
+    pub members: Vec<MemberView>,
+    /// Connections between members, by their positions.
+    pub links: BTreeSet<(usize, usize)>,
+    /// What the node waits for, if it waits.
+    pub waits: Option<String>,
+    /// How many liars the run withstands now, in words.
+    #[serde(default)]
+    pub defense: String,
+    /// Whether all rounds are certified.
+    pub is_finished: bool,
+}
+
+/// A member of the run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MemberView {
+    /// Its libp2p name.
+    pub node: String,
+    /// Whether it is the node that tells this.
+    pub is_here: bool,
+    /// What it does.
+    pub state: MemberState,
+    /// More about its state.
+    pub why: Option<String>,
+}
+
+/// What a member does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MemberState {
+    /// Its records count.
+    Working,
+    /// It has sent no records for a while.
+    Away,
+    /// Audits cast doubt on it, so its records have no weight for now.
+    Suspected,
+    /// Its records no longer count.
+    Excluded,
+}
+
+impl Daemon {
+    /// About how many gradients a member computes before this round. The first two heights have fewer steps.
+    pub(crate) fn gradients(&self, round: u64) -> f64 {
+        let manifest = self.protocol.manifest();
+        let short = round.min(2 * u64::from(manifest.rounds_per_height));
+        short as f64 * f64::from(Pace::first(manifest).usual)
+            + (round - short) as f64 * f64::from(manifest.local_steps)
+    }
+
+    /// Seconds from this round to the end, at the present speed.
+    fn seconds_left(&self, round: u64, rounds: u64) -> Option<f64> {
+        let manifest = self.protocol.manifest();
+        let running_s = self.protocol.stats().running.as_secs_f64();
+        let done = self.gradients(round);
+        let by_rounds = self
+            .life
+            .speed
+            .pace_s(running_s, done)
+            .map(|pace_s| pace_s * (self.gradients(rounds) - done));
+        let stopping = self.protocol.state().stopping(manifest);
+        let by_time = manifest
+            .time_limit_s()
+            .map(|limit_s| (limit_s - running_s.max(stopping.elapsed_s())).max(0.0));
+        let ends_by_time = rounds < manifest.rounds_total() && !stopping.is_flat();
+        by_rounds.filter(|_| !ends_by_time).into_iter().chain(by_time).reduce(f64::min)
+    }
+
+    pub(crate) fn view(&self, status: &Status, members: &[MemberLine]) -> RunView {
+        let (manifest, roster) = (self.protocol.manifest(), self.protocol.state().roster());
+        let Status { round, rounds, certified, counts, .. } = *status;
+        let seconds = self.life.started.elapsed().as_secs_f64();
+        let left = self.seconds_left(round, rounds);
+        // Before the first height, only the time says how long such a run is.
+        let is_known = manifest.time_limit_ms == 0 || certified > 0;
+        let rounds = if is_known { rounds } else { 0 };
+        let here = members.iter().position(|line| line.node == status.node);
+        let places: Vec<Origin> = roster.ids().map(|(origin, _)| origin).collect();
+
+        let active = self.protocol.state().active(self.protocol.manifest());
+        let members = members.iter().zip(&places).map(|(line, origin)| {
+            let (state, why) = match (line.excluded_from_round, line.cause) {
+                (Some(round), Some(cause)) => {
+                    (MemberState::Excluded, Some(format!("from round {round} on, by {cause}")))
+                }
+                _ if line.suspected => (MemberState::Suspected, Some("after audits".into())),
+                _ if !active.contains(origin) => (MemberState::Away, None),
+                _ => (MemberState::Working, None),
+            };
+            MemberView { node: line.node.clone(), is_here: line.node == status.node, state, why }
+        });
+
+        let neighbors = self.peers.links.keys().filter_map(|node| roster.origin(node));
+        let links = neighbors.filter_map(|other| {
+            let (here, other) = (here?, places.binary_search(&other).ok()?);
+            Some((here.min(other), here.max(other)))
+        });
+        RunView {
+            name: manifest.name.clone(),
+            model: manifest.model.clone(),
+            data: manifest.data.clone(),
+            round,
+            rounds,
+            seconds,
+            seconds_left: left.filter(|_| !self.protocol.is_finished()),
+            points: self.course.as_ref().map(|course| course.points.clone()).unwrap_or_default(),
+            per_class: self.course.as_ref().and_then(|course| course.classes.clone()),
+            rmse: self.course.as_ref().and_then(Course::rmse),
+            bytes_sent: counts.bytes_sent,
+            links: links.collect(),
+            members: members.collect(),
+            waits: self.waits_long_for(),
+            defense: format!("The run {}.", status.defense),
+            is_finished: self.protocol.is_finished(),
+        }
+    }
+}
+
+impl RunView {
+    /// The view of several nodes of one run on this machine.
+    pub(crate) fn of_all(views: impl IntoIterator<Item = RunView>) -> Option<RunView> {
+        let mut views = views.into_iter();
+        let mut all = views.next()?;
+        for view in views {
+            all.bytes_sent += view.bytes_sent;
+            all.links.extend(view.links);
+            if all.points.is_empty() {
+                all.points = view.points;
+            }
+        }
+        Some(all)
+    }
+
+    /// How far the run is.
+    pub(crate) fn progress(&self) -> String {
+        match self.rounds {
+            0 => format!("round {}", self.round),
+            rounds => format!("round {} of {rounds}", self.round),
+        }
+    }
+
+    /// The last measurement, for one line of text.
+    pub(crate) fn quality(&self) -> Option<String> {
+        let last = self.points.last()?;
+        Some(Measure::new(&self.model).quality(last.accuracy, last.loss))
+    }
+}
+
+/// What tells how good a model is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Measure {
+    /// The share of rows that are classified correctly.
+    #[default]
+    Accuracy,
+    /// The coefficient of determination, for models that predict a number.
+    Determination,
+    /// The mean reward of a language model's answers. The loss is its negative, so people do not see it.
+    Reward,
+    /// What a program says. Higher is better.
+    Score,
+    /// Only the loss. Its negative stands for the accuracy, so people do not see that.
+    Loss,
+}
+
+/// What a panel of the course shows: its title, and the value of a point.
+pub(crate) type Panel = (&'static str, fn(&Point) -> f64);
+
+impl Measure {
+    /// That of a model, as the manifest names it.
+    pub(crate) fn new(model: &str) -> Measure {
+        match () {
+            () if model.starts_with("regression") => Measure::Determination,
+            () if model.starts_with("language:") && model.contains(";reward=") => Measure::Reward,
+            () if model == "program:score" => Measure::Score,
+            () if model == "program" => Measure::Loss,
+            () => Measure::Accuracy,
+        }
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Measure::Accuracy => "accuracy",
+            Measure::Determination => "R²",
+            Measure::Reward => "reward",
+            Measure::Score | Measure::Loss => "score",
+        }
+    }
+
+    /// What the two panels of the course show.
+    pub(crate) fn panels(self) -> [Panel; 2] {
+        match self {
+            Measure::Reward => [
+                ("reward on training rows", |point| 0.0 - point.train_loss),
+                ("reward on held-out rows", |point| point.accuracy),
+            ],
+            Measure::Loss => [
+                ("loss on training rows", |point| point.train_loss),
+                ("loss on held-out rows", |point| point.loss),
+            ],
+            _ => [
+                ("loss on held-out rows", |point| point.loss),
+                (self.name(), |point| point.accuracy),
+            ],
+        }
+    }
+
+    /// How good a model is, in a sentence.
+    pub(crate) fn quality(self, value: f64, loss: f64) -> String {
+        match self {
+            Measure::Reward => self.text(value),
+            Measure::Loss => format!("loss {loss:.4}"),
+            _ => format!("{}, loss {loss:.4}", self.text(value)),
+        }
+    }
+
+    /// How training has failed, and what helps.
+    pub(crate) fn failure(self, failure: Failure) -> String {
+        let what = match failure {
+            Failure::Diverged => "the model has diverged, and its loss is not finite".into(),
+            Failure::WorseThanBase { before, after } if self == Measure::Reward => {
+                format!("the held-out reward fell from {:.4} to {:.4}", -before, -after)
+            }
+            Failure::WorseThanBase { before, after } => {
+                format!(
+                    "the model is worse than its base model: the held-out loss rose from {before:.4} to {after:.4}"
+                )
+            }
+            Failure::FarFromTrials { expected, reached } => {
+                format!(
+                    "the model has {}, but trials on one machine reached {}",
+                    self.text(reached),
+                    self.text(expected)
+                )
+            }
+        };
+        format!(
+            "training has failed: {what}; leave out a --step or --rounds of your own, and check for members that lie"
+        )
+    }
+
+    /// A value for a table.
+    pub(crate) fn short(self, value: f64) -> String {
+        match self {
+            Measure::Accuracy => format!("{:.2}%", 100.0 * value),
+            Measure::Determination | Measure::Reward | Measure::Score => format!("{value:.4}"),
+            Measure::Loss => "-".into(),
+        }
+    }
+
+    /// A value in a sentence.
+    pub(crate) fn text(self, value: f64) -> String {
+        match self {
+            Measure::Accuracy => format!("accuracy {:.2} %", 100.0 * value),
+            Measure::Loss => format!("loss {:.4}", -value),
+            _ => format!("{} {value:.4}", self.name()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runs_by_reward_show_rewards_and_no_loss() {
+        let point = Point { train_loss: -0.5, loss: -0.75, accuracy: 0.75, ..Point::default() };
+        let measure = Measure::new("language:chat;reward=exact;answer=24");
+        assert_eq!(measure.panels().map(|(_, value)| value(&point)), [0.5, 0.75]);
+        assert_eq!(measure.quality(point.accuracy, point.loss), "reward 0.7500");
+        let others = Measure::new("mlp:32");
+        assert_eq!(others.panels().map(|(_, value)| value(&point)), [-0.75, 0.75]);
+        assert_eq!(others.quality(0.5, 0.25), "accuracy 50.00 %, loss 0.2500");
+    }
+}

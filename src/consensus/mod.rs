@@ -1,0 +1,11 @@
+//! Byzantine fault-tolerant consensus: it orders the signed records of members into committed blocks.
+
+pub mod block;
+pub mod genesis;
+pub mod header;
+pub mod ledger;
+pub mod roster;
+pub mod simplex;
+pub mod tally;
+pub mod ticket;
+pub mod voters;

@@ -1,0 +1,135 @@
+//! Tickets: a node that has one may join a run for invited members.
+//!
+//! A ticket is a new key that the run's key has signed, for one member or for several. A node that joins signs its own
+//! identity with the ticket's key. So a node that sees this signature cannot use the ticket itself.
+
+use bincode::{Decode, Encode};
+
+use crate::base::id::{NodeId, RunId};
+use crate::base::keys::{Keys, Scheme, Signature};
+
+/// The public part of a ticket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Ticket {
+    /// The ticket's own key.
+    pub key: NodeId,
+    /// Number of members that may join with it.
+    pub uses: u16,
+    /// The signature of the run's key.
+    pub signature: Signature,
+}
+
+/// A ticket that was used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Invitation {
+    /// The ticket.
+    pub ticket: Ticket,
+    /// The signature of the ticket's key over the identity of the node that joins.
+    pub signature: Signature,
+}
+
+/// What a node shows before a run that is not open tells it anything. It names no run, because the node may not know that yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Pass {
+    /// The ticket.
+    pub ticket: Ticket,
+    /// The signature of the ticket's key over the identity of the node that shows it.
+    signature: Signature,
+}
+
+impl Pass {
+    /// Whether it is of this run, and was made for this node.
+    pub fn is_for(&self, run: &RunId, scheme: Scheme, run_key: &NodeId, bearer: &NodeId) -> bool {
+        self.ticket.is_valid(run, scheme, run_key)
+            && scheme.verify(&self.ticket.key, &pass_statement(bearer), &self.signature)
+    }
+}
+
+fn pass_statement(bearer: &NodeId) -> [u8; 32] {
+    blake3::derive_key("rumormill v20 pass", &bearer.0)
+}
+
+/// A ticket with its secret key, as the node that joins has it.
+#[derive(Clone)]
+pub struct Guest {
+    /// The ticket.
+    pub ticket: Ticket,
+    /// Its key.
+    pub keys: Keys,
+}
+
+impl std::fmt::Debug for Guest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.ticket.fmt(f)
+    }
+}
+
+fn ticket_statement(run: &RunId, key: &NodeId, uses: u16) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new_derive_key("rumormill v3 ticket");
+    hasher.update(&run.0).update(&key.0).update(&uses.to_le_bytes());
+    *hasher.finalize().as_bytes()
+}
+
+fn guest_statement(run: &RunId, guest: &NodeId) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new_derive_key("rumormill v3 guest");
+    hasher.update(&run.0).update(&guest.0);
+    *hasher.finalize().as_bytes()
+}
+
+impl Guest {
+    /// A new ticket of a run.
+    pub fn new(run: &RunId, run_key: &Keys, keys: Keys, uses: u16) -> Guest {
+        let key = keys.id();
+        let signature = run_key.sign(&ticket_statement(run, &key, uses));
+        Guest { ticket: Ticket { key, uses, signature }, keys }
+    }
+
+    /// The pass of a node that has this ticket.
+    pub fn pass(&self, bearer: &NodeId) -> Pass {
+        Pass { ticket: self.ticket, signature: self.keys.sign(&pass_statement(bearer)) }
+    }
+
+    /// Uses the ticket for a node.
+    pub fn invite(&self, run: &RunId, guest: &NodeId) -> Invitation {
+        Invitation { ticket: self.ticket, signature: self.keys.sign(&guest_statement(run, guest)) }
+    }
+}
+
+impl Ticket {
+    /// Whether the run's key signed it.
+    pub fn is_valid(&self, run: &RunId, scheme: Scheme, run_key: &NodeId) -> bool {
+        scheme.verify(run_key, &ticket_statement(run, &self.key, self.uses), &self.signature)
+    }
+}
+
+impl Invitation {
+    /// Whether it invites this node.
+    pub fn is_for(&self, run: &RunId, scheme: Scheme, run_key: &NodeId, guest: &NodeId) -> bool {
+        self.ticket.is_valid(run, scheme, run_key)
+            && scheme.verify(&self.ticket.key, &guest_statement(run, guest), &self.signature)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ticket_invites_only_who_holds_its_key() {
+        let (run, run_key) = (RunId([3; 32]), Keys::simulated(0));
+        let guest = Guest::new(&run, &run_key, Keys::simulated(1), 2);
+        let (friend, other) = (Keys::simulated(2).id(), Keys::simulated(3).id());
+        let invitation = guest.invite(&run, &friend);
+        let is_for = |invitation: &Invitation, run: &RunId, id| {
+            invitation.is_for(run, Scheme::Simulated, &run_key.id(), id)
+        };
+        assert!(is_for(&invitation, &run, &friend));
+        assert!(
+            !is_for(&invitation, &run, &other) && !is_for(&invitation, &RunId([4; 32]), &friend)
+        );
+        let more = Invitation { ticket: Ticket { uses: 9, ..guest.ticket }, ..invitation };
+        assert!(!is_for(&more, &run, &friend));
+        let forged = Guest::new(&run, &Keys::simulated(9), Keys::simulated(1), 2);
+        assert!(!is_for(&forged.invite(&run, &friend), &run, &friend));
+    }
+}

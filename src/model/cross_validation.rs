@@ -1,0 +1,177 @@
+//! Chooses the model of a table and its penalty, before a run.
+//!
+//! The candidates are a linear model and one with a hidden layer. Each is trained here by Adam (Kingma and Ba 2015), and
+//! judged by its loss on training rows that it has not seen. Each class counts equally there, so that a candidate which
+//! ignores a rare class loses. The held-out rows take no part in the choice.
+
+use std::sync::Arc;
+
+use crate::base::sample::KeyedRng;
+use crate::data::Dataset;
+use crate::model::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
+
+/// Tables with fewer rows are small. They cannot spare rows for early stopping.
+pub const SMALL_TABLE: usize = 2000;
+
+/// The penalties that are tried, times the table's rows. 1 is the default of scikit-learn's logistic regression.
+const PENALTIES: [f64; 5] = [0.1, 0.5, 2.5, 15.0, 100.0];
+
+/// Parts of the rows. Of a small table, each is left out once. Of a large one, only the first.
+const FOLDS: usize = 4;
+
+/// Steps with the first penalty, and with each further one, which goes on from the model before.
+const STEPS: [usize; 2] = [300, 50];
+
+/// Maximum number of rows in a step, and in a fold.
+const BATCH: usize = 128;
+const FOLD_ROWS_MAX: usize = 4000;
+
+/// Maximum work on a candidate, in parameters times rows. It takes about a second.
+const WORK_MAX: usize = 3_000_000_000;
+
+/// A hidden layer must lower the loss to this part, on a small and on a large table. Smaller gains are mostly chance.
+const CLEARLY_LOWER: [f64; 2] = [0.85, 0.97];
+
+/// With a rare class, a hidden layer may even raise the loss by this factor. Each fold lacks a quarter of that class's few
+/// rows, and that harms the larger model more.
+const RARE_MARGIN: f64 = 1.1;
+
+/// The model that suits a table of numbers, and the accuracy or R² that its trial has reached on the held-out rows, if there was one.
+pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> (ModelSpec, Option<f64>) {
+    let is_small = dataset.train.rows() < SMALL_TABLE;
+    let usual_l2 = if is_small { 1.0 / dataset.train.rows() as f64 } else { 0.0 };
+    let hidden = vec![if dataset.features > 256 { 128 } else { 64 }];
+    let margin =
+        if has_rare_class(dataset) { RARE_MARGIN } else { CLEARLY_LOWER[usize::from(!is_small)] };
+    let (hidden, trial) = match best_penalty(dataset, &hidden, seed) {
+        None if !is_small => (hidden, None),
+        deep => match (best_penalty(dataset, &[], seed), deep) {
+            (Some(linear), Some(deep)) if deep.loss < margin * linear.loss => (hidden, Some(deep)),
+            (linear, _) => (Vec::new(), linear),
+        },
+    };
+    let l2 = trial.as_ref().map_or(usual_l2, |trial| trial.l2);
+    // People read it in the model's name.
+    let l2 = format!("{l2:.1e}").parse().expect("a number was written");
+    let spec = match dataset.target {
+        Some(_) => ModelSpec::Regression { hidden, l2 },
+        None => ModelSpec::Mlp { hidden, l2 },
+    };
+    let score = |trial: Trial| {
+        let model = TableModel::new(&spec, Arc::clone(dataset)).ok()?;
+        Some(model.evaluate(&trial.params, Split::Test, &mut Scratch::default()).accuracy)
+    };
+    let score = trial.and_then(score);
+    (spec, score)
+}
+
+/// Whether a class has less than a tenth of the rows of the largest one.
+fn has_rare_class(dataset: &Dataset) -> bool {
+    let mut rows = vec![0; dataset.classes];
+    dataset.train.labels.iter().for_each(|class| rows[usize::from(*class)] += 1);
+    let most = rows.iter().copied().max().unwrap_or(0);
+    rows.iter().any(|rows| 10 * rows < most)
+}
+
+/// A penalty, and the sum of the folds' losses with it.
+struct Trial {
+    l2: f64,
+    loss: f64,
+    /// The model of the last fold.
+    params: Vec<f32>,
+}
+
+/// The best penalty for a model. `None` if there are too few rows, or if it would take too long.
+fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<Trial> {
+    let rows = dataset.train.rows();
+    let model = TableModel::mlp(Arc::clone(dataset), hidden, 0.0);
+    let parameters: usize = model.dim();
+    let folds = if rows < SMALL_TABLE { FOLDS } else { 1 };
+    let work = parameters * rows.min(BATCH) * (STEPS[0] + STEPS[1] * (PENALTIES.len() - 1));
+    // All candidates must be judged on the same rows.
+    if work * folds > WORK_MAX || rows < 4 * FOLDS {
+        return None;
+    }
+    let trial = |penalty: &f64| Trial { l2: penalty / rows as f64, loss: 0.0, params: Vec::new() };
+    let mut trials: Vec<Trial> = PENALTIES.iter().map(trial).collect();
+    let mut order = KeyedRng::from_seed("rumormill v17 folds", seed, 0).permutation(rows as u32);
+    let fold_rows = (rows / FOLDS).min(FOLD_ROWS_MAX);
+    for _ in crate::base::progress::through("the folds", 0..folds) {
+        let (unseen, seen) = order.split_at(fold_rows);
+        let mut params: Vec<f64> = model.base(seed).into_iter().map(f64::from).collect();
+        for (index, trial) in trials.iter_mut().enumerate() {
+            let penalized = TableModel::mlp(Arc::clone(dataset), hidden, trial.l2);
+            let rate = if hidden.is_empty() { 0.1 } else { 0.03 };
+            adam(&penalized, &mut params, seen, STEPS[index.min(1)], rate);
+            trial.params = params.iter().map(|param| *param as f32).collect();
+            trial.loss += balanced_loss(&model, &trial.params, unseen, &dataset.train.labels);
+        }
+        order.rotate_left(fold_rows);
+    }
+    trials
+        .into_iter()
+        .filter(|trial| trial.loss.is_finite())
+        .min_by(|a, b| a.loss.total_cmp(&b.loss))
+}
+
+/// The sum of the classes' mean losses over these rows. Numbers to predict are one class.
+fn balanced_loss(model: &TableModel, params: &[f32], rows: &[u32], labels: &[u16]) -> f64 {
+    let (mut rows, mut scratch) = (rows.to_vec(), Scratch::default());
+    rows.sort_by_key(|row| labels[*row as usize]);
+    let classes = rows.chunk_by(|a, b| labels[*a as usize] == labels[*b as usize]);
+    classes.map(|rows| model.squared_error(params, rows, &mut scratch)).sum()
+}
+
+/// Trains on these rows. The learning rate falls linearly to zero.
+fn adam(model: &TableModel, params: &mut [f64], rows: &[u32], steps: usize, rate: f64) {
+    const KEPT: [f64; 2] = [0.9, 0.99];
+    let (mut scratch, mut slopes) = (Scratch::default(), vec![0.0; params.len()]);
+    let mut moments = vec![[0.0_f64; 2]; params.len()];
+    let mut endless = rows.iter().copied().cycle();
+    for step in 0..steps {
+        let batch: Vec<u32> = endless.by_ref().take(rows.len().min(BATCH)).collect();
+        model.gradient(params, &batch, &mut slopes, &mut scratch);
+        let weights = KEPT.map(|kept| 1.0 - kept.powi(step as i32 + 1));
+        let rate = rate * (1.0 - step as f64 / steps as f64) * weights[1].sqrt() / weights[0];
+        for ((param, slope), [mean, square]) in params.iter_mut().zip(&slopes).zip(&mut moments) {
+            *mean += (1.0 - KEPT[0]) * (slope - *mean);
+            *square += (1.0 - KEPT[1]) * (slope * slope - *square);
+            *param -= rate * *mean / (square.sqrt() + 1e-8);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data::source::{Content, DataSource, Found};
+
+    /// The choice for 300 points in a square. `class` also gets a random number.
+    fn chosen(class: fn([f32; 3]) -> bool) -> (bool, f64) {
+        let mut rng = KeyedRng::from_seed("points", 1, 0);
+        let row = |_| {
+            let [x, y, noise] = [(); 3].map(|()| rng.symmetric(1.0));
+            format!("{x},{y},{}\n", u8::from(class([x, y, noise])))
+        };
+        let text: String = (0..300).map(row).collect();
+        let (content, columns) = (Content::Classes, Default::default());
+        let source =
+            DataSource { data: "points.csv".into(), test: None, format: None, content, columns };
+        let dataset = source.load(&|_| Ok(Found::bytes(text.clone().into_bytes()))).unwrap();
+        let ModelSpec::Mlp { hidden, l2 } = choose(&Arc::new(dataset), 1).0 else {
+            panic!("classes")
+        };
+        (!hidden.is_empty(), l2)
+    }
+
+    #[test]
+    fn only_a_curved_border_gets_a_hidden_layer() {
+        assert!(chosen(|[x, y, _]| x * y > 0.0).0);
+        assert!(!chosen(|[x, y, noise]| x + y > noise).0);
+    }
+
+    #[test]
+    fn noisy_labels_get_a_larger_penalty() {
+        assert!(chosen(|[x, _, noise]| x > 9.0 * noise).1 > 10.0 * chosen(|[x, ..]| x > 0.0).1);
+    }
+}

@@ -1,0 +1,284 @@
+//! Passes of rows through a [`TableModel`], forwards and backwards.
+//!
+//! A probe's losses are computed row by row with the sparse kernel. The evaluation uses blocks of rows and ndarray's
+//! matrix product. Each checks the other in the tests. The gradient uses blocks as well, except in the first layer of
+//! byte features. There, skipping the zeros saves more than a fast product. Blocks are computed in `f32`, and added up in `f64`.
+
+use super::convolution::Images;
+use super::goal::Goal;
+use super::layer::{self, Layer};
+use super::{Sparse, TableModel, kernel};
+use crate::data::{Features, Table};
+use crate::model::objective::{Confusion, Evaluation, Scratch, Split, parts};
+
+/// Rows that pass through the layers together: without convolutions, and with them.
+const BLOCK_ROWS: [usize; 2] = [256, 64];
+
+/// Memory that passes reuse.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Buffers {
+    /// The parameters at both ends of a probe.
+    pub(super) ends: [Vec<f32>; 2],
+    /// The non-zero inputs of a layer, for one row.
+    inputs: Sparse,
+    /// The first layer's biases at both ends, including what the features' offset adds to them.
+    biases: [Vec<f32>; 2],
+    /// A layer's outputs for one row, at both ends.
+    outputs: [Vec<f32>; 2],
+    /// The non-zero features of the rows of a block.
+    sparse_rows: Vec<Sparse>,
+    /// The inputs of every layer for a block, and the outputs of the last one.
+    values: Vec<Vec<f32>>,
+    /// The slopes of a block's loss by a layer's outputs, and by its inputs.
+    deltas: [Vec<f32>; 2],
+    /// The slopes of a block's loss by a layer's parameters.
+    slopes: Vec<f32>,
+    images: Images,
+}
+
+/// A model at some parameters, on a table.
+struct Pass<'a> {
+    model: &'a TableModel,
+    params: &'a [f32],
+    table: &'a Table,
+    /// Whether the first layer skips zeros.
+    is_sparse: bool,
+    buffers: &'a mut Buffers,
+}
+
+/// Maximum number of rows of a [`Split::Glance`] at a model with convolutions.
+const GLANCE_ROWS: usize = 500;
+
+impl TableModel {
+    /// The mean losses over rows of the training table, at two parameter vectors.
+    pub(super) fn loss_pair(
+        &self,
+        plus: &[f32],
+        minus: &[f32],
+        batch: &[u32],
+        scratch: &mut Scratch,
+    ) -> (f64, f64) {
+        assert!(!batch.is_empty(), "a mean needs rows");
+        let (ends, count) = ([plus, minus], batch.len() as f64);
+        if self.convolutions.is_some() {
+            let sum = |params| self.pass(params, scratch).sum(batch, |goal, y| goal.loss(y));
+            return ends.map(sum).map(|sum| sum / count).into();
+        }
+        let (table, first) = (&self.dataset.train, &self.layers[0]);
+        let Buffers { inputs, biases, outputs, .. } = &mut scratch.table;
+        let weights = ends.map(|params| first.weights(params));
+        for (end, bias) in biases.iter_mut().enumerate() {
+            assert_eq!(ends[end].len(), self.dim(), "the parameters of all tensors together");
+            kernel::offset_bias(first.bias(ends[end]), weights[end], table.features.offset(), bias);
+        }
+        let mut sums = [0.0; 2];
+        for &row in batch {
+            inputs.take_row(&table.features, row as usize);
+            outputs.clone_from(biases);
+            kernel::add_rows(inputs, weights, &mut outputs.each_mut().map(Vec::as_mut_slice));
+            for (end, outputs) in outputs.iter_mut().enumerate() {
+                self.layers[1..]
+                    .iter()
+                    .for_each(|layer| forward(layer, ends[end], inputs, outputs));
+                sums[end] += self.goal(table, row).loss(outputs);
+            }
+        }
+        (sums[0] / count + self.penalty(plus), sums[1] / count + self.penalty(minus))
+    }
+
+    /// The mean squared error over rows of the training table. For classes it is that of their probabilities, the Brier score.
+    ///
+    /// It judges unseen rows better than the cross entropy, which rises with a few confident mistakes while the accuracy still
+    /// grows.
+    pub fn squared_error(&self, params: &[f32], rows: &[u32], scratch: &mut Scratch) -> f64 {
+        self.pass(params, scratch).sum(rows, Goal::squared_error) / rows.len() as f64
+    }
+
+    /// Loss and accuracy over all rows of a table.
+    pub fn evaluate(&self, params: &[f32], split: Split, scratch: &mut Scratch) -> Evaluation {
+        let table = if split == Split::Train { &self.dataset.train } else { &self.dataset.test };
+        // Only convolutions take long.
+        let is_slow = self.convolutions.is_some();
+        let stride = if is_slow { split.stride(table.rows(), GLANCE_ROWS) } else { 1 };
+        let rows = Vec::from_iter((0..table.rows() as u32).step_by(stride));
+        let blocks = Vec::from_iter(rows.chunks(self.block_rows()));
+        let order = parts(blocks.len(), scratch.hurry.clone().filter(|_| is_slow));
+        let mut pass = Pass { table, is_sparse: self.is_exact(), ..self.pass(params, scratch) };
+        let (mut sum, mut count, mut confusion) = (0.0, 0, Confusion::default());
+        for block in order.map(|block| blocks[block]) {
+            count += block.len();
+            pass.forward(block, |goal, outputs| {
+                goal.count(outputs, &mut confusion);
+                sum += goal.loss(outputs);
+            });
+        }
+        let accuracy = match &*table.targets {
+            [] => confusion.accuracy(count),
+            targets => {
+                let mean = targets.iter().copied().map(f64::from).sum::<f64>() / count as f64;
+                let squares = targets.iter().map(|&target| (f64::from(target) - mean).powi(2));
+                1.0 - sum / squares.sum::<f64>().max(f64::MIN_POSITIVE)
+            }
+        };
+        let penalty = if self.is_exact() { self.penalty(params) } else { 0.0 };
+        Evaluation { loss: sum / count as f64 + penalty, accuracy, count, confusion }
+    }
+
+    /// The mean loss over rows of the training table with the penalty, and its gradient, written to `out`. Where a rectifier has no
+    /// derivative, that of its flat side is taken.
+    ///
+    /// # Panics
+    /// If `params` or `out` is not as long as the tensors together, the batch is empty or a row too large.
+    pub fn gradient(
+        &self,
+        params: &[f64],
+        batch: &[u32],
+        out: &mut [f64],
+        scratch: &mut Scratch,
+    ) -> f64 {
+        assert!(!batch.is_empty(), "a mean needs rows");
+        assert_eq!([params.len(), out.len()], [self.dim(); 2], "a slope per parameter");
+        out.fill(0.0);
+        if self.is_exact() {
+            return self.exact_gradient(params, batch, out, &mut scratch.table.inputs);
+        }
+        // Taken out, because the pass borrows the rest.
+        let mut narrow = std::mem::take(&mut scratch.table.ends[0]);
+        narrow.clear();
+        narrow.extend(params.iter().map(|&param| param as f32));
+        let (mut pass, mut loss, count) = (self.pass(&narrow, scratch), 0.0, batch.len() as f64);
+        for rows in batch.chunks(self.block_rows()) {
+            pass.forward(rows, |goal, outputs| {
+                loss += goal.loss(outputs);
+                goal.slopes(outputs);
+            });
+            pass.backward(rows.len(), 1.0 / count, out);
+        }
+        for layer in self.layers.iter().filter(|_| self.l2 > 0.0) {
+            let slopes = out[layer.offset..].iter_mut().zip(layer.weights(&narrow));
+            slopes.for_each(|(slope, &weight)| *slope += self.l2 * f64::from(weight));
+        }
+        scratch.table.ends[0] = narrow;
+        loss / count + self.penalty(&scratch.table.ends[0])
+    }
+
+    fn block_rows(&self) -> usize {
+        BLOCK_ROWS[usize::from(self.convolutions.is_some())]
+    }
+
+    /// A pass over training rows.
+    fn pass<'a>(&'a self, params: &'a [f32], scratch: &'a mut Scratch) -> Pass<'a> {
+        assert_eq!(params.len(), self.dim(), "the parameters of all tensors together");
+        let table = &self.dataset.train;
+        let has_bytes = matches!(table.features, Features::U8 { .. });
+        let is_sparse = has_bytes && self.convolutions.is_none();
+        Pass { model: self, params, table, is_sparse, buffers: &mut scratch.table }
+    }
+}
+
+impl Pass<'_> {
+    /// The sum of a value of each row's goal and outputs.
+    fn sum(&mut self, rows: &[u32], mut value: impl FnMut(Goal, &mut [f32]) -> f64) -> f64 {
+        let mut sum = 0.0;
+        for rows in rows.chunks(self.model.block_rows()) {
+            self.forward(rows, |goal, outputs| sum += value(goal, outputs));
+        }
+        sum
+    }
+
+    /// Takes a block through all layers. `each` gets every row's goal and outputs.
+    fn forward(&mut self, rows: &[u32], mut each: impl FnMut(Goal, &mut [f32])) {
+        let Pass { model, params, table, is_sparse, .. } = *self;
+        let features = &table.features;
+        let Buffers { sparse_rows, biases: [bias, _], values, images, .. } = self.buffers;
+        let first = &model.layers[0];
+        values.resize(model.layers.len() + 1, Vec::new());
+        if is_sparse {
+            let weights = first.weights(params);
+            kernel::offset_bias(first.bias(params), weights, features.offset(), bias);
+            values[1].clear();
+            rows.iter().for_each(|_| values[1].extend_from_slice(bias));
+            sparse_rows.resize(model.block_rows(), Sparse::default());
+            let outputs = values[1].chunks_exact_mut(first.outputs);
+            for ((&row, inputs), outputs) in rows.iter().zip(sparse_rows).zip(outputs) {
+                inputs.take_row(features, row as usize);
+                kernel::add_rows(inputs, [weights], &mut [outputs]);
+            }
+        } else if let Some(convolutions) = &model.convolutions {
+            write_rows(features, rows, &mut images.pixels);
+            convolutions.forward(params, rows.len(), images, &mut values[0]);
+        } else {
+            write_rows(features, rows, &mut values[0]);
+        }
+        for (index, layer) in model.layers.iter().enumerate().skip(is_sparse.into()) {
+            let (before, after) = values.split_at_mut(index + 1);
+            if index > 0 {
+                layer::rectify(&mut before[index]);
+            }
+            layer.forward(params, &before[index], &mut after[0], rows.len());
+        }
+        let outputs = values[model.layers.len()].chunks_exact_mut(model.last().outputs);
+        rows.iter().zip(outputs).for_each(|(&row, outputs)| each(model.goal(table, row), outputs));
+    }
+
+    /// Adds the slopes of the last block's losses, multiplied by `share`. Its outputs must have been replaced by their slopes.
+    fn backward(&mut self, rows: usize, share: f64, out: &mut [f64]) {
+        let TableModel { layers, convolutions, .. } = self.model;
+        let Buffers { sparse_rows, values, deltas, slopes, images, .. } = self.buffers;
+        let [deltas, by_inputs] = deltas;
+        deltas.clone_from(&values[layers.len()]);
+        for (index, layer) in layers.iter().enumerate().rev() {
+            let slopes = kernel::zeros(slopes, layer.len());
+            let (by_weights, by_bias) = slopes.split_at_mut(layer.inputs * layer.outputs);
+            layer.add_bias_slopes(deltas, by_bias);
+            let mut offset = 0.0;
+            if index == 0 && self.is_sparse {
+                offset = self.table.features.offset();
+                for (inputs, deltas) in sparse_rows.iter().zip(deltas.chunks_exact(layer.outputs)) {
+                    kernel::add_outer(inputs, deltas, by_weights);
+                }
+            } else {
+                layer.add_weight_slopes(&values[index], deltas, by_weights, rows);
+            }
+            let (out_weights, out_bias) = out[layer.offset..].split_at_mut(by_weights.len());
+            add_slopes(by_weights, offset, by_bias, share, out_weights);
+            add_slopes(by_bias, 0.0, by_bias, share, out_bias);
+            if index > 0 || convolutions.is_some() {
+                layer.backward(self.params, deltas, by_inputs, rows);
+                layer::rectify_slopes(by_inputs, &values[index]);
+                std::mem::swap(deltas, by_inputs);
+            }
+        }
+        if let Some(convolutions) = convolutions {
+            let slopes = kernel::zeros(slopes, convolutions.end());
+            convolutions.backward(self.params, deltas, images, slopes);
+            add_slopes(slopes, 0.0, slopes, share, out);
+        }
+    }
+}
+
+fn write_rows(features: &Features, rows: &[u32], out: &mut Vec<f32>) {
+    out.resize(rows.len() * features.columns(), 0.0);
+    for (&row, out) in rows.iter().zip(out.chunks_exact_mut(features.columns())) {
+        features.write_row(row as usize, out);
+    }
+}
+
+/// Replaces a layer's outputs by those of the next layer.
+fn forward(layer: &Layer, params: &[f32], inputs: &mut Sparse, outputs: &mut Vec<f32>) {
+    inputs.take_rectified(outputs);
+    outputs.clear();
+    outputs.extend_from_slice(layer.bias(params));
+    kernel::add_rows(inputs, [layer.weights(params)], &mut [outputs]);
+}
+
+/// Adds a block's slopes by the weights, multiplied by `share`. It includes what the features' common offset adds to
+/// each row.
+fn add_slopes(slopes: &[f32], offset: f32, bias_slopes: &[f32], share: f64, out: &mut [f64]) {
+    let rows = out.chunks_exact_mut(bias_slopes.len());
+    for (out, slopes) in rows.zip(slopes.chunks_exact(bias_slopes.len())) {
+        for ((out, &slope), &bias) in out.iter_mut().zip(slopes).zip(bias_slopes) {
+            *out += share * f64::from(slope + offset * bias);
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! What travels between nodes: frames on an edge, requests and answers.
+
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+
+use crate::base::codec::{self, DecodeError, FRAME_LEN_MAX, RESPONSE_LEN_MAX};
+use crate::base::id::{NodeId, RunId};
+use crate::consensus::block::{CertifiedHeight, Control, RecordSet};
+use crate::consensus::genesis::{Founding, Presence};
+use crate::consensus::header::Header;
+use crate::consensus::ledger::{Evidence, SegmentDelta};
+use crate::consensus::simplex::{Seal, View, Word};
+use crate::consensus::tally::Wish;
+use crate::consensus::ticket::Pass;
+use crate::run::manifest::Manifest;
+
+/// A frame of the exchange protocol.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum Frame {
+    /// First on every new link, in both directions.
+    Hello {
+        /// The run that the sender takes part in.
+        manifest: Box<Manifest>,
+        /// How the run has started at the sender, if it has.
+        start: Option<Start>,
+        /// The sender has not received the receiver's hello, and asks for it.
+        answer: bool,
+    },
+    /// Sent while a run gathers its founders.
+    Start {
+        /// Nodes that are present.
+        present: Vec<Presence>,
+        /// The founders, once they are known.
+        founding: Option<Founding>,
+    },
+    /// A part of an exchange, which begins when an edge clock fires.
+    Exchange(Exchange),
+}
+
+/// How a run has started. This tells apart two starts with the same manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Start {
+    /// The identity that signatures name ([`Protocol::era`](crate::protocol::Protocol::era)).
+    pub era: RunId,
+    /// The first founder: the node that made the run.
+    pub maker: NodeId,
+    /// Members so far.
+    pub members: u16,
+}
+
+/// The stage of an exchange. An exchange takes one and a half round trips.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Stage {
+    /// The initiator says what it holds.
+    Open,
+    /// The other node sends what the initiator lacks, and says what it holds itself.
+    Answer,
+    /// The initiator sends what the other node lacks.
+    Close,
+}
+
+/// One frame of an exchange. Every list may be empty. What does not fit waits for the next exchange.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Exchange {
+    /// Frames sent on this link so far, modulo 256: a gap means that frames were lost.
+    pub sequence: u8,
+    /// The stage.
+    pub stage: Stage,
+    /// Whether `have` is complete. Otherwise it contains only changes since the last frame.
+    pub full: bool,
+    /// The sender has lost track of what the receiver holds and wants a full `have`.
+    pub ask_full: bool,
+    /// Number of heights certified at the sender.
+    pub certified: u64,
+    /// The lower of both nodes' certified heights, as far as the sender knows.
+    pub common: u64,
+    /// First bytes of the sender's digest chain at that height. The receiver's must be the same.
+    pub tag: [u8; 4],
+    /// What the sender holds.
+    pub have: Vec<Have>,
+    /// What the receiver lacks.
+    pub segments: Vec<SegmentDelta>,
+    /// What the sender wants to be told of its decision.
+    pub wish: Wish,
+    /// Ballots about the height that the receiver decides on.
+    pub ballots: Vec<Ballots>,
+    /// Record sets that ballots name, with their height.
+    pub sets: Vec<(u64, Arc<RecordSet>)>,
+    /// Control records, with their height.
+    pub controls: Vec<(u64, Control)>,
+    /// Proofs of equivocation in uncertified heights.
+    pub evidence: Vec<Evidence>,
+    /// Segments that the sender wants from their start: (height, origin).
+    pub wanted: Vec<(u64, u16)>,
+    /// Hashes of the sender's records, if a proposed set counts other records. A neighbor with other records sends
+    /// them. Both together prove that their origin contradicted itself.
+    pub sums: Vec<Sums>,
+}
+
+impl Exchange {
+    /// A frame without content, from a node with this number of certified heights. It names no history yet.
+    pub fn empty(stage: Stage, certified: u64) -> Exchange {
+        Exchange {
+            sequence: 0,
+            stage,
+            full: false,
+            ask_full: false,
+            certified,
+            common: u64::MAX,
+            tag: [0; 4],
+            have: Vec::new(),
+            segments: Vec::new(),
+            wish: Wish::Everything,
+            ballots: Vec::new(),
+            sets: Vec::new(),
+            controls: Vec::new(),
+            evidence: Vec::new(),
+            wanted: Vec::new(),
+            sums: Vec::new(),
+        }
+    }
+}
+
+/// Lengths of the segments that a node holds of a height.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Have {
+    /// The height.
+    pub height: u64,
+    /// (origin, bytes held).
+    pub lens: Vec<(u16, u32)>,
+}
+
+/// Hashes of a height's segments.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Sums {
+    /// The height.
+    pub height: u64,
+    /// (origin, bytes, first bytes of their hash).
+    pub sums: Vec<(u16, u32, [u8; 8])>,
+}
+
+/// Ballots that say the same in the same view.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Ballots {
+    /// The height.
+    pub height: u64,
+    /// The view.
+    pub view: View,
+    /// What the voters said.
+    pub word: Word,
+    /// Voters and their seals.
+    pub seals: Vec<(u16, Seal)>,
+}
+
+/// A question to a neighbor, outside the exchange.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Request {
+    /// The manifest of the neighbor's run, for a node that joins by address.
+    Manifest,
+    /// The founders of the run.
+    Founders,
+    /// Certified heights from this one on, as many as fit.
+    History {
+        /// The first height wanted.
+        from: u64,
+    },
+    /// Headers from this height on, up to the newest height in which voters named a model.
+    Headers {
+        /// The first height whose voters the sender does not know.
+        from: u64,
+    },
+    /// A piece of a file with which a node can begin.
+    Checkpoint {
+        /// Number of certified heights, a multiple of [`MODEL_EVERY`](crate::consensus::block::MODEL_EVERY).
+        certified: u64,
+        /// Which file.
+        part: Part,
+        /// The first byte wanted.
+        offset: u64,
+    },
+    /// This node is at work, as the process with this random number. Neighbors answer with [`Response::Twin`] if another
+    /// process with the same identity is, too. Runs of version 15 have no such requests.
+    Here {
+        /// The process.
+        process: u64,
+    },
+    /// This node has a ticket. The answer is [`Response::Nothing`] if it counts, and otherwise [`Response::Private`].
+    Pass(Pass),
+    /// Where other members are. Only members of a run that is not open ask this.
+    Addresses,
+}
+
+/// The files with which a node can begin: two for the state after some certified heights, and the training data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Part {
+    /// The [foundation](crate::protocol::Foundation).
+    Foundation,
+    /// The model, as a safetensors file.
+    Model,
+    /// The training data, if the neighbor shares them. They do not depend on the height.
+    Data,
+}
+
+/// The answer to a [`Request`].
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum Response {
+    /// The manifest.
+    Manifest(Box<Manifest>),
+    /// The signed list of the founders. `None` if the manifest names them, or they are not known yet.
+    Founders(Option<Founding>),
+    /// Certified heights in order.
+    History(Vec<CertifiedHeight>),
+    /// The neighbor keeps only the certified heights from this one on.
+    HistoryFrom(u64),
+    /// Headers in order. The last one names a model, unless more headers follow.
+    Headers(Vec<Header>),
+    /// A part of a file.
+    Checkpoint {
+        /// Length of the whole file, in bytes.
+        total: u64,
+        /// Bytes from the requested offset on.
+        bytes: Vec<u8>,
+    },
+    /// The neighbor does not have what was asked for.
+    Nothing,
+    /// Two processes with the asking node's identity are at work.
+    Twin,
+    /// The run is not open, and the asking node is no member and has shown no valid ticket.
+    Private,
+    /// Members, each with its addresses in the binary form of libp2p.
+    Addresses(Vec<(NodeId, Vec<Vec<u8>>)>),
+}
+
+impl Frame {
+    /// The frame's bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        codec::encode(self)
+    }
+
+    /// A frame from a peer's bytes.
+    ///
+    /// # Errors
+    /// Not a frame, or larger than [`FRAME_LEN_MAX`].
+    pub fn decode(bytes: &[u8]) -> Result<Frame, DecodeError> {
+        codec::decode::<Frame, FRAME_LEN_MAX>(bytes)
+    }
+}
+
+impl Request {
+    /// The request's bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        codec::encode(self)
+    }
+
+    /// A request from a peer's bytes.
+    ///
+    /// # Errors
+    /// Not a request.
+    pub fn decode(bytes: &[u8]) -> Result<Request, DecodeError> {
+        codec::decode::<Request, 256>(bytes)
+    }
+}
+
+impl Response {
+    /// The answer's bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        codec::encode(self)
+    }
+
+    /// An answer from a peer's bytes.
+    ///
+    /// # Errors
+    /// Not an answer, or larger than [`RESPONSE_LEN_MAX`].
+    pub fn decode(bytes: &[u8]) -> Result<Response, DecodeError> {
+        codec::decode::<Response, RESPONSE_LEN_MAX>(bytes)
+    }
+}

@@ -1,0 +1,142 @@
+//! Runs that continue from the model of another run.
+//!
+//! A run cannot decide any more if too few of its voters are left. Then a new run can begin with the last model
+//! (`rumormill continue`). It has its own identity and voters, and its manifest names the old run. If the old run's key
+//! has signed this, members of the old run follow by themselves. A member does not follow if it has certified more
+//! heights than the new run includes.
+
+use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::base::id::{NodeId, RunId};
+use crate::base::keys::{Keys, Scheme, Signature};
+
+/// The run from which a new run continues, and the height.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(try_from = "String", into = "String")]
+pub struct Continuation {
+    /// The old run.
+    pub run: RunId,
+    /// Number of certified heights that its model includes.
+    pub height: u64,
+    /// The signature of the old run's key, if the node that began the new run had this key.
+    pub signature: Option<Signature>,
+}
+
+/// What a member does when it meets a run that continues its own run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Succession {
+    /// The member follows the new run.
+    Follow,
+    /// The member stays until its operator decides. The new run begins after this number of heights. Either it lacks
+    /// heights that the member has certified, or the old run's key has not signed it.
+    Choose(u64),
+}
+
+fn statement(run: &RunId, height: u64, key: &NodeId, base_hash: &str) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new_derive_key("rumormill v4 continuation");
+    hasher.update(&run.0).update(&height.to_le_bytes()).update(&key.0).update(base_hash.as_bytes());
+    *hasher.finalize().as_bytes()
+}
+
+impl Continuation {
+    /// For a run whose base model comes from a file. Nodes fetch it as they do that of a continued run.
+    pub const OF_FILE: Continuation =
+        Continuation { run: RunId([0; 32]), height: 0, signature: None };
+
+    /// Whether the old run's key has signed that a run with this key and base model continues the old run.
+    pub fn is_signed(
+        &self,
+        scheme: Scheme,
+        old_key: &NodeId,
+        key: &NodeId,
+        base_hash: &str,
+    ) -> bool {
+        let digest = statement(&self.run, self.height, key, base_hash);
+        self.signature.is_some_and(|signature| scheme.verify(old_key, &digest, &signature))
+    }
+
+    /// Names the old run, for a new run with this key and base model. The old run's key signs this if it is given.
+    pub fn new(
+        run: RunId,
+        height: u64,
+        key: &NodeId,
+        base_hash: &str,
+        old_key: Option<&Keys>,
+    ) -> Continuation {
+        let signature = old_key.map(|old| old.sign(&statement(&run, height, key, base_hash)));
+        Continuation { run, height, signature }
+    }
+}
+
+impl From<Continuation> for String {
+    fn from(continuation: Continuation) -> String {
+        let signature =
+            continuation.signature.map(|signature| format!(":{}", hex::encode(signature.0)));
+        let signature = signature.unwrap_or_default();
+        format!("{}:{}{signature}", continuation.run, continuation.height)
+    }
+}
+
+impl TryFrom<String> for Continuation {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Continuation, String> {
+        let wrong =
+            || format!("'{}' is not RUN:HEIGHT or RUN:HEIGHT:SIGNATURE", text.escape_debug());
+        let bytes = |digits: &str| hex::decode(digits).ok();
+        let mut parts = text.split(':');
+        let run = parts.next().and_then(bytes).and_then(|bytes| bytes.try_into().ok());
+        let height = parts.next().and_then(|height| height.parse().ok());
+        let signature =
+            parts.next().map(|digits| bytes(digits).and_then(|bytes| bytes.try_into().ok()));
+        let signature = match signature {
+            None => None,
+            Some(bytes) => Some(Signature(bytes.ok_or_else(wrong)?)),
+        };
+        match (run, height, parts.next()) {
+            (Some(run), Some(height), None) => {
+                Ok(Continuation { run: RunId(run), height, signature })
+            }
+            _ => Err(wrong()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run::manifest::Manifest;
+
+    #[test]
+    fn members_follow_who_has_the_old_key_unless_they_are_beyond() {
+        let (old, new) = (Keys::simulated(1), Keys::simulated(2));
+        let ours = Manifest { key: Some(old.id()), ..Manifest::template() };
+        let next = |signer: Option<&Keys>, height| Manifest {
+            key: Some(new.id()),
+            continues: Some(Continuation::new(ours.run_id(), height, &new.id(), "", signer)),
+            ..Manifest::template()
+        };
+        let meets = |next: &Manifest, certified| next.succeeds(&ours, certified, Scheme::Simulated);
+        assert_eq!(meets(&next(Some(&old), 7), 7), Some(Succession::Follow));
+        assert_eq!(meets(&next(Some(&old), 7), 8), Some(Succession::Choose(7)));
+        assert_eq!(meets(&next(Some(&new), 7), 3), Some(Succession::Choose(7)));
+        assert_eq!(meets(&next(None, 7), 3), Some(Succession::Choose(7)));
+        let other = Manifest { base_hash: "another model".into(), ..next(Some(&old), 7) };
+        assert_eq!(meets(&other, 3), Some(Succession::Choose(7)));
+        assert_eq!(next(Some(&old), 7).succeeds(&other, 3, Scheme::Simulated), None);
+    }
+
+    #[test]
+    fn a_continuation_reads_back_and_anything_else_is_refused() {
+        let keys = Keys::simulated(1);
+        for signer in [None, Some(&keys)] {
+            let continuation = Continuation::new(RunId([3; 32]), 9, &keys.id(), "x", signer);
+            let text = String::from(continuation);
+            assert_eq!(Continuation::try_from(text.clone()), Ok(continuation));
+            for wrong in [&text[1..], &format!("{text}:1"), &format!("{text}x"), "", "é:1"] {
+                assert!(Continuation::try_from(wrong.to_owned()).is_err(), "{wrong}");
+            }
+        }
+    }
+}

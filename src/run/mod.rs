@@ -1,0 +1,7 @@
+//! A run as a whole: its settings, its divergence guard, and its end.
+
+pub mod continuation;
+pub mod failure;
+pub mod guard;
+pub mod manifest;
+pub mod stopping;

@@ -1,0 +1,333 @@
+//! When a run ends, and with which model.
+//!
+//! The manifest has the largest number of rounds. A run ends sooner if the loss on its *validation rows* no longer falls, or
+//! if its time is limited. Validation rows are training rows that no member trains on.
+//!
+//! In height `h`, each member reports the validation loss of the certified model after `h − 1` heights, and how long the run
+//! has lasted. The medians count. They set the [`Schedule`] of height `h + 2`. So all members stop at the same round.
+//!
+//! A run does not stop abruptly: its step size first falls to zero, which often lowers the loss once more. If an earlier model
+//! is still better then, all nodes take the later rounds back. That is exact, because updates are additions of integers.
+
+use bincode::{Decode, Encode};
+
+use crate::base::id::Round;
+use crate::run::guard::Rollback;
+use crate::run::manifest::Manifest;
+
+/// A loss has fallen if it is this part below the last one that had. A guess.
+const PROGRESS: f32 = 0.003;
+
+/// The fewest and the most heights that a run waits for a lower loss. Between them, it waits half as long as it has learned.
+const PATIENCE: [u64; 2] = [5, 14];
+
+/// The fewest and the most heights in which the step size then falls to zero.
+const DECAY: [u64; 2] = [4, 15];
+
+/// Heights between a model and the first schedule that knows its loss.
+const LAG: u64 = 3;
+
+/// Maximum number of heights that are taken back at the end.
+pub const REACH: u64 = PATIENCE[1] + LAG + DECAY[1];
+
+/// An earlier model counts if the last loss is this part higher. Smaller differences are noise of the validation rows.
+const WORSE: f32 = 0.02;
+
+/// The same within a few heights after the best model. Long steps make the loss jump this much, and the last, short ones mend it.
+const RECENTLY_WORSE: f32 = 0.25;
+const RECENT: u64 = 3;
+
+/// The rounds of a run, and how their step size falls at the end.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Schedule {
+    /// Number of rounds, in whole heights.
+    pub rounds: u64,
+    /// The round from which on the step size falls.
+    decay_from: f64,
+}
+
+impl Schedule {
+    /// That of a run which ends after this number of heights.
+    pub fn new(manifest: &Manifest, heights: u64) -> Schedule {
+        let rounds = heights * u64::from(manifest.rounds_per_height);
+        let decay_from = rounds as f64 * f64::from(manifest.decay_from_permille) / 1000.0;
+        Schedule { rounds, decay_from }
+    }
+
+    /// The part of the height's step size that a round uses: all of it at first, and then falling linearly to zero.
+    pub fn factor(&self, round: Round) -> f64 {
+        let (round, end) = (round.0 as f64, self.rounds as f64);
+        if round < self.decay_from {
+            return 1.0;
+        }
+        ((end - round) / (end - self.decay_from)).clamp(0.0, 1.0)
+    }
+}
+
+/// What a member reports in a height. NaN stands for a number that it does not know.
+#[derive(Clone, Copy, Debug)]
+pub struct Report {
+    /// The validation loss of the model before the previous height.
+    pub loss: f32,
+    /// How long the run has lasted.
+    pub elapsed_s: f32,
+}
+
+impl Report {
+    /// Number of its bytes.
+    pub const LEN: usize = 8;
+
+    /// Its bytes in a segment.
+    pub fn encode(self) -> impl Iterator<Item = u8> {
+        [self.loss, self.elapsed_s].into_iter().flat_map(f32::to_le_bytes)
+    }
+
+    /// Reads the report with which these bytes begin.
+    pub fn decode(bytes: &[u8]) -> Option<Report> {
+        let [loss, elapsed_s] = bytes.as_chunks().0.first_chunk()?.map(f32::from_le_bytes);
+        Some(Report { loss, elapsed_s })
+    }
+
+    /// The medians of what members report. A number is unknown if `faulty` members could have chosen it. Of two middle
+    /// numbers the lower one counts, so that one member's long wait does not end a run of two.
+    pub fn median(reports: &[Report], faulty: usize) -> Report {
+        let median = |field: fn(&Report) -> f32| {
+            let known = reports.iter().map(field).filter(|value| value.is_finite());
+            let mut known: Vec<f32> = known.collect();
+            known.sort_by(f32::total_cmp);
+            if known.len() > 2 * faulty { known[(known.len() - 1) / 2] } else { f32::NAN }
+        };
+        Report { loss: median(|report| report.loss), elapsed_s: median(|report| report.elapsed_s) }
+    }
+}
+
+/// The validation loss of a certified model.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub struct Validated {
+    /// Number of heights in the model.
+    pub heights: u64,
+    /// The median of the members' losses.
+    pub loss: f32,
+}
+
+/// The validation losses that matter.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+struct Losses {
+    last: Validated,
+    best: Validated,
+    /// The last model that made [`PROGRESS`].
+    fallen: Validated,
+}
+
+impl Losses {
+    fn with(before: Option<Losses>, last: Validated) -> Losses {
+        let Some(Losses { best, fallen, .. }) = before else {
+            return Losses { last, best: last, fallen: last };
+        };
+        let has_fallen = last.loss < fallen.loss - PROGRESS * fallen.loss.abs();
+        let best = if last.loss < best.loss { last } else { best };
+        Losses { last, best, fallen: if has_fallen { last } else { fallen } }
+    }
+
+    fn are_flat(&self) -> bool {
+        let patience = (self.fallen.heights / 2).clamp(PATIENCE[0], PATIENCE[1]);
+        self.last.heights >= self.fallen.heights + patience
+    }
+}
+
+/// What the certified reports say about the end of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub struct Stopping {
+    /// Number of heights of the run. It never falls below the heights that are open.
+    heights: u64,
+    losses: Option<Losses>,
+    /// The height from which on the step size falls, because the loss no longer did.
+    flat_from: Option<u64>,
+    elapsed_s: f32,
+    /// Mean time of a height, divided by the local steps of its rounds.
+    pace_s: Option<f32>,
+}
+
+impl Stopping {
+    /// Before anything is reported.
+    pub fn first(manifest: &Manifest) -> Stopping {
+        let heights = manifest.heights();
+        Stopping { heights, losses: None, flat_from: None, elapsed_s: 0.0, pace_s: None }
+    }
+
+    /// After a certified height with this median report. Its rounds had `steps` local steps, and later ones have `next_steps`.
+    pub fn next(
+        mut self,
+        manifest: &Manifest,
+        height: u64,
+        report: Report,
+        steps: u16,
+        next_steps: u16,
+    ) -> Stopping {
+        let is_validated = manifest.validation_rows > 0 && report.loss.is_finite();
+        if let Some(heights) = height.checked_sub(1).filter(|_| is_validated) {
+            self.losses = Some(Losses::with(self.losses, Validated { heights, loss: report.loss }));
+        }
+        if report.elapsed_s > self.elapsed_s {
+            let took_s = (report.elapsed_s - self.elapsed_s) / f32::from(steps.max(1));
+            // The first heights include the start, so their times are forgotten soon.
+            let weight = 1.0 / (height / 2).clamp(1, 4) as f32;
+            self.pace_s = Some(self.pace_s.map_or(took_s, |mean| mean + weight * (took_s - mean)));
+            self.elapsed_s = report.elapsed_s;
+        }
+        let opened = height + 2;
+        if self.heights < opened {
+            return self;
+        }
+        let round = Round(opened * u64::from(manifest.rounds_per_height));
+        if self.flat_from.is_none() && self.losses.is_some_and(|losses| losses.are_flat()) {
+            let ends_soon = self.heights <= opened + DECAY[1];
+            if !(ends_soon && self.schedule(manifest).factor(round) < 1.0) {
+                self.flat_from = Some(opened);
+            }
+        }
+        let by_loss = self.flat_from.map(|from| from + (from / 3).clamp(DECAY[0], DECAY[1]));
+        let by_time = manifest.time_limit_s().zip(self.pace_s).map(|(limit_s, pace_s)| {
+            let left = (limit_s as f32 - self.elapsed_s) / (pace_s * f32::from(next_steps.max(1)));
+            (left as u64).saturating_add(height + 1)
+        });
+        self.heights =
+            by_loss.into_iter().chain(by_time).fold(manifest.heights(), u64::min).max(opened);
+        self
+    }
+
+    /// After a rollback. The last model is the one to which the run has returned, and the wait for a lower loss begins anew.
+    pub fn rolled_back(mut self, rollback: &Rollback) -> Stopping {
+        if let Some(Losses { last, fallen, .. }) = &mut self.losses {
+            *last = Validated { heights: rollback.height - 1, ..rollback.to };
+            fallen.heights = last.heights;
+        }
+        self
+    }
+
+    /// Number of heights of the run, as far as it is known now.
+    pub fn heights(&self) -> u64 {
+        self.heights
+    }
+
+    /// The rounds of the run, as far as they are known now.
+    pub fn schedule(&self, manifest: &Manifest) -> Schedule {
+        let usual = Schedule::new(manifest, self.heights);
+        match self.flat_from.map(|height| height * u64::from(manifest.rounds_per_height)) {
+            Some(round) => Schedule { decay_from: usual.decay_from.min(round as f64), ..usual },
+            None => usual,
+        }
+    }
+
+    /// How long the run had lasted at the last certified height.
+    pub fn elapsed_s(&self) -> f64 {
+        self.elapsed_s.into()
+    }
+
+    /// Whether the run ends because its validation loss no longer fell.
+    pub fn is_flat(&self) -> bool {
+        self.flat_from.is_some()
+    }
+
+    /// The earlier model that counts if the run ends now, because the last one is worse.
+    pub fn earlier_best(&self) -> Option<Validated> {
+        let Losses { last, best, .. } = self.losses?;
+        let margin = if last.heights <= best.heights + RECENT { RECENTLY_WORSE } else { WORSE };
+        let is_worse = last.loss > best.loss + margin * best.loss.abs();
+        (is_worse && best.heights + REACH >= self.heights).then_some(best)
+    }
+
+    /// Whether these numbers are possible after this height.
+    pub(crate) fn is_plausible(&self, manifest: &Manifest, height: u64) -> bool {
+        let mut models =
+            self.losses.iter().flat_map(|losses| [losses.last, losses.best, losses.fallen]);
+        (height + 1..=manifest.heights()).contains(&self.heights)
+            && self.flat_from.is_none_or(|from| from <= height + 2)
+            && self.elapsed_s.is_finite()
+            && models.all(|model| model.heights < height)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Follows a run of at most 100 heights to its end, with the loss of each model and the time of each height.
+    fn ended(
+        time_limit_ms: u64,
+        loss: impl Fn(f32) -> f32,
+        took_s: impl Fn(u64) -> f32,
+    ) -> Stopping {
+        let manifest =
+            Manifest { rounds: 800, validation_rows: 10, time_limit_ms, ..Manifest::template() };
+        let (mut stopping, mut height, mut elapsed_s) = (Stopping::first(&manifest), 0, 0.0);
+        while height < stopping.heights() {
+            elapsed_s += took_s(height);
+            let report = Report { loss: loss(height as f32 - 1.0), elapsed_s };
+            stopping = stopping.next(&manifest, height, report, 1, 1);
+            assert!(stopping.is_plausible(&manifest, height));
+            height += 1;
+        }
+        stopping
+    }
+
+    fn falling(heights: f32) -> f32 {
+        1.0 / (1.0 + heights)
+    }
+
+    #[test]
+    fn a_falling_loss_gets_all_rounds_and_the_last_model_counts() {
+        let end = ended(0, falling, |_| 1.0);
+        assert_eq!((end.heights(), end.is_flat(), end.earlier_best()), (100, false, None));
+    }
+
+    #[test]
+    fn a_flat_loss_ends_the_run_with_its_last_model() {
+        let end = ended(0, |heights| falling(heights.min(6.0)), |_| 1.0);
+        assert_eq!((end.heights(), end.is_flat(), end.earlier_best()), (18, true, None));
+    }
+
+    #[test]
+    fn after_a_rising_loss_the_best_model_counts_wherever_it_was() {
+        for best in 0..98 {
+            let end = ended(0, |heights| 1.0 + (heights - best as f32).abs(), |_| 1.0);
+            assert_eq!(end.earlier_best(), Some(Validated { heights: best, loss: 1.0 }));
+        }
+    }
+
+    #[test]
+    fn a_small_jump_before_the_end_does_not_take_the_last_rounds_back() {
+        let end =
+            ended(0, |heights| falling(heights) * if heights > 96.0 { 1.1 } else { 1.0 }, |_| 1.0);
+        assert_eq!(end.earlier_best(), None);
+    }
+
+    #[test]
+    fn a_time_limit_holds_when_machines_become_slower_or_faster() {
+        for later_s in [0.5, 1.0, 3.0] {
+            let end = ended(40_000, falling, |height| if height < 10 { 1.0 } else { later_s });
+            assert!((37.0..=40.0).contains(&end.elapsed_s()), "{later_s}: {end:?}");
+        }
+    }
+
+    #[test]
+    fn faulty_members_cannot_choose_the_median() {
+        let median = |losses: &[f32]| {
+            let reports = losses.iter().map(|&loss| Report { loss, elapsed_s: 1.0 });
+            Report::median(&reports.collect::<Vec<_>>(), 1).loss
+        };
+        assert_eq!([median(&[0.5, -9.0, 0.5]), median(&[0.5, 9.0, 0.5])], [0.5; 2]);
+        assert!(median(&[0.5, 9.0, f32::NAN]).is_nan());
+        assert_eq!(median(&[0.5, 9.0, 9.0]), 9.0);
+    }
+
+    #[test]
+    fn the_step_size_falls_to_zero_at_the_end() {
+        let schedule =
+            Schedule::new(&Manifest { decay_from_permille: 500, ..Manifest::template() }, 10);
+        assert_eq!(
+            [0, 40, 60, 79].map(|round| schedule.factor(Round(round))),
+            [1.0, 1.0, 0.5, 0.025]
+        );
+    }
+}

@@ -1,0 +1,10 @@
+//! The subspace method: members send one-byte projected gradients along directions from shared seeds (*Just One Byte*).
+
+pub mod audit;
+pub mod calibrate;
+pub mod lb8;
+pub mod learner;
+pub mod learning_rate;
+pub mod pace;
+pub mod projected_gradient;
+pub mod round;

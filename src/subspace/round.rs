@@ -1,0 +1,601 @@
+//! A round: which member measures which slots, and what their records add to the model.
+//!
+//! # Walks
+//!
+//! A round has `K` slots, each a shared direction. One keyed permutation numbers the `A` active members, and a second
+//! one orders the slots. Member number `i` starts its walk at position `⌊i·K/A⌋` of this order and goes on cyclically.
+//! So walks of equal length cover every slot equally often.
+//!
+//! A selection rule can compare members only in slots that they share, and probing members fill only the beginnings of their
+//! walks. So with such a rule, the order is read as a table with a column per member. A member takes `r` cells of each row: its
+//! own, and others that shift from row to row. Then `r` members share each slot, however short their walks are, and a member
+//! meets many others in every round. There is no slot in which a liar could hide.
+//!
+//! # The update
+//!
+//! ```text
+//! v'_ik = v_ik · min(1, M / rms_i)                    M the median of rms_i over members
+//! c_k   = −s(t) · clip(v_k / rms, ±3) / covered,      rms = median|v| / 0.6745
+//! ```
+//!
+//! `v_ik` is what member `i` measured along slot `k`. Each walk is first scaled down to at most the usual size. So no
+//! member's values count for more than those of the others. `v_k` is the selection rule's combination of a slot's
+//! values, and `covered` is the number of slots that have one. So the round moves the model by `s` along the measured
+//! gradient, whatever the scale of the loss. *Just One Byte* divides by the square root of the number of scalars
+//! instead, so its step grows with the number of machines.
+//!
+//! Coefficients are integers in units of 2⁻⁴⁰.
+//!
+//! With local steps ([`crate::subspace::pace`]), the update is what the members' paths add up to:
+//!
+//! ```text
+//! c_k = −η(t) · H · clip(v_k, ±3 rms) / min(K, 4096)
+//! ```
+//!
+//! `v_k` is the mean slope along the paths, and `H` the usual number of steps. The values of a member with `H_i` steps are first
+//! multiplied by `H_i / H`. A record that comes late changes little
+//! more than the coefficients of its own slots.
+//!
+//! # Momentum
+//!
+//! With local steps, an update goes on in later rounds. After `a` further rounds, the model contains `1 + m + … + m^(a+1)`
+//! times the update (Nesterov's momentum, [`growth`]). So momentum has no state of its own.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::aggregation::{Choice, Limits, Momenta, RoundRecords};
+use crate::base::id::{Origin, Round, RunId, Slot};
+use crate::base::sample::KeyedRng;
+use crate::model::direction::PAGE_SLOTS;
+use crate::model::params::{COEFFICIENT_LOG2, coefficient};
+use crate::run::manifest::Manifest;
+
+/// No value counts for more than this many robust deviations of its round.
+const CLIP: f64 = 3.0;
+
+/// Minimum number of values from which a walk's size is judged. In shorter walks, each value is clipped alone.
+const SIZED_MIN: usize = 8;
+
+/// The order of slots in one round, for every origin.
+#[derive(Clone, Debug)]
+pub struct SlotOrder {
+    /// Keyed permutation of the slots.
+    order: Vec<u32>,
+    deal: Deal,
+    /// Where an origin's own part starts, or its column, by roster position.
+    starts: Vec<u32>,
+}
+
+/// How walks lead through the order of slots.
+#[derive(Clone, Copy, Debug)]
+enum Deal {
+    /// Through this number of common slots, and then cyclically through the others.
+    Cycle { common: usize },
+    /// Through `shared` cells in each row of a table, and then through the other cells.
+    Table { columns: usize, shared: usize },
+}
+
+impl SlotOrder {
+    /// Deals the slots of a round to `roster_len` origins. The `active` ones are expected to work.
+    pub fn new(
+        manifest: &Manifest,
+        run: &RunId,
+        round: Round,
+        roster_len: usize,
+        active: &[Origin],
+    ) -> SlotOrder {
+        let slots = manifest.slots_per_round;
+        let mut rng = KeyedRng::new("rumormill v1 deal", run, &[&round.0.to_le_bytes()]);
+        let mut order: Vec<u32> = (0..slots).collect();
+        rng.shuffle(&mut order);
+        let mut members: Vec<u16> = active.iter().map(|origin| origin.0).collect();
+        rng.shuffle(&mut members);
+        let (common, columns) = (manifest.common_slots() as usize, members.len().max(1));
+        let (deal, places) = match manifest.interleaves_walks() {
+            true => {
+                (Deal::Table { columns, shared: columns.min(manifest.redundancy.into()) }, columns)
+            }
+            false => (Deal::Cycle { common }, slots as usize - common),
+        };
+        let mut starts = vec![0; roster_len];
+        let mut works = vec![false; roster_len];
+        for (position, &member) in members.iter().enumerate() {
+            starts[usize::from(member)] = (position * places / columns) as u32;
+            works[usize::from(member)] = true;
+        }
+        // Members that come back after an absence share the walk of another member.
+        let mut absent = 0;
+        for (origin, start) in starts.iter_mut().enumerate() {
+            if !works[origin] {
+                *start = (absent * places / columns) as u32 % places.max(1) as u32;
+                absent += 1;
+            }
+        }
+        SlotOrder { order, deal, starts }
+    }
+
+    /// Number of slots.
+    pub fn slots(&self) -> usize {
+        self.order.len()
+    }
+
+    /// The slots of an origin's records in order, from its first one on.
+    pub fn walk(&self, origin: Origin) -> impl Iterator<Item = Slot> + '_ {
+        let start = self.starts.get(origin.index()).copied().unwrap_or(0) as usize;
+        let len = self.order.len();
+        let (rows, positions) = match self.deal {
+            Deal::Cycle { .. } => (1, len),
+            Deal::Table { columns, .. } => (len.div_ceil(columns), len.next_multiple_of(columns)),
+        };
+        let index = move |position: usize| match self.deal {
+            Deal::Cycle { common } if position < common => position,
+            Deal::Cycle { .. } if position + start < len => position + start,
+            Deal::Cycle { common } => position + start - (len - common),
+            Deal::Table { columns, shared } => {
+                let (row, cell) = match position < rows * shared {
+                    true => (position / shared, position % shared),
+                    false => (position % rows, position / rows),
+                };
+                let shift = |other: usize| 1 + (row * (shared - 1) + other) % (columns - 1);
+                row * columns + (start + cell.checked_sub(1).map_or(0, shift)) % columns
+            }
+        };
+        // The last row of a table may not be full.
+        (0..positions)
+            .filter_map(move |position| self.order.get(index(position)))
+            .map(|slot| Slot(*slot))
+    }
+}
+
+/// The decoded records of a round, by slot.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RoundValues {
+    /// The values of every slot, by origin, in roster order.
+    pub slots: Vec<Vec<(Origin, f64)>>,
+}
+
+/// The decoded records of a round, by member. A value is `None` where the member abstained.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Walks {
+    /// The members, and where their values are.
+    members: Vec<(Origin, Range<usize>)>,
+    values: Vec<Option<f64>>,
+}
+
+impl Walks {
+    /// Room for this number of walks with this length.
+    pub fn with_capacity(walks: usize, len: usize) -> Walks {
+        Walks { members: Vec::with_capacity(walks), values: Vec::with_capacity(walks * len) }
+    }
+
+    /// Adds a member's values, in the order of its walk.
+    #[inline]
+    pub fn push(&mut self, origin: Origin, values: impl Iterator<Item = Option<f64>>) {
+        let start = self.values.len();
+        self.values.extend(values);
+        self.members.push((origin, start..self.values.len()));
+    }
+
+    /// Drops the walks of members that `counts` refuses.
+    pub fn retain(&mut self, counts: impl Fn(Origin) -> bool) {
+        let Walks { members, values } = self;
+        members.retain(|(origin, range)| {
+            if !counts(*origin) {
+                values[range.clone()].fill(None);
+            }
+            counts(*origin)
+        });
+    }
+
+    /// The values of all members.
+    pub fn values(&self) -> impl Iterator<Item = f64> + '_ {
+        self.values.iter().flatten().copied()
+    }
+
+    /// Scales every walk down to the usual size, which is the median of all walks' sizes. Of an even number of walks, it is
+    /// the smaller middle one.
+    pub fn level(&mut self) {
+        let mut sizes: Vec<f64> = self
+            .members
+            .iter()
+            .filter_map(|(_, range)| size(&self.values[range.clone()]))
+            .collect();
+        sizes.sort_by(f64::total_cmp);
+        let Some(&usual) = sizes.get(sizes.len().saturating_sub(1) / 2) else { return };
+        for (_, range) in &self.members {
+            let walk = &mut self.values[range.clone()];
+            let size = size(walk);
+            for value in walk.iter_mut().flatten() {
+                *value = match size {
+                    Some(size) if size > usual => *value * (usual / size),
+                    Some(_) => *value,
+                    None => value.clamp(-CLIP * usual, CLIP * usual),
+                };
+            }
+        }
+    }
+
+    /// Multiplies each member's walk by a factor.
+    pub fn scale(&mut self, factor: impl Fn(Origin) -> f64) {
+        for (origin, range) in &self.members {
+            let factor = factor(*origin);
+            if factor != 1.0 {
+                self.values[range.clone()].iter_mut().flatten().for_each(|value| *value *= factor);
+            }
+        }
+    }
+
+    /// Calls `visit` with the member and the slot of each value.
+    fn for_each(&self, slot_order: &SlotOrder, mut visit: impl FnMut(Origin, usize, f64)) {
+        for (origin, range) in &self.members {
+            for (slot, value) in slot_order.walk(*origin).zip(&self.values[range.clone()]) {
+                value.inspect(|value| visit(*origin, slot.0 as usize, *value));
+            }
+        }
+    }
+
+    /// The values by slot.
+    pub fn by_slot(&self, slot_order: &SlotOrder) -> RoundValues {
+        let mut slots = vec![Vec::new(); slot_order.slots()];
+        self.for_each(slot_order, |origin, slot, value| slots[slot].push((origin, value)));
+        RoundValues { slots }
+    }
+}
+
+/// Root mean square of a walk's values; `None` if the walk is too short.
+fn size(walk: &[Option<f64>]) -> Option<f64> {
+    if walk.len() < SIZED_MIN {
+        return None;
+    }
+    let (count, sum) =
+        walk.iter().flatten().fold((0, 0.0), |(count, sum), v| (count + 1, sum + v * v));
+    (count >= SIZED_MIN).then(|| (sum / count as f64).sqrt())
+}
+
+/// What a closed round adds to the model, and how its origins were weighted.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RoundUpdate {
+    /// Coefficients by page and slot, in units of 2⁻⁴⁰; no pages where nothing was measured.
+    pub pages: Vec<Arc<[i64]>>,
+    /// Weight of every origin, by roster position.
+    pub weights: Vec<f64>,
+    /// How much every origin agrees with the others, from −1 to 1; empty where the rule compares
+    /// no origins. The digest chain does not cover it.
+    pub trust: Vec<f64>,
+}
+
+impl RoundUpdate {
+    /// Number of coefficients that are not zero, and the mean square of what they add to a parameter. Directions of
+    /// signs are nearly orthogonal, so the squares add up. `pages` of them share the parameters.
+    pub fn length(&self, pages: u32) -> (usize, f64) {
+        let unit = 2f64.powi(COEFFICIENT_LOG2);
+        let coefficients =
+            self.pages.iter().flat_map(|page| page.iter()).filter(|coefficient| **coefficient != 0);
+        let (slots, sum) = coefficients.fold((0, 0.0), |(slots, sum), &coefficient| {
+            (slots + 1, sum + (coefficient as f64 * unit).powi(2))
+        });
+        (slots, sum / f64::from(pages))
+    }
+
+    /// Appends the bytes that the digest chain covers.
+    pub fn write_digest_bytes(&self, to: &mut Vec<u8>) {
+        for page in &self.pages {
+            let bytes: Vec<[u8; 8]> = page.iter().map(|value| value.to_le_bytes()).collect();
+            to.extend_from_slice(bytes.as_flattened());
+        }
+    }
+}
+
+/// Momentum of runs with local steps.
+///
+/// Measured with ten nodes, MNIST and 22 rounds: 0.6 gives 95.2 % instead of 94.4 %. With 0.8 it is 94.7 %.
+pub const MOMENTUM: f64 = 0.6;
+
+/// How far momentum carries an update in the end.
+pub const CARRIED: f64 = 1.0 / (1.0 - MOMENTUM);
+
+/// Number of rounds after its own in which an update still grows. What is left after them is below 1 %.
+pub const GROWTH_ROUNDS: u64 = 8;
+
+/// The multiple of a round's update that the model contains, by the number of rounds that closed after it.
+pub fn growth(age: u64) -> f64 {
+    (0..=age.min(GROWTH_ROUNDS)).fold(1.0, |sum, _| 1.0 + MOMENTUM * sum)
+}
+
+/// How long a round's update is.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Stride {
+    /// It has this length, whatever the slopes.
+    Length(f64),
+    /// It is the path of this number of steps of length one: the learning rate times the number of steps.
+    Path(f64),
+}
+
+/// The origins of a round, as a selection rule sees them.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidates<'a> {
+    /// Members in the roster.
+    pub origins: usize,
+    /// Members that may lie.
+    pub faulty: usize,
+    /// Excluded origins.
+    pub excluded: &'a [Origin],
+    /// The reputation of members from earlier rounds ([`crate::aggregation::Reputation`]).
+    pub reputation: &'a [Option<f64>],
+}
+
+/// Weighs the origins for the last round of a window. The window has the rounds that the selection rule looks at, from the
+/// oldest on.
+pub fn choose(manifest: &Manifest, window: &[&RoundRecords], candidates: Candidates<'_>) -> Choice {
+    let momenta = Momenta {
+        rounds: &window[window.len().saturating_sub(manifest.window as usize)..],
+        beta: f64::from(manifest.beta_permille) / 1000.0,
+        origins: candidates.origins,
+        excluded: candidates.excluded,
+        reputation: candidates.reputation,
+    };
+    manifest.rule().choose(&momenta, candidates.faulty)
+}
+
+/// What a round adds to the model, with the weights of `choice`. Up to `faulty` origins may lie.
+pub fn round_update(
+    manifest: &Manifest,
+    stride: Stride,
+    round: &RoundRecords,
+    Choice { weights, trust }: Choice,
+    faulty: usize,
+) -> RoundUpdate {
+    let selection = manifest.rule();
+    let clip = selection.clip().map_or(f64::INFINITY, |clip| clip * round.typical());
+    let limits = Limits { faulty, clip };
+    let slots = round.values().slots.iter();
+    let averages: Vec<Option<f64>> =
+        slots.map(|slot| selection.combine(slot, &weights, limits)).collect();
+    RoundUpdate { pages: pages(stride, &averages), weights, trust }
+}
+
+/// [`round_update`] with the same weight for all origins. `walks` must not contain excluded origins.
+pub fn mean_update(
+    slot_order: &SlotOrder,
+    stride: Stride,
+    walks: &Walks,
+    origins: usize,
+) -> RoundUpdate {
+    let mut sums = vec![(0.0, 0u32); slot_order.slots()];
+    let mut weights = vec![0.0; origins];
+    walks.for_each(slot_order, |origin, slot, value| {
+        let (sum, count) = &mut sums[slot];
+        (*sum, *count) = (*sum + value, *count + 1);
+        weights[origin.index()] = 1.0;
+    });
+    let mean = |&(sum, count): &(f64, u32)| (count > 0).then(|| sum / f64::from(count));
+    let means: Vec<Option<f64>> = sums.iter().map(mean).collect();
+    RoundUpdate { pages: pages(stride, &means), weights, trust: Vec::new() }
+}
+
+fn pages(stride: Stride, averages: &[Option<f64>]) -> Vec<Arc<[i64]>> {
+    let covered = averages.iter().flatten().count() as f64;
+    let Some(rms) = robust_rms(averages) else { return Vec::new() };
+    let rows = averages.len().min(PAGE_SLOTS) as f64;
+    let coefficient_of = |average: &Option<f64>| match (average, stride) {
+        (Some(average), Stride::Length(length)) => {
+            coefficient(-length * (average / rms).clamp(-CLIP, CLIP) / covered)
+        }
+        (Some(average), Stride::Path(rate)) => {
+            coefficient(-rate * average.clamp(-CLIP * rms, CLIP * rms) / rows)
+        }
+        (None, _) => 0,
+    };
+    averages.chunks(PAGE_SLOTS).map(|page| page.iter().map(coefficient_of).collect()).collect()
+}
+
+/// median|v| / 0.6745, the standard deviation of a normal distribution with that median. If the median is zero, the
+/// mean magnitude. `None` if all values are zero.
+fn robust_rms(averages: &[Option<f64>]) -> Option<f64> {
+    let mut magnitudes: Vec<f64> = averages.iter().flatten().map(|v| v.abs()).collect();
+    if magnitudes.is_empty() {
+        return None;
+    }
+    let sum: f64 = magnitudes.iter().sum();
+    let mean = sum / magnitudes.len() as f64;
+    let middle = magnitudes.len() / 2;
+    let (_, median, _) = magnitudes.select_nth_unstable_by(middle, f64::total_cmp);
+    let rms = if *median > 0.0 { *median / 0.6745 } else { mean };
+    (rms > 0.0).then_some(rms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn members(n: u16) -> Vec<Origin> {
+        (0..n).map(Origin).collect()
+    }
+
+    fn taken(slots: &SlotOrder, origin: u16, len: usize) -> Vec<u32> {
+        slots.walk(Origin(origin)).take(len).map(|slot| slot.0).collect()
+    }
+
+    #[test]
+    fn equal_walks_cover_every_slot_equally_often() {
+        let manifest = Manifest { slots_per_round: 32, redundancy: 3, ..Manifest::template() };
+        let slots = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 8, &members(8));
+        assert_eq!(manifest.walk_len(8), 12);
+        let mut records = vec![0; 32];
+        for origin in 0..8 {
+            taken(&slots, origin, 12).into_iter().for_each(|slot| records[slot as usize] += 1);
+        }
+        assert!(records.iter().all(|&count| count == 3), "{records:?}");
+    }
+
+    #[test]
+    fn short_walks_that_are_compared_share_every_slot_and_meet_all_members() {
+        for (slots_per_round, count) in [(4096, 7), (100, 11), (64, 2), (4, 9), (50, 1)] {
+            let selection = crate::aggregation::Rule::Nna;
+            let manifest =
+                Manifest { slots_per_round, selection, redundancy: 3, ..Manifest::template() };
+            let slots =
+                SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), count.into(), &members(count));
+            let walks = |len| Vec::from_iter((0..count).map(|origin| taken(&slots, origin, len)));
+            for mut whole in walks(usize::MAX) {
+                whole.sort_unstable();
+                assert!(whole.into_iter().eq(0..slots_per_round));
+            }
+            let usual = walks(manifest.walk_len(count.into())).concat();
+            assert!((0..slots_per_round).all(|slot| usual.contains(&slot)));
+            if count == 7 {
+                let short = walks(24);
+                let sharing = |slot| short.iter().filter(|walk| walk.contains(slot)).count();
+                assert!(short.iter().flatten().all(|slot| sharing(slot) == 3));
+                assert!(short.iter().all(|walk| walk.iter().any(|slot| short[0].contains(slot))));
+            }
+        }
+    }
+
+    #[test]
+    fn in_older_runs_walks_that_are_compared_begin_with_common_slots() {
+        let manifest = Manifest {
+            version: crate::run::manifest::OLDEST_VERSION,
+            slots_per_round: 512,
+            selection: crate::aggregation::Rule::Nnm,
+            ..Manifest::template()
+        };
+        let slots = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 5, &members(5));
+        let first = taken(&slots, 0, 512);
+        for origin in 1..5 {
+            let mut walk = taken(&slots, origin, 512);
+            assert_eq!(walk[..128], first[..128]);
+            assert_ne!(walk[128], first[128]);
+            walk.sort_unstable();
+            assert_eq!(walk, (0..512).collect::<Vec<u32>>());
+        }
+    }
+
+    #[test]
+    fn the_deal_is_pinned() {
+        let manifest = Manifest { slots_per_round: 8, ..Manifest::template() };
+        let slots = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 4, &members(4));
+        // These values are part of the wire protocol.
+        assert_eq!(slots.order, [1, 7, 4, 0, 5, 6, 3, 2]);
+        assert_eq!(taken(&slots, 1, 8), [4, 0, 5, 6, 3, 2, 1, 7]);
+        assert_eq!(taken(&slots, 2, 4), [5, 6, 3, 2]);
+    }
+
+    const EVERYBODY: Candidates<'static> =
+        Candidates { origins: 1, faulty: 0, excluded: &[], reputation: &[] };
+
+    fn values(slots: &[f64]) -> RoundRecords {
+        RoundValues { slots: slots.iter().map(|&value| vec![(Origin(0), value)]).collect() }.into()
+    }
+
+    fn chosen(
+        manifest: &Manifest,
+        length: f64,
+        round: &RoundRecords,
+        candidates: Candidates<'_>,
+    ) -> RoundUpdate {
+        let choice = choose(manifest, &[round], candidates);
+        round_update(manifest, Stride::Length(length), round, choice, candidates.faulty)
+    }
+
+    fn update(slots: &[f64]) -> Vec<i64> {
+        chosen(&Manifest::template(), 1.0, &values(slots), EVERYBODY).pages[0].to_vec()
+    }
+
+    #[test]
+    fn coefficients_do_not_depend_on_the_scale_of_the_losses() {
+        let one = update(&[1.0, -2.0, 0.5]);
+        assert_eq!(one, update(&[1024.0, -2048.0, 512.0]));
+        assert_eq!(one[0], -one[2] * -2);
+        assert!(one[0] < 0, "the step goes against the gradient");
+    }
+
+    #[test]
+    fn by_hand() {
+        // v/rms = 0.6745, two covered slots, step 1.
+        let expected = (-0.6745_f64 / 2.0 * (1_u64 << 40) as f64).round_ties_even() as i64;
+        assert!(update(&[0.6745, 0.6745]).iter().all(|c| (c - expected).abs() <= 1));
+        // One huge value moves the model by its clip at most.
+        let wild = update(&[1.0, 1.0, 1.0, 1e6])[3] as f64 / (1_u64 << 40) as f64;
+        assert_eq!(wild, -CLIP / 4.0);
+    }
+
+    #[test]
+    fn walks_are_levelled_by_hand() {
+        // The sizes are 1, 2, 4 and 8, and the smaller middle one is 2. The last walk is too short to be judged.
+        let mut walks = Walks::default();
+        for origin in 0..4 {
+            let size = f64::from(1 << origin);
+            walks.push(
+                Origin(origin),
+                [Some(size), Some(-size)].repeat(4).into_iter().chain([None]),
+            );
+        }
+        walks.push(Origin(4), [100.0, 0.5].map(Some).into_iter());
+        walks.level();
+        assert!(walks.values().step_by(8).eq([1.0, 2.0, 2.0, 2.0, 6.0]));
+        assert_eq!((walks.values[37], walks.values[35]), (Some(0.5), None));
+        Walks::default().level();
+    }
+
+    /// Both ways to compute a mean, with several origins per slot and one that is excluded.
+    #[test]
+    fn the_mean_is_that_of_the_rule() {
+        let manifest = Manifest { slots_per_round: 40, redundancy: 3, ..Manifest::template() };
+        let members: Vec<Origin> = (0..5).map(Origin).collect();
+        let slot_order = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 5, &members);
+        let mut rng = crate::base::sample::KeyedRng::from_seed("rumormill v2 test", 1, 0);
+        let mut walks = Walks::default();
+        for origin in 0..4 {
+            walks.push(Origin(origin), (0..24).map(|_| Some(f64::from(rng.symmetric(1.0)))));
+        }
+        walks.values[27] = None;
+        let mean = mean_update(&slot_order, Stride::Length(0.25), &walks, 5);
+        let measured = walks.by_slot(&slot_order).into();
+        let candidates = Candidates { origins: 5, ..EVERYBODY };
+        assert_eq!(mean, chosen(&manifest, 0.25, &measured, candidates));
+        assert_eq!(mean.weights, [1.0, 1.0, 1.0, 1.0, 0.0]);
+        let mut bytes = Vec::new();
+        mean.write_digest_bytes(&mut bytes);
+        assert_eq!(bytes.len(), 8 * 40);
+    }
+
+    #[test]
+    fn excluded_origins_count_for_nothing_and_move_no_choice() {
+        let manifest =
+            Manifest { selection: crate::aggregation::Rule::Stack, ..Manifest::template() };
+        let honest = |slot: u16| [1.0, -0.5, 0.25, 2.0][usize::from(slot % 4)];
+        let round = |liars: u16| -> RoundRecords {
+            let slot = |slot: u16| {
+                let entry = |origin: u16| {
+                    let value = if origin < 4 { honest(slot) } else { -3.0 * honest(slot) };
+                    (Origin(origin), value * (1.0 + 0.01 * f64::from(origin)))
+                };
+                (0..4 + liars).map(entry).collect()
+            };
+            RoundValues { slots: (0..40).map(slot).collect() }.into()
+        };
+        let update_of = |round: RoundRecords, origins, excluded: &[Origin]| {
+            let candidates = Candidates { origins, faulty: 1, excluded, reputation: &[] };
+            chosen(&manifest, 0.25, &round, candidates)
+        };
+        let without = update_of(round(0), 4, &[]);
+        let with = update_of(round(5), 9, &[4, 5, 6, 7, 8].map(Origin));
+        assert_eq!(with.weights[..4], without.weights[..]);
+        assert_eq!(with.weights[4..], [0.0; 5]);
+        let signs = |update: &RoundUpdate| -> Vec<i64> {
+            update.pages[0].iter().map(|value| value.signum()).collect()
+        };
+        assert_eq!(signs(&with), signs(&without));
+        assert_ne!(signs(&with), signs(&update_of(round(5), 9, &[])), "the liars are the majority");
+    }
+
+    #[test]
+    fn an_update_grows_to_what_momentum_adds_up_to() {
+        let expected = [1.0 + MOMENTUM, 1.0 + MOMENTUM + MOMENTUM * MOMENTUM];
+        assert!([0, 1].map(growth).iter().zip(expected).all(|(a, b)| (a - b).abs() < 1e-12));
+        assert!((growth(GROWTH_ROUNDS) / CARRIED - 1.0).abs() < 0.01);
+        assert_eq!(growth(GROWTH_ROUNDS), growth(1000));
+    }
+}

@@ -1,0 +1,10 @@
+//! What a user can do on one machine, and the answers to mistakes.
+
+pub(crate) mod background;
+pub(crate) mod baselines;
+pub(crate) mod defaults;
+pub(crate) mod local;
+pub(crate) mod page;
+#[cfg(target_os = "linux")]
+pub(crate) mod service;
+pub(crate) mod wrong_input;

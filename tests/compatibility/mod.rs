@@ -1,0 +1,6 @@
+//! Bytes, files and interfaces that released programs and other tools rely on.
+
+pub(crate) mod decoders;
+pub(crate) mod formats;
+pub(crate) mod golden;
+pub(crate) mod released;

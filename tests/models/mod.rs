@@ -1,0 +1,8 @@
+//! Checkpoints, language models, users' Python programs, and GPU kernels.
+
+pub(crate) mod checkpoints;
+pub(crate) mod convergence;
+pub(crate) mod device;
+#[cfg(feature = "language")]
+pub(crate) mod language;
+pub(crate) mod python;

@@ -1,0 +1,218 @@
+//! Tests that no run ends ruined in silence, that MoNNA protects SPSA, and that strangers and backups do no harm.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+
+use crate::network::daemon::{LONG, PACED, address, all_identical, certified, init, node, start};
+use crate::support::{Home, Running, clusters, csv, folder, run, text};
+
+#[test]
+fn the_readmes_spsa_on_a_ring_from_a_petgraph_file_gives_liars_little_weight() {
+    let home = Home::new();
+    let line = |start: &str| {
+        let found = include_str!("../../README.md").lines().find(|line| line.starts_with(start));
+        let command = found.expect(start).split('#').next().unwrap();
+        command.trim().strip_prefix("rumormill ").unwrap().to_owned()
+    };
+    home.run(&line("rumormill topology generate ring"), 0);
+    let ended = home.run(&format!("{} --json --no-page", line("rumormill local --method spsa")), 0);
+    let summary = ended.json();
+    assert!(ended.stderr.contains("Poisson clocks"), "{}", ended.stderr);
+    assert!(
+        summary["agreement"]["identical"] == true && summary["passes"]["backward"] == 0,
+        "{summary}"
+    );
+    assert!(summary["accuracy"]["min"].as_f64() > Some(0.6), "{summary}");
+    let liars = summary["faulty"].as_array().unwrap();
+    assert!(
+        liars.len() == 2 && liars.iter().all(|liar| liar["selected_fraction"].as_f64() < Some(0.3)),
+        "{summary}"
+    );
+}
+
+#[test]
+fn a_rule_that_cannot_compare_members_says_so() {
+    let home = Home::new();
+    let local = "local --no-page --data clean.csv --model softmax --rounds 16 --selection nna";
+    for (flags, says) in
+        [("--nodes 3", "it takes four"), ("--nodes 4 --redundancy 1", "--redundancy")]
+    {
+        let said = home.run(&format!("{local} {flags}"), 0).stderr;
+        assert!(said.contains("cannot compare members") && said.contains(says), "{said}");
+    }
+    assert!(!home.run(&format!("{local} --nodes 4"), 0).stderr.contains("cannot compare"));
+}
+
+/// Prices that are nearly linear in three columns. The mean of the first gradient by the bias is almost zero.
+fn write_houses(home: &Home) {
+    let row = |index: u32| {
+        let [area, rooms, year, noise] =
+            [221, 7, 121, 41].map(|modulus| index * 7919 % 10_007 % modulus);
+        format!(
+            "{area},{rooms},{year},{}\n",
+            2500 * area + 8000 * rooms + 600 * year + 1000 * noise
+        )
+    };
+    std::fs::write(
+        home.path("houses.csv"),
+        format!("area,rooms,year,price\n{}", String::from_iter((0..800).map(row))),
+    )
+    .unwrap();
+}
+
+#[test]
+fn steps_that_are_far_too_long_are_rolled_back() {
+    let home = Home::new();
+    write_houses(&home);
+    let local = "local --json --no-page --nodes 3 --data houses.csv --task regression";
+    for (flags, has_rollbacks) in [("", None), ("--step 50 --rounds 600", Some(true))] {
+        let summary = home.run(format!("{local} {flags}").trim(), 0).json();
+        assert!(summary["accuracy"]["min"].as_f64() > Some(0.9), "{summary}");
+        assert!(has_rollbacks.is_none_or(|has| has == (summary["rollbacks"] != 0)), "{summary}");
+    }
+}
+
+#[test]
+fn a_failed_run_says_so_and_is_not_the_default_of_predict() {
+    let home = Home::new();
+    write_houses(&home);
+    let local = "local --no-page --nodes 2 --data houses.csv --task regression";
+    home.run(local, 0);
+    // The first run ends before any loss is certified.
+    for (flags, says) in
+        [("--step 50 --rounds 8", "worse than its base model"), ("--step 0.000001", "but trials")]
+    {
+        let ended = home.run(&format!("{local} {flags}"), 6);
+        for last in [&ended.stdout, &ended.stderr].map(|text| text.lines().last().unwrap()) {
+            assert!(last.contains("training has failed") && last.contains(says), "{last}");
+        }
+    }
+    assert!(home.run("predict --data houses.csv", 0).stderr.contains("using the model \"houses\""));
+    assert_eq!(home.run("models", 0).stdout.matches("FAILED").count(), 2);
+    home.run("init --members 1 --data houses.csv --task regression --step 0.000001", 0);
+    let ended = home.run("node --no-mdns --no-page --listen 127.0.0.1:0 --data-dir a", 6);
+    assert!(ended.stderr.lines().last().unwrap().contains("training has failed"), "{ended:#?}");
+}
+
+#[test]
+fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other() {
+    let folder = folder();
+    let path = |name: &str| folder.path().join(name);
+    std::fs::write(path("secret.csv"), csv(&clusters(300, 0))).unwrap();
+    let (run_file, data) = (path("run.toml"), path("secret.csv"));
+    let flags =
+        ["--admission", "invited", "--with-data", "--run", text(&run_file), "--data", text(&data)];
+    let maker = start(
+        "share",
+        &path("a"),
+        &[&flags[..], &["--model", "softmax", "--rounds", "100000"], &PACED].concat(),
+    );
+    let ticket = maker.first_line().trim().strip_prefix("rumormill join ").unwrap().to_owned();
+    maker.wait_for("nodes without the ticket learn nothing");
+    assert!(maker.said("withstands no liar"), "{}", maker.log());
+
+    let peer = address(&maker);
+    let refused = start("join", &path("stranger"), &[&peer]).end();
+    assert!(refused.code == 1 && refused.stderr.contains("for invited members"), "{refused:#?}");
+    assert!(!refused.stderr.contains("secret") && !path("stranger").exists(), "{refused:#?}");
+    // A node of another run would hear how this one differs.
+    std::fs::create_dir(path("other")).unwrap();
+    let other = init(&path("other"), 1, &LONG);
+    let ended =
+        node(&path("other/a"), &[&["--run", text(&other), "--peer", &peer], &PACED[..]].concat())
+            .end();
+    assert!(ended.code == 0 && !ended.stderr.contains("another run"), "{ended:#?}");
+
+    let friends =
+        ["b", "c", "d"].map(|name| start("join", &path(name), &[&[&*ticket], &PACED[..]].concat()));
+    maker.wait_for("1 liar in its updates, by MoNNA and audits");
+    let status = |name: &str| run(&["status", "--json", "--data-dir", text(&path(name))]).json();
+    friends[2].wait_for("this node is a member");
+    crate::support::wait_until("the friends to meet", || {
+        status("d")["peers"].as_array().unwrap().len() == 3
+    });
+    for name in ["a", "b"] {
+        assert_eq!(path(name).metadata().unwrap().permissions().mode() & 0o077, 0, "{name}");
+    }
+}
+
+/// Friend `b` goes off, the maker is backed up and goes on with `c`. Then the backup is put back. Returns the maker's flags.
+fn restore_an_old_backup(folder: &Path) -> Vec<String> {
+    let size = ["--rounds", "800", "--slots-per-round", "64", "--rounds-per-height", "4"];
+    let run_file = init(folder, 2, &size);
+    let args = [&["--run", text(&run_file)], &PACED[..]].concat();
+    let stop = |node: Running| {
+        node.signal("INT");
+        assert_eq!(node.end().code, 0);
+    };
+    let friend = |name: &str, maker: &Running| {
+        node(&folder.join(name), &[&args[..], &["--peer", &address(maker)]].concat())
+    };
+    let maker = node(&folder.join("a"), &args);
+    let first = friend("b", &maker);
+    first.wait_for(&certified(1));
+    let second = friend("c", &maker);
+    second.wait_for("this node is a member");
+    let height = |name: &str| {
+        run(&["status", "--json", "--data-dir", text(&folder.join(name))]).json()["certified"]
+            .as_u64()
+            .unwrap()
+    };
+    second.wait_for(&certified(height("a") + 5));
+    stop(first);
+    let backed_up = height("a");
+    stop(maker);
+    let copy = |from: &str, to: &str| {
+        assert!(
+            Command::new("cp")
+                .args(["-a", from, to])
+                .current_dir(folder)
+                .status()
+                .unwrap()
+                .success()
+        )
+    };
+    copy("a", "backup");
+    let maker = node(&folder.join("a"), &[&args[..], &["--peer", &address(&second)]].concat());
+    second.wait_for(&certified(backed_up + 20));
+    [second, maker].into_iter().for_each(stop);
+    std::fs::remove_dir_all(folder.join("a")).unwrap();
+    copy("backup", "a");
+    args.into_iter().map(String::from).collect()
+}
+
+#[test]
+fn a_restored_maker_waits_for_the_friend_that_has_seen_later_heights() {
+    let folder = folder();
+    let args = restore_an_old_backup(folder.path());
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let maker = node(&folder.path().join("a"), &args);
+    let peer = address(&maker);
+    let friend =
+        |name: &str| node(&folder.path().join(name), &[&args[..], &["--peer", &peer]].concat());
+    let first = friend("b");
+    maker.wait_for("its folder is a backup or a copy");
+    all_identical(vec![friend("c"), first, maker]);
+}
+
+#[test]
+fn a_member_with_another_history_is_told_why_and_rejoins() {
+    let folder = folder();
+    let args = restore_an_old_backup(folder.path());
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let maker = node(&folder.path().join("a"), &[&args[..], &["--alone", "--stay"]].concat());
+    let peer = address(&maker);
+    let finished = maker.wait_for("all rounds are certified");
+    let friend = |more: &[&str]| {
+        node(&folder.path().join("c"), &[&args[..], &["--peer", &peer], more].concat())
+    };
+    // A node that is far behind may also take the voters' checkpoint, and then needs no help.
+    let stranded = friend(&["--catch-up", "history"]);
+    let said = stranded.wait_for("another history");
+    assert!(said.contains("restored from a backup") && said.contains("--rejoin"), "{said}");
+    stranded.signal("INT");
+    stranded.end();
+    let lines = all_identical(vec![friend(&["--rejoin"])]);
+    assert!(finished.contains(lines[0]["digest"].as_str().unwrap()), "{finished} {}", lines[0]);
+}
