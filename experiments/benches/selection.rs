@@ -7,13 +7,11 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use rumormill::aggregation::{RoundRecords, Rule};
+use rumormill::aggregation::{RoundRecords, RoundValues, Rule};
 use rumormill::base::id::{Origin, Round, RunId};
 use rumormill::base::sample::KeyedRng;
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::round::{
-    Candidates, RoundValues, SlotOrder, Stride, choose, round_update,
-};
+use rumormill::subspace::round::{Candidates, SlotOrder, Stride, choose, round_update};
 
 const NODES: usize = 16;
 const REPETITIONS: usize = 401;

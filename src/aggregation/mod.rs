@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::id::Origin;
 
 pub use reputation::Reputation;
-pub use sums::RoundRecords;
+pub use sums::{RoundRecords, RoundValues};
 
 /// The selection rules, by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -206,9 +206,9 @@ fn middle_and_spread(values: impl Iterator<Item = f64> + Clone) -> Option<(f64, 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::aggregation::RoundValues;
     use crate::base::codec;
     use crate::base::sample::KeyedRng;
-    use crate::subspace::round::RoundValues;
 
     pub(super) const LIMITS: Limits = Limits { faulty: 1, clip: f64::INFINITY };
 

@@ -10,7 +10,7 @@
 use std::sync::OnceLock;
 
 use super::Momenta;
-use crate::subspace::round::RoundValues;
+use crate::base::id::Origin;
 
 /// Values are clipped at this many typical magnitudes before they are compared. Otherwise, one huge value would spoil
 /// the scores of all origins that share its slot. Twice the median is 1.35σ of normal values.
@@ -284,6 +284,13 @@ pub(super) fn rounds_needed(rounds: &[&RoundRecords]) -> usize {
         }
     }
     rounds.len()
+}
+
+/// The decoded records of a round, by slot.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RoundValues {
+    /// The values of every slot, by origin, in roster order.
+    pub slots: Vec<Vec<(Origin, f64)>>,
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 pub mod clock;
 pub mod codec;
 pub mod digest;
+pub mod float;
 pub mod id;
 pub mod keys;
 pub mod names;

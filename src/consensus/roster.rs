@@ -15,7 +15,6 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode, impl_borrow_decode};
 
 use crate::base::id::{Height, NodeId, Origin};
-use crate::run::manifest::ROSTER_LEN_MAX;
 
 /// The places of all members, with the heights in which each member counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -170,6 +169,12 @@ impl<Context> Decode<Context> for Roster {
 }
 
 impl_borrow_decode!(Roster);
+
+/// The largest roster. Origin indices are 16 bits wide, and the finals of 4,096 voters have at most 410 KB.
+pub const ROSTER_LEN_MAX: usize = 4096;
+
+/// Maximum number of founders that a run's key signs. Further nodes join the run.
+pub const FOUNDERS_MAX: usize = 128;
 
 #[cfg(test)]
 mod tests {

@@ -235,7 +235,7 @@ fn exp(x: f64) -> f64 {
     let rest = x - octaves * std::f64::consts::LN_2;
     // |rest| ≤ 0.35, so 14 terms leave less than 1e-17.
     let series = (1..=14).rev().fold(1.0, |sum, k| 1.0 + sum * rest / f64::from(k));
-    series * crate::subspace::lb8::pow2_f64(octaves as i32)
+    series * crate::base::float::pow2_f64(octaves as i32)
 }
 
 #[cfg(test)]

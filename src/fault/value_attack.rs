@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::value::{HonestValues, Liar, Moment};
-use crate::base::id::{NodeId, Round, Slot};
+use crate::base::id::{Round, Slot};
 use crate::model::objective::Objective;
-use crate::protocol::Walk;
+use crate::subspace::job::{SimulatedMember, Walk};
 use crate::subspace::learner::Learner;
 
 /// Maximum number of honest minibatches that a liar measures. Each one costs a walk. With more of them, the liar
@@ -18,14 +18,6 @@ const REMEMBERED_MAX: usize = 1 << 14;
 
 /// What the faulty nodes of one process have measured together.
 pub type Crowds = Arc<Mutex<BTreeMap<(Round, Slot), HonestValues>>>;
-
-/// An honest node that a liar simulates.
-pub struct SimulatedMember {
-    /// The node.
-    pub id: NodeId,
-    /// The rows of its data; `None` means all.
-    pub rows: Option<Arc<Vec<u32>>>,
-}
 
 /// A lie about slopes, with all that it needs to know.
 pub struct ValueAttack {
@@ -105,6 +97,7 @@ impl ValueAttack {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::id::NodeId;
     use crate::fault::FaultKind;
     use crate::fault::value::Lie;
     use crate::subspace::projected_gradient::Gradient;

@@ -24,9 +24,9 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::base::float::pow2_f64;
 use crate::model::direction::{Direction, PAGE_SLOTS, Page};
 use crate::model::hadamard;
-use crate::subspace::lb8::pow2_f64;
 
 mod kernel;
 

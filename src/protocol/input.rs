@@ -1,9 +1,10 @@
 //! What comes into the protocol.
 
-use super::{Passed, Walk};
+use super::Passed;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::protocol::message::Response;
+use crate::subspace::job::Walk;
 use crate::subspace::learning_rate::Distance;
 
 /// An event from outside.

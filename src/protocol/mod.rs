@@ -37,7 +37,7 @@ pub use neighbors::Neighbors;
 pub use output::{EdgeCount, Entry, Event, Offence, Output, Stats};
 pub use rules::Rules;
 pub use run_state::{FOUNDATION_LEN_MAX, Foundation, RunState};
-pub use training::{Change, LocalPath, Trail, Training, Walk};
+pub use training::Training;
 
 use crate::base::id::{Height, NodeId};
 use crate::base::keys::Keys;
@@ -45,7 +45,6 @@ use crate::base::time::Time;
 use crate::consensus::block::{ChainDigest, ModelDigest};
 use crate::protocol::message::Start;
 use crate::run::manifest::{Manifest, ManifestError};
-
 use neighbors::Tempo;
 use run::Run;
 

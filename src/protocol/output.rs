@@ -6,7 +6,7 @@ use derive_more::Add;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{Change, Foundation, Passed, Trail, Walk};
+use super::{Foundation, Passed};
 use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::block::{CertifiedHeight, ChainDigest, ModelDigest, RecordSet};
@@ -18,6 +18,7 @@ use crate::protocol::message::{Request, Start};
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
 use crate::subspace::audit::Score;
+use crate::subspace::job::{Change, Trail, Walk};
 
 /// An effect to be carried out, in order.
 #[derive(Clone, Debug)]

@@ -15,6 +15,7 @@ use crate::aggregation::{Rule, Selection};
 use crate::base::codec;
 use crate::base::id::{NodeId, RunId};
 use crate::base::keys::Scheme;
+use crate::consensus::roster::{FOUNDERS_MAX, ROSTER_LEN_MAX};
 use crate::consensus::voters::VoteRule;
 use crate::data::shard::Shards;
 use crate::model::direction::{Frames, PAGE_SLOTS, usual_shared_slots};
@@ -53,12 +54,6 @@ const GROWTH_MAX: u16 = 3;
 
 /// Maximum number of rows on which a member measures in a round. Their numbers take 16 MiB.
 const ROWS_MAX: u64 = 1 << 22;
-
-/// The largest roster. Origin indices are 16 bits wide, and the finals of 4,096 voters have at most 410 KB.
-pub const ROSTER_LEN_MAX: usize = 4096;
-
-/// Maximum number of founders that a run's key signs. Further nodes join the run.
-pub const FOUNDERS_MAX: usize = 128;
 
 /// Maximum number of digits in [`Manifest::scales`]. This is enough for the tensors of the largest models.
 const SCALES_LEN_MAX: usize = 4096;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use crate::base::float::pow2_f64;
 use crate::base::id::{NodeId, Origin, Round, RunId, Slot};
 use crate::base::sample::{KeyedRng, minibatch};
 use crate::model::direction::Frames;
 use crate::model::objective::{Minibatch, ModelSpec, Objective, Scratch};
 use crate::model::params::{State, Tensor, Update};
 use crate::run::manifest::{Manifest, PROBES};
-use crate::subspace::lb8::{self, pow2_f64};
+use crate::subspace::lb8;
 use crate::subspace::learner::{Directions, Sizes, by_gradient, slopes_along};
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::round::{SlotOrder, Stride, Walks, mean_update};

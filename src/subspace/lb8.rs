@@ -16,6 +16,7 @@
 //! Values are rounded to the nearest level, not stochastically. So other nodes can measure a byte again, and the
 //! rounding error is below SPSA's own noise. The largest value of a byte is 14.68 times the scale.
 
+use crate::base::float::pow2_f64;
 /// The byte without a value: the losses were not finite, or nothing was measured.
 pub const ABSTAIN: u8 = 0x80;
 
@@ -147,15 +148,6 @@ pub fn scale_exponent(values: &mut [f64]) -> Option<i32> {
     // f64 equals, so the comparison is exact.
     let up = i32::from(mantissa >= std::f64::consts::SQRT_2);
     Some(clamp(floor + up))
-}
-
-/// `2^exponent`, exactly.
-///
-/// # Panics
-/// If the result is not a normal `f64`, that is outside `-1022..=1023`.
-pub const fn pow2_f64(exponent: i32) -> f64 {
-    assert!(exponent >= -1022 && exponent <= 1023, "2^exponent is a normal f64");
-    f64::from_bits(((exponent + 1023) as u64) << 52)
 }
 
 fn clamp(exponent: i32) -> i32 {

@@ -10,17 +10,16 @@ use std::time::Duration;
 
 use crate::base::id::{NodeId, Round, RunId, Slot};
 use crate::base::sample::{KeyedRng, minibatch};
-use crate::fault::value_attack::SimulatedMember;
 use crate::model::direction::{Direction, Frames, PAGE_SLOTS};
 use crate::model::objective::{Evaluation, Minibatch, Objective, Scratch, Split};
 use crate::model::params::{End, Mark, State, Update};
-use crate::protocol::{Change, Trail, Walk};
 use crate::run::manifest::Manifest;
+use crate::subspace::job::{Change, SimulatedMember, Trail, Walk};
 use crate::subspace::learning_rate::Distance;
 use crate::subspace::projected_gradient::{EPSILON_LOG2, Gradient, TWO_SIDED_MAX};
+use validation::Validation;
 
 pub use sizes::Sizes;
-use validation::Validation;
 
 /// A parameter beyond this magnitude, in units of its tensor's LSB, is about to leave its range.
 const STATE_MAX: u32 = 1 << 30;
@@ -486,7 +485,7 @@ mod tests {
     fn along(steps: u16) -> (Vec<f64>, [u8; 32]) {
         let mut learner = learner();
         let gradient = Gradient::Backprop;
-        let path = Some(crate::protocol::LocalPath { steps, rate: 0.1 });
+        let path = Some(crate::subspace::job::LocalPath { steps, rate: 0.1 });
         let found = learner.measure(&Walk { rows: gradient, gradient, path, ..walk() });
         (found, learner.state().hash())
     }
@@ -518,7 +517,7 @@ mod tests {
     /// Slopes along a path with this learning rate, and the part of it that steps had.
     fn stepped(learner: &mut Learner, round: u64, steps: u16, rate: f64) -> (Vec<f64>, f64) {
         let gradient = Gradient::Backprop;
-        let path = Some(crate::protocol::LocalPath { steps, rate });
+        let path = Some(crate::subspace::job::LocalPath { steps, rate });
         let before = learner.state().hash();
         let round = Round(round);
         let found = learner.measure(&Walk { round, rows: gradient, gradient, path, ..walk() });

@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod calibrate;
+pub mod job;
 pub mod lb8;
 pub mod learner;
 pub mod learning_rate;

@@ -44,7 +44,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::aggregation::{Choice, Limits, Momenta, RoundRecords};
+use crate::aggregation::{Choice, Limits, Momenta, RoundRecords, RoundValues};
 use crate::base::id::{Origin, Round, RunId, Slot};
 use crate::base::sample::KeyedRng;
 use crate::model::direction::PAGE_SLOTS;
@@ -146,13 +146,6 @@ impl SlotOrder {
             .filter_map(move |position| self.order.get(index(position)))
             .map(|slot| Slot(*slot))
     }
-}
-
-/// The decoded records of a round, by slot.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct RoundValues {
-    /// The values of every slot, by origin, in roster order.
-    pub slots: Vec<Vec<(Origin, f64)>>,
 }
 
 /// The decoded records of a round, by member. A value is `None` where the member abstained.

@@ -6,7 +6,6 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use std::sync::Arc;
 
 use rumormill::base::codec;
@@ -29,8 +28,9 @@ use rumormill::model::direction::Page;
 use rumormill::protocol::message::{
     Ballots, Exchange, Frame, Have, Part, Request, Response, Stage, Start, Sums,
 };
-use rumormill::protocol::{Config, Entry, Event, Input, Offence, Output, Protocol, Walk};
+use rumormill::protocol::{Config, Entry, Event, Input, Offence, Output, Protocol};
 use rumormill::run::manifest::{Founders, Manifest, OLDEST_VERSION};
+use rumormill::subspace::job::Walk;
 use rumormill::subspace::lb8;
 use rumormill::subspace::projected_gradient::Gradient;
 

@@ -2,7 +2,6 @@
 
 pub mod attack_table;
 pub mod compare;
-pub(crate) mod figure;
 #[cfg(feature = "language")]
 pub mod language;
 pub mod scale;

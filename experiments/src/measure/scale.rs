@@ -21,10 +21,9 @@ use rumormill::run::manifest::{Founders, Manifest};
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::family::{Family, Parameters, generate};
 
-use crate::scenario::scenario::Auditors;
 use crate::simulator::link::LinkModel;
 use crate::simulator::network::Simulation;
-use crate::simulator::trainer::{LearningTask, ModelTrainer, NodeSpec};
+use crate::simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpec};
 
 /// Features of the model, not counting the bias.
 const FEATURES: usize = 123;

@@ -7,11 +7,11 @@ use anyhow::Result;
 use clap::Args;
 use rumormill::subspace::learning_rate::StepChoice;
 
-use crate::measure::figure::{self, Condition, Curve, Tone};
+use crate::scenario::file::Scenario;
 use crate::scenario::plan::Plan;
-use crate::scenario::scenario::Scenario;
 use crate::scenario::trace::Sample;
 use crate::scenario::{SeedRun, Seeds, Usage, simulate};
+use crate::support::figure::{self, Condition, Curve, Tone};
 use crate::support::statistics::{extent, mean};
 
 /// Arguments of `sweep`.

@@ -8,10 +8,10 @@
 //! The seed decides everything random. The same seed gives the same CSV, byte for byte, on one machine (losses use the
 //! platform's `exp`).
 
+pub mod file;
 pub mod plan;
 pub mod plot;
 pub mod records;
-pub mod scenario;
 pub mod trace;
 pub mod vectors;
 
@@ -29,8 +29,8 @@ use clap::Args;
 use serde_json::json;
 
 use crate::support::statistics::{mean, variance};
+use file::{Algorithm, Scenario};
 use plan::Plan;
-use scenario::{Algorithm, Scenario};
 use trace::Sample;
 
 /// Wrong input. It is found before anything runs and ends the program with exit code 2.

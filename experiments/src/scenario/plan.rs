@@ -19,7 +19,7 @@ use rumormill_topology::format::{Format, parse};
 use rumormill_topology::rate::{RateScheme, probabilities};
 
 use super::Usage;
-use super::scenario::{Algorithm, ChurnAction, Latency, Scenario};
+use crate::scenario::file::{Algorithm, ChurnAction, Latency, Scenario};
 use crate::simulator::network::Action;
 
 /// A scenario that can run.
@@ -48,7 +48,7 @@ pub struct Plan {
 const TIME_MAX_S: f64 = 366.0 * 86_400.0;
 
 /// The highest number of nodes: the maximum length of a roster.
-const NODES_MAX: usize = rumormill::run::manifest::ROSTER_LEN_MAX;
+const NODES_MAX: usize = rumormill::consensus::roster::ROSTER_LEN_MAX;
 
 /// Seconds for which a node that leaves stays, to pass on what it measured.
 const LEAVING_S: f64 = 1.0;

@@ -12,7 +12,7 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use plotters::prelude::*;
 
-use crate::measure::figure::{Area, Drawn, svg};
+use crate::support::figure::{Area, Drawn, svg, with_prefix};
 use crate::support::statistics::{extent, mean};
 
 /// A panel's size in pixels.
@@ -265,21 +265,6 @@ fn span(low: f64, high: f64, log: bool) -> (f64, f64) {
 /// Number of decimal places that tells the ticks of a range apart.
 fn digits_of(range: f64) -> usize {
     (1.5 - range.log10()).ceil().clamp(0.0, 6.0) as usize
-}
-
-/// Formats a number of an axis, with k, M or G.
-pub(crate) fn with_prefix(value: f64) -> String {
-    let (scale, letter) = match value.abs() {
-        size if size >= 1e9 => (1e9, " G"),
-        size if size >= 1e6 => (1e6, " M"),
-        size if size >= 1e4 => (1e3, " k"),
-        _ => (1.0, ""),
-    };
-    let value = value / scale;
-    let text = format!("{value:.3}");
-    let text =
-        if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
-    format!("{text}{letter}")
 }
 
 /// Draws the figures of a file into a folder.

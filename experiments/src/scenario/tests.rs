@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use super::*;
 use rumormill::base::sample::KeyedRng;
 use rumormill::fault::FaultKind;
+
+use super::*;
 
 /// A folder with `data.csv`: a small data set of two classes, divided by a slanted line.
 fn folder() -> tempfile::TempDir {
@@ -371,5 +372,5 @@ fn keys_of_older_scenarios_are_read() {
         "compute.probe_ms = 30\ntask.epsilon_log2 = -8\nrun = { probes_per_round = 8, block = 64 }",
     )
     .unwrap();
-    assert_eq!(scenario::Scenario::read(&path).unwrap().compute.pass_ms, 15.0);
+    assert_eq!(file::Scenario::read(&path).unwrap().compute.pass_ms, 15.0);
 }

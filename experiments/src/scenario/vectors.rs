@@ -23,7 +23,6 @@ use rumormill::fault::value_attack::SIMULATED_MAX;
 use rumormill_topology::{Topology, spectrum};
 
 use super::plan::{Plan, clock_seed, neighbor_parts};
-use super::scenario::Algorithm;
 use super::trace::{Sample, Sampler};
 use super::{SeedRun, Usage, Verdict};
 use crate::baselines::data_parallel::DataParallel;
@@ -36,6 +35,7 @@ use crate::baselines::fedfix::FedFix;
 use crate::baselines::lt_admm::LtAdmm;
 use crate::baselines::seedflood::SeedFlood;
 use crate::baselines::{Rival, Seat};
+use crate::scenario::file::Algorithm;
 
 /// Units of time of a run whose scenario sets no time.
 const UNITS: f64 = 100.0;

@@ -16,9 +16,10 @@ use rumormill::fault::wire::ProtocolAttack;
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::protocol::message::{Request, Response};
 use rumormill::protocol::{
-    Cache, Change, Config, Entry, Event, Foundation, Input, Output, Passed, Protocol, Trail, Walk,
+    Cache, Config, Entry, Event, Foundation, Input, Output, Passed, Protocol,
 };
 use rumormill::run::manifest::Manifest;
+use rumormill::subspace::job::{Change, Trail, Walk};
 use rumormill::subspace::learning_rate::Distance;
 use rumormill::subspace::projected_gradient::Gradient;
 

@@ -7,15 +7,15 @@ use rumormill::base::id::{NodeId, Round, Slot};
 use rumormill::base::sample::KeyedRng;
 use rumormill::fault::FaultKind;
 use rumormill::fault::value::{Liar, Lie};
-use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, SimulatedMember, ValueAttack};
+use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, ValueAttack};
 use rumormill::model::objective::Objective;
 use rumormill::model::params::State;
-use rumormill::protocol::{Change, Trail, Walk};
 use rumormill::run::manifest::Manifest;
+use rumormill::subspace::job::{Change, SimulatedMember, Trail, Walk};
 use rumormill::subspace::learner::{Learner, Task};
 use rumormill::subspace::learning_rate::Distance;
+use serde::Deserialize;
 
-use crate::scenario::scenario::Auditors;
 use crate::simulator::network::Trainer;
 
 /// Number of walks whose slopes are kept for auditors that do not measure.
@@ -197,4 +197,18 @@ impl Trainer for ModelTrainer {
         self.learners[node] = self.learner(node);
         self.lies[node] = self.lie(node);
     }
+}
+
+/// How faulty nodes audit, that is, repeat the walks of other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Auditors {
+    /// They audit correctly.
+    Honest,
+    /// They clear each other, and report the opposite of what honest nodes reported.
+    Accuse,
+    /// They repeat the reported values without measuring.
+    Copy,
+    /// They report the opposite of what one honest node reported, and copy the values of all other nodes.
+    Frame,
 }

@@ -7,8 +7,9 @@
 use rumormill::base::id::Height;
 use rumormill::base::keys::Keys;
 use rumormill::model::params::State;
-use rumormill::protocol::{Change, Config, Entry, Output, Protocol};
+use rumormill::protocol::{Config, Entry, Output, Protocol};
 use rumormill::run::manifest::{Manifest, ManifestError};
+use rumormill::subspace::job::Change;
 
 use crate::storage::checkpoint::{CheckpointDelta, CheckpointId};
 use crate::storage::log::Logged;

@@ -4,9 +4,10 @@ use super::super::rules::Rules;
 use super::RunState;
 use crate::base::id::{Height, NodeId, Origin};
 use crate::consensus::block::{CONTROLS_MAX, Control, Electorate, RecordSet, voters_digest};
+use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::consensus::ticket::Invitation;
 use crate::consensus::voters::{News, Voters, quorum};
-use crate::run::manifest::{Admission, ROSTER_LEN_MAX};
+use crate::run::manifest::Admission;
 
 /// Each height admits one stranger, and one more per this number of working members. Invented members would leave their
 /// slots empty, so there is a limit.

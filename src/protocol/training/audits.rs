@@ -7,22 +7,14 @@
 use super::super::deciding::{AUDIT_LAG, Deciding};
 use super::super::run::Run;
 use super::super::run_state::{Records, repeated};
+use super::Training;
 use super::worker::path_of;
-use super::{Change, Training, Walk};
 use crate::base::digest::SetDigest;
 use crate::base::id::{Height, Round};
 use crate::base::keys::Signature;
 use crate::subspace::audit::{self, Auditor, Target};
+use crate::subspace::job::{Trail, Walk};
 use crate::subspace::lb8;
-
-/// How the trailing model moves to another round.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trail {
-    /// Whether the trailing model begins anew as a copy of the present model. Otherwise it goes on from its last state.
-    pub anew: bool,
-    /// The changes that are then applied to it.
-    pub changes: Vec<Change>,
-}
 
 /// The model of a round cannot be made any more.
 #[derive(Debug)]

@@ -2,10 +2,11 @@
 
 use super::super::deciding::Deciding;
 use super::super::run::Run;
+use super::Training;
 use super::worker::Job;
-use super::{Change, Training};
 use crate::base::id::Round;
 use crate::base::time::Time;
+use crate::subspace::job::Change;
 
 /// A node takes the others' time if its own report was this part of the limit ahead. It has waited while they were away.
 const AHEAD_MAX: f64 = 0.2;

@@ -12,10 +12,6 @@ mod own;
 mod rounds;
 mod worker;
 
-pub use audits::Trail;
-pub use rounds::Change;
-pub use worker::{LocalPath, Walk};
-
 use std::collections::BTreeMap;
 
 use super::deciding::Deciding;
@@ -24,7 +20,6 @@ use super::{Output, Stats, Tempo};
 use crate::base::clock::PoissonClock;
 use crate::base::id::Round;
 use crate::base::time::Time;
-
 use closing::Closing;
 use ending::Stopwatch;
 use own::OwnHeight;

@@ -15,9 +15,9 @@ use super::Training;
 use crate::aggregation::{RoundRecords, Rule};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, Origin, Round};
-use crate::model::direction::Frames;
-use crate::model::params::{Update, scaled};
+use crate::model::params::scaled;
 use crate::run::guard::Rollback;
+use crate::subspace::job::Change;
 use crate::subspace::lb8;
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::round::{
@@ -64,32 +64,6 @@ pub(super) struct Rounds {
 
 /// The coefficients of a round, by page.
 type Coefficients = Vec<Arc<[i64]>>;
-
-/// A change of the coefficients of a page's directions.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
-    /// The round that the page belongs to.
-    pub round: Round,
-    /// The page's number.
-    pub page: u32,
-    /// The coefficients so far, by slot in units of 2⁻⁴⁰. Missing ones are zero.
-    pub from: Arc<[i64]>,
-    /// The coefficients from now on.
-    pub to: Arc<[i64]>,
-}
-
-impl Change {
-    /// This change as an update of a model's state.
-    pub fn update(&self, frames: &Frames) -> Update {
-        let page = frames.page(self.round, self.page);
-        Update { page, from: Arc::clone(&self.from), to: Arc::clone(&self.to) }
-    }
-
-    /// The change that undoes this one.
-    pub fn inverse(&self) -> Change {
-        Change { from: Arc::clone(&self.to), to: Arc::clone(&self.from), ..*self }
-    }
-}
 
 impl Rounds {
     pub(super) fn slot_order(

@@ -5,66 +5,26 @@
 //! and then goes to the newest round. While others take local steps, it fills more. A node may run `S` rounds ahead of
 //! those it has closed.
 
-use std::sync::Arc;
-
 use super::super::deciding::Deciding;
 use super::super::run::Run;
 use super::super::run_state::{HeightSettings, with_update};
 use super::super::{Event, GradientClock, Output};
-use super::{Change, Training};
+use super::Training;
 use crate::base::clock::PoissonClock;
-use crate::base::id::{NodeId, Origin, Round, Slot};
+use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::run::manifest::PROBES;
-use crate::subspace::lb8;
+use crate::subspace::job::{Change, LocalPath, Walk};
 use crate::subspace::learning_rate::{self, Distance, Path};
-use crate::subspace::pace;
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::round::CARRIED;
+use crate::subspace::{lb8, pace};
 
 /// Number of slots that a probing node measures at one state. One loss at the state itself serves them all.
 const PIECE: usize = 8;
 
 /// The part of a round in which members take local steps. The rest is for exchanges.
 const STEPPING: f64 = 0.75;
-
-/// Slopes to measure with one minibatch, at one state of the model.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Walk {
-    /// The round. It determines the directions and the minibatch.
-    pub round: Round,
-    /// The slots of the directions.
-    pub slots: Arc<[Slot]>,
-    /// The owner of the minibatch: this node, or the audited member.
-    pub owner: NodeId,
-    /// How that member measures its records. This determines which part of the minibatch is used.
-    pub rows: Gradient,
-    /// How this node measures the slopes.
-    pub gradient: Gradient,
-    /// The local steps along which slopes are measured. `None` if all of them are measured at one state.
-    pub path: Option<LocalPath>,
-}
-
-/// Steps that a member takes alone, each on a minibatch of its own.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct LocalPath {
-    /// Number of steps.
-    pub steps: u16,
-    /// Learning rate.
-    pub rate: f64,
-}
-
-// A rate is a number: NaN is never among them.
-impl Eq for LocalPath {}
-
-impl Walk {
-    /// The numbers of forward and backward passes that it takes.
-    pub fn passes(&self) -> [u64; 2] {
-        let steps = self.path.map_or(1, |path| path.steps.into());
-        let steps = if self.gradient == Gradient::Backprop { steps } else { 1 };
-        self.gradient.passes(self.slots.len()).map(|passes| passes * steps)
-    }
-}
 
 /// A piece of work that was asked for.
 #[derive(Clone, Debug, PartialEq)]

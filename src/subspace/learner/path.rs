@@ -30,7 +30,7 @@ use crate::base::sample::minibatch;
 use crate::model::direction::{PAGE_SLOTS, Page};
 use crate::model::objective::{Minibatch, Objective};
 use crate::model::params::{Update, coefficients};
-use crate::protocol::{LocalPath, Walk};
+use crate::subspace::job::{LocalPath, Walk};
 
 /// Steps that are too long are divided by this.
 const SHORTENING: f64 = 4.0;

@@ -20,9 +20,9 @@ use rumormill_topology::family::Family;
 
 use super::table::Table;
 use super::{chance, log_uniform};
+use crate::scenario::file::{FaultKeys, Gradients, Latency, LinkKeys, Scenario, name_of};
 use crate::scenario::plan::{Plan, Workload};
 use crate::scenario::records;
-use crate::scenario::scenario::{FaultKeys, Gradients, Latency, LinkKeys, Scenario, name_of};
 
 /// The lies that are drawn. A number to predict has no labels to flip, so the last one is for classes only.
 const LIES: [FaultKind; 9] = {

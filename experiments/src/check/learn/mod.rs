@@ -13,8 +13,8 @@ use anyhow::{Context, Result};
 use rayon::prelude::*;
 use rumormill::base::sample::KeyedRng;
 
-use crate::measure::attack_table::sibling_program;
-use crate::scenario::scenario::name_of;
+use crate::scenario::file::name_of;
+use crate::support::program::sibling_program;
 use case::Case;
 
 /// No run may end more than this number of points below its reference.

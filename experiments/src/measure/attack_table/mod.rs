@@ -22,10 +22,10 @@ use rumormill::data::source::DIGITS;
 use rumormill::fault::Fault;
 
 use crate::scenario::Usage;
-use crate::scenario::scenario::{Auditors, Gradients};
+use crate::scenario::file::Gradients;
+use crate::simulator::trainer::Auditors;
 use attack::NamedAttack;
 use sockets::Sockets;
-pub(crate) use sockets::sibling_program;
 use table::{Row, heat_map, table};
 
 /// Arguments of `attack-table`.

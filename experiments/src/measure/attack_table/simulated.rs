@@ -8,8 +8,8 @@ use rumormill::fault::Fault;
 
 use super::table::{Row, area_under_roc};
 use super::{AttackCell, Field, placement};
+use crate::scenario::file::{Scenario, name_of};
 use crate::scenario::plan::Plan;
-use crate::scenario::scenario::{Scenario, name_of};
 use crate::scenario::{Assessment, Usage, Verdict, simulate_seed};
 use crate::support::statistics::mean_if_any;
 

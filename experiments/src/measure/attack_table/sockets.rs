@@ -10,29 +10,14 @@ use serde_json::Value;
 use super::table::Row;
 use super::{AttackCell, AttackTable, Field};
 use crate::scenario::Usage;
-use crate::scenario::scenario::{Auditors, name_of};
+use crate::scenario::file::name_of;
+use crate::simulator::trainer::Auditors;
+use crate::support::program::sibling_program;
 use crate::support::statistics::mean_if_any;
 
 /// The daemon's program.
 pub(super) struct Sockets {
     program: PathBuf,
-}
-
-/// The daemon's program, in the folder of this program.
-///
-/// # Errors
-/// If it is not there.
-pub(crate) fn sibling_program() -> Result<PathBuf> {
-    let program =
-        std::env::current_exe().context("cannot find this program")?.with_file_name("rumormill");
-    if !program.is_file() {
-        let problem = format!(
-            "--sockets: {} is not there; build it by `cargo build --release`",
-            program.display()
-        );
-        return Err(Usage(problem).into());
-    }
-    Ok(program)
 }
 
 impl Sockets {

@@ -10,7 +10,7 @@ use serde::Serialize;
 use smart_default::SmartDefault;
 
 use super::AttackCell;
-use crate::measure::figure::svg;
+use crate::support::figure::svg;
 use crate::support::statistics::{mean, mean_if_any};
 
 /// The result of one run.

@@ -15,13 +15,13 @@ use rumormill_topology::family::Family;
 
 use super::table::Finished;
 use super::thin;
-use crate::measure::figure::Tone;
-use crate::scenario::plan::{Plan, Workload};
-use crate::scenario::scenario::{
+use crate::scenario::file::{
     Algorithm, FaultKeys, Gradients, Latency, LinkKeys, Scenario, Straggler, TaskKeys,
 };
+use crate::scenario::plan::{Plan, Workload};
 use crate::scenario::trace::Sample;
 use crate::scenario::{SeedRun, simulate_seed};
+use crate::support::figure::Tone;
 
 /// Links between all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -1,15 +1,14 @@
 //! Finished cells: a line each in a CSV file, a table and a figure of the best step sizes.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
 use super::cell::{Cell, LinkName, Method};
-use crate::measure::figure::{self, Condition, Curve};
-use crate::scenario::scenario::name_of;
+use crate::scenario::file::name_of;
+use crate::support::figure::{self, Condition, Curve};
 
 /// A finished cell.
 #[derive(Clone, Debug, PartialEq)]

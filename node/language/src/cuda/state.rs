@@ -11,13 +11,13 @@ use candle_core::cuda_backend::cudarc::driver::{
     CudaSlice, DeviceRepr, LaunchConfig, PushKernelArg,
 };
 use candle_core::{CudaDevice, CudaStorage, Layout, Result, bail};
-
-use super::{Unit, blocks, launch};
+use rumormill::base::float::pow2_f64;
 use rumormill::model::direction::{BLOCK_PARAMETERS, Page};
 use rumormill::model::params::{
     End, Layout as Tensors, Mark, State, Update, UpdateTable, units_of,
 };
-use rumormill::subspace::lb8::pow2_f64;
+
+use super::{Unit, blocks, launch};
 
 /// `THREADS` in the kernels.
 const THREADS: u32 = 256;

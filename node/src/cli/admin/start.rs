@@ -1,4 +1,4 @@
-//! `rumormill start`, `stop` and `list`: nodes that need no terminal.
+//! `rumormill start`: runs a node in the background.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -7,28 +7,21 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
-
+use anyhow::{Context, Result};
 use clap::Parser;
 
 use crate::cli::Cli;
 use crate::cli::common::directory::home;
 use crate::cli::train::join::TICKET_VARIABLE;
-use crate::config::busy::busy;
-use crate::console::{print, usage};
-use crate::daemon::report::api::{Answer, Request};
-use crate::daemon::report::control::ask;
+use crate::console::print;
 use crate::storage::file::create_private_folder;
-use crate::storage::file::newest;
-use crate::storage::identity::DirectoryLock;
 use crate::storage::running;
 
 /// Time between two looks at a node that starts or stops.
-const PAUSE: Duration = Duration::from_millis(20);
+pub(super) const PAUSE: Duration = Duration::from_millis(20);
 
 /// Maximum time for the ticket of a running node, and for a node to judge and write its model when it stops.
 const TICKET_WAIT: Duration = Duration::from_secs(30);
-const STOP_WAIT: Duration = Duration::from_secs(300);
 
 /// Run a node in the background. Its log is node.log in its data directory
 #[derive(Clone, Debug, clap::Args)]
@@ -42,7 +35,7 @@ pub(crate) struct StartArgs {
 }
 
 /// Runs `rumormill start`. If the node ends at once, its exit code is that of this command.
-pub(crate) fn start(args: &StartArgs) -> Result<u8> {
+pub(crate) fn run(args: &StartArgs) -> Result<u8> {
     let home = home()?;
     // The data directory is known only when the node has read or fetched its run.
     let log = create_private_folder(&home).and_then(|()| {
@@ -109,78 +102,4 @@ fn follow(
             return Ok(found.filter(|_| !has_ended).map(|(directory, _)| directory));
         }
     }
-}
-
-/// Stop a running node, as Ctrl-C does. It keeps its vote, and the same command goes on later
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct StopArgs {
-    /// The node's data directory (default: that of the only running node)
-    #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
-    data_dir: Option<PathBuf>,
-    /// Stop all nodes that `rumormill list` shows
-    #[arg(long, conflicts_with = "data_dir")]
-    all: bool,
-}
-
-/// Runs `rumormill stop`.
-pub(crate) fn stop(args: &StopArgs) -> Result<u8> {
-    let directories = match &args.data_dir {
-        Some(directory) => vec![directory.clone()],
-        None => running::nodes(&home()?).into_iter().map(|(directory, _)| directory).collect(),
-    };
-    match directories.len() {
-        0 => eprintln!("no node runs"),
-        count @ 2.. if !args.all => {
-            return Err(usage(format!(
-                "{count} nodes run (`rumormill list`); name one with --data-dir, or add --all"
-            )));
-        }
-        _ => {}
-    }
-    for directory in directories {
-        if let Answer::Refused { reason } = ask(&directory, &Request::Stop)? {
-            bail!(
-                "the node of {} refuses ({reason}); stop it with Ctrl-C or `kill`",
-                directory.display()
-            );
-        }
-        let asked = Instant::now();
-        busy("waiting for the node to write its model", || {
-            while DirectoryLock::acquire(&newest(&directory)).is_err() {
-                ensure!(
-                    asked.elapsed() < STOP_WAIT,
-                    "the node of {} does not stop; `kill -9` loses nothing",
-                    directory.display()
-                );
-                std::thread::sleep(PAUSE);
-            }
-            Ok(())
-        })?;
-        eprintln!("stopped the node of {}", directory.display());
-    }
-    Ok(0)
-}
-
-/// Runs `rumormill list`.
-pub(crate) fn list() -> Result<u8> {
-    let nodes = running::nodes(&home()?);
-    if nodes.is_empty() {
-        eprintln!("no node runs; `rumormill start` runs one in the background");
-    }
-    for (directory, process) in nodes {
-        let state = match ask(&directory, &Request::View) {
-            Ok(Answer::View(view)) => {
-                let state = match &view.waits {
-                    _ if view.is_finished => "finished".into(),
-                    _ if view.members.is_empty() => "waits for its founders".into(),
-                    Some(reason) => format!("waits: {reason}"),
-                    None => view.progress(),
-                };
-                format!("{} on {}, {state}", view.model, view.data.escape_debug())
-            }
-            _ => "does not answer".into(),
-        };
-        print(&format!("{}  process {process}  {state}\n", directory.display()))?;
-    }
-    Ok(0)
 }

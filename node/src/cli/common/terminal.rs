@@ -1,10 +1,8 @@
-//! A run in the terminal: `rumormill watch`, and `--ui`.
+//! The view of a run in the terminal, for `rumormill watch` and `--ui`.
 
-use std::io::IsTerminal;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use ratatui::Frame;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -15,47 +13,14 @@ use ratatui::widgets::{
 };
 use tokio::runtime::Handle as Runtime;
 
-use crate::cli::common::directory::existing_directory;
 use crate::console::span;
-use crate::daemon::report::api::{Answer, Handle, Request};
-use crate::daemon::report::control::ask;
+use crate::daemon::report::api::Handle;
 use crate::daemon::report::history::Point;
 use crate::daemon::report::page;
 use crate::daemon::report::view::{Measure, MemberState, Panel, RunView};
 
 /// Time between two looks at the node.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// Show a running node in the terminal: loss, accuracy, members, and what it waits for. Press q to leave; the node goes on
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct WatchArgs {
-    /// The node's data directory (default: that of run.toml here, or the one that was used last)
-    #[arg(value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
-    data_dir: Option<PathBuf>,
-}
-
-/// Runs the command.
-pub(crate) fn run(args: &WatchArgs) -> Result<u8> {
-    let directory = existing_directory(args.data_dir.as_deref())?;
-    let mut view = look(&directory)?;
-    if std::io::stdout().is_terminal() {
-        show("q leaves", || {
-            // If there is no view any more, the node has ended.
-            view = look(&directory).ok()?;
-            Some(view.clone())
-        })?;
-    }
-    let quality = view.quality().unwrap_or_else(|| "not measured yet".into());
-    crate::console::print(&format!("{}, {quality}\n", view.progress()))?;
-    Ok(0)
-}
-
-fn look(directory: &Path) -> Result<RunView> {
-    match ask(directory, &Request::View)? {
-        Answer::View(view) => Ok(*view),
-        _ => bail!("the node sent no view; it may have another version"),
-    }
-}
 
 /// Shows the run of these nodes, which are in this process, until it ends. `q` shows the usual lines instead, and Ctrl-C
 /// stops the nodes.
@@ -76,14 +41,14 @@ pub(crate) fn show_nodes(runtime: &Runtime, nodes: &[Handle]) -> Result<()> {
 
 /// What somebody at the keyboard wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum KeyPress {
+pub(crate) enum KeyPress {
     Stay,
     Leave,
     Stop,
 }
 
 /// Shows views until there is none any more, or the user leaves.
-fn show(help: &str, mut look: impl FnMut() -> Option<RunView>) -> Result<KeyPress> {
+pub(crate) fn show(help: &str, mut look: impl FnMut() -> Option<RunView>) -> Result<KeyPress> {
     let mut terminal = ratatui::try_init().context("cannot use this terminal")?;
     // The library never returns from reading a closed terminal, so nothing may wait for this thread.
     let (sender, keys) = std::sync::mpsc::sync_channel(0);

@@ -9,8 +9,8 @@ use rumormill::model::objective::{Evaluation, Objective, Scratch, Split};
 use serde_json::json;
 
 use crate::cli::common::directory::{existing_directory, home};
-use crate::cli::model::checkpoint::{ModelSource, model};
 use crate::cli::model::models::description;
+use crate::cli::model::replay::{ModelSource, model};
 use crate::config::busy::busy;
 use crate::console::report;
 use crate::daemon::report::classes::ClassReport;

@@ -4,6 +4,9 @@
 pub(crate) mod chat;
 pub(crate) mod checkpoint;
 pub(crate) mod eval;
+pub(crate) mod export;
 pub(crate) mod look;
 pub(crate) mod models;
 pub(crate) mod predict;
+pub(crate) mod replay;
+pub(crate) mod verify;

@@ -7,14 +7,13 @@ use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
 use rumormill::run::manifest::{Admission, Founders, Manifest};
 
-use crate::cli::model::checkpoint::Replayed;
+use crate::cli::model::replay::Replayed;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
 use crate::daemon::setup::Next;
-use crate::storage::checkpoint;
 use crate::storage::file::{NEXT, write_atomically};
 use crate::storage::identity::{FILE_NAME, Identity};
-use crate::storage::run_key;
+use crate::storage::{checkpoint, run_key};
 
 /// Begin a new run from the last model of an old one: if too many voters are gone for good, or for more rounds
 #[derive(Clone, Debug, clap::Args)]

@@ -32,7 +32,7 @@ pub(crate) struct InviteArgs {
 }
 
 /// Runs `rumormill invite`.
-pub(crate) fn invite(args: &InviteArgs) -> Result<u8> {
+pub(crate) fn run(args: &InviteArgs) -> Result<u8> {
     // A node that has joined has the run file only in its data directory.
     let kept = args.data_dir.as_ref().map(|directory| newest(directory).join("run.toml"));
     let path = kept.filter(|_| !args.run.exists()).unwrap_or_else(|| args.run.clone());

@@ -9,7 +9,6 @@ use crate::cli::train::options::Options;
 use crate::config::given::Given;
 use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
-use crate::storage::identity::Identity;
 
 /// Start a node. It finds other nodes, trains with them, and ends when the run is certified. Flags replace
 /// settings of the run file
@@ -36,28 +35,4 @@ pub(crate) fn run(args: &NodeArgs) -> Result<u8> {
     };
     inputs.put_into(&mut plan.file.node.inputs);
     launch::run(plan, options, None)
-}
-
-/// Print a node's identity. If there is none, it is created.
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct IdArgs {
-    /// Data directory with the identity
-    #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
-    pub data_dir: PathBuf,
-    /// Print one JSON object
-    #[arg(long)]
-    pub json: bool,
-}
-
-/// Runs `rumormill id`.
-pub(crate) fn print_id(args: &IdArgs) -> Result<u8> {
-    let identity = Identity::load_or_create(&args.data_dir)?;
-    let (peer, node) = (identity.peer_id(), identity.node_id());
-    if args.json {
-        let object = serde_json::json!({ "peer_id": peer.to_string(), "node_id": node });
-        crate::console::print(&format!("{object}\n"))?;
-    } else {
-        crate::console::print(&format!("peer id  {peer}\nnode id  {node}\n"))?;
-    }
-    Ok(0)
 }

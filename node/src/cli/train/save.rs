@@ -10,8 +10,8 @@ use rumormill::model::objective::ModelSpec;
 use rumormill::run::failure::Failure;
 
 use crate::cli::common::directory::home;
-use crate::cli::model::checkpoint::export_folder;
 use crate::cli::model::eval::describe;
+use crate::cli::model::export::export_folder;
 use crate::config::busy::busy;
 use crate::config::language::folder_bytes;
 use crate::config::run_file::RunFile;

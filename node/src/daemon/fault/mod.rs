@@ -10,9 +10,10 @@ use rumormill::base::id::{NodeId, Origin};
 use rumormill::base::sample::KeyedRng;
 use rumormill::data::shard::Shards;
 use rumormill::fault::value::{Liar, Lie};
-use rumormill::fault::value_attack::{SIMULATED_MAX, SimulatedMember, ValueAttack};
+use rumormill::fault::value_attack::{SIMULATED_MAX, ValueAttack};
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::fault::{Fault, FaultKind};
+use rumormill::subspace::job::SimulatedMember;
 use tracing::warn;
 
 use crate::config::fault::Lab;

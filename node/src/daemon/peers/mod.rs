@@ -2,7 +2,7 @@
 
 pub(crate) mod address_book;
 pub(crate) mod admission;
-mod budget;
+pub(super) mod budget;
 pub(crate) mod other_runs;
 pub(crate) mod presence;
 

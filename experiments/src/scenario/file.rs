@@ -23,6 +23,7 @@ use smart_default::SmartDefault;
 
 use super::Usage;
 use crate::simulator::link::LinkModel;
+use crate::simulator::trainer::Auditors;
 
 /// A scenario as written in its file.
 #[derive(Clone, Debug, SmartDefault, Deserialize)]
@@ -445,20 +446,6 @@ impl Gradients {
             _ => Gradient::Backprop,
         }
     }
-}
-
-/// How faulty nodes audit, that is, repeat the walks of other nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub enum Auditors {
-    /// They audit correctly.
-    Honest,
-    /// They clear each other, and report the opposite of what honest nodes reported.
-    Accuse,
-    /// They repeat the reported values without measuring.
-    Copy,
-    /// They report the opposite of what one honest node reported, and copy the values of all other nodes.
-    Frame,
 }
 
 /// The name of a choice on the command line and in files.

@@ -4,7 +4,6 @@ use anyhow::{Result, anyhow};
 use plotters::coord::Shift;
 use plotters::prelude::*;
 
-use crate::scenario::plot::with_prefix;
 use crate::support::statistics::extent;
 
 /// A panel's size in pixels, with its labels.
@@ -173,6 +172,21 @@ fn spaced(heights: Vec<i32>, bottom: i32) -> Vec<i32> {
         most = placed[index] - LABEL_HEIGHT;
     }
     placed
+}
+
+/// Formats a number of an axis, with k, M or G.
+pub(crate) fn with_prefix(value: f64) -> String {
+    let (scale, letter) = match value.abs() {
+        size if size >= 1e9 => (1e9, " G"),
+        size if size >= 1e6 => (1e6, " M"),
+        size if size >= 1e4 => (1e3, " k"),
+        _ => (1.0, ""),
+    };
+    let value = value / scale;
+    let text = format!("{value:.3}");
+    let text =
+        if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
+    format!("{text}{letter}")
 }
 
 #[cfg(test)]

@@ -1,0 +1,49 @@
+//! `rumormill fault`: makes a running node misbehave.
+
+use anyhow::Result;
+use rumormill::fault::{Fault, FaultKind};
+
+use crate::cli::admin::status::ask;
+use crate::cli::common::directory::existing_directory;
+use crate::console::usage;
+use crate::daemon::report::api::Request;
+
+/// Change how a running node of a lab run behaves.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct FaultArgs {
+    #[command(subcommand)]
+    command: FaultCommand,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum FaultCommand {
+    /// Start to misbehave
+    Set {
+        /// Kind of fault: sign-flip, alie, silent, equivocation, …
+        kind: FaultKind,
+        /// Strength of the fault
+        #[arg(long)]
+        factor: Option<f64>,
+        /// The node's data directory (default: that of run.toml here, or the one that was used last)
+        #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
+        data_dir: Option<std::path::PathBuf>,
+    },
+    /// Stop misbehaving
+    Clear {
+        /// The node's data directory (default: that of run.toml here, or the one that was used last)
+        #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
+        data_dir: Option<std::path::PathBuf>,
+    },
+}
+
+/// Runs `rumormill fault`.
+pub(crate) fn run(args: &FaultArgs) -> Result<u8> {
+    let (request, directory) = match &args.command {
+        FaultCommand::Set { kind, factor, data_dir } => {
+            let fault = Fault::new(*kind, *factor).map_err(|error| usage(error.to_string()))?;
+            (Request::FaultSet { fault }, data_dir)
+        }
+        FaultCommand::Clear { data_dir } => (Request::FaultClear, data_dir),
+    };
+    ask(&existing_directory(directory.as_deref())?, &request).map(|_| 0)
+}

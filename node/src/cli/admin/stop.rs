@@ -1,0 +1,68 @@
+//! `rumormill stop`: stops a running node.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail, ensure};
+
+use crate::cli::admin::start::PAUSE;
+use crate::cli::common::directory::home;
+use crate::config::busy::busy;
+use crate::console::usage;
+use crate::daemon::report::api::{Answer, Request};
+use crate::daemon::report::control::ask;
+use crate::storage::file::newest;
+use crate::storage::identity::DirectoryLock;
+use crate::storage::running;
+
+const STOP_WAIT: Duration = Duration::from_secs(300);
+
+/// Stop a running node, as Ctrl-C does. It keeps its vote, and the same command goes on later
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct StopArgs {
+    /// The node's data directory (default: that of the only running node)
+    #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
+    data_dir: Option<PathBuf>,
+    /// Stop all nodes that `rumormill list` shows
+    #[arg(long, conflicts_with = "data_dir")]
+    all: bool,
+}
+
+/// Runs `rumormill stop`.
+pub(crate) fn run(args: &StopArgs) -> Result<u8> {
+    let directories = match &args.data_dir {
+        Some(directory) => vec![directory.clone()],
+        None => running::nodes(&home()?).into_iter().map(|(directory, _)| directory).collect(),
+    };
+    match directories.len() {
+        0 => eprintln!("no node runs"),
+        count @ 2.. if !args.all => {
+            return Err(usage(format!(
+                "{count} nodes run (`rumormill list`); name one with --data-dir, or add --all"
+            )));
+        }
+        _ => {}
+    }
+    for directory in directories {
+        if let Answer::Refused { reason } = ask(&directory, &Request::Stop)? {
+            bail!(
+                "the node of {} refuses ({reason}); stop it with Ctrl-C or `kill`",
+                directory.display()
+            );
+        }
+        let asked = Instant::now();
+        busy("waiting for the node to write its model", || {
+            while DirectoryLock::acquire(&newest(&directory)).is_err() {
+                ensure!(
+                    asked.elapsed() < STOP_WAIT,
+                    "the node of {} does not stop; `kill -9` loses nothing",
+                    directory.display()
+                );
+                std::thread::sleep(PAUSE);
+            }
+            Ok(())
+        })?;
+        eprintln!("stopped the node of {}", directory.display());
+    }
+    Ok(0)
+}

@@ -1,0 +1,88 @@
+//! `rumormill export`: writes a model for other programs.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use rumormill::data::Dataset;
+use rumormill::model::objective::ModelSpec;
+use rumormill::model::params::State;
+
+use crate::cli::model::replay::{ModelSource, model};
+use crate::config::run_file::RunFile;
+use crate::console::usage;
+use crate::storage::export;
+
+/// A format of exported weights.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum ExportFormat {
+    /// One file of named `F32` tensors, as the Python libraries read it
+    Safetensors,
+    /// ONNX, for programs of other languages. Not for language models
+    Onnx,
+}
+
+/// Export the weights for other programs
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ExportArgs {
+    #[command(flatten)]
+    source: ModelSource,
+    /// Format of the weights
+    #[arg(long, value_enum, default_value = "safetensors")]
+    format: ExportFormat,
+    /// File to write; for a language model, a new folder (default: model.safetensors or model.onnx)
+    #[arg(long, value_name = "PATH")]
+    out: Option<PathBuf>,
+}
+
+/// Writes the model of a run into a new folder. A language model gets its tokenizer, too.
+pub(crate) fn export_folder(
+    folder: &Path,
+    file: &RunFile,
+    dataset: &Dataset,
+    round: u64,
+    state: &State,
+) -> Result<()> {
+    if let ModelSpec::Language(spec) = file.run.model.parse()? {
+        let weights = file.node.inputs.weights.as_deref();
+        return crate::config::language::export(weights, &spec, dataset, state, folder);
+    }
+    let (run, model) = (file.run.run_id().to_string(), file.run.model.clone());
+    export::write_folder(folder, &export::Provenance { run, round, model }, dataset, state)
+}
+
+/// Runs `rumormill export`.
+pub(crate) fn run(args: &ExportArgs) -> Result<u8> {
+    let (file, prepared, id, state) = model(&args.source)?;
+    let usual = match args.format {
+        ExportFormat::Safetensors => "model.safetensors",
+        ExportFormat::Onnx => "model.onnx",
+    };
+    let out = args.out.as_deref().unwrap_or(Path::new(usual));
+    match (args.format, file.run.model.parse()?) {
+        // With the names and files of the original folder.
+        (ExportFormat::Safetensors, ModelSpec::Language(_)) => {
+            export_folder(out, &file, &prepared.dataset, id.round, &state)?;
+        }
+        (ExportFormat::Onnx, ModelSpec::Language(_) | ModelSpec::Program { .. }) => {
+            let problem = "--format onnx: a language model, or that of a program, is exported as safetensors only";
+            return Err(usage(problem));
+        }
+        (format, _) => {
+            let (run, model) = (id.run.to_string(), file.run.model.clone());
+            let origin = export::Provenance { run, round: id.round, model };
+            let write = match format {
+                ExportFormat::Safetensors => export::write,
+                ExportFormat::Onnx => export::write_onnx,
+            };
+            write(out, &origin, &prepared.dataset, &state)?;
+        }
+    }
+    eprintln!(
+        "wrote {}: {} parameters in {} tensors after {} rounds",
+        out.display(),
+        state.layout().dim(),
+        state.layout().tensors().len(),
+        id.round
+    );
+    Ok(0)
+}

@@ -1,0 +1,119 @@
+//! Rebuilds the model of a data directory from its checkpoint or its log.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail};
+use rumormill::base::keys::Keys;
+use rumormill::model::direction::Frames;
+use rumormill::model::params::{State, Update};
+use rumormill::protocol::{Config, Protocol};
+use rumormill::subspace::job::Change;
+
+use crate::cli::common::directory::existing_directory;
+use crate::config::prepared::Prepared;
+use crate::config::run_file::RunFile;
+use crate::storage::checkpoint::{self, Checkpoint, CheckpointId, path_in};
+use crate::storage::file::newest;
+use crate::storage::identity::Identity;
+use crate::storage::log;
+use crate::storage::resume::{ModelUpdate, begins_at, resume};
+
+/// Where a model comes from.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ModelSource {
+    /// The node's data directory (default: that of run.toml here, or the one that was used last)
+    #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
+    pub data_dir: Option<PathBuf>,
+    /// Use the model of this checkpoint of the same run, instead of the model of the log
+    #[arg(long, value_name = "FILE")]
+    pub checkpoint: Option<PathBuf>,
+}
+
+/// A data directory whose log was replayed.
+pub(crate) struct Replayed {
+    pub(crate) file: RunFile,
+    pub(crate) prepared: Prepared,
+    pub(crate) id: CheckpointId,
+    pub(crate) state: State,
+    /// Entries of the log.
+    pub(super) entries: usize,
+    /// Bytes of an unfinished entry at the end of the log.
+    pub(super) unfinished: u64,
+    pub(crate) protocol: Protocol,
+}
+
+pub(super) fn run_file(directory: &Path) -> Result<RunFile> {
+    if !directory.join("run.toml").is_file() {
+        bail!("{} is no data directory of a node: it has no run.toml", directory.display());
+    }
+    RunFile::read(&directory.join("run.toml"))
+}
+
+impl Replayed {
+    /// Replays the log of a directory. Starts from the directory's checkpoint, unless `whole` is set.
+    pub(crate) fn read(directory: &Path, whole: bool) -> Result<Replayed> {
+        let directory = &newest(directory);
+        let file = run_file(directory)?;
+        let (run, frames) = (file.run.run_id(), file.run.frames());
+        let (log, unfinished) = log::read(directory, run)?;
+        let prepared = file.prepare()?;
+        let keys = Keys::from_seed(Identity::load_or_any(directory)?.seed());
+        let mut state = prepared.task.base.clone();
+        let kept = path_in(directory);
+        let base = &prepared.task.base;
+        let mut checkpoints = Vec::new();
+        if !whole && kept.exists() {
+            checkpoints.push(checkpoint::read(&kept, run, base)?.beyond(base));
+        }
+        if let Some(first) = begins_at(&log).map(|height| checkpoint::base_path(directory, height))
+            && first.exists()
+        {
+            checkpoints.push(checkpoint::read(&first, run, base)?.beyond(base));
+        }
+        let mut waiting: Vec<Change> = Vec::new();
+        let mut moves = |update: ModelUpdate| match update {
+            ModelUpdate::Add(beyond) => state.add(&beyond),
+            ModelUpdate::Apply(changes) => {
+                waiting.extend(changes);
+                // Several changes at a time need only one pass over the model.
+                if waiting.len() >= REPLAYED_TOGETHER {
+                    apply(&mut state, &frames, &std::mem::take(&mut waiting));
+                }
+            }
+        };
+        let protocol = resume(&file.run, &keys, &Config::default(), &log, checkpoints, &mut moves)?;
+        apply(&mut state, &frames, &waiting);
+        let height = protocol.certified();
+        let id = CheckpointId {
+            run,
+            height,
+            round: height * u64::from(file.run.rounds_per_height),
+            chain: protocol.digest(),
+        };
+        let entries = log.len();
+        Ok(Replayed { file, prepared, id, state, entries, unfinished, protocol })
+    }
+}
+
+/// Changes that are replayed in one call.
+const REPLAYED_TOGETHER: usize = 64;
+
+fn apply(state: &mut State, frames: &Frames, changes: &[Change]) {
+    let updates: Vec<Update> = changes.iter().map(|change| change.update(frames)).collect();
+    state.apply(&updates);
+}
+
+/// Loads the model for a command.
+pub(crate) fn model(source: &ModelSource) -> Result<(RunFile, Prepared, CheckpointId, State)> {
+    let directory = &existing_directory(source.data_dir.as_deref())?;
+    if let Some(path) = &source.checkpoint {
+        let file = run_file(&newest(directory))?;
+        let prepared = file.prepare()?;
+        let Checkpoint { id, state } =
+            checkpoint::read(path, file.run.run_id(), &prepared.task.base)?;
+        return Ok((file, prepared, id, state));
+    }
+    let Replayed { file, prepared, id, state, protocol, .. } = Replayed::read(directory, false)?;
+    let round = protocol.state().best_round(&file.run).unwrap_or(id.round);
+    Ok((file, prepared, CheckpointId { round, ..id }, state))
+}

@@ -1,0 +1,135 @@
+//! `rumormill verify`: checks a data directory's history and checkpoint.
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::{Result, bail};
+use rumormill::base::id::RunId;
+use rumormill::protocol::Entry;
+use serde_json::json;
+
+use crate::cli::common::directory::existing_directory;
+use crate::cli::model::replay::Replayed;
+use crate::console::report;
+use crate::storage::checkpoint::{self, Checkpoint, path_in};
+use crate::storage::file::newest;
+use crate::storage::log;
+
+/// Replay a ledger from the base model. Checks every signature, every height, the digest chain and the checkpoint, and
+/// names the first wrong entry
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct VerifyArgs {
+    /// The data directory
+    #[arg(value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs `rumormill verify`.
+pub(crate) fn run(args: &VerifyArgs) -> Result<u8> {
+    let started = Instant::now();
+    let directory = &newest(&existing_directory(args.data_dir.as_deref())?);
+    let replayed = Replayed::read(directory, true)?;
+    let Replayed { file, prepared, id, state, entries, unfinished, protocol } = &replayed;
+    check_own(directory, file.run.run_id())?;
+    let kept = path_in(directory);
+    let mut checkpoint_height = None;
+    if kept.exists() {
+        let Checkpoint { id: kept_stand, state: kept_state } =
+            checkpoint::read(&kept, id.run, &prepared.task.base)?;
+        checkpoint_height = Some(kept_stand.height);
+        if kept_stand.height > id.height {
+            bail!(
+                "{} is of height {}, but the log ends at {}; delete it, or restore the log",
+                kept.display(),
+                kept_stand.height,
+                id.height
+            );
+        }
+        if kept_stand.height == id.height {
+            if kept_stand.chain != id.chain {
+                bail!(
+                    "{}: its digest chain is {}, but the ledger's is {}",
+                    kept.display(),
+                    kept_stand.chain,
+                    id.chain
+                );
+            }
+            if kept_state != *state {
+                bail!(
+                    "{}: its state has hash {}, but the replayed one has {}; delete the file",
+                    kept.display(),
+                    hex::encode(kept_state.hash()),
+                    hex::encode(state.hash())
+                );
+            }
+        } else if kept_stand.height >= protocol.deciding().built_on().0 {
+            // The checkpoint is older than the last height. Replaying from it must lead to the same model.
+            let from_it = Replayed::read(directory, false)?;
+            if from_it.state != *state {
+                bail!(
+                    "{}: replayed from its height {}, the state has hash {}, but from the base \
+                     model it has {}; delete the file",
+                    kept.display(),
+                    kept_stand.height,
+                    hex::encode(from_it.state.hash()),
+                    hex::encode(state.hash())
+                );
+            }
+        }
+    }
+    let heights = protocol.state().heights(&file.run);
+
+    let object = json!({
+        "run": id.run.to_string(), "entries": entries, "certified": id.height,
+        "heights": heights, "chain": id.chain.to_string(), "state_hash": hex::encode(state.hash()),
+        "from_height": protocol.deciding().built_on().0,
+        "checkpoint_height": checkpoint_height, "unfinished_bytes": unfinished,
+        "members": protocol.state().roster().len(), "seconds": started.elapsed().as_secs_f64(),
+    });
+
+    let checkpoint = match checkpoint_height {
+        Some(height) => format!("of height {height}, fits"),
+        None => "none".into(),
+    };
+    let dropped = match protocol.deciding().built_on().0 {
+        0 => String::new(),
+        height => format!(" (the history before height {height} was dropped)"),
+    };
+    let tail = match unfinished {
+        0 => String::new(),
+        bytes => format!(" ({bytes} bytes of an unfinished one follow)"),
+    };
+    let text = format!(
+        "run        {}\nentries    {entries}{tail}\ncertified  {} of {heights} heights{dropped}\n\
+         chain      {}\nstate      {}\ncheckpoint {checkpoint}\nVERIFIED in {:.1} s: every \
+         signature, height and coefficient is right\n",
+        id.run,
+        id.height,
+        id.chain,
+        hex::encode(state.hash()),
+        started.elapsed().as_secs_f64()
+    );
+    report(args.json, &object, &text)
+}
+
+/// Checks that the node never signed two contradicting segments of one height.
+fn check_own(directory: &Path, run: RunId) -> Result<()> {
+    let (log, _) = log::read(directory, run)?;
+    let mut last = std::collections::BTreeMap::new();
+    for logged in &log {
+        let Entry::Own { height, segment } = &logged.entry else { continue };
+        if let Some((offset, before)) = last.insert(*height, (logged.offset, segment))
+            && segment.contradicts(before)
+        {
+            bail!(
+                "ledger.log: the node's own segments of height {height} at bytes {offset} and {} \
+                 contradict each other; this directory, or a copy of it, was used by two nodes",
+                logged.offset
+            );
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,89 @@
+//! What the protocol asks of the learner: gradients to measure, and updates to apply.
+
+use std::sync::Arc;
+
+use crate::base::id::{NodeId, Round, Slot};
+use crate::model::direction::Frames;
+use crate::model::params::Update;
+use crate::subspace::projected_gradient::Gradient;
+
+/// Slopes to measure with one minibatch, at one state of the model.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Walk {
+    /// The round. It determines the directions and the minibatch.
+    pub round: Round,
+    /// The slots of the directions.
+    pub slots: Arc<[Slot]>,
+    /// The owner of the minibatch: this node, or the audited member.
+    pub owner: NodeId,
+    /// How that member measures its records. This determines which part of the minibatch is used.
+    pub rows: Gradient,
+    /// How this node measures the slopes.
+    pub gradient: Gradient,
+    /// The local steps along which slopes are measured. `None` if all of them are measured at one state.
+    pub path: Option<LocalPath>,
+}
+
+/// Steps that a member takes alone, each on a minibatch of its own.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct LocalPath {
+    /// Number of steps.
+    pub steps: u16,
+    /// Learning rate.
+    pub rate: f64,
+}
+
+// A rate is a number: NaN is never among them.
+impl Eq for LocalPath {}
+
+impl Walk {
+    /// The numbers of forward and backward passes that it takes.
+    pub fn passes(&self) -> [u64; 2] {
+        let steps = self.path.map_or(1, |path| path.steps.into());
+        let steps = if self.gradient == Gradient::Backprop { steps } else { 1 };
+        self.gradient.passes(self.slots.len()).map(|passes| passes * steps)
+    }
+}
+
+/// A change of the coefficients of a page's directions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// The round that the page belongs to.
+    pub round: Round,
+    /// The page's number.
+    pub page: u32,
+    /// The coefficients so far, by slot in units of 2⁻⁴⁰. Missing ones are zero.
+    pub from: Arc<[i64]>,
+    /// The coefficients from now on.
+    pub to: Arc<[i64]>,
+}
+
+impl Change {
+    /// This change as an update of a model's state.
+    pub fn update(&self, frames: &Frames) -> Update {
+        let page = frames.page(self.round, self.page);
+        Update { page, from: Arc::clone(&self.from), to: Arc::clone(&self.to) }
+    }
+
+    /// The change that undoes this one.
+    pub fn inverse(&self) -> Change {
+        Change { from: Arc::clone(&self.to), to: Arc::clone(&self.from), ..*self }
+    }
+}
+
+/// How the trailing model moves to another round.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Trail {
+    /// Whether the trailing model begins anew as a copy of the present model. Otherwise it goes on from its last state.
+    pub anew: bool,
+    /// The changes that are then applied to it.
+    pub changes: Vec<Change>,
+}
+
+/// An honest node that a liar simulates.
+pub struct SimulatedMember {
+    /// The node.
+    pub id: NodeId,
+    /// The rows of its data; `None` means all.
+    pub rows: Option<Arc<Vec<u32>>>,
+}
