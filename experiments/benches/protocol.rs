@@ -40,8 +40,14 @@ fn ledger_insert(name: &str, keys: &Keys) {
         scheme: keys.scheme(),
         limits: SegmentLimits { rounds: 8, bytes_per_round: 4096, report: 0 },
     };
-    let segment =
-        Segment::sign(&context, keys, Gradient::Backprop, vec![4096], vec![0x41; 4096], false);
+    let segment = Segment::sign(
+        &context,
+        keys,
+        Gradient::Backprop.into(),
+        vec![4096],
+        vec![0x41; 4096],
+        false,
+    );
     let delta = segment.delta(0, Origin(0), 0);
     let times = (0..REPETITIONS).map(|_| {
         let calls = 200;

@@ -97,7 +97,7 @@ impl Rule {
     }
 }
 
-crate::named!(Rule, "selection rule");
+crate::base::named!(Rule, "selection rule");
 
 /// The last `W` rounds of records: every origin's momentum in coefficient space, before the
 /// factors `β^age`.

@@ -7,7 +7,7 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::base::time::Time;
+use crate::time::Time;
 
 /// A Poisson process with a rate that may change between events.
 #[derive(Clone, Debug)]

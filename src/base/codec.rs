@@ -17,8 +17,7 @@ use bincode::{Decode, Encode};
 /// and for 2,048 ballots.
 pub const FRAME_LEN_MAX: usize = 2 << 20;
 
-/// The longest answer to a request, in bytes. There is room for the longest certified height of the largest roster
-/// ([`crate::run::manifest::HEIGHT_LEN_MAX`]).
+/// The longest answer to a request, in bytes. There is room for the longest certified height of the largest roster.
 pub const RESPONSE_LEN_MAX: usize = 16 << 20;
 
 /// Why bytes could not be decoded. Nothing was changed.
@@ -45,7 +44,7 @@ pub fn encoded_len<T: Encode>(value: &T) -> usize {
 }
 
 /// The length of the encoding of a number. The length of a sequence is encoded as such a number, too.
-pub(crate) fn varint_len(value: usize) -> usize {
+pub fn varint_len(value: usize) -> usize {
     match value {
         0..=250 => 1,
         251..=0xffff => 3,

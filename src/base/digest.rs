@@ -2,12 +2,12 @@
 
 use bincode::{Decode, Encode};
 
-use crate::base::id::RunId;
+use crate::id::RunId;
 
 /// BLAKE3 of a record set.
 pub type SetDigest = [u8; 32];
 
-/// BLAKE3 of the model after some certified heights, and of its [foundation](crate::protocol::Foundation).
+/// BLAKE3 of the model after some certified heights, and of its foundation.
 pub type ModelDigest = [u8; 32];
 
 /// The digest chain: `D_h = BLAKE3(D_{h−1} ‖ certified set ‖ coefficients)`.

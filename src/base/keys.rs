@@ -6,7 +6,7 @@
 use bincode::{Decode, Encode};
 use ed25519_dalek::{Signature as Ed25519Signature, Signer, SigningKey, VerifyingKey};
 
-use crate::base::id::NodeId;
+use crate::id::NodeId;
 
 /// A signature over a 32-byte statement digest.
 #[derive(Clone, Copy, PartialEq, Eq, Encode, Decode)]

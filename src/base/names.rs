@@ -57,13 +57,13 @@ macro_rules! named {
         impl $type {
             /// All variants, in the order of their declaration.
             pub fn all() -> impl Iterator<Item = $type> {
-                let known = $crate::base::names::known::<$type>().iter();
+                let known = $crate::names::known::<$type>().iter();
                 known.map(|name| name.parse().expect("a known name"))
             }
 
             /// The name on the command line and in files.
             pub fn name(self) -> &'static str {
-                $crate::base::names::known::<$type>()[self as usize]
+                $crate::names::known::<$type>()[self as usize]
             }
         }
 
@@ -74,10 +74,10 @@ macro_rules! named {
         }
 
         impl std::str::FromStr for $type {
-            type Err = $crate::base::names::UnknownName;
+            type Err = $crate::names::UnknownName;
 
-            fn from_str(name: &str) -> Result<$type, $crate::base::names::UnknownName> {
-                $crate::base::names::find($what, name)
+            fn from_str(name: &str) -> Result<$type, $crate::names::UnknownName> {
+                $crate::names::find($what, name)
             }
         }
     };

@@ -65,18 +65,3 @@ pub fn lines(text: &str) -> impl Iterator<Item = &str> {
         report("the lines", line.as_ptr().addr() - text.as_ptr().addr(), text.len())
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::data::csv;
-
-    #[test]
-    fn a_reader_says_how_far_it_came_while_it_is_observed() {
-        let text = "1,2,a\n".repeat(750) + &"1,b\n".repeat(375);
-        let meter = Meter::default();
-        assert!(meter.observe(|| csv::parse(text.as_bytes(), false, &Default::default())).is_err());
-        report("other work", 1, 2);
-        assert_eq!(meter.last(), Some(Progress { part: "the numbers", percent: 75 }));
-    }
-}

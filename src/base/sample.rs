@@ -9,7 +9,7 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::base::id::{NodeId, Round, RunId};
+use crate::id::{NodeId, Round, RunId};
 
 const MINIBATCH_CONTEXT: &str = "rumormill v2 minibatch";
 

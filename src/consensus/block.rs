@@ -2,28 +2,28 @@
 //!
 //! `E` rounds form a height. Its [`RecordSet`] says which prefix of each origin's segment counts. It also names the
 //! origins that contradicted themselves, and the control records. The voters decide on one set per height
-//! ([`crate::consensus::simplex`]), and the decision is final. A quorum of their signatures makes a [`CertifiedHeight`].
+//! ([`crate::simplex`]), and the decision is final. A quorum of their signatures makes a [`CertifiedHeight`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
+use rumormill_base::id::{Height, NodeId, Origin, RunId};
+use rumormill_base::keys::{Keys, Scheme, Signature};
 
-pub use crate::base::digest::{ChainDigest, ModelDigest, SetDigest};
-use crate::base::id::{Height, NodeId, Origin, RunId};
-use crate::base::keys::{Keys, Scheme, Signature};
-use crate::consensus::ledger::{Ledger, Segment, SegmentLimits};
-use crate::consensus::roster::Roster;
-use crate::consensus::simplex::{Ballot, Question, Seal, View, Word};
-use crate::consensus::ticket::Invitation;
-use crate::subspace::projected_gradient::Gradient;
+use crate::ledger::{Ledger, Segment, SegmentLimits, Tag};
+use crate::roster::Roster;
+use crate::simplex::{Ballot, Question, Seal, View, Word};
+use crate::ticket::Invitation;
+
+pub use rumormill_base::digest::{ChainDigest, ModelDigest, SetDigest};
 
 /// Voters name their model each time this number of heights has been certified. A new node can then begin with that
 /// model, whichever node sends it.
 pub const MODEL_EVERY: u64 = 16;
 
 /// The digest by which voters name a model after some certified heights. `foundation` is the encoded
-/// [foundation](crate::protocol::Foundation) after the same heights.
+/// foundation after the same heights.
 pub fn model_digest(foundation: &[u8], state_hash: &[u8; 32]) -> ModelDigest {
     let mut hasher = blake3::Hasher::new_derive_key("rumormill v4 model");
     hasher.update(blake3::hash(foundation).as_bytes()).update(state_hash);
@@ -173,7 +173,7 @@ pub fn voters_digest(voters: &[(u16, NodeId)]) -> [u8; 32] {
 }
 
 /// The digest of a record set, from [`RecordSet::body`] and its voters.
-pub(crate) fn set_digest(body: &[u8; 32], voters: &[u8; 32]) -> SetDigest {
+pub fn set_digest(body: &[u8; 32], voters: &[u8; 32]) -> SetDigest {
     let mut hasher = blake3::Hasher::new_derive_key("rumormill v4 record set");
     hasher.update(body).update(voters);
     *hasher.finalize().as_bytes()
@@ -270,7 +270,7 @@ pub struct CertifiedSegment {
     /// The origin.
     pub origin: u16,
     /// How they were measured.
-    pub gradient: Gradient,
+    pub tag: Tag,
     /// Bytes per round.
     pub counts: Vec<u16>,
     /// LB8 codes.
@@ -344,7 +344,7 @@ impl CertifiedHeight {
                 counts: segment.counts.clone(),
                 bytes: segment.bytes.clone(),
                 closed: true,
-                gradient: segment.gradient,
+                tag: segment.tag,
                 signature: Signature([0; 64]),
             };
             if !in_order
@@ -402,7 +402,7 @@ impl CertifiedHeight {
 }
 
 /// The finals with valid signatures.
-pub(crate) fn signed<'a>(
+pub fn signed<'a>(
     question: &Question<'_>,
     scheme: Scheme,
     view: View,

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
+use rumormill_base::id::{NodeId, RunId};
+use rumormill_base::keys::{Keys, Scheme, Signature};
+use rumormill_base::time::Time;
 
-use crate::base::id::{NodeId, RunId};
-use crate::base::keys::{Keys, Scheme, Signature};
-use crate::base::time::Time;
-use crate::consensus::roster::{FOUNDERS_MAX, ROSTER_LEN_MAX};
+use crate::roster::{FOUNDERS_MAX, ROSTER_LEN_MAX};
 
 /// How long a node counts as present after it was last heard.
 const PRESENT: Time = Time::from_millis(20_000);

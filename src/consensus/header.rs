@@ -7,14 +7,13 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
+use rumormill_base::digest::{ChainDigest, ModelDigest};
+use rumormill_base::id::{Height, NodeId, RunId};
+use rumormill_base::keys::Scheme;
 
-use crate::base::digest::{ChainDigest, ModelDigest};
-use crate::base::id::{Height, NodeId, RunId};
-use crate::base::keys::Scheme;
-use crate::consensus::block::{set_digest, signed, voters_digest};
-use crate::consensus::simplex::{Question, Seal, View, Word};
-use crate::consensus::voters::quorum;
-use crate::run::manifest::Manifest;
+use crate::block::{set_digest, signed, voters_digest};
+use crate::simplex::{Question, Seal, View, Word};
+use crate::voters::{faulty_of, quorum};
 
 /// A certified height without its records.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -23,7 +22,7 @@ pub struct Header {
     pub height: u64,
     /// The history before it.
     pub chain: ChainDigest,
-    /// The digest of the record set without its voters ([`RecordSet::body`](crate::consensus::block::RecordSet::body)).
+    /// The digest of the record set without its voters ([`RecordSet::body`](crate::block::RecordSet::body)).
     pub body: [u8; 32],
     /// The voters of the next height, by seniority.
     pub voters: Vec<(u16, NodeId)>,
@@ -66,7 +65,8 @@ impl KnownVoters {
     /// Follows a header, and trusts the voters that it names from now on. Returns the model that more of the present
     /// voters name than can be faulty. It is the model after `header.height - 1` certified heights.
     ///
-    /// `run` is the identity that signatures name ([`Protocol::era`](crate::protocol::Protocol::era)).
+    /// `run` is the identity that signatures name (`Protocol::era`).
+    /// `tolerance` is the run's limit of Byzantine voters, if it has one.
     ///
     /// # Errors
     /// Too few voters have signed it. Nothing was changed.
@@ -74,7 +74,7 @@ impl KnownVoters {
         &mut self,
         header: &Header,
         run: &RunId,
-        manifest: &Manifest,
+        tolerance: Option<u16>,
         scheme: Scheme,
     ) -> Result<Option<ModelDigest>, HeaderError> {
         let question = Question { run, height: Height(header.height), chain: &header.chain };
@@ -82,7 +82,7 @@ impl KnownVoters {
         let finals = header.finals.iter().take(self.voters.len());
         let voter = |origin: u16| self.voters.get(&origin);
         let finals = signed(&question, scheme, header.view, word, finals, voter);
-        let faulty = manifest.faulty_of(self.voters.len());
+        let faulty = faulty_of(self.voters.len(), tolerance);
         let quorum = quorum(self.voters.len(), faulty);
         if finals.len() < quorum {
             return Err(HeaderError { height: header.height, valid: finals.len(), quorum });
@@ -105,7 +105,7 @@ pub fn named(finals: impl Iterator<Item = Seal>, faulty: usize) -> Option<ModelD
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::keys::Keys;
+    use rumormill_base::keys::Keys;
 
     const RUN: RunId = RunId([3; 32]);
 
@@ -129,7 +129,7 @@ mod tests {
         trust: &mut KnownVoters,
         header: &Header,
     ) -> Result<Option<ModelDigest>, HeaderError> {
-        trust.follow(header, &RUN, &Manifest::template(), Scheme::Simulated)
+        trust.follow(header, &RUN, None, Scheme::Simulated)
     }
 
     #[test]

@@ -12,16 +12,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bincode::{Decode, Encode};
-
-use crate::base::codec::varint_len;
-use crate::base::id::{NodeId, Origin};
-use crate::base::keys::Signature;
-use crate::subspace::projected_gradient::Gradient;
+use rumormill_base::codec::varint_len;
+use rumormill_base::id::{NodeId, Origin};
+use rumormill_base::keys::Signature;
 
 mod segment;
 
 pub use self::segment::{
-    Context, Segment, SegmentDelta, SegmentLimits, counts_of_prefix, segment_hash,
+    Context, Segment, SegmentDelta, SegmentLimits, Tag, counts_of_prefix, segment_hash,
 };
 
 /// Two signed statements of one origin about one height that cannot both be honest.
@@ -187,11 +185,11 @@ impl StoredSegment {
 
     /// [`segment_hash`] of the first `len` bytes. The hash of the whole segment is computed once.
     pub fn hash_of_prefix(&self, len: usize) -> [u8; 32] {
-        let Segment { counts, bytes, gradient, .. } = &self.segment;
+        let Segment { counts, bytes, tag, .. } = &self.segment;
         if len == bytes.len() {
-            return *self.hash.get_or_init(|| segment_hash(*gradient, counts, bytes));
+            return *self.hash.get_or_init(|| segment_hash(*tag, counts, bytes));
         }
-        segment_hash(*gradient, &counts_of_prefix(counts, len), &bytes[..len])
+        segment_hash(*tag, &counts_of_prefix(counts, len), &bytes[..len])
     }
 }
 
@@ -270,7 +268,7 @@ impl VerifiedSegments {
             // Eight bytes tell nearly all versions apart, and are compared at once.
             segment.signature.0[..8] == delta.signature.0[..8]
                 && segment.signature == delta.signature
-                && (segment.closed, segment.gradient) == (delta.closed, delta.gradient)
+                && (segment.closed, segment.tag) == (delta.closed, delta.tag)
                 && segment.bytes.len() == offset + delta.bytes.len()
                 && segment.bytes[offset..] == delta.bytes
                 && segment.counts.get(first_round..) == Some(&delta.counts)
@@ -484,8 +482,8 @@ impl Ledger {
         counts.extend(&delta.counts);
         let mut bytes = held.map_or_else(Vec::new, |segment| segment.bytes[..offset].to_vec());
         bytes.extend(&delta.bytes);
-        let SegmentDelta { closed, gradient, signature, .. } = delta;
-        let candidate = Segment { counts, bytes, closed, gradient, signature };
+        let SegmentDelta { closed, tag, signature, .. } = delta;
+        let candidate = Segment { counts, bytes, closed, tag, signature };
         if !candidate.fits(context.limits) {
             // Counts that do not add up may come from another prefix than the one held.
             return match offset {
@@ -591,7 +589,7 @@ impl Ledger {
             counts: Vec::new(),
             bytes: Vec::new(),
             closed: true,
-            gradient: Gradient::default(),
+            tag: Tag::default(),
             signature: Signature([0; 64]),
         };
         self.put(origin, None);
@@ -607,8 +605,8 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::id::{Height, RunId};
-    use crate::base::keys::{Keys, Scheme};
+    use rumormill_base::id::{Height, RunId};
+    use rumormill_base::keys::{Keys, Scheme};
 
     const RUN: RunId = RunId([1; 32]);
 
@@ -624,7 +622,7 @@ mod tests {
     fn segment(keys: &Keys, counts: &[u16], first: u8) -> Segment {
         let len: u16 = counts.iter().sum();
         let bytes = (0..len).map(|i| first.wrapping_add(i as u8)).collect();
-        Segment::sign(&context(), keys, Gradient::Probe, counts.to_vec(), bytes, false)
+        Segment::sign(&context(), keys, Tag(false), counts.to_vec(), bytes, false)
     }
 
     #[test]
@@ -635,7 +633,7 @@ mod tests {
             let mut ledger = Ledger::new(1);
             let counts = counts_of_prefix(&whole.counts, cut);
             let bytes = whole.bytes[..cut].to_vec();
-            let prefix = Segment::sign(&context(), &keys, Gradient::Probe, counts, bytes, false);
+            let prefix = Segment::sign(&context(), &keys, Tag(false), counts, bytes, false);
             let first = ledger.insert(&context(), &keys.id(), prefix.delta(3, Origin(0), 0));
             assert_eq!(
                 first,
@@ -659,7 +657,7 @@ mod tests {
                 let reference = SegmentRef { height: 300, origin: Origin(251), offset, held };
                 assert_eq!(
                     reference.encoded_len(),
-                    crate::base::codec::encode(&reference.delta()).len()
+                    rumormill_base::codec::encode(&reference.delta()).len()
                 );
             }
         }
@@ -722,7 +720,7 @@ mod tests {
     #[test]
     fn another_way_of_measuring_is_a_contradiction() {
         let keys = Keys::simulated(0);
-        let other = Segment { gradient: Gradient::Backprop, ..segment(&keys, &[4, 2], 0) };
+        let other = Segment { tag: Tag(true), ..segment(&keys, &[4, 2], 0) };
         assert!(segment(&keys, &[4], 0).contradicts(&other));
         assert!(!other.is_signed_by(&context(), &keys.id()));
     }

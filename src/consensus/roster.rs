@@ -13,8 +13,7 @@ use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode, impl_borrow_decode};
-
-use crate::base::id::{Height, NodeId, Origin};
+use rumormill_base::id::{Height, NodeId, Origin};
 
 /// The places of all members, with the heights in which each member counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -198,7 +197,7 @@ mod tests {
         assert_eq!(roster.free_places(Height(50)).next(), Some(Origin(2)));
         roster.seat(visitor, Origin(2), Height(60));
         let decoded =
-            crate::base::codec::decode::<Roster, 1024>(&crate::base::codec::encode(&roster));
+            rumormill_base::codec::decode::<Roster, 1024>(&rumormill_base::codec::encode(&roster));
         assert_eq!(decoded.unwrap(), roster);
 
         assert_eq!(roster.free_places(Height(51)).next(), Some(Origin(1)));

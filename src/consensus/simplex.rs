@@ -19,10 +19,9 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
-
-use crate::base::digest::{ChainDigest, ModelDigest, SetDigest};
-use crate::base::id::{Height, NodeId, Origin, RunId};
-use crate::base::keys::{Keys, Scheme, Signature};
+use rumormill_base::digest::{ChainDigest, ModelDigest, SetDigest};
+use rumormill_base::id::{Height, NodeId, Origin, RunId};
+use rumormill_base::keys::{Keys, Scheme, Signature};
 
 /// The number of a view, from 1.
 pub type View = u32;
@@ -44,7 +43,7 @@ pub enum Word {
 /// What a voter adds to a word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Seal {
-    /// The voter's model, which some finals name ([`crate::consensus::block::MODEL_EVERY`]).
+    /// The voter's model, which some finals name ([`crate::block::MODEL_EVERY`]).
     pub model: Option<ModelDigest>,
     /// The voter's signature over the question, the view, the word and the model.
     pub signature: Signature,

@@ -4,10 +4,10 @@
 //! says first which ones it has, and neighbors send the others.
 
 use bincode::{Decode, Encode};
+use rumormill_base::digest::SetDigest;
+use rumormill_base::id::Origin;
 
-use crate::base::digest::SetDigest;
-use crate::base::id::Origin;
-use crate::consensus::simplex::{Decision, Said, Word};
+use crate::simplex::{Decision, Said, Word};
 
 /// What a node wants to be told of its decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -124,8 +124,8 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::keys::Signature;
-    use crate::consensus::simplex::{Ballot, Seal};
+    use crate::simplex::{Ballot, Seal};
+    use rumormill_base::keys::Signature;
 
     const VALUE: SetDigest = [7; 32];
 

@@ -4,9 +4,8 @@
 //! identity with the ticket's key. So a node that sees this signature cannot use the ticket itself.
 
 use bincode::{Decode, Encode};
-
-use crate::base::id::{NodeId, RunId};
-use crate::base::keys::{Keys, Scheme, Signature};
+use rumormill_base::id::{NodeId, RunId};
+use rumormill_base::keys::{Keys, Scheme, Signature};
 
 /// The public part of a ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]

@@ -22,8 +22,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bincode::{Decode, Encode};
-
-use crate::base::id::{NodeId, Origin};
+use rumormill_base::id::{NodeId, Origin};
 
 mod released;
 
@@ -37,6 +36,12 @@ const STEP_MAX: u64 = 3_600;
 /// Absence alone never reduces the number of voters below this one. One or two members do not share their decisions with
 /// others before there are as many.
 const VOTERS_MIN: usize = 4;
+
+/// Number of Byzantine voters that so many voters tolerate: fewer than a third, and at most `tolerance`.
+pub fn faulty_of(voters: usize, tolerance: Option<u16>) -> usize {
+    let third = voters.saturating_sub(1) / 3;
+    tolerance.map_or(third, |most| usize::from(most).min(third))
+}
 
 /// Number of equal votes that make a quorum: `⌊(V + f)/2⌋ + 1` for `V` voters of which `f` may be faulty. So any two
 /// quorums share an honest voter.

@@ -45,7 +45,7 @@ pub enum Missing {
     Mean,
 }
 
-crate::named!(Missing, "way to treat missing values");
+crate::base::named!(Missing, "way to treat missing values");
 
 /// Whether a cell stands for a missing value.
 pub(super) fn is_missing(cell: &str) -> bool {

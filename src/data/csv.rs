@@ -1006,4 +1006,14 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn a_reader_says_how_far_it_came_while_it_is_observed() {
+        use crate::base::progress::{Meter, Progress, report};
+        let text = "1,2,a\n".repeat(750) + &"1,b\n".repeat(375);
+        let meter = Meter::default();
+        assert!(meter.observe(|| parse(text.as_bytes(), false, &Default::default())).is_err());
+        report("other work", 1, 2);
+        assert_eq!(meter.last(), Some(Progress { part: "the numbers", percent: 75 }));
+    }
 }

@@ -87,7 +87,7 @@ pub enum DecimalMark {
     Comma,
 }
 
-crate::named!(DecimalMark, "decimal mark");
+crate::base::named!(DecimalMark, "decimal mark");
 
 /// The order of a date's parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,10 +9,10 @@ use flate2::read::MultiGzDecoder;
 use serde::Deserialize;
 
 use super::cells::Columns;
-use super::text::TextFormat;
+use super::text::{self, TextFormat};
 use super::{
     AssembleError, Dataset, ModelInput, Raw, archive, conversation, csv, digits, holdout, idx,
-    libsvm, text,
+    libsvm,
 };
 use crate::base::progress;
 
@@ -37,7 +37,7 @@ pub enum DataFormat {
     Libsvm,
 }
 
-crate::named!(DataFormat, "data format");
+crate::base::named!(DataFormat, "data format");
 
 /// A file that is open for reading.
 pub trait OpenFile: Read + Seek + Send {}

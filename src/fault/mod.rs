@@ -105,7 +105,7 @@ impl FaultKind {
     }
 }
 
-crate::named!(FaultKind, "fault");
+crate::base::named!(FaultKind, "fault");
 
 /// The fault of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

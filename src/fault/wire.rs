@@ -241,7 +241,7 @@ impl ProtocolAttack {
         let limits = SegmentLimits { rounds: 0, bytes_per_round: 0, report: 0 };
         let scheme = self.keys.scheme();
         let context = Context { run: &self.run, height: Height(height), scheme, limits };
-        Segment::sign(&context, &self.keys, original.gradient, counts, bytes, original.closed)
+        Segment::sign(&context, &self.keys, original.tag, counts, bytes, original.closed)
     }
 
     /// The first signed prefix with other records after it. A node signs this after its log was restored to that point.
@@ -467,7 +467,7 @@ mod tests {
         Segment::sign(
             &context(&run, height),
             &keys(),
-            Gradient::Probe,
+            Gradient::Probe.into(),
             counts,
             bytes.to_vec(),
             false,
@@ -525,8 +525,8 @@ mod tests {
     /// The saboteur's own statement about a height in an exchange, with a valid signature.
     fn own(exchange: &Exchange, height: u64) -> Option<Segment> {
         let delta = exchange.segments.iter().find(|d| (d.origin, d.height) == (0, height))?;
-        let SegmentDelta { counts, bytes, closed, gradient, signature, .. } = delta.clone();
-        let segment = Segment { counts, bytes, closed, gradient, signature };
+        let SegmentDelta { counts, bytes, closed, tag, signature, .. } = delta.clone();
+        let segment = Segment { counts, bytes, closed, tag, signature };
         let run = Manifest::template().run_id();
         assert!(segment.is_signed_by(&context(&run, height), &keys().id()));
         Some(segment)
@@ -667,7 +667,7 @@ mod tests {
         let seal = |byte| Seal { model: Some([7; 32]), signature: Signature([byte; 64]) };
         let segment = CertifiedSegment {
             origin: 0,
-            gradient: Gradient::Probe,
+            tag: Gradient::Probe.into(),
             counts: vec![2],
             bytes: vec![1, 2],
         };

@@ -125,7 +125,7 @@ mod tests {
         let mut protocol = node(0);
         let (counts, bytes, signature) = (vec![40, 7], vec![1; 16], UNSIGNED);
         let segment =
-            Segment { counts, bytes, closed: false, gradient: Gradient::Probe, signature };
+            Segment { counts, bytes, closed: false, tag: Gradient::Probe.into(), signature };
         let mut ledger = Ledger::new(4);
         ledger.set_certified(Origin(1), Some(segment));
         let set = Arc::new(RecordSet::new(&ledger, Vec::new(), 0));
@@ -142,7 +142,8 @@ mod tests {
         let (rules, keys) = (protocol.rules().clone(), Keys::simulated(0));
         let own = |bytes: Vec<u8>| {
             let (context, counts) = (rules.context(0), vec![bytes.len() as u16]);
-            let segment = Segment::sign(&context, &keys, Gradient::Probe, counts, bytes, false);
+            let segment =
+                Segment::sign(&context, &keys, Gradient::Probe.into(), counts, bytes, false);
             Entry::Own { height: 0, segment }
         };
         for bytes in [vec![1, 2], vec![1, 2, 3], vec![1, 2], vec![4, 2, 3, 5]] {

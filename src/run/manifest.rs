@@ -82,7 +82,7 @@ pub enum Method {
     Spsa,
 }
 
-crate::named!(Method, "method");
+crate::base::named!(Method, "method");
 
 /// Before [`PROTOCOL_VERSION`]: number of slots with which all walks begin, if a selection rule compares members that would
 /// otherwise share none.
@@ -581,8 +581,7 @@ impl Manifest {
 
     /// Faulty members tolerated in a roster of `roster_len`.
     pub fn faulty_of(&self, roster_len: usize) -> usize {
-        let third = roster_len.saturating_sub(1) / 3;
-        self.faulty.map_or(third, |f| usize::from(f).min(third))
+        crate::consensus::voters::faulty_of(roster_len, self.faulty)
     }
 
     /// Number of slots with which all walks of a round begin. Only older runs have any.

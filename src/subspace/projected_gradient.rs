@@ -15,6 +15,8 @@
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::consensus::ledger::Tag;
+
 /// Binary logarithm of ε. With `2⁻¹¹`, the correlation of one-sided slopes with exact ones is at least 0.998. With
 /// `2⁻⁸`, it is 0.97 (measured on MNIST, `mlp:32`).
 pub const EPSILON_LOG2: i32 = -11;
@@ -68,7 +70,19 @@ impl Gradient {
     }
 }
 
-crate::named!(Gradient, "gradient");
+impl From<Gradient> for Tag {
+    fn from(gradient: Gradient) -> Tag {
+        Tag(gradient == Gradient::Backprop)
+    }
+}
+
+impl From<Tag> for Gradient {
+    fn from(tag: Tag) -> Gradient {
+        if tag.0 { Gradient::Backprop } else { Gradient::Probe }
+    }
+}
+
+crate::base::named!(Gradient, "gradient");
 
 #[cfg(test)]
 mod tests {

@@ -61,7 +61,7 @@ fn segment() -> Segment {
         limits: SegmentLimits { rounds: 4, bytes_per_round: 16, report: 0 },
     };
     let (counts, bytes) = (vec![2, 0, 3], vec![0x60, 0xe1, 0x00, 0x80, 0x7f]);
-    Segment::sign(&context, &Keys::simulated(1), Gradient::Backprop, counts, bytes, false)
+    Segment::sign(&context, &Keys::simulated(1), Gradient::Backprop.into(), counts, bytes, false)
 }
 
 fn exchange() -> Exchange {
@@ -280,7 +280,7 @@ fn certified_height() -> CertifiedHeight {
         height: 3,
         segments: Arc::new(vec![rumormill::consensus::block::CertifiedSegment {
             origin: 1,
-            gradient: segment().gradient,
+            tag: segment().tag,
             counts: segment().counts,
             bytes: segment().bytes,
         }]),

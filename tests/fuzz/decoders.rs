@@ -164,16 +164,15 @@ fn signed_again(node: &Protocol, bytes: &[u8]) -> Vec<u8> {
     let sign = |height: u64, keys: &Keys, segment: &Segment| {
         let context =
             Context { run: &run, height: Height(height), scheme: Scheme::Simulated, limits };
-        let Segment { counts, bytes, closed, gradient, .. } = segment.clone();
-        Segment::sign(&context, keys, gradient, counts, bytes, closed).signature
+        let Segment { counts, bytes, closed, tag, .. } = segment.clone();
+        Segment::sign(&context, keys, tag, counts, bytes, closed).signature
     };
     for delta in &mut exchange.segments {
         let (Some(keys), 0) = (keys(delta.origin), delta.offset) else { continue };
-        let SegmentDelta { first_round, counts, bytes, closed, gradient, signature, .. } =
-            delta.clone();
+        let SegmentDelta { first_round, counts, bytes, closed, tag, signature, .. } = delta.clone();
         let mut whole = vec![0; usize::from(first_round.min(64))];
         whole.extend(counts);
-        let segment = Segment { counts: whole, bytes, closed, gradient, signature };
+        let segment = Segment { counts: whole, bytes, closed, tag, signature };
         delta.signature = sign(delta.height, &keys, &segment);
     }
     for evidence in &mut exchange.evidence {

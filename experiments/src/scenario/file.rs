@@ -108,7 +108,7 @@ impl Algorithm {
     }
 }
 
-rumormill::named!(Algorithm, "algorithm");
+rumormill::base::named!(Algorithm, "algorithm");
 
 /// The neighbors of each node, and how often they exchange.
 #[derive(Clone, Debug, Default, Deserialize)]

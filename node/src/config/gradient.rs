@@ -20,7 +20,7 @@ pub enum GradientChoice {
     Backprop,
 }
 
-rumormill::named!(GradientChoice, "gradient");
+rumormill::base::named!(GradientChoice, "gradient");
 
 impl GradientChoice {
     /// What this choice means in a run of this method.

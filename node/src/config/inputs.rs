@@ -25,7 +25,7 @@ pub enum YesOrNo {
     No,
 }
 
-rumormill::named!(YesOrNo, "answer");
+rumormill::base::named!(YesOrNo, "answer");
 
 /// What a node learns from, and how it reads that: flags of all commands that train, and keys of `[node]` in `run.toml`.
 #[derive(Clone, Debug, SmartDefault, PartialEq, clap::Args, Serialize, Deserialize)]

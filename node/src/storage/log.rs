@@ -55,7 +55,7 @@ pub enum Sync {
     Votes,
 }
 
-rumormill::named!(Sync, "kind of sync");
+rumormill::base::named!(Sync, "kind of sync");
 
 /// An entry of the log, and its place in the file.
 #[derive(Clone, Debug, PartialEq)]
@@ -681,7 +681,7 @@ mod tests {
                 counts: vec![3],
                 bytes: vec![1, 2, 3],
                 closed: false,
-                gradient: Gradient::Probe,
+                tag: Gradient::Probe.into(),
                 signature: Signature([height as u8; 64]),
             };
             Entry::Own { height, segment }
@@ -799,7 +799,7 @@ mod tests {
             limits,
         };
         let segment =
-            Segment::sign(&context, &keys, Gradient::Probe, vec![3], vec![1, 2, 3], false);
+            Segment::sign(&context, &keys, Gradient::Probe.into(), vec![3], vec![1, 2, 3], false);
         store.append(&certified(0));
         store.append(&Entry::Own { height: 1, segment });
         store.append(&certified(1));

@@ -32,7 +32,7 @@ impl Precision {
     }
 }
 
-crate::named!(Precision, "precision");
+crate::base::named!(Precision, "precision");
 
 /// Length of the longest frame of a run, in bytes.
 pub fn frame_len(settings: &Settings) -> usize {

@@ -1,22 +1,24 @@
 //! A segment: an origin's signed records of one height, and the part of them that a neighbor lacks.
 
 use bincode::{Decode, Encode};
+use rumormill_base::id::{Height, NodeId, Origin, RunId};
+use rumormill_base::keys::{Keys, Scheme, Signature};
 
-use crate::base::id::{Height, NodeId, Origin, RunId};
-use crate::base::keys::{Keys, Scheme, Signature};
-use crate::subspace::projected_gradient::Gradient;
+/// One bit that a member signs with its records. Only the training method knows what it means.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Tag(pub bool);
 
 /// A signed prefix of an origin's records of one height.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Segment {
     /// Bytes per round, from the height's first round on. The last count is not zero.
     pub counts: Vec<u16>,
-    /// LB8 codes in the order of the origin's walk, all rounds one after the other.
+    /// The records, which only the training method can read, all rounds one after the other.
     pub bytes: Vec<u8>,
     /// The origin says that it will add no more records to this segment.
     pub closed: bool,
-    /// How the bytes were measured. It is the same in the whole segment.
-    pub gradient: Gradient,
+    /// It is the same in the whole segment.
+    pub tag: Tag,
     /// The origin's signature over domain, run, origin, height and all fields above.
     pub signature: Signature,
 }
@@ -38,8 +40,8 @@ pub struct SegmentDelta {
     pub bytes: Vec<u8>,
     /// The origin will add no more records ([`Segment::closed`]).
     pub closed: bool,
-    /// How the bytes were measured ([`Segment::gradient`]).
-    pub gradient: Gradient,
+    /// The tag of the segment.
+    pub tag: Tag,
     /// The origin's signature over the whole segment ([`Segment::signature`]).
     pub signature: Signature,
 }
@@ -51,7 +53,7 @@ pub struct SegmentLimits {
     pub rounds: usize,
     /// Maximum number of bytes in one round.
     pub bytes_per_round: usize,
-    /// Maximum number of bytes in the report, which follows the last round like one more round ([`crate::protocol`]).
+    /// Maximum number of bytes in the report, which follows the last round like one more round.
     pub report: usize,
 }
 
@@ -75,12 +77,12 @@ pub struct Context<'a> {
     pub limits: SegmentLimits,
 }
 
-/// BLAKE3 of a segment's records, from which a record set's digest is made. If there are no records, `gradient` makes
+/// BLAKE3 of a segment's records, from which a record set's digest is made. If there are no records, `tag` makes
 /// no difference.
-pub fn segment_hash(gradient: Gradient, counts: &[u16], bytes: &[u8]) -> [u8; 32] {
-    let gradient = if bytes.is_empty() { Gradient::default() } else { gradient };
+pub fn segment_hash(tag: Tag, counts: &[u16], bytes: &[u8]) -> [u8; 32] {
+    let tag = if bytes.is_empty() { Tag::default() } else { tag };
     let mut hasher = blake3::Hasher::new();
-    hasher.update(&[gradient as u8]).update(&(counts.len() as u64).to_le_bytes());
+    hasher.update(&[tag.0.into()]).update(&(counts.len() as u64).to_le_bytes());
     for count in counts {
         hasher.update(&count.to_le_bytes());
     }
@@ -134,14 +136,14 @@ impl Segment {
     pub fn sign(
         context: &Context<'_>,
         keys: &Keys,
-        gradient: Gradient,
+        tag: Tag,
         counts: Vec<u16>,
         bytes: Vec<u8>,
         closed: bool,
     ) -> Segment {
-        let hash = segment_hash(gradient, &counts, &bytes);
+        let hash = segment_hash(tag, &counts, &bytes);
         let signature = keys.sign(&statement(context, &keys.id(), closed, &hash));
-        Segment { counts, bytes, closed, gradient, signature }
+        Segment { counts, bytes, closed, tag, signature }
     }
 
     /// Whether counts fit the bytes and the limits, in canonical form.
@@ -156,14 +158,14 @@ impl Segment {
 
     /// Whether `origin` signed this statement.
     pub fn is_signed_by(&self, context: &Context<'_>, origin: &NodeId) -> bool {
-        let hash = segment_hash(self.gradient, &self.counts, &self.bytes);
+        let hash = segment_hash(self.tag, &self.counts, &self.bytes);
         let digest = statement(context, origin, self.closed, &hash);
         context.scheme.verify(origin, &digest, &self.signature)
     }
 
     /// Whether the first statement is a prefix of the second.
     pub(super) fn is_prefix_of(&self, longer: &Segment) -> bool {
-        (longer.gradient == self.gradient || self.bytes.is_empty())
+        (longer.tag == self.tag || self.bytes.is_empty())
             && longer.bytes.starts_with(&self.bytes)
             && is_counts_of_prefix(&self.counts, &longer.counts, self.bytes.len())
     }
@@ -186,7 +188,7 @@ impl Segment {
             counts: self.counts.get(first_round..).unwrap_or_default().to_vec(),
             bytes: self.bytes[offset..].to_vec(),
             closed: self.closed,
-            gradient: self.gradient,
+            tag: self.tag,
             signature: self.signature,
         }
     }

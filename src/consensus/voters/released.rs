@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use rumormill_base::id::Origin;
+
 use super::{News, Tenure, VOTERS_MIN, VoteRule, Voters};
-use crate::base::id::Origin;
 
 /// Number of heights after a member's leaving in which it may still have records.
 const AFTER: u8 = 2;

@@ -188,8 +188,8 @@ impl LanguageSpec {
     }
 }
 
-crate::named!(LanguageTask, "task of a language model");
-crate::named!(Head, "head");
+crate::base::named!(LanguageTask, "task of a language model");
+crate::base::named!(Head, "head");
 
 /// Reads `LABEL:WORD,LABEL:WORD`.
 ///

@@ -62,7 +62,7 @@ impl Deciding {
                     counts: counts_of_prefix(&segment.counts, len),
                     bytes: segment.bytes[..len].to_vec(),
                     closed: true,
-                    gradient: segment.gradient,
+                    tag: segment.tag,
                     signature: UNSIGNED,
                 };
                 state.ledger.set_certified(origin, (len > 0).then_some(prefix));
@@ -207,7 +207,7 @@ impl Deciding {
                 let segment = state.ledger.segment(Origin(origin))?;
                 (!segment.bytes.is_empty()).then(|| CertifiedSegment {
                     origin,
-                    gradient: segment.gradient,
+                    tag: segment.tag,
                     counts: segment.counts.clone(),
                     bytes: segment.bytes.clone(),
                 })
@@ -292,8 +292,7 @@ fn keep_signatures(held: &Ledger, certified: &mut Ledger) {
         let origin = Origin(index as u16);
         let same = match (held.segment(origin), certified.segment(origin)) {
             (Some(held), Some(new)) => {
-                (held.gradient, &held.counts, &held.bytes)
-                    == (new.gradient, &new.counts, &new.bytes)
+                (held.tag, &held.counts, &held.bytes) == (new.tag, &new.counts, &new.bytes)
             }
             _ => false,
         };

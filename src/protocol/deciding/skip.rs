@@ -32,7 +32,7 @@ pub enum CatchUp {
     Checkpoint,
 }
 
-crate::named!(CatchUp, "way to catch up");
+crate::base::named!(CatchUp, "way to catch up");
 
 /// Seconds that a replay takes per round and parameter, with one thread (`cargo bench --bench kernels`).
 const REPLAY_S: f64 = 5.5e-10;
@@ -227,7 +227,7 @@ impl Deciding {
             if header.height < next || header.height >= rules.manifest.heights() {
                 continue;
             }
-            match route.trust.follow(&header, &rules.era, &rules.manifest, rules.scheme) {
+            match route.trust.follow(&header, &rules.era, rules.manifest.faulty, rules.scheme) {
                 Ok(named) => {
                     has_more = named.is_none();
                     let model =

@@ -53,9 +53,9 @@ impl RunState {
             }
             let plan = Auditor { origin: auditor, seed: &seed, watch: &settings.watch };
             for Target { origin, within, positions } in
-                audited.targets(rules, &plan, segment.gradient)
+                audited.targets(rules, &plan, segment.tag.into())
             {
-                let count = positions.len().min(repeated(segment.gradient));
+                let count = positions.len().min(repeated(segment.tag.into()));
                 let (own, rest) = bytes.split_at(count.min(bytes.len()));
                 bytes = rest;
                 let Some(records) = audited.select(origin, within, &positions[..count]) else {

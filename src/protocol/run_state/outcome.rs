@@ -165,7 +165,7 @@ fn next_pace(rules: &Rules, ledger: &Ledger) -> Pace {
     let report = |origin: u16| {
         let segment = ledger.segment(Origin(origin))?;
         let times = segment.bytes.get(segment.records(limits) + 1..)?.first_chunk()?;
-        Some(pace::PaceReport { gradient: segment.gradient, times: *times })
+        Some(pace::PaceReport { gradient: segment.tag.into(), times: *times })
     };
     let reports: Vec<_> = (0..ledger.roster_len() as u16).map(report).collect();
     Pace::next(&rules.manifest, &reports)

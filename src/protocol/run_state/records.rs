@@ -5,10 +5,9 @@ use super::{HeightSettings, RunState};
 use crate::base::id::{Height, Origin};
 use crate::consensus::ledger::Ledger;
 use crate::subspace::audit::{self, Auditor, Target};
-use crate::subspace::lb8;
-use crate::subspace::pace;
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::round::Walks;
+use crate::subspace::{lb8, pace};
 
 /// The records that a node holds of a height, with what says which of them count.
 #[derive(Clone, Copy)]
@@ -43,7 +42,7 @@ impl<'a> Records<'a> {
     /// How a member has measured, if it has any records here.
     pub(in crate::protocol) fn gradient(&self, origin: Origin) -> Option<Gradient> {
         let own = self.own.filter(|own| own.origin == origin).map(|own| own.gradient);
-        own.or_else(|| Some(self.ledger.segment(origin)?.gradient))
+        own.or_else(|| Some(self.ledger.segment(origin)?.tag.into()))
     }
 
     /// The bytes of a round by member, without the excluded ones.

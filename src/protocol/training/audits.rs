@@ -124,7 +124,7 @@ impl Training {
             let round = rules.first_round(height) + within as u64;
             let positions = &positions[..positions.len().min(repeated(gradient))];
             let audited = records.select(origin, within, positions)?;
-            let rows = records.ledger.segment(origin)?.gradient;
+            let rows = records.ledger.segment(origin)?.tag.into();
             let walk: Vec<_> = self.rounds.slot_order(run, round, settings).walk(origin).collect();
             let slots = positions.iter().map(|&position| walk.get(position).copied());
             let slots = slots.collect::<Option<Vec<_>>>()?.into();

@@ -110,7 +110,8 @@ impl Training {
         }
         let context = run.rules.context(height);
         let (counts, bytes) = (own.counts.clone(), own.bytes.clone());
-        let segment = Segment::sign(&context, &run.keys, own.gradient, counts, bytes, closed);
+        let segment =
+            Segment::sign(&context, &run.keys, own.gradient.into(), counts, bytes, closed);
         (own.signed_len, own.closed) = (segment.bytes.len(), closed);
         own.signed_rounds = segment.counts.len();
         Some((origin, segment))
@@ -168,7 +169,7 @@ impl Training {
     /// dropped, because their places are taken.
     pub(in crate::protocol) fn go_on_from(&mut self, run: &Run, height: u64, segment: &Segment) {
         self.own.entry(height).or_default().records = Own {
-            gradient: segment.gradient,
+            gradient: segment.tag.into(),
             counts: segment.counts.clone(),
             bytes: segment.bytes.clone(),
             signed_len: segment.bytes.len(),

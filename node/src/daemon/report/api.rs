@@ -153,7 +153,7 @@ pub enum Cause {
     Equivocation,
 }
 
-rumormill::named!(Cause, "cause");
+rumormill::base::named!(Cause, "cause");
 
 /// The status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -162,7 +162,7 @@ impl AlgorithmName {
     }
 }
 
-rumormill::named!(AlgorithmName, "algorithm");
+rumormill::base::named!(AlgorithmName, "algorithm");
 
 pub(crate) fn family(args: &LocalArgs) -> Family {
     args.family.unwrap_or(match args.algorithm {
