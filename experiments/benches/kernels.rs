@@ -19,13 +19,13 @@ use multiversion::multiversion;
 use rumormill::base::id::{NodeId, Round, RunId, Slot};
 use rumormill::base::sample::{KeyedRng, minibatch};
 use rumormill::data::{Dataset, Raw, Scaling, Values, digits};
-use rumormill::model::direction::{Direction, Frames, PAGE_SLOTS, Page, different_slots};
+use rumormill::model::direction::{Basis, Direction, PAGE_SLOTS, Page, different_slots};
 use rumormill::model::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::model::params::{End, State, TensorSpec, Update, coefficient};
 use rumormill::run::manifest::{LocalSteps, Manifest};
-use rumormill::subspace::job::{LocalPath, Walk};
+use rumormill::subspace::job::{Assignment, LocalPath};
 use rumormill::subspace::lb8;
-use rumormill::subspace::learner::{Directions, Learner, Task, slopes_along};
+use rumormill::subspace::learner::{Directions, Learner, Task, projected_gradients};
 use rumormill::subspace::projected_gradient::{EPSILON_LOG2, Gradient};
 
 // The allocator of the programs, without huge pages.
@@ -74,11 +74,11 @@ fn group(title: &str, unit: &str, mut kernels: Vec<Kernel<'_>>) {
     for _ in 0..repetitions {
         for (index, (_, units, kernel)) in kernels.iter_mut().enumerate() {
             let all = f64::from(calls[index]) * *units;
-            let before = processor_ns();
+            let before = cpu_ns();
             let start = Instant::now();
             (0..calls[index]).for_each(|_| kernel());
             times[index].push(start.elapsed().as_secs_f64() * 1e9 / all);
-            processor[index] += (processor_ns() - before) / (all * repetitions as f64);
+            processor[index] += (cpu_ns() - before) / (all * repetitions as f64);
         }
     }
     println!("\n{title}, {repetitions} repetitions");
@@ -106,7 +106,7 @@ fn seconds(kernel: &mut dyn FnMut()) -> f64 {
 }
 
 /// Time for which this thread ran.
-fn processor_ns() -> f64 {
+fn cpu_ns() -> f64 {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     stat.split_whitespace().next().and_then(|ns| ns.parse().ok()).unwrap_or(f64::NAN)
 }
@@ -163,7 +163,7 @@ fn parameters(dim: usize) {
         (
             "slopes along 4,096 slots from a gradient",
             per,
-            Box::new(|| drop(black_box(page.slopes(black_box(&base))))),
+            Box::new(|| drop(black_box(page.grads(black_box(&base))))),
         ),
     ];
     group(&format!("{dim} parameters"), "parameter", kernels);
@@ -273,12 +273,13 @@ fn local_steps(title: &str, objective: Arc<dyn Objective>, population: usize) {
     let (node, gradient) = (NodeId([2; 32]), Gradient::Backprop);
     let path = Some(LocalPath { steps: STEPS, rate: 1e-6 });
     let slots = (0..manifest.slots_per_round).map(Slot).collect();
-    let walk = Walk { round: Round(0), slots, owner: node, rows: gradient, gradient, path };
+    let assignment =
+        Assignment { round: Round(0), slots, owner: node, rows: gradient, gradient, path };
     let (state, own) = (base.clone(), Arc::clone(&objective));
     let task = Task { objective, rows: None, population, base, threads: 1 };
     let mut learner = Learner::new(task, &manifest);
     let (mut scratch, mut weights) = (Scratch::default(), vec![0.0f32; dim]);
-    let (mut batch, mut slopes) = ([0; 256], vec![0.0; dim]);
+    let (mut batch, mut grads) = ([0; 256], vec![0.0; dim]);
     let kernels: Vec<Kernel<'_>> = vec![
         (
             "20 plain steps of SGD, 256 rows",
@@ -286,8 +287,8 @@ fn local_steps(title: &str, objective: Arc<dyn Objective>, population: usize) {
             Box::new(move || {
                 for round in (0..STEPS.into()).map(Round) {
                     minibatch(&RunId([1; 32]), &node, round, population, &mut batch);
-                    own.slopes(&state, &batch, &mut slopes, &mut scratch);
-                    weights.iter_mut().zip(&slopes).for_each(|(to, slope)| *to -= 1e-6 * slope);
+                    own.grads(&state, &batch, &mut grads, &mut scratch);
+                    weights.iter_mut().zip(&grads).for_each(|(to, grad)| *to -= 1e-6 * grad);
                 }
                 black_box(&weights);
             }),
@@ -296,7 +297,7 @@ fn local_steps(title: &str, objective: Arc<dyn Objective>, population: usize) {
             "20 local steps, 256 rows",
             1e3,
             Box::new(move || {
-                black_box(learner.measure(&walk));
+                black_box(learner.measure(&assignment));
             }),
         ),
     ];
@@ -305,7 +306,7 @@ fn local_steps(title: &str, objective: Arc<dyn Objective>, population: usize) {
 
 fn gradient(title: &str, objective: &dyn Objective, rows: usize) {
     let (run, node) = (RunId([1; 32]), NodeId([2; 32]));
-    let frames = Frames { draws: run, pages: 1 };
+    let frames = Basis { draws: run, pages: 1 };
     let state = State::from_base(objective.tensors(), objective.base(0)).expect("finite");
     let slots: Vec<Slot> = (0..different_slots(state.layout().dim())).map(Slot).collect();
     let mut batch = [0; 256];
@@ -315,7 +316,7 @@ fn gradient(title: &str, objective: &dyn Objective, rows: usize) {
         std::array::from_fn(|_| Scratch::default());
     let measure = |slots: &[Slot], gradient: Gradient, rows: &[u32], scratch: &mut Scratch| {
         let along = Directions { frames: &frames, round: Round(0), slots };
-        black_box(slopes_along(objective, &state, along, gradient, rows, scratch));
+        black_box(projected_gradients(objective, &state, along, gradient, rows, scratch));
     };
     let kernels: Vec<Kernel<'_>> = vec![
         (

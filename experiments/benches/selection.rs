@@ -11,7 +11,7 @@ use rumormill::aggregation::{RoundRecords, RoundValues, Rule};
 use rumormill::base::id::{Origin, Round, RunId};
 use rumormill::base::sample::KeyedRng;
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::round::{Candidates, SlotOrder, Stride, choose, round_update};
+use rumormill::subspace::round::{Candidates, OuterStep, SlotOrder, choose, round_update};
 
 const NODES: usize = 16;
 const REPETITIONS: usize = 401;
@@ -27,7 +27,7 @@ fn main() {
         let mut values = RoundValues { slots: vec![Vec::new(); slot_order.slots()] };
         let signals: Vec<f32> = values.slots.iter().map(|_| rng.symmetric(0.4)).collect();
         for &origin in &active {
-            for slot in slot_order.walk(origin).take(template.walk_len(NODES)) {
+            for slot in slot_order.assignment(origin).take(template.assignment_len(NODES)) {
                 let slot = slot.0 as usize;
                 values.slots[slot].push((origin, f64::from(signals[slot] + rng.symmetric(1.0))));
             }
@@ -49,7 +49,7 @@ fn main() {
                     (choose(&manifest, &window, electorate), window[window.len() - 1]);
                 black_box(round_update(
                     &manifest,
-                    Stride::Length(0.2),
+                    OuterStep::Length(0.2),
                     last,
                     choice,
                     electorate.faulty,

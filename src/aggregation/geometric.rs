@@ -12,7 +12,7 @@
 //! without a common slot gets the median distance of all pairs. `ν` is a tenth of the median distance.
 
 use super::sums::Window;
-use super::{Choice, Momenta, Selection, trust, upper_median};
+use super::{Aggregator, Choice, Momenta, trust, upper_median};
 
 /// The geometric median.
 pub(super) struct GeometricMedian;
@@ -23,7 +23,7 @@ const ITERATIONS: usize = 8;
 /// Smaller distances count as this part of the median distance.
 const SMOOTHING: f64 = 0.1;
 
-impl Selection for GeometricMedian {
+impl Aggregator for GeometricMedian {
     fn uses_window(&self) -> bool {
         true
     }

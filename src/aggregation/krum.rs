@@ -5,12 +5,12 @@
 //! be lost. So the `n − f` origins with the lowest scores are kept, with equal weights (multi-Krum).
 
 use super::sums::Window;
-use super::{Choice, Momenta, Selection, trust};
+use super::{Aggregator, Choice, Momenta, trust};
 
 /// Multi-Krum.
 pub(super) struct Krum;
 
-impl Selection for Krum {
+impl Aggregator for Krum {
     fn uses_window(&self) -> bool {
         true
     }

@@ -2,13 +2,13 @@
 //!
 //! It limits the damage, but it is not a full defense: at a low signal-to-noise ratio it biases every step.
 
-use super::{Limits, Selection, sorted};
+use super::{Aggregator, Limits, sorted};
 use crate::base::id::Origin;
 
 /// The coordinate median.
 pub(super) struct Median;
 
-impl Selection for Median {
+impl Aggregator for Median {
     fn combine(&self, values: &[(Origin, f64)], weights: &[f64], _: Limits) -> Option<f64> {
         let sorted = sorted(values, weights);
         let middle = sorted.len() / 2;

@@ -8,7 +8,7 @@
 //! Related work: CyBeR-0 runs robust rules on shared perturbation scalars with a server. FedKSeed, DeComFL and FeedSign
 //! also use scalars along common seeds.
 //!
-//! Every rule implements [`Selection`]. One part of it weighs the origins, the other combines the values of a slot.
+//! Every rule implements [`Aggregator`]. One part of it weighs the origins, the other combines the values of a slot.
 //! Both are deterministic: `f64`, a fixed order, and no library function except `sqrt`. Weights are for one round. Only
 //! the [`Reputation`] from certified rounds lasts longer, and it fades.
 //!
@@ -69,7 +69,7 @@ pub enum Rule {
 
 impl Rule {
     /// The rule itself.
-    pub fn selection(self) -> &'static dyn Selection {
+    pub fn selection(self) -> &'static dyn Aggregator {
         match self {
             Rule::Mean => &Mean,
             Rule::Median => &median::Median,
@@ -88,7 +88,7 @@ impl Rule {
     }
 
     /// The rule as runs of releases 0.1.0 and 0.2.0 have it.
-    pub(crate) fn released(self) -> &'static dyn Selection {
+    pub(crate) fn released(self) -> &'static dyn Aggregator {
         match self {
             Rule::Nna => &nearest::Nearest { dropped_per_faulty: 2 },
             Rule::Nnm => &nearest::Nearest { dropped_per_faulty: 1 },
@@ -136,7 +136,7 @@ pub struct Limits {
 }
 
 /// A rule that turns records into weights and values.
-pub trait Selection: Sync {
+pub trait Aggregator: Sync {
     /// Weighs the origins for the round that is being closed; up to `faulty` of them may lie. Unless the rule says
     /// otherwise, all origins that have a record in the window have the same weight.
     fn choose(&self, momenta: &Momenta<'_>, _faulty: usize) -> Choice {
@@ -176,7 +176,7 @@ pub trait Selection: Sync {
 /// Every origin has the same weight.
 struct Mean;
 
-impl Selection for Mean {}
+impl Aggregator for Mean {}
 
 /// A slot's values that count, in ascending order.
 fn sorted(values: &[(Origin, f64)], weights: &[f64]) -> Vec<f64> {

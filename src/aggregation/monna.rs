@@ -18,7 +18,7 @@
 
 use super::sums::Window;
 use super::trust::{AVERAGING_CLIP, put_out};
-use super::{Choice, Momenta, Selection};
+use super::{Aggregator, Choice, Momenta};
 
 /// A member needs this part of the median score, in the long run.
 const REPUTATION_MIN: f64 = 0.5;
@@ -26,7 +26,7 @@ const REPUTATION_MIN: f64 = 0.5;
 /// Momentum and nearest-neighbor averaging.
 pub(super) struct Monna;
 
-impl Selection for Monna {
+impl Aggregator for Monna {
     fn uses_window(&self) -> bool {
         true
     }

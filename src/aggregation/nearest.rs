@@ -9,7 +9,7 @@
 //! mixing on the full list.
 
 use super::sums::Window;
-use super::{Choice, Momenta, Selection, trust};
+use super::{Aggregator, Choice, Momenta, trust};
 
 /// Nearest-neighbor averaging at every origin.
 pub(super) struct Nearest {
@@ -17,7 +17,7 @@ pub(super) struct Nearest {
     pub(super) dropped_per_faulty: usize,
 }
 
-impl Selection for Nearest {
+impl Aggregator for Nearest {
     fn uses_window(&self) -> bool {
         true
     }

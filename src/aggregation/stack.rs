@@ -8,12 +8,12 @@
 use super::nearest::votes;
 use super::sums::Window;
 use super::trust::{AVERAGING_CLIP, newest, scores, trusted};
-use super::{Choice, Momenta, Selection};
+use super::{Aggregator, Choice, Momenta};
 
 /// Gate, trust, nearest-neighbor mixing.
 pub(super) struct Stack;
 
-impl Selection for Stack {
+impl Aggregator for Stack {
     fn uses_window(&self) -> bool {
         true
     }

@@ -3,13 +3,13 @@
 //! A slot has the values of only `k` of `n` origins. At each end, `⌈k f / n⌉` values are cut: the share that may be
 //! faulty. At least one value is left, so three values give the median.
 
-use super::{Limits, Selection, sorted};
+use super::{Aggregator, Limits, sorted};
 use crate::base::id::Origin;
 
 /// The trimmed mean.
 pub(super) struct TrimmedMean;
 
-impl Selection for TrimmedMean {
+impl Aggregator for TrimmedMean {
     fn combine(&self, values: &[(Origin, f64)], weights: &[f64], limits: Limits) -> Option<f64> {
         let sorted = sorted(values, weights);
         let origins = weights.iter().filter(|&&weight| weight > 0.0).count();

@@ -17,7 +17,7 @@
 
 use super::gate::{gate, put_out_sizes};
 use super::sums::{RoundRecords, Window, rounds_needed};
-use super::{Choice, Momenta, Selection, middle_and_spread};
+use super::{Aggregator, Choice, Momenta, middle_and_spread};
 
 /// In the averages, no value counts for more than this many typical magnitudes of its round. This is 4σ of normal
 /// values, so honest rounds hardly change.
@@ -30,7 +30,7 @@ const CHANCE: f64 = 1.5;
 /// Gate and trust alone: all origins that are left have the same weight.
 pub(super) struct Trust;
 
-impl Selection for Trust {
+impl Aggregator for Trust {
     fn uses_window(&self) -> bool {
         true
     }

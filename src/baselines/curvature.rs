@@ -210,13 +210,13 @@ mod tests {
         let rows: Vec<u32> = (0..600).collect();
         let (_, smoothness) = curvature(&softmax, &rows).unwrap();
         let mut params: Vec<f64> = softmax.base(0).into_iter().map(f64::from).collect();
-        let mut slopes = vec![0.0; params.len()];
+        let mut grads = vec![0.0; params.len()];
         let mut before = f64::INFINITY;
         for _ in 0..30 {
-            let loss = softmax.gradient(&params, &rows, &mut slopes, &mut scratch);
+            let loss = softmax.gradient(&params, &rows, &mut grads, &mut scratch);
             assert!(loss < before, "{loss} after {before}");
             before = loss;
-            params.iter_mut().zip(&slopes).for_each(|(param, slope)| *param -= slope / smoothness);
+            params.iter_mut().zip(&grads).for_each(|(param, grad)| *param -= grad / smoothness);
         }
         assert!(before < 2.0, "{before}");
     }
@@ -259,10 +259,10 @@ mod tests {
         let mut scratch = Scratch::default();
         let (_, smoothness) = curvature(&model, &rows).unwrap();
         let mut params: Vec<f64> = model.base(0).into_iter().map(f64::from).collect();
-        let mut slopes = vec![0.0; params.len()];
+        let mut grads = vec![0.0; params.len()];
         for _ in 0..60 {
-            model.gradient(&params, &rows, &mut slopes, &mut scratch);
-            params.iter_mut().zip(&slopes).for_each(|(param, slope)| *param -= slope / smoothness);
+            model.gradient(&params, &rows, &mut grads, &mut scratch);
+            params.iter_mut().zip(&grads).for_each(|(param, grad)| *param -= grad / smoothness);
         }
         let view: Vec<f32> = params.iter().map(|&param| param as f32).collect();
         let evaluation = model.evaluate(&view, Split::Test, &mut scratch);

@@ -44,9 +44,9 @@ impl<'a> VectorModel<'a> {
         if let Some(table) = self.table {
             return table.gradient(x, rows, out, &mut self.scratch);
         }
-        let (mut slopes, state) = (vec![f32::NAN; x.len()], self.state(narrow(x)));
-        let loss = state.map(|x| self.objective.slopes(&x, rows, &mut slopes, &mut self.scratch));
-        out.iter_mut().zip(slopes).for_each(|(out, slope)| *out = slope.into());
+        let (mut grads, state) = (vec![f32::NAN; x.len()], self.state(narrow(x)));
+        let loss = state.map(|x| self.objective.grads(&x, rows, &mut grads, &mut self.scratch));
+        out.iter_mut().zip(grads).for_each(|(out, grad)| *out = grad.into());
         loss.unwrap_or(f64::NAN)
     }
 

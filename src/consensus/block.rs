@@ -1,8 +1,8 @@
 //! Heights: which records count.
 //!
-//! `E` rounds form a height. Its [`RecordSet`] says which prefix of each origin's segment counts. It also names the
+//! `E` rounds form a height. Its [`Proposal`] says which prefix of each origin's segment counts. It also names the
 //! origins that contradicted themselves, and the control records. The voters decide on one set per height
-//! ([`crate::simplex`]), and the decision is final. A quorum of their signatures makes a [`CertifiedHeight`].
+//! ([`crate::simplex`]), and the decision is final. A quorum of their signatures makes a [`CertifiedBlock`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use rumormill_base::keys::{Keys, Scheme, Signature};
 
 use crate::ledger::{Ledger, Segment, SegmentLimits, Tag};
 use crate::roster::Roster;
-use crate::simplex::{Ballot, Question, Seal, View, Word};
+use crate::simplex::{Ballot, Question, View, VoteKind, VoteSignature};
 use crate::ticket::Invitation;
 
 pub use rumormill_base::digest::{ChainDigest, ModelDigest, SetDigest};
@@ -22,11 +22,11 @@ pub use rumormill_base::digest::{ChainDigest, ModelDigest, SetDigest};
 /// model, whichever node sends it.
 pub const MODEL_EVERY: u64 = 16;
 
-/// The digest by which voters name a model after some certified heights. `foundation` is the encoded
+/// The digest by which voters name a model after some certified heights. `snapshot` is the encoded
 /// foundation after the same heights.
-pub fn model_digest(foundation: &[u8], state_hash: &[u8; 32]) -> ModelDigest {
+pub fn model_digest(snapshot: &[u8], state_hash: &[u8; 32]) -> ModelDigest {
     let mut hasher = blake3::Hasher::new_derive_key("rumormill v4 model");
-    hasher.update(blake3::hash(foundation).as_bytes()).update(state_hash);
+    hasher.update(blake3::hash(snapshot).as_bytes()).update(state_hash);
     *hasher.finalize().as_bytes()
 }
 
@@ -148,7 +148,7 @@ fn wish(kind: &[u8; 5], run: &RunId, height: Height, ids: &[&NodeId]) -> [u8; 32
 
 /// The records of a height that count.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct RecordSet {
+pub struct Proposal {
     /// Number of bytes that count, by origin. It is zero for an origin that contradicted itself.
     pub lens: Vec<u32>,
     /// Origins that contradicted themselves in this height, in order.
@@ -172,7 +172,7 @@ pub fn voters_digest(voters: &[(u16, NodeId)]) -> [u8; 32] {
     *hasher.finalize().as_bytes()
 }
 
-/// The digest of a record set, from [`RecordSet::body`] and its voters.
+/// The digest of a record set, from [`Proposal::body`] and its voters.
 pub fn set_digest(body: &[u8; 32], voters: &[u8; 32]) -> SetDigest {
     let mut hasher = blake3::Hasher::new_derive_key("rumormill v4 record set");
     hasher.update(body).update(voters);
@@ -192,14 +192,14 @@ fn records_digest(ledger: &Ledger, lens: &[u32]) -> [u8; 32] {
     *hasher.finalize().as_bytes()
 }
 
-impl RecordSet {
+impl Proposal {
     /// The set of everything in a ledger. It names no voters yet.
-    pub fn new(ledger: &Ledger, controls: Vec<Control>, clock: u64) -> RecordSet {
+    pub fn new(ledger: &Ledger, controls: Vec<Control>, clock: u64) -> Proposal {
         let origins = (0..ledger.roster_len() as u16).map(Origin);
         let lens: Vec<u32> = origins.map(|origin| ledger.len_of(origin) as u32).collect();
         let equivocators = ledger.evidence().keys().copied().collect();
         let records = records_digest(ledger, &lens);
-        RecordSet { lens, equivocators, controls, clock, records, voters: [0; 32] }
+        Proposal { lens, equivocators, controls, clock, records, voters: [0; 32] }
     }
 
     /// BLAKE3 of the whole set.
@@ -279,7 +279,7 @@ pub struct CertifiedSegment {
 
 /// A certified height with everything that a new node needs to check it and to replay it.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct CertifiedHeight {
+pub struct CertifiedBlock {
     /// The height.
     pub height: u64,
     /// Records, by origin.
@@ -288,14 +288,14 @@ pub struct CertifiedHeight {
     pub equivocators: Vec<u16>,
     /// Control records.
     pub controls: Vec<Control>,
-    /// The clock of the voter that proposed the set ([`RecordSet::clock`]).
+    /// The clock of the voter that proposed the set ([`Proposal::clock`]).
     pub clock: u64,
-    /// The digest of the next height's voters ([`RecordSet::voters`]).
+    /// The digest of the next height's voters ([`Proposal::voters`]).
     pub voters: [u8; 32],
     /// The view in which it was decided.
     pub view: View,
     /// The voters' finals, at least a quorum.
-    pub finals: Vec<(u16, Seal)>,
+    pub finals: Vec<(u16, VoteSignature)>,
 }
 
 /// Why a certified height was not accepted. Nothing was changed.
@@ -324,7 +324,7 @@ pub enum CertificateError {
     },
 }
 
-impl CertifiedHeight {
+impl CertifiedBlock {
     /// The records in the height, and the set that counts them.
     ///
     /// # Errors
@@ -333,7 +333,7 @@ impl CertifiedHeight {
         &self,
         roster_len: usize,
         limits: SegmentLimits,
-    ) -> Result<(Ledger, RecordSet), CertificateError> {
+    ) -> Result<(Ledger, Proposal), CertificateError> {
         let malformed = || CertificateError::Malformed(self.height);
         let mut ledger = Ledger::new(roster_len);
         let mut before = None;
@@ -369,8 +369,8 @@ impl CertifiedHeight {
         if !are_in_order(&self.controls) {
             return Err(malformed());
         }
-        let set = RecordSet::new(&ledger, self.controls.clone(), self.clock);
-        Ok((ledger, RecordSet { voters: self.voters, ..set }))
+        let set = Proposal::new(&ledger, self.controls.clone(), self.clock);
+        Ok((ledger, Proposal { voters: self.voters, ..set }))
     }
 
     /// Checks the height's signatures against its voters, and returns its contents.
@@ -390,9 +390,9 @@ impl CertifiedHeight {
             let origin = Origin(origin);
             roster.id(origin).filter(|_| electorate.voters.contains(&origin))
         };
-        let (word, most) = (Word::Final(set.digest()), electorate.voters.len());
+        let (kind, most) = (VoteKind::Final(set.digest()), electorate.voters.len());
         let finals = self.finals.iter().take(most);
-        let finals = signed(question, scheme, self.view, word, finals, voter);
+        let finals = signed(question, scheme, self.view, kind, finals, voter);
         if finals.len() < electorate.quorum {
             let (height, valid, quorum) = (self.height, finals.len(), electorate.quorum);
             return Err(CertificateError::Quorum { height, valid, quorum });
@@ -406,12 +406,12 @@ pub fn signed<'a>(
     question: &Question<'_>,
     scheme: Scheme,
     view: View,
-    word: Word,
-    finals: impl Iterator<Item = &'a (u16, Seal)>,
+    kind: VoteKind,
+    finals: impl Iterator<Item = &'a (u16, VoteSignature)>,
     voter: impl Fn(u16) -> Option<&'a NodeId>,
-) -> BTreeMap<Origin, Seal> {
-    let is_signed = |(origin, seal): &&(u16, Seal)| {
-        let ballot = Ballot { view, word, seal: *seal };
+) -> BTreeMap<Origin, VoteSignature> {
+    let is_signed = |(origin, seal): &&(u16, VoteSignature)| {
+        let ballot = Ballot { view, kind, seal: *seal };
         voter(*origin).is_some_and(|id| question.is_signed(scheme, id, &ballot))
     };
     finals.filter(is_signed).map(|&(origin, seal)| (Origin(origin), seal)).collect()
@@ -437,9 +437,9 @@ pub struct VerifiedHeight {
     /// Its records.
     pub ledger: Ledger,
     /// What was decided.
-    pub set: RecordSet,
+    pub set: Proposal,
     /// The finals with valid signatures, at least a quorum. Other finals in the message are ignored.
-    pub finals: BTreeMap<Origin, Seal>,
+    pub finals: BTreeMap<Origin, VoteSignature>,
 }
 
 #[cfg(test)]
@@ -452,14 +452,15 @@ mod tests {
         let (run, chain) = (RunId([3; 32]), ChainDigest([4; 32]));
         let question = Question { run: &run, height: Height(17), chain: &chain };
         let ids: Vec<NodeId> = (0..4).map(|voter| Keys::simulated(voter).id()).collect();
-        let set = RecordSet::new(&Ledger::new(4), Vec::new(), 9);
-        let word = Word::Final(set.digest());
-        let sign = |voter: u64| question.sign(&Keys::simulated(voter), 2, word, None).seal;
-        let forged = |voter: u16| (voter, Seal { model: Some([9; 32]), ..sign(u64::from(voter)) });
-        let mut finals: Vec<(u16, Seal)> =
+        let set = Proposal::new(&Ledger::new(4), Vec::new(), 9);
+        let kind = VoteKind::Final(set.digest());
+        let sign = |voter: u64| question.sign(&Keys::simulated(voter), 2, kind, None).seal;
+        let forged =
+            |voter: u16| (voter, VoteSignature { model: Some([9; 32]), ..sign(u64::from(voter)) });
+        let mut finals: Vec<(u16, VoteSignature)> =
             (0..3).map(|voter| (voter as u16, sign(voter))).collect();
         finals.extend([forged(3), forged(0), forged(1), forged(2)]);
-        let certified = CertifiedHeight {
+        let certified = CertifiedBlock {
             height: 17,
             segments: Arc::default(),
             equivocators: Vec::new(),
@@ -472,14 +473,14 @@ mod tests {
         let limits = SegmentLimits { rounds: 2, bytes_per_round: 8, report: 0 };
         let scheme = Keys::simulated(0).scheme();
         let electorate = Electorate { voters: (0..4).map(Origin).collect(), quorum: 3 };
-        let check = |certified: &CertifiedHeight| {
+        let check = |certified: &CertifiedBlock| {
             certified.check(&question, scheme, &Roster::new(&ids), &electorate, limits)
         };
-        let genuine: BTreeMap<Origin, Seal> =
+        let genuine: BTreeMap<Origin, VoteSignature> =
             (0..3).map(|voter| (Origin(voter as u16), sign(voter))).collect();
         assert_eq!(check(&certified).unwrap().finals, genuine);
-        assert!(check(&CertifiedHeight { view: 1, ..certified.clone() }).is_err());
-        assert!(check(&CertifiedHeight { voters: [1; 32], ..certified.clone() }).is_err());
-        assert!(check(&CertifiedHeight { clock: 8, ..certified }).is_err());
+        assert!(check(&CertifiedBlock { view: 1, ..certified.clone() }).is_err());
+        assert!(check(&CertifiedBlock { voters: [1; 32], ..certified.clone() }).is_err());
+        assert!(check(&CertifiedBlock { clock: 8, ..certified }).is_err());
     }
 }

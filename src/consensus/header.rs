@@ -12,7 +12,7 @@ use rumormill_base::id::{Height, NodeId, RunId};
 use rumormill_base::keys::Scheme;
 
 use crate::block::{set_digest, signed, voters_digest};
-use crate::simplex::{Question, Seal, View, Word};
+use crate::simplex::{Question, View, VoteKind, VoteSignature};
 use crate::voters::{faulty_of, quorum};
 
 /// A certified height without its records.
@@ -22,14 +22,14 @@ pub struct Header {
     pub height: u64,
     /// The history before it.
     pub chain: ChainDigest,
-    /// The digest of the record set without its voters ([`RecordSet::body`](crate::block::RecordSet::body)).
+    /// The digest of the record set without its voters ([`Proposal::body`](crate::block::Proposal::body)).
     pub body: [u8; 32],
     /// The voters of the next height, by seniority.
     pub voters: Vec<(u16, NodeId)>,
     /// The view in which it was decided.
     pub view: View,
     /// The voters' finals, at least a quorum.
-    pub finals: Vec<(u16, Seal)>,
+    pub finals: Vec<(u16, VoteSignature)>,
 }
 
 /// A header that too few voters have signed.
@@ -65,7 +65,7 @@ impl KnownVoters {
     /// Follows a header, and trusts the voters that it names from now on. Returns the model that more of the present
     /// voters name than can be faulty. It is the model after `header.height - 1` certified heights.
     ///
-    /// `run` is the identity that signatures name (`Protocol::era`).
+    /// `run` is the identity that signatures name (`Protocol::genesis_id`).
     /// `tolerance` is the run's limit of Byzantine voters, if it has one.
     ///
     /// # Errors
@@ -78,10 +78,10 @@ impl KnownVoters {
         scheme: Scheme,
     ) -> Result<Option<ModelDigest>, HeaderError> {
         let question = Question { run, height: Height(header.height), chain: &header.chain };
-        let word = Word::Final(set_digest(&header.body, &voters_digest(&header.voters)));
+        let kind = VoteKind::Final(set_digest(&header.body, &voters_digest(&header.voters)));
         let finals = header.finals.iter().take(self.voters.len());
         let voter = |origin: u16| self.voters.get(&origin);
-        let finals = signed(&question, scheme, header.view, word, finals, voter);
+        let finals = signed(&question, scheme, header.view, kind, finals, voter);
         let faulty = faulty_of(self.voters.len(), tolerance);
         let quorum = quorum(self.voters.len(), faulty);
         if finals.len() < quorum {
@@ -94,7 +94,7 @@ impl KnownVoters {
 }
 
 /// The model that more voters name than can be faulty. So at least one of these voters is honest.
-pub fn named(finals: impl Iterator<Item = Seal>, faulty: usize) -> Option<ModelDigest> {
+pub fn named(finals: impl Iterator<Item = VoteSignature>, faulty: usize) -> Option<ModelDigest> {
     let mut count: BTreeMap<ModelDigest, usize> = BTreeMap::new();
     for model in finals.filter_map(|seal| seal.model) {
         *count.entry(model).or_default() += 1;
@@ -117,9 +117,9 @@ mod tests {
     fn header(height: u64, next: &[u16], signers: &[(u16, Option<ModelDigest>)]) -> Header {
         let (chain, body, voters) = (ChainDigest([height as u8; 32]), [7; 32], ids(next));
         let question = Question { run: &RUN, height: Height(height), chain: &chain };
-        let word = Word::Final(set_digest(&body, &voters_digest(&voters)));
+        let kind = VoteKind::Final(set_digest(&body, &voters_digest(&voters)));
         let sign = |&(voter, model): &(u16, Option<ModelDigest>)| {
-            (voter, question.sign(&Keys::simulated(voter.into()), 1, word, model).seal)
+            (voter, question.sign(&Keys::simulated(voter.into()), 1, kind, model).seal)
         };
         let finals = signers.iter().map(sign).collect();
         Header { height, chain, body, voters, view: 1, finals }

@@ -726,7 +726,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delta_against_another_prefix_asks_for_the_whole_before_judging() {
+    fn a_delta_against_another_prefix_asks_for_the_whole_before_evaluation() {
         let keys = Keys::simulated(0);
         let mut ledger = Ledger::new(1);
         let held = segment(&keys, &[4], 0);

@@ -31,7 +31,7 @@ const AHEAD_MAX: View = 16;
 
 /// What a voter says in a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub enum Word {
+pub enum VoteKind {
     /// The value may be decided.
     Vote(SetDigest),
     /// This view takes too long.
@@ -42,7 +42,7 @@ pub enum Word {
 
 /// What a voter adds to a word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Seal {
+pub struct VoteSignature {
     /// The voter's model, which some finals name ([`crate::block::MODEL_EVERY`]).
     pub model: Option<ModelDigest>,
     /// The voter's signature over the question, the view, the word and the model.
@@ -55,9 +55,9 @@ pub struct Ballot {
     /// The view.
     pub view: View,
     /// The word.
-    pub word: Word,
+    pub kind: VoteKind,
     /// The voter's seal.
-    pub seal: Seal,
+    pub seal: VoteSignature,
 }
 
 /// What is decided. A signature made for one question is not valid for another.
@@ -72,14 +72,14 @@ pub struct Question<'a> {
 }
 
 impl Question<'_> {
-    fn statement(&self, view: View, word: &Word, model: &Option<ModelDigest>) -> [u8; 32] {
+    fn statement(&self, view: View, kind: &VoteKind, model: &Option<ModelDigest>) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new_derive_key("rumormill v3 ballot");
         hasher.update(&self.run.0).update(&self.height.0.to_le_bytes()).update(&self.chain.0);
         hasher.update(&view.to_le_bytes());
-        match word {
-            Word::Vote(digest) => hasher.update(b"vote ").update(digest),
-            Word::Skip => hasher.update(b"skip "),
-            Word::Final(digest) => hasher.update(b"final").update(digest),
+        match kind {
+            VoteKind::Vote(digest) => hasher.update(b"vote ").update(digest),
+            VoteKind::Skip => hasher.update(b"skip "),
+            VoteKind::Final(digest) => hasher.update(b"final").update(digest),
         };
         if let Some(model) = model {
             hasher.update(model);
@@ -88,15 +88,21 @@ impl Question<'_> {
     }
 
     /// Signs a word.
-    pub fn sign(&self, keys: &Keys, view: View, word: Word, model: Option<ModelDigest>) -> Ballot {
-        let signature = keys.sign(&self.statement(view, &word, &model));
-        Ballot { view, word, seal: Seal { model, signature } }
+    pub fn sign(
+        &self,
+        keys: &Keys,
+        view: View,
+        kind: VoteKind,
+        model: Option<ModelDigest>,
+    ) -> Ballot {
+        let signature = keys.sign(&self.statement(view, &kind, &model));
+        Ballot { view, kind, seal: VoteSignature { model, signature } }
     }
 
     /// Whether `voter` signed the ballot.
     pub fn is_signed(&self, scheme: Scheme, voter: &NodeId, ballot: &Ballot) -> bool {
-        let Ballot { view, word, seal } = ballot;
-        scheme.verify(voter, &self.statement(*view, word, &seal.model), &seal.signature)
+        let Ballot { view, kind, seal } = ballot;
+        scheme.verify(voter, &self.statement(*view, kind, &seal.model), &seal.signature)
     }
 }
 
@@ -127,7 +133,7 @@ pub enum Duty {
 
 /// Something that other nodes are told. [`Decision::said`] gives the order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum Broadcast {
     /// A voter's ballot.
     Ballot(Origin, Ballot),
     /// A value that the leader voted for.
@@ -173,7 +179,7 @@ pub struct Decision<V> {
     own: BTreeMap<View, OwnWords>,
     values: BTreeMap<SetDigest, V>,
     decided: Option<(View, SetDigest)>,
-    said: Vec<Said>,
+    said: Vec<Broadcast>,
 }
 
 impl<V> Decision<V> {
@@ -227,7 +233,7 @@ impl<V> Decision<V> {
     }
 
     /// Everything that other nodes are told, in order.
-    pub fn said(&self) -> &[Said] {
+    pub fn said(&self) -> &[Broadcast] {
         &self.said
     }
 
@@ -237,9 +243,9 @@ impl<V> Decision<V> {
     }
 
     /// The finals that made the decision.
-    pub fn finals(&self) -> impl Iterator<Item = (Origin, Seal)> + '_ {
+    pub fn finals(&self) -> impl Iterator<Item = (Origin, VoteSignature)> + '_ {
         self.said.iter().filter_map(|said| match said {
-            Said::Ballot(origin, ballot) if self.is_deciding(ballot) => {
+            Broadcast::Ballot(origin, ballot) if self.is_deciding(ballot) => {
                 Some((*origin, ballot.seal))
             }
             _ => None,
@@ -248,16 +254,16 @@ impl<V> Decision<V> {
 
     fn is_deciding(&self, ballot: &Ballot) -> bool {
         self.decided.is_some_and(|(view, decided)| {
-            ballot.view == view && ballot.word == Word::Final(decided)
+            ballot.view == view && ballot.kind == VoteKind::Final(decided)
         })
     }
 
     /// Whether a node that lacks the decision still needs something that was said.
-    pub fn is_needed(&self, said: &Said) -> bool {
+    pub fn is_needed(&self, said: &Broadcast) -> bool {
         match (said, self.decided) {
             (_, None) => true,
-            (Said::Ballot(_, ballot), Some(_)) => self.is_deciding(ballot),
-            (Said::Value(digest), Some((_, decided))) => *digest == decided,
+            (Broadcast::Ballot(_, ballot), Some(_)) => self.is_deciding(ballot),
+            (Broadcast::Value(digest), Some((_, decided))) => *digest == decided,
         }
     }
 
@@ -296,9 +302,9 @@ impl<V> Decision<V> {
     /// Keeps a value. Returns its place in [`Decision::said`].
     pub fn learn(&mut self, digest: SetDigest, value: V) -> usize {
         if self.values.insert(digest, value).is_none() {
-            self.said.push(Said::Value(digest));
+            self.said.push(Broadcast::Value(digest));
         }
-        let index = self.said.iter().rposition(|said| *said == Said::Value(digest));
+        let index = self.said.iter().rposition(|said| *said == Broadcast::Value(digest));
         index.expect("it was told when it was learned")
     }
 
@@ -306,7 +312,9 @@ impl<V> Decision<V> {
         let voter = self.position(voter).and_then(|index| count.voters.get(index));
         voter.copied().unwrap_or_default().votes.map(|place| {
             match self.said.get((place as usize).checked_sub(1)?) {
-                Some(Said::Ballot(_, Ballot { word: Word::Vote(digest), .. })) => Some(*digest),
+                Some(Broadcast::Ballot(_, Ballot { kind: VoteKind::Vote(digest), .. })) => {
+                    Some(*digest)
+                }
                 _ => None,
             }
         })
@@ -324,8 +332,8 @@ impl<V> Decision<V> {
         let places = [known.votes[0], known.votes[1], known.skip, known.last];
         let places = places.into_iter().filter_map(|place| (place as usize).checked_sub(1));
         let is_it = |place: &usize| match &self.said[*place] {
-            Said::Ballot(_, said) => said.word == ballot.word,
-            Said::Value(_) => false,
+            Broadcast::Ballot(_, said) => said.kind == ballot.kind,
+            Broadcast::Value(_) => false,
         };
         places.into_iter().find(is_it)
     }
@@ -336,12 +344,13 @@ impl<V> Decision<V> {
         view: View,
         digest: SetDigest,
         value: V,
-        finals: BTreeMap<Origin, Seal>,
+        finals: BTreeMap<Origin, VoteSignature>,
     ) {
         self.learn(digest, value);
         self.decided = Some((view, digest));
-        let ballot = |seal| Ballot { view, word: Word::Final(digest), seal };
-        self.said.extend(finals.into_iter().map(|(voter, seal)| Said::Ballot(voter, ballot(seal))));
+        let ballot = |seal| Ballot { view, kind: VoteKind::Final(digest), seal };
+        self.said
+            .extend(finals.into_iter().map(|(voter, seal)| Broadcast::Ballot(voter, ballot(seal))));
     }
 
     /// Counts a ballot. The caller has checked its signature.
@@ -355,10 +364,10 @@ impl<V> Decision<V> {
         let count = self.views.entry(ballot.view).or_default();
         count.voters.resize(self.voters.len(), Voter::default());
         let known = &mut count.voters[position];
-        let slot = match ballot.word {
-            Word::Vote(digest) => {
+        let slot = match ballot.kind {
+            VoteKind::Vote(digest) => {
                 let said = |place: u32| match self.said.get((place as usize).wrapping_sub(1)) {
-                    Some(Said::Ballot(_, Ballot { word: Word::Vote(earlier), .. })) => {
+                    Some(Broadcast::Ballot(_, Ballot { kind: VoteKind::Vote(earlier), .. })) => {
                         Some(*earlier)
                     }
                     _ => None,
@@ -380,13 +389,13 @@ impl<V> Decision<V> {
                     }
                 }
             }
-            Word::Skip if known.skip == 0 && count.skips >= quorum => return Heard::Spare,
-            Word::Skip => {
+            VoteKind::Skip if known.skip == 0 && count.skips >= quorum => return Heard::Spare,
+            VoteKind::Skip => {
                 count.skips += usize::from(known.skip == 0);
                 &mut known.skip
             }
-            Word::Final(_) if known.last == 0 && self.decided.is_some() => return Heard::Spare,
-            Word::Final(digest) => {
+            VoteKind::Final(_) if known.last == 0 && self.decided.is_some() => return Heard::Spare,
+            VoteKind::Final(digest) => {
                 if known.last == 0 {
                     *count.finals.entry(digest).or_default() += 1;
                 }
@@ -399,7 +408,7 @@ impl<V> Decision<V> {
         *slot = place;
         // Most decisions have a value, a quorum of votes, and a quorum of finals. Doubling would waste much in a large run.
         self.said.reserve_exact((2 * quorum + 2).saturating_sub(self.said.len()));
-        self.said.push(Said::Ballot(voter, ballot));
+        self.said.push(Broadcast::Ballot(voter, ballot));
         let last = count.finals.iter().find(|(_, finals)| **finals >= quorum);
         if let (Some((&digest, _)), None) = (last, self.decided) {
             self.decided = Some((ballot.view, digest));
@@ -457,22 +466,22 @@ impl<V> Decision<V> {
     }
 
     /// Remembers a word that this node has said, now or before a restart.
-    pub fn remember(&mut self, view: View, word: &Word) {
+    pub fn remember(&mut self, view: View, kind: &VoteKind) {
         let own = self.own.entry(view).or_default();
-        match word {
-            Word::Vote(_) => own.voted = true,
-            Word::Skip => own.skipped = true,
-            Word::Final(_) => own.finished = true,
+        match kind {
+            VoteKind::Vote(_) => own.voted = true,
+            VoteKind::Skip => own.skipped = true,
+            VoteKind::Final(_) => own.finished = true,
         }
     }
 
     /// Whether this node remembers a word of the same kind in the same view.
     pub fn remembers(&self, ballot: &Ballot) -> bool {
         let own = self.own.get(&ballot.view).copied().unwrap_or_default();
-        match ballot.word {
-            Word::Vote(_) => own.voted,
-            Word::Skip => own.skipped,
-            Word::Final(_) => own.finished,
+        match ballot.kind {
+            VoteKind::Vote(_) => own.voted,
+            VoteKind::Skip => own.skipped,
+            VoteKind::Final(_) => own.finished,
         }
     }
 
@@ -529,10 +538,10 @@ mod tests {
         Decision::new((0..4).map(Origin).collect(), 3)
     }
 
-    fn say(decision: &mut Decision<()>, voters: &[u16], view: View, word: Word) {
-        let seal = Seal { model: None, signature: Signature([0; 64]) };
+    fn say(decision: &mut Decision<()>, voters: &[u16], view: View, kind: VoteKind) {
+        let seal = VoteSignature { model: None, signature: Signature([0; 64]) };
         for &voter in voters {
-            decision.hear(Origin(voter), Ballot { view, word, seal });
+            decision.hear(Origin(voter), Ballot { view, kind, seal });
         }
     }
 
@@ -541,14 +550,14 @@ mod tests {
         let mut decision = decision();
         assert_eq!(decision.duty(Origin(0)), Some(Duty::Propose));
         assert_eq!(decision.duty(Origin(1)), None, "the leader has not spoken");
-        say(&mut decision, &[0], 1, Word::Vote(A));
+        say(&mut decision, &[0], 1, VoteKind::Vote(A));
         assert_eq!(decision.duty(Origin(1)), Some(Duty::Judge(A)));
         assert_eq!((decision.owed(Origin(1)), decision.view()), (None, 1));
-        say(&mut decision, &[1, 2], 1, Word::Vote(A));
+        say(&mut decision, &[1, 2], 1, VoteKind::Vote(A));
         assert_eq!((decision.owed(Origin(1)), decision.view()), (Some((1, A)), 2));
-        say(&mut decision, &[0, 3], 1, Word::Final(A));
+        say(&mut decision, &[0, 3], 1, VoteKind::Final(A));
         assert_eq!(decision.decided(), None);
-        say(&mut decision, &[1], 1, Word::Final(A));
+        say(&mut decision, &[1], 1, VoteKind::Final(A));
         assert_eq!(decision.decided(), Some((1, A)));
         assert_eq!(decision.finals().count(), 3);
     }
@@ -557,18 +566,18 @@ mod tests {
     #[test]
     fn what_a_quorum_voted_for_is_carried_on() {
         let mut decision = decision();
-        say(&mut decision, &[0, 1, 2], 1, Word::Vote(A));
+        say(&mut decision, &[0, 1, 2], 1, VoteKind::Vote(A));
         assert_eq!(decision.duty(Origin(1)), Some(Duty::Carry(A)));
-        say(&mut decision, &[1], 2, Word::Vote(B));
+        say(&mut decision, &[1], 2, VoteKind::Vote(B));
         assert_eq!(decision.duty(Origin(2)), None, "the leader of the second view breaks the rule");
-        say(&mut decision, &[0, 2, 3], 2, Word::Skip);
+        say(&mut decision, &[0, 2, 3], 2, VoteKind::Skip);
         assert_eq!(
             decision.duty(Origin(2)),
             Some(Duty::Carry(A)),
             "from the view before the skipped one"
         );
-        say(&mut decision, &[0, 2, 3], 1, Word::Skip);
-        say(&mut decision, &[2], 3, Word::Vote(B));
+        say(&mut decision, &[0, 2, 3], 1, VoteKind::Skip);
+        say(&mut decision, &[2], 3, VoteKind::Vote(B));
         assert_eq!(decision.duty(Origin(3)), Some(Duty::Judge(B)), "all views before were skipped");
     }
 
@@ -577,11 +586,11 @@ mod tests {
         let mut decision = decision();
         let me = Origin(3);
         assert!(decision.may_skip(me));
-        decision.remember(1, &Word::Skip);
+        decision.remember(1, &VoteKind::Skip);
         assert!(!decision.may_skip(me));
-        say(&mut decision, &[0, 1, 2], 1, Word::Vote(A));
+        say(&mut decision, &[0, 1, 2], 1, VoteKind::Vote(A));
         assert_eq!(decision.owed(me), None);
-        decision.remember(2, &Word::Final(A));
+        decision.remember(2, &VoteKind::Final(A));
         assert!(!decision.may_skip(me));
     }
 
@@ -589,8 +598,8 @@ mod tests {
     #[test]
     fn nobody_votes_twice_in_a_view_after_a_restart() {
         let mut decision = decision();
-        decision.remember(1, &Word::Vote(B));
-        say(&mut decision, &[0], 1, Word::Vote(A));
+        decision.remember(1, &VoteKind::Vote(B));
+        say(&mut decision, &[0], 1, VoteKind::Vote(A));
         assert_eq!((decision.duty(Origin(1)), decision.duty(Origin(0))), (None, None));
     }
 
@@ -598,20 +607,20 @@ mod tests {
     #[test]
     fn two_votes_of_one_voter_count_for_any_value() {
         let mut decision = decision();
-        say(&mut decision, &[3], 1, Word::Vote(B));
-        say(&mut decision, &[3], 1, Word::Vote([9; 32]));
-        say(&mut decision, &[3], 1, Word::Vote([8; 32]));
-        say(&mut decision, &[0], 1, Word::Vote(A));
+        say(&mut decision, &[3], 1, VoteKind::Vote(B));
+        say(&mut decision, &[3], 1, VoteKind::Vote([9; 32]));
+        say(&mut decision, &[3], 1, VoteKind::Vote([8; 32]));
+        say(&mut decision, &[0], 1, VoteKind::Vote(A));
         assert_eq!(decision.view(), 1);
-        say(&mut decision, &[1], 1, Word::Vote(A));
+        say(&mut decision, &[1], 1, VoteKind::Vote(A));
         assert_eq!((decision.view(), decision.owed(Origin(0))), (2, Some((1, A))));
     }
 
     #[test]
     fn strangers_and_far_views_are_not_counted() {
         let mut decision = decision();
-        let seal = Seal { model: None, signature: Signature([0; 64]) };
-        let skip = |view| Ballot { view, word: Word::Skip, seal };
+        let seal = VoteSignature { model: None, signature: Signature([0; 64]) };
+        let skip = |view| Ballot { view, kind: VoteKind::Skip, seal };
         assert_eq!(decision.hear(Origin(4), skip(1)), Heard::Stranger);
         for view in [0, 1 + AHEAD_MAX + 1, View::MAX] {
             assert_eq!(decision.hear(Origin(1), skip(view)), Heard::Early);

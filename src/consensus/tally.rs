@@ -7,11 +7,11 @@ use bincode::{Decode, Encode};
 use rumormill_base::digest::SetDigest;
 use rumormill_base::id::Origin;
 
-use crate::simplex::{Decision, Said, Word};
+use crate::simplex::{Broadcast, Decision, VoteKind};
 
 /// What a node wants to be told of its decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub enum Wish {
+pub enum VoteRequest {
     /// Everything that was said.
     #[default]
     Everything,
@@ -21,14 +21,14 @@ pub enum Wish {
     Nothing,
 }
 
-impl Wish {
+impl VoteRequest {
     /// The same wish with room for this number of members. A neighbor may send any number of bits.
-    pub fn within(&self, members: usize) -> Wish {
+    pub fn within(&self, members: usize) -> VoteRequest {
         let within = |heard: &[u8]| heard[..heard.len().min(members.div_ceil(8))].to_vec();
         match self {
-            Wish::Rest(Tally { value, votes, finals }) => {
+            VoteRequest::Rest(Tally { value, votes, finals }) => {
                 let (votes, finals) = (within(votes), within(finals));
-                Wish::Rest(Tally { value: *value, votes, finals })
+                VoteRequest::Rest(Tally { value: *value, votes, finals })
             }
             other => other.clone(),
         }
@@ -60,9 +60,9 @@ pub struct Teller {
 impl Teller {
     /// What was heard in a decision, which must be the same in all calls. `None` if the node needs everything.
     pub fn count<V>(&mut self, decision: &Decision<V>) -> Option<&Tally> {
-        let is_usual = |said: &Said| match said {
-            Said::Ballot(_, ballot) => ballot.view == 1 && ballot.word != Word::Skip,
-            Said::Value(_) => true,
+        let is_usual = |said: &Broadcast| match said {
+            Broadcast::Ballot(_, ballot) => ballot.view == 1 && ballot.kind != VoteKind::Skip,
+            Broadcast::Value(_) => true,
         };
         let news = decision.said().get(self.read..)?;
         if !news.iter().all(is_usual) {
@@ -81,7 +81,7 @@ impl Teller {
 /// Number of bits that are set.
 fn ones(bytes: &[u8]) -> usize {
     let (words, rest) = bytes.as_chunks::<8>();
-    let words = words.iter().map(|word| u64::from_le_bytes(*word).count_ones());
+    let words = words.iter().map(|kind| u64::from_le_bytes(*kind).count_ones());
     words.chain(rest.iter().map(|byte| byte.count_ones())).sum::<u32>() as usize
 }
 
@@ -93,16 +93,16 @@ impl Tally {
         &mut self,
         decision: &Decision<V>,
         proposed: SetDigest,
-        said: &Said,
+        said: &Broadcast,
         to: Option<Origin>,
     ) -> bool {
         let (voter, heard) = match said {
-            Said::Value(digest) if *digest == proposed => {
+            Broadcast::Value(digest) if *digest == proposed => {
                 return !std::mem::replace(&mut self.value, true);
             }
-            Said::Ballot(voter, ballot) if ballot.view == 1 => match ballot.word {
-                Word::Vote(digest) if digest == proposed => (voter, &mut self.votes),
-                Word::Final(digest) if digest == proposed => (voter, &mut self.finals),
+            Broadcast::Ballot(voter, ballot) if ballot.view == 1 => match ballot.kind {
+                VoteKind::Vote(digest) if digest == proposed => (voter, &mut self.votes),
+                VoteKind::Final(digest) if digest == proposed => (voter, &mut self.finals),
                 _ => return true,
             },
             _ => return true,
@@ -124,30 +124,30 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::simplex::{Ballot, Seal};
+    use crate::simplex::{Ballot, VoteSignature};
     use rumormill_base::keys::Signature;
 
     const VALUE: SetDigest = [7; 32];
 
-    fn ballot(view: u32, word: Word) -> Ballot {
-        Ballot { view, word, seal: Seal { model: None, signature: Signature([0; 64]) } }
+    fn ballot(view: u32, kind: VoteKind) -> Ballot {
+        Ballot { view, kind, seal: VoteSignature { model: None, signature: Signature([0; 64]) } }
     }
 
     /// A decision of ten voters, seven of which make a quorum. These have voted for the value.
     fn decision(votes: &[u16]) -> Decision<()> {
         let mut decision = Decision::new((0..10).map(Origin).collect(), 7);
         for &voter in votes {
-            decision.hear(Origin(voter), ballot(1, Word::Vote(VALUE)));
+            decision.hear(Origin(voter), ballot(1, VoteKind::Vote(VALUE)));
         }
         decision
     }
 
     /// The voters of which a node is told, after it has named its tally.
     fn voters_sent(from: &Decision<()>, mut tally: Tally, to: u16) -> Vec<u16> {
-        let is_told = |said: &&Said| tally.add(from, VALUE, said, Some(Origin(to)));
-        let voter = |said: &Said| match said {
-            Said::Ballot(Origin(voter), _) => *voter,
-            Said::Value(_) => u16::MAX,
+        let is_told = |said: &&Broadcast| tally.add(from, VALUE, said, Some(Origin(to)));
+        let voter = |said: &Broadcast| match said {
+            Broadcast::Ballot(Origin(voter), _) => *voter,
+            Broadcast::Value(_) => u16::MAX,
         };
         from.said().iter().filter(is_told).map(voter).collect()
     }
@@ -176,15 +176,15 @@ mod tests {
     #[test]
     fn a_long_tally_is_cut_to_the_number_of_members() {
         let tally = |len: usize| Tally { value: true, votes: vec![1; len], finals: vec![2; len] };
-        assert_eq!(Wish::Rest(tally(1 << 20)).within(10), Wish::Rest(tally(2)));
-        assert_eq!(Wish::Rest(tally(1)).within(10), Wish::Rest(tally(1)));
+        assert_eq!(VoteRequest::Rest(tally(1 << 20)).within(10), VoteRequest::Rest(tally(2)));
+        assert_eq!(VoteRequest::Rest(tally(1)).within(10), VoteRequest::Rest(tally(1)));
     }
 
     /// Two proposals of a faulty leader could make tallies misleading. A voter that waits in vain says *skip*. From then
     /// on everything is told.
     #[test]
     fn a_decision_with_trouble_has_no_tally() {
-        for trouble in [ballot(1, Word::Skip), ballot(2, Word::Vote(VALUE))] {
+        for trouble in [ballot(1, VoteKind::Skip), ballot(2, VoteKind::Vote(VALUE))] {
             let mut decision = decision(&[0, 1]);
             decision.hear(Origin(4), trouble);
             assert_eq!(Teller::default().count(&decision).cloned(), None);

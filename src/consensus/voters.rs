@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_maker_decides_alone_until_three_friends_have_worked_for_an_hour() {
+    fn a_creator_decides_alone_until_three_friends_have_worked_for_an_hour() {
         let mut run = Run::founded(1);
         run.invite(&[1, 2, 3]);
         assert_eq!(run.work(500, &[0, 1, 2]).voting(), [0]);
@@ -389,7 +389,7 @@ mod tests {
 
     /// It moves to another machine, and its friends have worked there for longer.
     #[test]
-    fn a_maker_can_hand_its_vote_to_a_new_machine() {
+    fn a_creator_can_hand_its_vote_to_a_new_machine() {
         let mut run = Run::founded(1);
         run.invite(&[1]).work(500, &[0, 1]).invite(&[2]).work(3, &[0, 1, 2]);
         let hand = |to: u16, worked: &[u16]| {

@@ -141,7 +141,7 @@ impl Lie {
 
 /// A node that lies about one value at a time: its lie and the lie's memory.
 #[derive(Clone, Debug)]
-pub struct Liar {
+pub struct Attacker {
     /// The lie.
     pub lie: Lie,
     /// The first values, for [`FaultKind::Stale`]; at most [`EARLIER_MAX`].
@@ -151,10 +151,10 @@ pub struct Liar {
     rng: KeyedRng,
 }
 
-impl Liar {
+impl Attacker {
     /// A liar that has sent nothing yet.
-    pub fn new(lie: Lie, rng: KeyedRng) -> Liar {
-        Liar { lie, earlier: Vec::new(), next: 0, rng }
+    pub fn new(lie: Lie, rng: KeyedRng) -> Attacker {
+        Attacker { lie, earlier: Vec::new(), next: 0, rng }
     }
 
     /// The value that is sent instead of a slope; see [`Lie::tell`].
@@ -220,22 +220,22 @@ mod tests {
     #[test]
     fn sleepers_take_turns() {
         let crowd = HonestValues::new(std::iter::empty(), 4, 3);
-        let liars = |round| {
+        let attackers = |round| {
             let moment = Moment { round, rounds: 100 };
             let fault = Fault { kind: FaultKind::Sleeper, factor: None };
             let tell = |place| Lie::for_fault(fault, place).tell(1.0, &crowd, moment, &mut rng());
             [0, 1, 2].map(tell)
         };
-        assert_eq!(liars(0), [-1.0, 1.0, 1.0]);
-        assert_eq!(liars(16), [1.0, -1.0, 1.0]);
-        assert_eq!(liars(47), [1.0, 1.0, -1.0]);
-        assert_eq!(liars(48), [-1.0, 1.0, 1.0]);
+        assert_eq!(attackers(0), [-1.0, 1.0, 1.0]);
+        assert_eq!(attackers(16), [1.0, -1.0, 1.0]);
+        assert_eq!(attackers(47), [1.0, 1.0, -1.0]);
+        assert_eq!(attackers(48), [-1.0, 1.0, 1.0]);
     }
 
     #[test]
     fn a_free_rider_measures_some_values_and_then_repeats_them() {
-        let mut liar = Liar::new(Lie::new(FaultKind::Stale, None), rng());
-        let mut tell = |own: f64| liar.tell(own, &HonestValues::default(), Moment::default());
+        let mut attacker = Attacker::new(Lie::new(FaultKind::Stale, None), rng());
+        let mut tell = |own: f64| attacker.tell(own, &HonestValues::default(), Moment::default());
         let first: Vec<f64> = (0..EARLIER_MAX).map(|own| tell(own as f64)).collect();
         assert_eq!(first[5], 5.0);
         let later: Vec<f64> = (0..2 * EARLIER_MAX).map(|_| tell(-1.0)).collect();

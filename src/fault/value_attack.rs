@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::value::{HonestValues, Liar, Moment};
+use super::value::{Attacker, HonestValues, Moment};
 use crate::base::id::{Round, Slot};
 use crate::model::objective::Objective;
-use crate::subspace::job::{SimulatedMember, Walk};
+use crate::subspace::job::{Assignment, SimulatedMember};
 use crate::subspace::learner::Learner;
 
 /// Maximum number of honest minibatches that a liar measures. Each one costs a walk. With more of them, the liar
@@ -22,7 +22,7 @@ pub type Crowds = Arc<Mutex<BTreeMap<(Round, Slot), HonestValues>>>;
 /// A lie about slopes, with all that it needs to know.
 pub struct ValueAttack {
     /// How it lies.
-    pub liar: Liar,
+    pub attacker: Attacker,
     /// The honest nodes that the liar simulates, at most [`SIMULATED_MAX`].
     pub simulated: Vec<SimulatedMember>,
     /// Number of honest nodes in the run.
@@ -39,43 +39,43 @@ pub struct ValueAttack {
 
 impl ValueAttack {
     /// The slopes that the node sends instead of those that it measures.
-    pub fn measure(&mut self, learner: &mut Learner, walk: &Walk) -> Vec<f64> {
+    pub fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64> {
         let flipped = self.flipped.clone();
-        self.slopes(walk, |simulated| {
+        self.grads(assignment, |simulated| {
             let flipped = flipped.as_deref().filter(|_| simulated.is_none());
-            learner.slopes(walk, simulated, flipped)
+            learner.grads(assignment, simulated, flipped)
         })
     }
 
     /// The same for any source of slopes. `measure` returns the true slopes on the node's own minibatch (`None`) or on
     /// that of a simulated member.
-    fn slopes(
+    fn grads(
         &mut self,
-        walk: &Walk,
+        assignment: &Assignment,
         mut measure: impl FnMut(Option<&SimulatedMember>) -> Vec<f64>,
     ) -> Vec<f64> {
-        let moment = Moment { round: walk.round.0, rounds: self.rounds };
-        if !self.liar.lie.needs_crowd() || self.simulated.is_empty() {
+        let moment = Moment { round: assignment.round.0, rounds: self.rounds };
+        if !self.attacker.lie.needs_crowd() || self.simulated.is_empty() {
             let crowd = HonestValues::new(std::iter::empty(), self.honest, self.faulty);
             let own = measure(None);
-            return own.into_iter().map(|own| self.liar.tell(own, &crowd, moment)).collect();
+            return own.into_iter().map(|own| self.attacker.tell(own, &crowd, moment)).collect();
         }
-        let crowds = self.crowds(walk, measure);
-        crowds.iter().map(|crowd| self.liar.tell(0.0, crowd, moment)).collect()
+        let crowds = self.crowds(assignment, measure);
+        crowds.iter().map(|crowd| self.attacker.tell(0.0, crowd, moment)).collect()
     }
 
     /// What the honest nodes would measure along each slot of a walk. Colluding nodes that meet at a slot use the same
     /// values.
     fn crowds(
         &self,
-        walk: &Walk,
+        assignment: &Assignment,
         mut measure: impl FnMut(Option<&SimulatedMember>) -> Vec<f64>,
     ) -> Vec<HonestValues> {
-        let key = |slot: &Slot| (walk.round, *slot);
+        let key = |slot: &Slot| (assignment.round, *slot);
         // A poisoned lock breaks no invariant: each value is inserted whole.
         let known: Option<Vec<HonestValues>> = {
             let crowds = self.crowds.lock().unwrap_or_else(PoisonError::into_inner);
-            walk.slots.iter().map(|slot| crowds.get(&key(slot)).copied()).collect()
+            assignment.slots.iter().map(|slot| crowds.get(&key(slot)).copied()).collect()
         };
         if let Some(known) = known {
             return known;
@@ -83,10 +83,10 @@ impl ValueAttack {
         let values: Vec<Vec<f64>> = self.simulated.iter().map(|node| measure(Some(node))).collect();
         let mut crowds = self.crowds.lock().unwrap_or_else(PoisonError::into_inner);
         let crowd = |(index, slot): (usize, &Slot)| {
-            let of_slot = values.iter().map(|slopes| slopes[index]);
+            let of_slot = values.iter().map(|grads| grads[index]);
             *crowds.entry(key(slot)).or_insert(HonestValues::new(of_slot, self.honest, self.faulty))
         };
-        let found = walk.slots.iter().enumerate().map(crowd).collect();
+        let found = assignment.slots.iter().enumerate().map(crowd).collect();
         while crowds.len() > REMEMBERED_MAX {
             crowds.pop_first();
         }
@@ -109,7 +109,7 @@ mod tests {
             let rng = crate::base::sample::KeyedRng::from_seed("rumormill v1 test", 1, 0);
             let member = |id| SimulatedMember { id: NodeId([id; 32]), rows: None };
             ValueAttack {
-                liar: Liar::new(Lie::new(kind, None), rng),
+                attacker: Attacker::new(Lie::new(kind, None), rng),
                 simulated: vec![member(1), member(2)],
                 honest: 2,
                 faulty: 2,
@@ -120,10 +120,11 @@ mod tests {
         };
         let gradient = Gradient::Probe;
         let (slots, owner) = ([Slot(2), Slot(7)].into(), NodeId([0; 32]));
-        let walk = Walk { round: Round(1), slots, owner, rows: gradient, gradient, path: None };
+        let assignment =
+            Assignment { round: Round(1), slots, owner, rows: gradient, gradient, path: None };
         let mut asked = Vec::new();
         let mut tell = |value_attack: &mut ValueAttack| {
-            value_attack.slopes(&walk, |whose| {
+            value_attack.grads(&assignment, |whose| {
                 asked.push(whose.map(|node| node.id.0[0]));
                 let first = whose.map_or(5.0, |node| f64::from(node.id.0[0]));
                 vec![first, 10.0 * first]

@@ -13,10 +13,10 @@ use crate::base::id::{Height, NodeId, Origin, RunId};
 use crate::base::keys::{Keys, Scheme, Signature};
 use crate::base::sample::KeyedRng;
 use crate::base::time::Time;
-use crate::consensus::block::{CertifiedHeight, ChainDigest, Control, RecordSet};
+use crate::consensus::block::{CertifiedBlock, ChainDigest, Control, Proposal};
 use crate::consensus::genesis::Gathering;
 use crate::consensus::ledger::{Context, Segment, SegmentDelta, SegmentLimits};
-use crate::consensus::simplex::{Question, Seal, Word};
+use crate::consensus::simplex::{Question, VoteKind, VoteSignature};
 use crate::protocol::Entry;
 use crate::protocol::message::{Ballots, Exchange, Frame, Have, Sums};
 use crate::run::manifest::Manifest;
@@ -87,7 +87,7 @@ impl ProtocolAttack {
                     self.own.pop_first();
                 }
             }
-            Entry::Said { height, .. } => {
+            Entry::Broadcast { height, .. } => {
                 self.voted.insert(*height);
                 if self.voted.len() > HEIGHTS_MAX {
                     self.voted.pop_first();
@@ -195,7 +195,7 @@ impl ProtocolAttack {
     }
 
     /// The certified history that other nodes get instead of `heights`.
-    pub fn history(&mut self, heights: Vec<CertifiedHeight>) -> Vec<CertifiedHeight> {
+    pub fn history(&mut self, heights: Vec<CertifiedBlock>) -> Vec<CertifiedBlock> {
         match self.kind {
             FaultKind::FalseHistory => {
                 heights.into_iter().map(|height| falsify(height, &mut self.rng)).collect()
@@ -324,31 +324,31 @@ impl ProtocolAttack {
             let before = ballots.seals.len();
             ballots.seals.retain(|seal| seal.0 != me);
             if ballots.seals.len() < before {
-                own.push((ballots.view, ballots.word));
+                own.push((ballots.view, ballots.kind));
             }
         }
-        for (view, word) in own {
-            let word = match word {
-                Word::Vote(digest) => {
+        for (view, kind) in own {
+            let kind = match kind {
+                VoteKind::Vote(digest) => {
                     let led = exchange.sets.iter().find(|(_, set)| set.digest() == digest);
                     let other = led.map(|(_, set)| {
-                        Arc::new(RecordSet { clock: set.clock.wrapping_add(1), ..(**set).clone() })
+                        Arc::new(Proposal { clock: set.clock.wrapping_add(1), ..(**set).clone() })
                     });
-                    let word =
-                        Word::Vote(other.as_ref().map_or([view as u8; 32], |set| set.digest()));
+                    let kind =
+                        VoteKind::Vote(other.as_ref().map_or([view as u8; 32], |set| set.digest()));
                     exchange.sets.extend(other.map(|set| (height, set)));
-                    word
+                    kind
                 }
-                Word::Final(_) => Word::Skip,
-                Word::Skip => Word::Final([view as u8; 32]),
+                VoteKind::Final(_) => VoteKind::Skip,
+                VoteKind::Skip => VoteKind::Final([view as u8; 32]),
             };
-            let seals = vec![(me, question.sign(&self.keys, view, word, None).seal)];
-            exchange.ballots.push(Ballots { height, view, word, seals });
+            let seals = vec![(me, question.sign(&self.keys, view, kind, None).seal)];
+            exchange.ballots.push(Ballots { height, view, kind, seals });
         }
     }
 }
 
-fn falsify(mut height: CertifiedHeight, rng: &mut KeyedRng) -> CertifiedHeight {
+fn falsify(mut height: CertifiedBlock, rng: &mut KeyedRng) -> CertifiedBlock {
     match rng.index(6) {
         0 => height.clock = u64::MAX,
         1 => height.finals.truncate(1),
@@ -406,11 +406,11 @@ fn malformed(exchange: &Exchange, bytes: Vec<u8>, rng: &mut KeyedRng) -> Vec<Vec
             other.sums = vec![Sums { height: other.certified, sums }];
         }
         7 => {
-            let seal = Seal { model: Some([1; 32]), signature: Signature([0; 64]) };
-            let word =
-                [Word::Vote([0; 32]), Word::Skip, Word::Final([0; 32])][rng.index(3) as usize];
+            let seal = VoteSignature { model: Some([1; 32]), signature: Signature([0; 64]) };
+            let kind = [VoteKind::Vote([0; 32]), VoteKind::Skip, VoteKind::Final([0; 32])]
+                [rng.index(3) as usize];
             let ballots =
-                |height, view| Ballots { height, view, word, seals: vec![(0, seal); 100] };
+                |height, view| Ballots { height, view, kind, seals: vec![(0, seal); 100] };
             other.ballots =
                 vec![ballots(far, 1), ballots(0, 0), ballots(other.certified, rng.next_u32())];
         }
@@ -436,9 +436,9 @@ mod tests {
 
     const CHAIN: ChainDigest = ChainDigest([8; 32]);
 
-    fn set() -> RecordSet {
+    fn set() -> Proposal {
         let (equivocators, controls) = (Vec::new(), Vec::new());
-        RecordSet {
+        Proposal {
             lens: vec![4, 1],
             equivocators,
             controls,
@@ -491,7 +491,7 @@ mod tests {
     }
 
     fn exchange() -> Exchange {
-        let seal = |byte| Seal { model: None, signature: Signature([byte; 64]) };
+        let seal = |byte| VoteSignature { model: None, signature: Signature([byte; 64]) };
         let other = segment(3, &[9]).delta(3, Origin(1), 0);
         Exchange {
             common: 3,
@@ -500,7 +500,7 @@ mod tests {
             ballots: vec![Ballots {
                 height: 3,
                 view: 1,
-                word: Word::Vote(set().digest()),
+                kind: VoteKind::Vote(set().digest()),
                 seals: vec![(0, seal(1)), (1, seal(2))],
             }],
             sets: vec![(3, Arc::new(set()))],
@@ -644,8 +644,8 @@ mod tests {
         assert_eq!(shown(&mut saboteur), [false, false]);
         let run = Manifest::template().run_id();
         let question = Question { run: &run, height: Height(3), chain: &CHAIN };
-        let ballot = question.sign(&keys(), 1, Word::Vote(set().digest()), None);
-        saboteur.record(&Entry::Said { height: 3, ballot });
+        let ballot = question.sign(&keys(), 1, VoteKind::Vote(set().digest()), None);
+        saboteur.record(&Entry::Broadcast { height: 3, ballot });
         assert_eq!(shown(&mut saboteur), [true, false]);
     }
 
@@ -655,23 +655,23 @@ mod tests {
         let [a, b] = HALVES.map(|to| {
             let Exchange { ballots, sets, .. } = sent_to(&mut saboteur, to);
             let own = ballots.iter().find(|ballots| ballots.seals.iter().any(|seal| seal.0 == 0));
-            let word = own.expect("it votes").word;
-            assert!(sets.iter().any(|(_, set)| Word::Vote(set.digest()) == word));
-            word
+            let kind = own.expect("it votes").kind;
+            assert!(sets.iter().any(|(_, set)| VoteKind::Vote(set.digest()) == kind));
+            kind
         });
         assert_ne!(a, b);
     }
 
     #[test]
     fn false_history_differs_and_survives_empty_heights() {
-        let seal = |byte| Seal { model: Some([7; 32]), signature: Signature([byte; 64]) };
+        let seal = |byte| VoteSignature { model: Some([7; 32]), signature: Signature([byte; 64]) };
         let segment = CertifiedSegment {
             origin: 0,
             tag: Gradient::Probe.into(),
             counts: vec![2],
             bytes: vec![1, 2],
         };
-        let full = CertifiedHeight {
+        let full = CertifiedBlock {
             height: 0,
             segments: Arc::new(vec![segment.clone(), CertifiedSegment { origin: 1, ..segment }]),
             equivocators: Vec::new(),
@@ -681,8 +681,7 @@ mod tests {
             view: 1,
             finals: vec![(0, seal(1)), (1, seal(2))],
         };
-        let empty =
-            CertifiedHeight { segments: Arc::default(), finals: Vec::new(), ..full.clone() };
+        let empty = CertifiedBlock { segments: Arc::default(), finals: Vec::new(), ..full.clone() };
         let mut saboteur = saboteur(FaultKind::FalseHistory);
         for _ in 0..50 {
             assert_ne!(saboteur.history(vec![full.clone()])[0], full);

@@ -125,17 +125,17 @@ fn balanced_loss(model: &TableModel, params: &[f32], rows: &[u32], labels: &[u16
 /// Trains on these rows. The learning rate falls linearly to zero.
 fn adam(model: &TableModel, params: &mut [f64], rows: &[u32], steps: usize, rate: f64) {
     const KEPT: [f64; 2] = [0.9, 0.99];
-    let (mut scratch, mut slopes) = (Scratch::default(), vec![0.0; params.len()]);
+    let (mut scratch, mut grads) = (Scratch::default(), vec![0.0; params.len()]);
     let mut moments = vec![[0.0_f64; 2]; params.len()];
     let mut endless = rows.iter().copied().cycle();
     for step in 0..steps {
         let batch: Vec<u32> = endless.by_ref().take(rows.len().min(BATCH)).collect();
-        model.gradient(params, &batch, &mut slopes, &mut scratch);
+        model.gradient(params, &batch, &mut grads, &mut scratch);
         let weights = KEPT.map(|kept| 1.0 - kept.powi(step as i32 + 1));
         let rate = rate * (1.0 - step as f64 / steps as f64) * weights[1].sqrt() / weights[0];
-        for ((param, slope), [mean, square]) in params.iter_mut().zip(&slopes).zip(&mut moments) {
-            *mean += (1.0 - KEPT[0]) * (slope - *mean);
-            *square += (1.0 - KEPT[1]) * (slope * slope - *square);
+        for ((param, grad), [mean, square]) in params.iter_mut().zip(&grads).zip(&mut moments) {
+            *mean += (1.0 - KEPT[0]) * (grad - *mean);
+            *square += (1.0 - KEPT[1]) * (grad * grad - *square);
             *param -= rate * *mean / (square.sqrt() + 1e-8);
         }
     }

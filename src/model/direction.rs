@@ -15,12 +15,12 @@
 //!
 //! Directions of one page are orthogonal over whole periods of 4,096 parameters. Work on all of them together costs one
 //! pass over the parameters. This holds for adding any combination ([`crate::model::params`]), and for the slopes of a
-//! gradient along all of them ([`Page::slopes`]). How signs are drawn is part of the wire protocol and changes only
+//! gradient along all of them ([`Page::grads`]). How signs are drawn is part of the wire protocol and changes only
 //! with its version.
 //!
 //! In runs with local steps, the pages of a round *share* the parameters: page `p` of `P` has zeros in all periods but
 //! `p`, `p + P`, `p + 2P`, …. So directions of different pages are orthogonal, too, and all pages together cost one
-//! pass. With one step per round, each page moves all parameters ([`Frames`]).
+//! pass. With one step per round, each page moves all parameters ([`Basis`]).
 
 use multiversion::multiversion;
 
@@ -73,14 +73,14 @@ const CONTEXT: &str = "rumormill v2 page";
 
 /// What the directions of a run are made from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Frames {
+pub struct Basis {
     /// The identity from which they are drawn ([`crate::run::manifest::Manifest::draws`]).
     pub draws: RunId,
     /// Number of pages that share the parameters. With 1, each page moves all of them.
     pub pages: u32,
 }
 
-impl Frames {
+impl Basis {
     /// A page of a round.
     pub fn page(&self, round: Round, page: u32) -> Page {
         Page { number: page, pages: self.pages, ..Page::new(&self.draws, round, page) }
@@ -160,7 +160,7 @@ impl Page {
     /// `Σ_i direction_w[i] · gradient[i]`.
     ///
     /// One pass over the gradient folds it into one period, and a Walsh transform gives the slopes.
-    pub fn slopes(&self, gradient: &[f32]) -> Vec<f32> {
+    pub fn grads(&self, gradient: &[f32]) -> Vec<f32> {
         let mut folded = vec![0.0; PAGE_SLOTS];
         let periods = (0..).zip(gradient.chunks(PAGE_SLOTS));
         for (period, gradient) in periods.filter(|(period, _)| self.moves(*period)) {
@@ -326,18 +326,18 @@ mod tests {
     }
 
     #[test]
-    fn slopes_are_those_along_each_direction() {
+    fn grads_are_those_along_each_direction() {
         let mut rng = KeyedRng::from_seed("rumormill v2 test", 2, 0);
         for len in [1, 700, 4096, 9001] {
             let gradient: Vec<f32> = (0..len).map(|_| rng.symmetric(1.0)).collect();
-            let slopes = Page::new(&RUN, Round(9), 0).slopes(&gradient);
+            let grads = Page::new(&RUN, Round(9), 0).grads(&gradient);
             for row in [0, 1, 100, 4095] {
                 let direction = Direction::new(&RUN, Round(9), Slot(row));
                 let signed = (0..)
                     .zip(&gradient)
-                    .map(|(i, slope)| f64::from(direction.sign(i)) * f64::from(*slope));
+                    .map(|(i, grad)| f64::from(direction.sign(i)) * f64::from(*grad));
                 let exact: f64 = signed.sum();
-                let found = f64::from(slopes[row as usize]);
+                let found = f64::from(grads[row as usize]);
                 assert!((found - exact).abs() < 1e-4, "{len}: {found} for {exact}");
             }
         }
@@ -346,9 +346,9 @@ mod tests {
     #[test]
     fn pages_that_share_the_parameters_see_all_of_a_gradient_together() {
         let gradient = vec![1.0; 9001];
-        let frames = Frames { draws: RUN, pages: 3 };
+        let frames = Basis { draws: RUN, pages: 3 };
         let squares = |page: Page| -> f32 {
-            page.slopes(&gradient).iter().map(|slope| slope * slope / PAGE_SLOTS as f32).sum()
+            page.grads(&gradient).iter().map(|grad| grad * grad / PAGE_SLOTS as f32).sum()
         };
         // Each page has one period of its own, so nothing of the gradient is lost or seen twice.
         let parts = [0, 1, 2].map(|page| squares(frames.page(Round(4), page)));

@@ -305,7 +305,7 @@ impl State {
             let factor = pow2_f64(tensor.scale_log2) as f32;
             gradient[tensor.offset..tensor.offset + tensor.len]
                 .iter_mut()
-                .for_each(|slope| *slope *= factor);
+                .for_each(|grad| *grad *= factor);
         }
     }
 
@@ -689,7 +689,7 @@ mod tests {
     use super::*;
     use crate::base::id::{Round, RunId, Slot};
     use crate::base::sample::KeyedRng;
-    use crate::model::direction::Frames;
+    use crate::model::direction::Basis;
 
     const RUN: RunId = RunId([1; 32]);
 
@@ -792,7 +792,7 @@ mod tests {
         {
             let mut updates = updates(&mut rng, slots);
             for (number, update) in (0..).zip(&mut updates) {
-                update.page = Frames { draws: RUN, pages }.page(Round(7), number);
+                update.page = Basis { draws: RUN, pages }.page(Round(7), number);
             }
             let (mut fast, mut slow) = (some_state(), some_state());
             fast.apply(&updates);

@@ -73,8 +73,9 @@ impl Protocol {
         answer: bool,
         out: &mut Vec<Output>,
     ) {
-        let is_same_start =
-            start.is_none_or(|start| !self.is_started() || start.era == self.run.rules.era);
+        let is_same_start = start.is_none_or(|start| {
+            !self.is_started() || start.genesis_id == self.run.rules.genesis_id
+        });
         if *manifest != self.run.rules.manifest || !is_same_start {
             self.neighbors.dismiss(&from);
             out.push(Output::Refused { peer: from, manifest, start });

@@ -4,7 +4,7 @@ use super::Passed;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::protocol::message::Response;
-use crate::subspace::job::Walk;
+use crate::subspace::job::Assignment;
 use crate::subspace::learning_rate::Distance;
 
 /// An event from outside.
@@ -35,11 +35,11 @@ pub enum Input {
     /// A frame to this neighbor could not be handed to the link.
     NotSent(NodeId),
     /// The slopes of a walk that was asked for.
-    Slopes {
+    Gradients {
         /// The walk.
-        walk: Walk,
+        assignment: Assignment,
         /// By slot. A value that is not finite is an abstention.
-        slopes: Vec<f64>,
+        grads: Vec<f64>,
     },
     /// The distance between the model and the base model. It is not finite if it is not known.
     Distance(Distance),
@@ -53,7 +53,7 @@ pub enum Input {
         response: Option<Response>,
     },
     /// What [`Output::Skip`](super::Output::Skip) asked for could not be fetched from this neighbor.
-    NotSkipped {
+    SyncFailed {
         /// The neighbor.
         from: NodeId,
     },

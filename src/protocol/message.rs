@@ -6,12 +6,12 @@ use bincode::{Decode, Encode};
 
 use crate::base::codec::{self, DecodeError, FRAME_LEN_MAX, RESPONSE_LEN_MAX};
 use crate::base::id::{NodeId, RunId};
-use crate::consensus::block::{CertifiedHeight, Control, RecordSet};
+use crate::consensus::block::{CertifiedBlock, Control, Proposal};
 use crate::consensus::genesis::{Founding, Presence};
 use crate::consensus::header::Header;
 use crate::consensus::ledger::{Evidence, SegmentDelta};
-use crate::consensus::simplex::{Seal, View, Word};
-use crate::consensus::tally::Wish;
+use crate::consensus::simplex::{View, VoteKind, VoteSignature};
+use crate::consensus::tally::VoteRequest;
 use crate::consensus::ticket::Pass;
 use crate::run::manifest::Manifest;
 
@@ -41,10 +41,10 @@ pub enum Frame {
 /// How a run has started. This tells apart two starts with the same manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Start {
-    /// The identity that signatures name ([`Protocol::era`](crate::protocol::Protocol::era)).
-    pub era: RunId,
+    /// The identity that signatures name ([`Protocol::genesis_id`](crate::protocol::Protocol::genesis_id)).
+    pub genesis_id: RunId,
     /// The first founder: the node that made the run.
-    pub maker: NodeId,
+    pub creator: NodeId,
     /// Members so far.
     pub members: u16,
 }
@@ -82,11 +82,11 @@ pub struct Exchange {
     /// What the receiver lacks.
     pub segments: Vec<SegmentDelta>,
     /// What the sender wants to be told of its decision.
-    pub wish: Wish,
+    pub wish: VoteRequest,
     /// Ballots about the height that the receiver decides on.
     pub ballots: Vec<Ballots>,
     /// Record sets that ballots name, with their height.
-    pub sets: Vec<(u64, Arc<RecordSet>)>,
+    pub sets: Vec<(u64, Arc<Proposal>)>,
     /// Control records, with their height.
     pub controls: Vec<(u64, Control)>,
     /// Proofs of equivocation in uncertified heights.
@@ -111,7 +111,7 @@ impl Exchange {
             tag: [0; 4],
             have: Vec::new(),
             segments: Vec::new(),
-            wish: Wish::Everything,
+            wish: VoteRequest::Everything,
             ballots: Vec::new(),
             sets: Vec::new(),
             controls: Vec::new(),
@@ -148,9 +148,9 @@ pub struct Ballots {
     /// The view.
     pub view: View,
     /// What the voters said.
-    pub word: Word,
+    pub kind: VoteKind,
     /// Voters and their seals.
-    pub seals: Vec<(u16, Seal)>,
+    pub seals: Vec<(u16, VoteSignature)>,
 }
 
 /// A question to a neighbor, outside the exchange.
@@ -194,8 +194,8 @@ pub enum Request {
 /// The files with which a node can begin: two for the state after some certified heights, and the training data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Part {
-    /// The [foundation](crate::protocol::Foundation).
-    Foundation,
+    /// The [foundation](crate::protocol::Snapshot).
+    Snapshot,
     /// The model, as a safetensors file.
     Model,
     /// The training data, if the neighbor shares them. They do not depend on the height.
@@ -210,7 +210,7 @@ pub enum Response {
     /// The signed list of the founders. `None` if the manifest names them, or they are not known yet.
     Founders(Option<Founding>),
     /// Certified heights in order.
-    History(Vec<CertifiedHeight>),
+    History(Vec<CertifiedBlock>),
     /// The neighbor keeps only the certified heights from this one on.
     HistoryFrom(u64),
     /// Headers in order. The last one names a model, unless more headers follow.

@@ -14,10 +14,10 @@
 //!
 //! [`Protocol`] carries what one part says to the others. [`RunState`] is what all nodes agree on.
 
+mod blocks;
 mod config;
 mod deciding;
 mod exchange;
-mod heights;
 mod in_process;
 mod input;
 pub mod message;
@@ -36,7 +36,7 @@ pub use input::Input;
 pub use neighbors::Neighbors;
 pub use output::{EdgeCount, Entry, Event, Offence, Output, Stats};
 pub use rules::Rules;
-pub use run_state::{FOUNDATION_LEN_MAX, Foundation, RunState};
+pub use run_state::{RunState, SNAPSHOT_LEN_MAX, Snapshot};
 pub use training::Training;
 
 use crate::base::id::{Height, NodeId};
@@ -130,8 +130,8 @@ impl Protocol {
             Input::Frame { from, bytes } => self.on_frame(from, &bytes, now, out),
             Input::Passed { from, frame } => self.on_passed(from, frame, now, out),
             Input::NotSent(peer) => self.neighbors.not_sent(peer),
-            Input::Slopes { walk, slopes } => {
-                if self.training.on_slopes(&self.run, &self.deciding, walk, &slopes, now) {
+            Input::Gradients { assignment, grads } => {
+                if self.training.on_gradients(&self.run, &self.deciding, assignment, &grads, now) {
                     self.neighbors.note_records();
                 }
             }
@@ -140,7 +140,7 @@ impl Protocol {
             }
             Input::Validated(loss) => self.training.on_validated(loss),
             Input::Response { from, response } => self.on_response(from, response, now, out),
-            Input::NotSkipped { from } => {
+            Input::SyncFailed { from } => {
                 self.deciding.end_fetching();
                 self.neighbors.note_declined(&from, now);
             }

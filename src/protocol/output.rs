@@ -6,10 +6,10 @@ use derive_more::Add;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{Foundation, Passed};
+use super::{Passed, Snapshot};
 use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::time::Time;
-use crate::consensus::block::{CertifiedHeight, ChainDigest, ModelDigest, RecordSet};
+use crate::consensus::block::{CertifiedBlock, ChainDigest, ModelDigest, Proposal};
 use crate::consensus::genesis::Founding;
 use crate::consensus::header::Header;
 use crate::consensus::ledger::{Evidence, Segment, StoredSegment};
@@ -18,7 +18,7 @@ use crate::protocol::message::{Request, Start};
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
 use crate::subspace::audit::Score;
-use crate::subspace::job::{Change, Trail, Walk};
+use crate::subspace::job::{Assignment, Change, Trail};
 
 /// An effect to be carried out, in order.
 #[derive(Clone, Debug)]
@@ -49,11 +49,11 @@ pub enum Output {
         request: Request,
     },
     /// Measure slopes, with all changes before this output.
-    Measure(Walk),
+    Measure(Assignment),
     /// Move the *trailing model*: a second model that is two heights behind.
     Trail(Trail),
     /// Measure slopes with the trailing model. Audits repeat records with the model of their round.
-    Repeat(Walk),
+    Repeat(Assignment),
     /// Measure the distance between the model and the base model ([`crate::subspace::learning_rate`]).
     Distance,
     /// Measure the loss on the validation rows after these changes, and undo them ([`crate::run::stopping`]).
@@ -61,8 +61,8 @@ pub enum Output {
     /// Change the coefficients of directions.
     Apply(Vec<Change>),
     /// Begin anew with the model after some certified heights. The caller fetches this model and its foundation from a
-    /// neighbor. Then it [restores](super::Protocol::restore) a new protocol from an [`Entry::Foundation`]. If this
-    /// fails, it reports [`Input::NotSkipped`](super::Input::NotSkipped).
+    /// neighbor. Then it [restores](super::Protocol::restore) a new protocol from an [`Entry::Snapshot`]. If this
+    /// fails, it reports [`Input::SyncFailed`](super::Input::SyncFailed).
     Skip {
         /// The neighbor.
         from: NodeId,
@@ -70,7 +70,7 @@ pub enum Output {
         certified: Height,
         /// The digest that voters have signed ([`crate::consensus::block::model_digest`]).
         model: ModelDigest,
-        /// The headers for the new log's [`Entry::Foundation`].
+        /// The headers for the new log's [`Entry::Snapshot`].
         handovers: Vec<Header>,
     },
     /// A neighbor broke the protocol.
@@ -110,7 +110,7 @@ pub enum Entry {
         /// The height.
         height: u64,
         /// The record set.
-        set: Arc<RecordSet>,
+        set: Arc<Proposal>,
         /// The segments of other members that the set counts. After a restart, this node must still hold exactly these
         /// records. It may be the only node that has them.
         segments: Vec<(Origin, Arc<StoredSegment>)>,
@@ -118,7 +118,7 @@ pub enum Entry {
         evidence: Vec<Evidence>,
     },
     /// This node's own ballot in a decision, before it is sent.
-    Said {
+    Broadcast {
         /// The height.
         height: u64,
         /// The ballot.
@@ -126,9 +126,9 @@ pub enum Entry {
     },
     /// The first entry of a log whose older history was dropped. The headers are those of all earlier heights that
     /// changed the voters.
-    Foundation(Box<Foundation>, Vec<Header>),
+    Snapshot(Box<Snapshot>, Vec<Header>),
     /// A certified height.
-    Certified(CertifiedHeight),
+    Certified(CertifiedBlock),
     /// Other voters' ballots in a decision, before this node says something that follows from them. After a restart, nobody
     /// else may be there to repeat them.
     Heard {

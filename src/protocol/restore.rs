@@ -38,8 +38,8 @@ impl Protocol {
                     return Err(Offence::FalseHistory(problem));
                 }
             }
-            Entry::Foundation(foundation, handovers) => {
-                self.deciding.build_on(&mut self.run.rules, *foundation, handovers)?;
+            Entry::Snapshot(snapshot, handovers) => {
+                self.deciding.build_on(&mut self.run.rules, *snapshot, handovers)?;
                 self.training.begin_after(&self.run, &self.deciding);
                 self.training.meet_model(&self.run, &self.deciding);
             }
@@ -51,7 +51,9 @@ impl Protocol {
             Entry::Backed { height, set, segments, evidence } => {
                 self.deciding.restore_backed(height, set, segments, evidence)?;
             }
-            Entry::Said { height, ballot } => self.deciding.restore_said(&self.run, height, ballot),
+            Entry::Broadcast { height, ballot } => {
+                self.deciding.restore_said(&self.run, height, ballot)
+            }
             Entry::Heard { height, ballots } => self.deciding.restore_heard(height, ballots),
         }
         out.extend(effects.into_iter().filter(|output| matches!(output, Output::Apply(_))));
@@ -81,7 +83,7 @@ mod tests {
     use super::*;
     use crate::base::id::{Origin, Round};
     use crate::base::keys::Keys;
-    use crate::consensus::block::RecordSet;
+    use crate::consensus::block::Proposal;
     use crate::consensus::ledger::{Ledger, Segment};
     use crate::protocol::deciding::UNSIGNED;
     use crate::protocol::{Config, Input};
@@ -128,7 +130,7 @@ mod tests {
             Segment { counts, bytes, closed: false, tag: Gradient::Probe.into(), signature };
         let mut ledger = Ledger::new(4);
         ledger.set_certified(Origin(1), Some(segment));
-        let set = Arc::new(RecordSet::new(&ledger, Vec::new(), 0));
+        let set = Arc::new(Proposal::new(&ledger, Vec::new(), 0));
         let segments = vec![(Origin(1), Arc::clone(ledger.held(Origin(1)).unwrap()))];
         let entry = Entry::Backed { height: 0, set, segments, evidence: Vec::new() };
         assert!(protocol.restore(entry, &mut Vec::new()).is_err());

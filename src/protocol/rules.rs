@@ -1,16 +1,13 @@
 //! What a run is to all its members.
 
+use super::run_state::SNAPSHOT_LEN_MAX;
 use crate::base::id::{Height, RunId};
 use crate::base::keys::Scheme;
 use crate::consensus::ledger::{Context, SegmentLimits};
-use crate::run::guard;
 use crate::run::manifest::Manifest;
-use crate::run::stopping;
-use crate::subspace::audit;
-use crate::subspace::pace;
-use crate::subspace::round::GROWTH_ROUNDS;
-
-use super::run_state::FOUNDATION_LEN_MAX;
+use crate::run::{guard, stopping};
+use crate::subspace::round::MOMENTUM_ROUNDS;
+use crate::subspace::{audit, pace};
 
 /// The manifest of a run, and what the signatures in it name.
 #[derive(Clone, Debug)]
@@ -20,7 +17,7 @@ pub struct Rules {
     /// The hash of the manifest.
     pub id: RunId,
     /// The identity that signatures name: a hash of the run and its founders.
-    pub era: RunId,
+    pub genesis_id: RunId,
     /// How members sign.
     pub scheme: Scheme,
 }
@@ -69,7 +66,7 @@ impl Rules {
 
     /// The context in which segments of a height are signed and checked.
     pub(super) fn context(&self, height: u64) -> Context<'_> {
-        let (run, scheme) = (&self.era, self.scheme);
+        let (run, scheme) = (&self.genesis_id, self.scheme);
         Context { run, height: Height(height), scheme, limits: self.limits() }
     }
 
@@ -79,7 +76,7 @@ impl Rules {
             (u64::from(self.manifest.window), u64::from(self.manifest.rounds_per_height));
         let by_updates = match self.manifest.has_local_steps() {
             // The updates of the last rounds still grow. They follow from a window and from the heights before last.
-            true => (window + GROWTH_ROUNDS + 1).div_ceil(per_height) + 2,
+            true => (window + MOMENTUM_ROUNDS + 1).div_ceil(per_height) + 2,
             false => window.div_ceil(per_height).max(2),
         };
         by_updates + self.revocable()
@@ -91,13 +88,13 @@ impl Rules {
     }
 
     /// The longest foundation of this run, in bytes.
-    pub fn foundation_len_max(&self) -> u64 {
+    pub fn snapshot_len_max(&self) -> u64 {
         let manifest = &self.manifest;
         let records = u64::from(manifest.slots_per_round)
             * u64::from(manifest.rounds_per_height)
             * u64::from(manifest.redundancy);
         // There is also room for the reports, counts and names of the largest roster.
         let most = (self.looked_back() + 2) * (2 * records + (1 << 20)) + (16 << 20);
-        most.min(FOUNDATION_LEN_MAX as u64)
+        most.min(SNAPSHOT_LEN_MAX as u64)
     }
 }

@@ -11,14 +11,14 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode, impl_borrow_decode};
 use serde::{Deserialize, Serialize};
 
-use crate::aggregation::{Rule, Selection};
+use crate::aggregation::{Aggregator, Rule};
 use crate::base::codec;
 use crate::base::id::{NodeId, RunId};
 use crate::base::keys::Scheme;
 use crate::consensus::roster::{FOUNDERS_MAX, ROSTER_LEN_MAX};
 use crate::consensus::voters::VoteRule;
 use crate::data::shard::Shards;
-use crate::model::direction::{Frames, PAGE_SLOTS, usual_shared_slots};
+use crate::model::direction::{Basis, PAGE_SLOTS, usual_shared_slots};
 use crate::run::continuation::{Continuation, Succession};
 use crate::run::failure::Baseline;
 
@@ -492,12 +492,12 @@ impl Manifest {
     }
 
     /// The selection rule, as this version has it.
-    pub fn rule(&self) -> &'static dyn Selection {
+    pub fn rule(&self) -> &'static dyn Aggregator {
         if self.is_hardened() { self.selection.selection() } else { self.selection.released() }
     }
 
     /// Whether the slots are dealt so that walks of any length overlap, as a selection rule needs it.
-    pub fn interleaves_walks(&self) -> bool {
+    pub fn interleaves_assignments(&self) -> bool {
         self.is_hardened() && self.selection != Rule::Mean && self.redundancy > 1
     }
 
@@ -505,7 +505,7 @@ impl Manifest {
     /// members share a slot, they thus split its rows, and a round has as many directions for as much computation.
     pub fn probe_factor(&self) -> usize {
         let most = (self.slots_per_round as usize).div_ceil(PROBES).max(1);
-        if self.interleaves_walks() { most.min(self.redundancy.into()) } else { 1 }
+        if self.interleaves_assignments() { most.min(self.redundancy.into()) } else { 1 }
     }
 
     /// Why the selection rule cannot tell liars from honest members in a run of this many, with the remedy. `None` if it can, and
@@ -540,9 +540,9 @@ impl Manifest {
     }
 
     /// What directions are made from.
-    pub fn frames(&self) -> Frames {
+    pub fn frames(&self) -> Basis {
         let pages = self.slots_per_round.div_ceil(PAGE_SLOTS as u32);
-        Frames { draws: self.draws(), pages: if self.has_local_steps() { pages } else { 1 } }
+        Basis { draws: self.draws(), pages: if self.has_local_steps() { pages } else { 1 } }
     }
 
     /// The identity from which directions, minibatches and permutations are drawn. It depends on the seed alone, so
@@ -591,7 +591,7 @@ impl Manifest {
     }
 
     /// `m`, the slots that each of `active` members fills in a round: `r·K/A`, rounded up.
-    pub fn walk_len(&self, active: usize) -> usize {
+    pub fn assignment_len(&self, active: usize) -> usize {
         let (slots, common) = (self.slots_per_round as usize, self.common_slots() as usize);
         let own = (usize::from(self.redundancy) * (slots - common)).div_ceil(active.max(1));
         (common + own).min(slots)
@@ -826,7 +826,10 @@ mod tests {
         assert_eq!((compared(255, 3).check(), compared(255, 3).common_slots()), (Ok(()), 0));
         let manifest = compared(1000, 1);
         assert_eq!((manifest.check(), manifest.common_slots()), (Ok(()), 128));
-        assert_eq!([1, 4, 1000].map(|active| manifest.walk_len(active)), [1000, 128 + 218, 129]);
+        assert_eq!(
+            [1, 4, 1000].map(|active| manifest.assignment_len(active)),
+            [1000, 128 + 218, 129]
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //!
 //! One backward pass yields [`REPEATED`] bytes, at positions drawn from the seed. An auditor that only probes repeats
 //! [`PROBED`]. The bytes of one walk share a minibatch and any difference between the models. So a walk counts for
-//! little more than one measurement ([`WALK_WORTH`]).
+//! little more than one measurement ([`ASSIGNMENT_WORTH`]).
 //!
 //! Auditors may lie, too. An origin that most of its auditors find honest is a reference for all auditors. An auditor
 //! is not heard if its repetitions of these origins do not fit ([`AuditScores`]).
@@ -49,7 +49,7 @@ pub const REPEATED: usize = 16;
 pub const PROBED: usize = 2;
 
 /// Maximum number of independent measurements that a repeated walk counts as.
-const WALK_WORTH: u32 = 5;
+const ASSIGNMENT_WORTH: u32 = 5;
 
 /// Minimum worth of an origin's repetitions for a verdict ([`Pooled::worth`]).
 const WORTH_MIN: u32 = 10;
@@ -107,7 +107,7 @@ const CLIP: f64 = 3.0;
 const THOROUGH: u64 = 2;
 
 /// Maximum number of additional walks that each member repeats for each of these first heights.
-const THOROUGH_WALKS: u64 = 20;
+const THOROUGH_ASSIGNMENTS: u64 = 20;
 
 /// The number of auditors that may lie, of this many members. It is a third. Fewer than nine members would have too few
 /// auditors then, so it must be less than a third of them.
@@ -118,8 +118,8 @@ pub fn faulty_auditors(members: usize) -> usize {
 
 /// Additional walks that each of this many members repeats for each of the first heights. Together they are one walk of
 /// each other member.
-fn thorough_walks(members: usize) -> u64 {
-    THOROUGH_WALKS.min(members as u64 / 2)
+fn thorough_assignments(members: usize) -> u64 {
+    THOROUGH_ASSIGNMENTS.min(members as u64 / 2)
 }
 
 /// The number of walks that a member has repeated before it audits a height. Members start at different phases, so the
@@ -128,7 +128,7 @@ fn before(manifest: &Manifest, height: u64, auditor: Origin, members: usize) -> 
     let phase = u64::from(auditor.0) * 617 % 1000;
     let rounds = height * u64::from(manifest.rounds_per_height);
     let usual = (rounds * u64::from(manifest.audit_permille) + phase) / 1000;
-    usual + thorough_walks(members) * height.min(THOROUGH)
+    usual + thorough_assignments(members) * height.min(THOROUGH)
 }
 
 /// Maximum size of a member's audits of a height, in bytes; zero when audits are off.
@@ -136,7 +136,7 @@ pub fn len_max(manifest: &Manifest) -> usize {
     let usual = u64::from(manifest.rounds_per_height) * u64::from(manifest.audit_permille);
     match usual.div_ceil(1000) {
         0 => 0,
-        usual => SEED_LEN + REPEATED * (usual + THOROUGH_WALKS) as usize,
+        usual => SEED_LEN + REPEATED * (usual + THOROUGH_ASSIGNMENTS) as usize,
     }
 }
 
@@ -274,7 +274,7 @@ impl Sample {
                 count += 1;
             }
         }
-        self.count += count.min(WALK_WORTH);
+        self.count += count.min(ASSIGNMENT_WORTH);
     }
 
     /// Whether the count is possible for one height. The bound keeps sums of counts within their range.
@@ -682,7 +682,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_others_walks_and_reach_everybody_in_turn() {
+    fn targets_are_others_assignments_and_reach_everybody_in_turn() {
         let manifest =
             Manifest { rounds_per_height: 8, audit_permille: 60, ..Manifest::template() };
         let counts = [20_u16, 0, 9];
@@ -693,11 +693,11 @@ mod tests {
             targets(&manifest, &RUN, Height(height), &auditor, 15, counts)
         };
         let mut seen = std::collections::BTreeSet::new();
-        let mut walks = 0;
+        let mut assignments = 0;
         for height in 0..50 {
             assert_eq!(target_of(height, 1), target_of(height, 1));
             for Target { origin, within, positions } in target_of(height, 1) {
-                walks += 1;
+                assignments += 1;
                 assert!(origin != Origin(2) && origin != Origin(3));
                 let mut sorted = positions.clone();
                 sorted.sort_unstable();
@@ -706,7 +706,7 @@ mod tests {
                 seen.insert(origin);
             }
         }
-        assert_eq!(walks, 24 + 14, "6 % of 400 walks, and one of each other member");
+        assert_eq!(assignments, 24 + 14, "6 % of 400 walks, and one of each other member");
         assert_eq!(seen.len(), 13);
         assert!((0..50).any(|height| target_of(height, 1) != target_of(height, 2)));
         assert_eq!(len_max(&manifest), SEED_LEN + REPEATED * 21);
@@ -718,14 +718,14 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_counts_for_less_than_its_bytes() {
+    fn an_assignment_counts_for_less_than_its_bytes() {
         let mut sample = Sample::new(Origin(1), Origin(0));
         let bytes = [0x60, 0x61, 0xe0, 0x58, 0x57, 0xd0, 0x60, 0x65];
         sample.add(&bytes, &bytes);
-        assert_eq!((sample.count, sample.correlation()), (WALK_WORTH, 1.0));
+        assert_eq!((sample.count, sample.correlation()), (ASSIGNMENT_WORTH, 1.0));
         sample.add(&bytes[..2], &bytes[..2]);
         sample.add(&[lb8::ABSTAIN], &[0x60]);
-        assert_eq!(sample.count, WALK_WORTH + 2);
+        assert_eq!(sample.count, ASSIGNMENT_WORTH + 2);
     }
 
     #[test]
@@ -739,7 +739,7 @@ mod tests {
     }
 
     #[test]
-    fn faulty_auditors_neither_clear_a_liar_nor_exclude_the_honest() {
+    fn faulty_auditors_neither_clear_an_attacker_nor_exclude_the_honest() {
         let truth = [(1.0, 0.9), (-0.7, -0.8), (0.5, 0.45)].repeat(3);
         let unrelated = [(1.0, -0.2), (-0.7, -0.3), (0.5, 0.1)].repeat(3);
         let accuse = [(1.0, -1.0), (-0.7, 0.7), (0.5, -0.5)].repeat(3);

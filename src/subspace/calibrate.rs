@@ -5,16 +5,16 @@ use std::sync::Arc;
 use crate::base::float::pow2_f64;
 use crate::base::id::{NodeId, Origin, Round, RunId, Slot};
 use crate::base::sample::{KeyedRng, minibatch};
-use crate::model::direction::Frames;
+use crate::model::direction::Basis;
 use crate::model::objective::{Minibatch, ModelSpec, Objective, Scratch};
 use crate::model::params::{State, Tensor, Update};
 use crate::run::manifest::{Manifest, PROBES};
 use crate::subspace::lb8;
-use crate::subspace::learner::{Directions, Sizes, by_gradient, slopes_along};
+use crate::subspace::learner::{Directions, SecondMoment, by_gradient, projected_gradients};
 use crate::subspace::projected_gradient::Gradient;
-use crate::subspace::round::{SlotOrder, Stride, Walks, mean_update};
+use crate::subspace::round::{MemberUpdates, OuterStep, SlotOrder, mean_update};
 
-/// The largest number of rounds in [`Rehearsal::step`].
+/// The largest number of rounds in [`RangeTest::step`].
 pub const TRIALS: u64 = 24;
 
 /// The step size of its first round.
@@ -30,14 +30,14 @@ const GROWTH: f64 = 1.35;
 const MARGIN: f64 = 2.5;
 
 /// The same if steps are divided by the sizes of the slopes. They do not become shorter near an optimum by themselves.
-const SIZED_MARGIN: f64 = 5.0;
+const RMSPROP_MARGIN: f64 = 5.0;
 
 /// Without trials: the length of the first update, which the members then adjust. A guess.
 const USUAL_LENGTH: f64 = 0.05;
 
 /// The same if steps are divided by the sizes of the slopes: how far a step moves a parameter. See
 /// `experiments/results/2026-12-24-pytorch`.
-const SIZED_RATE: f64 = 0.004;
+const RMSPROP_RATE: f64 = 0.004;
 
 /// Part of the smoothed loss that each trial keeps.
 const KEPT: f64 = 0.5;
@@ -83,10 +83,10 @@ pub fn scales(objective: &dyn Objective, base: &State, batch: u32, population: u
     let mut scratch = Scratch::default();
     let minibatch = objective.minibatch(base, &rows, 0, &mut scratch);
     let Some((objective, rows)) = minibatch.or(objective, &rows) else { return String::new() };
-    objective.slopes(&filled, &rows, &mut gradient, &mut scratch);
+    objective.grads(&filled, &rows, &mut gradient, &mut scratch);
     let size = |tensor: &Tensor| {
-        let slopes = &gradient[tensor.offset..tensor.offset + tensor.len];
-        let squares: f64 = slopes.iter().map(|slope| f64::from(*slope).powi(2)).sum();
+        let grads = &gradient[tensor.offset..tensor.offset + tensor.len];
+        let squares: f64 = grads.iter().map(|grad| f64::from(*grad).powi(2)).sum();
         (squares / tensor.len.max(1) as f64).sqrt()
     };
     let tensors = base.layout().tensors();
@@ -119,24 +119,24 @@ fn rows(manifest: &Manifest) -> u32 {
 }
 
 /// Trial rounds of a single member, from the base model on.
-pub struct Rehearsal<'a> {
+pub struct RangeTest<'a> {
     objective: &'a dyn Objective,
     base: &'a State,
     population: usize,
-    frames: Frames,
+    frames: Basis,
     slot_order: SlotOrder,
-    walk: Vec<Slot>,
+    assignment: Vec<Slot>,
     gradient: Gradient,
     rows: Vec<u32>,
     /// Number of minibatches on which a trial's loss is measured.
-    judging_batches: usize,
+    evaluation_batches: usize,
     has_local_steps: bool,
     /// The usual sizes of the slopes, if local steps are divided by them.
-    sizes: Option<Sizes>,
+    sizes: Option<SecondMoment>,
     scratch: Scratch,
 }
 
-impl<'a> Rehearsal<'a> {
+impl<'a> RangeTest<'a> {
     /// A member that measures slopes in this way, on a training table of `population` rows.
     pub fn new(
         manifest: &Manifest,
@@ -144,40 +144,41 @@ impl<'a> Rehearsal<'a> {
         base: &'a State,
         gradient: Gradient,
         population: usize,
-    ) -> Rehearsal<'a> {
+    ) -> RangeTest<'a> {
         let run = RunId(blake3::derive_key("rumormill v2 scale", manifest.base_hash.as_bytes()));
-        let frames = Frames { draws: run, ..manifest.frames() };
+        let frames = Basis { draws: run, ..manifest.frames() };
         let slot_order = SlotOrder::new(manifest, &run, Round(0), 1, &[Origin(0)]);
         let count = match gradient {
             Gradient::Backprop => slot_order.slots(),
             Gradient::Probe => PROBES,
         };
-        let walk: Vec<Slot> = slot_order.walk(Origin(0)).take(count).collect();
+        let assignment: Vec<Slot> = slot_order.assignment(Origin(0)).take(count).collect();
         let rows = vec![0; rows(manifest) as usize];
-        let has_sizes =
-            manifest.has_local_steps() && gradient == Gradient::Backprop && objective.is_uneven();
-        Rehearsal {
+        let has_sizes = manifest.has_local_steps()
+            && gradient == Gradient::Backprop
+            && objective.needs_preconditioner();
+        RangeTest {
             objective,
             base,
             population,
             frames,
             slot_order,
-            walk,
+            assignment,
             gradient,
             rows,
-            judging_batches: match manifest.model.parse() {
+            evaluation_batches: match manifest.model.parse() {
                 Ok(ModelSpec::Mlp { .. } | ModelSpec::Regression { .. }) => TABLE_BATCHES,
                 _ => 1,
             },
             has_local_steps: manifest.has_local_steps(),
-            sizes: has_sizes.then(Sizes::default),
+            sizes: has_sizes.then(SecondMoment::default),
             scratch: Scratch::default(),
         }
     }
 
     /// The same member with this number of rows per trial.
-    pub fn with_rows(self, rows: u32) -> Rehearsal<'a> {
-        Rehearsal { rows: vec![0; rows as usize], ..self }
+    pub fn with_rows(self, rows: u32) -> RangeTest<'a> {
+        RangeTest { rows: vec![0; rows as usize], ..self }
     }
 
     /// Number of rows that a trial measures. It may be more than a minibatch.
@@ -191,34 +192,34 @@ impl<'a> Rehearsal<'a> {
 
     /// The scale exponent that suits the slopes on the rows of a round.
     pub fn scale_exponent(&mut self, round: Round) -> i32 {
-        let mut found = self.slopes_on_base(round);
+        let mut found = self.grads_on_base(round);
         lb8::scale_exponent(&mut found).unwrap_or(0).clamp(-60, 60)
     }
 
     /// Slopes on the rows of a round. There are none if the model has nothing to learn from.
-    fn slopes_on_base(&mut self, round: Round) -> Vec<f64> {
+    fn grads_on_base(&mut self, round: Round) -> Vec<f64> {
         self.draw(round);
         let drawn = self.gradient.rows(&self.rows).to_vec();
         let minibatch = self.objective.minibatch(self.base, &drawn, 0, &mut self.scratch);
         let Some((objective, rows)) = minibatch.or(self.objective, &drawn) else {
             return Vec::new();
         };
-        self.slopes(objective, self.base, Round(0), &rows)
+        self.grads(objective, self.base, Round(0), &rows)
     }
 
     /// Slopes along the walk of a round, as a member's first local step or its only step has them.
-    fn slopes(
+    fn grads(
         &mut self,
         objective: &dyn Objective,
         state: &State,
         round: Round,
         rows: &[u32],
     ) -> Vec<f64> {
-        let Rehearsal { frames, walk, gradient, sizes, scratch, .. } = self;
-        let along = Directions { frames: &*frames, round, slots: &walk[..] };
+        let RangeTest { frames, assignment, gradient, sizes, scratch, .. } = self;
+        let along = Directions { frames: &*frames, round, slots: &assignment[..] };
         match sizes {
             Some(sizes) => by_gradient(objective, state, along, rows, Some(sizes), scratch),
-            None => slopes_along(objective, state, along, *gradient, rows, scratch),
+            None => projected_gradients(objective, state, along, *gradient, rows, scratch),
         }
     }
 
@@ -240,17 +241,17 @@ impl<'a> Rehearsal<'a> {
             return FIRST_TRIED;
         }
         // With local steps, the step size is a learning rate. This one makes the first update as long as a step of 1 is.
-        let unit = self.has_local_steps.then(|| 1.0 / self.slope_size().max(f64::MIN_POSITIVE));
+        let unit = self.has_local_steps.then(|| 1.0 / self.gradient_rms().max(f64::MIN_POSITIVE));
         let mut state = self.base.clone();
         let first_tried = if unit.is_some() { LOCAL_FIRST_TRIED } else { FIRST_TRIED };
         let (mut step, mut smoothed, mut weight) = (first_tried, 0.0, 0.0);
         let (mut first, mut best) = (f64::NAN, (f64::INFINITY, first_tried));
         // The same rows judge all trials. On fresh ones, an outlier would look like a step that is too long.
-        let mut judging = vec![0; self.judging_batches * self.rows.len()];
-        minibatch(&self.frames.draws, &NodeId([0; 32]), Round(0), self.population, &mut judging);
+        let mut evaluation = vec![0; self.evaluation_batches * self.rows.len()];
+        minibatch(&self.frames.draws, &NodeId([0; 32]), Round(0), self.population, &mut evaluation);
         for round in (1..=TRIALS).take_while(|trial| goes_on(*trial)).map(Round) {
             self.draw(round);
-            let loss = self.objective.losses(&state, &[None], &judging, &mut self.scratch)[0];
+            let loss = self.objective.losses(&state, &[None], &evaluation, &mut self.scratch)[0];
             smoothed = KEPT * smoothed + (1.0 - KEPT) * loss;
             weight = KEPT * weight + (1.0 - KEPT);
             let mean = smoothed / weight;
@@ -264,14 +265,14 @@ impl<'a> Rehearsal<'a> {
             if is_worse || !mean.is_finite() {
                 break;
             }
-            let stride = match unit {
-                Some(unit) => Stride::Path(step * unit),
-                None => Stride::Length(step),
+            let outer_step = match unit {
+                Some(unit) => OuterStep::Path(step * unit),
+                None => OuterStep::Length(step),
             };
-            state.apply(&self.updates(&state, round, stride));
+            state.apply(&self.updates(&state, round, outer_step));
             step *= GROWTH;
         }
-        let margin = if self.sizes.is_some() { SIZED_MARGIN } else { MARGIN };
+        let margin = if self.sizes.is_some() { RMSPROP_MARGIN } else { MARGIN };
         best.1 * unit.unwrap_or(1.0) / margin
     }
 
@@ -280,29 +281,31 @@ impl<'a> Rehearsal<'a> {
         match (&self.sizes, self.has_local_steps) {
             // A step moves each parameter by the rate times the root of the parameters per slot.
             (Some(_), _) => {
-                SIZED_RATE
-                    / (self.base.layout().dim() as f64 / self.walk.len() as f64).max(1.0).sqrt()
+                RMSPROP_RATE
+                    / (self.base.layout().dim() as f64 / self.assignment.len() as f64)
+                        .max(1.0)
+                        .sqrt()
             }
-            (None, true) => USUAL_LENGTH / self.slope_size().max(f64::MIN_POSITIVE),
+            (None, true) => USUAL_LENGTH / self.gradient_rms().max(f64::MIN_POSITIVE),
             (None, false) => USUAL_LENGTH,
         }
     }
 
     /// The root mean square of the slopes on the base model.
-    fn slope_size(&mut self) -> f64 {
-        let found = self.slopes_on_base(Round(0));
-        let finite = found.iter().filter(|slope| slope.is_finite());
-        (finite.map(|slope| slope * slope).sum::<f64>() / found.len().max(1) as f64).sqrt()
+    fn gradient_rms(&mut self) -> f64 {
+        let found = self.grads_on_base(Round(0));
+        let finite = found.iter().filter(|grad| grad.is_finite());
+        (finite.map(|grad| grad * grad).sum::<f64>() / found.len().max(1) as f64).sqrt()
     }
 
     /// The update of a round that this member measures alone.
-    fn updates(&mut self, state: &State, round: Round, stride: Stride) -> Vec<Update> {
+    fn updates(&mut self, state: &State, round: Round, outer_step: OuterStep) -> Vec<Update> {
         let rows = self.gradient.rows(&self.rows).to_vec();
-        let found = self.slopes(self.objective, state, round, &rows);
+        let found = self.grads(self.objective, state, round, &rows);
         let finite = |value: &f64| Some(if value.is_finite() { *value } else { 0.0 });
-        let mut walks = Walks::default();
-        walks.push(Origin(0), found.iter().map(finite));
-        let update = mean_update(&self.slot_order, stride, &walks, 1);
+        let mut assignments = MemberUpdates::default();
+        assignments.push(Origin(0), found.iter().map(finite));
+        let update = mean_update(&self.slot_order, outer_step, &assignments, 1);
         let page = |(number, to)| Update {
             page: self.frames.page(round, number),
             from: Arc::default(),
@@ -344,7 +347,7 @@ mod tests {
             let network = TableModel::mlp(Arc::new(dataset), &[16], 0.0);
             let base = State::from_base(network.tensors(), network.base(1)).unwrap();
             let manifest = Manifest { model: "regression:16".into(), ..Manifest::template() };
-            Rehearsal::new(&manifest, &network, &base, Gradient::Backprop, population).step()
+            RangeTest::new(&manifest, &network, &base, Gradient::Backprop, population).step()
         };
         let (clean, with_outliers) = (step(1.0), step(20.0));
         assert!(with_outliers > clean / 4.0, "{clean} {with_outliers}");
@@ -358,7 +361,7 @@ mod tests {
         let base = State::from_base(network.tensors(), network.base(1)).unwrap();
         let manifest = Manifest::template();
         let found = [Gradient::Backprop, Gradient::Probe].map(|gradient| {
-            let mut round = Rehearsal::new(&manifest, &network, &base, gradient, population);
+            let mut round = RangeTest::new(&manifest, &network, &base, gradient, population);
             (round.step(), round.scale_exponent(Round(0)))
         });
         let [(exact, exponent), (probed, other)] = found;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use crate::base::id::{NodeId, Round, Slot};
-use crate::model::direction::Frames;
+use crate::model::direction::Basis;
 use crate::model::params::Update;
 use crate::subspace::projected_gradient::Gradient;
 
 /// Slopes to measure with one minibatch, at one state of the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Walk {
+pub struct Assignment {
     /// The round. It determines the directions and the minibatch.
     pub round: Round,
     /// The slots of the directions.
@@ -36,7 +36,7 @@ pub struct LocalPath {
 // A rate is a number: NaN is never among them.
 impl Eq for LocalPath {}
 
-impl Walk {
+impl Assignment {
     /// The numbers of forward and backward passes that it takes.
     pub fn passes(&self) -> [u64; 2] {
         let steps = self.path.map_or(1, |path| path.steps.into());
@@ -60,7 +60,7 @@ pub struct Change {
 
 impl Change {
     /// This change as an update of a model's state.
-    pub fn update(&self, frames: &Frames) -> Update {
+    pub fn update(&self, frames: &Basis) -> Update {
         let page = frames.page(self.round, self.page);
         Update { page, from: Arc::clone(&self.from), to: Arc::clone(&self.to) }
     }

@@ -1,7 +1,7 @@
 //! A member's model, and everything that is measured on it. The daemon and the simulator share this code.
 
 mod path;
-mod sizes;
+mod second_moment;
 mod validation;
 
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use crate::base::id::{NodeId, Round, RunId, Slot};
 use crate::base::sample::{KeyedRng, minibatch};
-use crate::model::direction::{Direction, Frames, PAGE_SLOTS};
+use crate::model::direction::{Basis, Direction, PAGE_SLOTS};
 use crate::model::objective::{Evaluation, Minibatch, Objective, Scratch, Split};
 use crate::model::params::{End, Mark, State, Update};
 use crate::run::manifest::Manifest;
-use crate::subspace::job::{Change, SimulatedMember, Trail, Walk};
+use crate::subspace::job::{Assignment, Change, SimulatedMember, Trail};
 use crate::subspace::learning_rate::Distance;
 use crate::subspace::projected_gradient::{EPSILON_LOG2, Gradient, TWO_SIDED_MAX};
 use validation::Validation;
 
-pub use sizes::Sizes;
+pub use second_moment::SecondMoment;
 
 /// A parameter beyond this magnitude, in units of its tensor's LSB, is about to leave its range.
 const STATE_MAX: u32 = 1 << 30;
@@ -42,7 +42,7 @@ pub struct Task {
 
 /// A model that learns.
 pub struct Learner {
-    frames: Frames,
+    frames: Basis,
     /// Number of slots in a round.
     slots: usize,
     /// See [`Manifest::probe_factor`].
@@ -70,7 +70,7 @@ pub struct Learner {
 }
 
 /// The usual size of a mean slope along a path, if each step's slopes are divided by their sizes.
-const MEAN_SLOPE: f64 = 0.3;
+const MEAN_GRAD: f64 = 0.3;
 
 /// What a written minibatch depends on: the model, the member, the round, and how it measures.
 type Written = (Mark, NodeId, Round, Gradient);
@@ -85,7 +85,7 @@ impl Learner {
             frames: manifest.frames(),
             slots: manifest.slots_per_round as usize,
             probe_factor: manifest.probe_factor(),
-            probed: (manifest.has_local_steps() && objective.is_uneven()).then_some(0.0),
+            probed: (manifest.has_local_steps() && objective.needs_preconditioner()).then_some(0.0),
             objective,
             rows: validation.take_from(rows, population),
             validation,
@@ -228,57 +228,66 @@ impl Learner {
     }
 
     /// The slopes of a walk, by slot.
-    pub fn measure(&mut self, walk: &Walk) -> Vec<f64> {
-        self.slopes(walk, None, None)
+    pub fn measure(&mut self, assignment: &Assignment) -> Vec<f64> {
+        self.grads(assignment, None, None)
     }
 
     /// The same at the trailing model.
-    pub fn repeat(&mut self, walk: &Walk) -> Vec<f64> {
+    pub fn repeat(&mut self, assignment: &Assignment) -> Vec<f64> {
         // Where steps of earlier rounds led says nothing of the present ones.
         let shortened = self.shortened;
-        let slopes = self.on_trailing(|learner| learner.slopes(walk, None, None));
+        let grads = self.on_trailing(|learner| learner.grads(assignment, None, None));
         self.shortened = shortened;
-        slopes
+        grads
     }
 
     /// Slopes on the minibatch of the member that the walk names, or of a member that a liar simulates. The liar may use another
     /// objective.
-    pub(crate) fn slopes(
+    pub(crate) fn grads(
         &mut self,
-        walk: &Walk,
+        assignment: &Assignment,
         simulated: Option<&SimulatedMember>,
         objective: Option<&dyn Objective>,
     ) -> Vec<f64> {
         let rows = self.rows.clone();
         let (node, rows) = match simulated {
             Some(member) => (&member.id, &member.rows),
-            None => (&walk.owner, &rows),
+            None => (&assignment.owner, &rows),
         };
         let rows = rows.as_deref().map(Vec::as_slice);
-        if let Some(path) = walk.path.filter(|_| walk.gradient == Gradient::Backprop) {
-            return self.along_path(walk, path, node, rows, objective);
+        if let Some(path) = assignment.path.filter(|_| assignment.gradient == Gradient::Backprop) {
+            return self.along_path(assignment, path, node, rows, objective);
         }
-        self.draw(node, walk.round, rows);
-        let rows = walk.rows.rows(&self.batch);
-        let factor = if walk.rows == Gradient::Probe { self.probe_factor } else { 1 };
+        self.draw(node, assignment.round, rows);
+        let rows = assignment.rows.rows(&self.batch);
+        let factor = if assignment.rows == Gradient::Probe { self.probe_factor } else { 1 };
         let drawn = (objective.unwrap_or(&*self.objective), &rows[..rows.len().div_ceil(factor)]);
-        let along = Directions { frames: &self.frames, round: walk.round, slots: &walk.slots[..] };
-        let written = (self.state.mark(), *node, walk.round, walk.rows);
+        let along = Directions {
+            frames: &self.frames,
+            round: assignment.round,
+            slots: &assignment.slots[..],
+        };
+        let written = (self.state.mark(), *node, assignment.round, assignment.rows);
         let minibatch =
             match self.written.take().filter(|(key, _)| *key == written && objective.is_none()) {
                 Some((_, minibatch)) => minibatch,
                 None => {
-                    let seed = seed(&self.frames.draws, node, walk.round);
+                    let seed = seed(&self.frames.draws, node, assignment.round);
                     drawn.0.minibatch(&self.state, drawn.1, seed, &mut self.scratch)
                 }
             };
         let mut found = match minibatch.or(drawn.0, drawn.1) {
-            Some((on, rows)) => {
-                slopes_along(on, &self.state, along, walk.gradient, &rows, &mut self.scratch)
-            }
-            None => vec![f64::NAN; walk.slots.len()],
+            Some((on, rows)) => projected_gradients(
+                on,
+                &self.state,
+                along,
+                assignment.gradient,
+                &rows,
+                &mut self.scratch,
+            ),
+            None => vec![f64::NAN; assignment.slots.len()],
         };
-        if walk.gradient == Gradient::Probe {
+        if assignment.gradient == Gradient::Probe {
             self.size_probed(&mut found);
         }
         self.written = Some((written, minibatch)).filter(|_| objective.is_none());
@@ -286,15 +295,15 @@ impl Learner {
     }
 
     /// Gives probed slopes the size that those of local steps have, where these are divided by their sizes.
-    fn size_probed(&mut self, slopes: &mut [f64]) {
+    fn size_probed(&mut self, grads: &mut [f64]) {
         let Some(mean) = &mut self.probed else { return };
-        for slope in slopes.iter().filter(|slope| slope.is_finite()) {
-            let square = slope * slope;
+        for grad in grads.iter().filter(|grad| grad.is_finite()) {
+            let square = grad * grad;
             *mean = if *mean > 0.0 { *mean + (square - *mean) / 64.0 } else { square };
         }
         let moved = self.state.layout().dim() as f64 / f64::from(self.frames.pages);
-        let size = MEAN_SLOPE * (moved / mean.max(f64::MIN_POSITIVE)).sqrt();
-        slopes.iter_mut().for_each(|slope| *slope *= size);
+        let size = MEAN_GRAD * (moved / mean.max(f64::MIN_POSITIVE)).sqrt();
+        grads.iter_mut().for_each(|grad| *grad *= size);
     }
 
     /// Draws a member's minibatch of a round, out of these rows of the training table or of all.
@@ -331,7 +340,7 @@ fn inverse(changes: &[Change]) -> Vec<Change> {
 #[derive(Clone, Copy)]
 pub struct Directions<'a> {
     /// What directions are made from.
-    pub frames: &'a Frames,
+    pub frames: &'a Basis,
     /// The round.
     pub round: Round,
     /// Their numbers.
@@ -343,8 +352,8 @@ pub struct Directions<'a> {
 /// Losses that are not finite give slopes that are not finite.
 ///
 /// # Panics
-/// As [`Objective::losses`] and, with [`Gradient::Backprop`], [`Objective::slopes`].
-pub fn slopes_along(
+/// As [`Objective::losses`] and, with [`Gradient::Backprop`], [`Objective::grads`].
+pub fn projected_gradients(
     objective: &dyn Objective,
     state: &State,
     along @ Directions { frames, round, slots }: Directions<'_>,
@@ -374,39 +383,39 @@ pub fn slopes_along(
     losses[1..].iter().map(|loss| (loss - losses[0]) * inverse).collect()
 }
 
-/// Slopes of a backward pass. The gradient is divided by `sizes`, if there are any.
+/// Slopes of a backward pass. The gradient is divided by `second_moment`, if there are any.
 pub fn by_gradient(
     objective: &dyn Objective,
     state: &State,
     Directions { frames, round, slots }: Directions<'_>,
     rows: &[u32],
-    sizes: Option<&mut Sizes>,
+    second_moment: Option<&mut SecondMoment>,
     scratch: &mut Scratch,
 ) -> Vec<f64> {
-    let (_, gradient) = scaled_gradient(objective, state, rows, sizes, scratch);
+    let (_, gradient) = scaled_gradient(objective, state, rows, second_moment, scratch);
     let last = slots.iter().map(|slot| slot.0 as usize / PAGE_SLOTS).max();
     let pages: Vec<Vec<f32>> = (0..last.map_or(0, |last| last as u32 + 1))
-        .map(|page| frames.page(round, page).slopes(&gradient))
+        .map(|page| frames.page(round, page).grads(&gradient))
         .collect();
     scratch.gradient = gradient;
-    let slope = |slot: &Slot| pages[slot.0 as usize / PAGE_SLOTS][slot.0 as usize % PAGE_SLOTS];
-    slots.iter().map(|slot| slope(slot).into()).collect()
+    let grad = |slot: &Slot| pages[slot.0 as usize / PAGE_SLOTS][slot.0 as usize % PAGE_SLOTS];
+    slots.iter().map(|slot| grad(slot).into()).collect()
 }
 
-/// The loss, and the gradient in units of the tensors' scales, divided by `sizes`. The caller gives the memory back to `scratch`.
+/// The loss, and the gradient in units of the tensors' scales, divided by `second_moment`. The caller gives the memory back to `scratch`.
 fn scaled_gradient(
     objective: &dyn Objective,
     state: &State,
     rows: &[u32],
-    sizes: Option<&mut Sizes>,
+    second_moment: Option<&mut SecondMoment>,
     scratch: &mut Scratch,
 ) -> (f64, Vec<f32>) {
     // Taken out, because the objective borrows the rest.
     let mut gradient = std::mem::take(&mut scratch.gradient);
     gradient.resize(state.layout().dim(), 0.0);
-    let loss = objective.slopes(state, rows, &mut gradient, scratch);
-    if let Some(sizes) = sizes {
-        sizes.divide(&mut gradient);
+    let loss = objective.grads(state, rows, &mut gradient, scratch);
+    if let Some(second_moment) = second_moment {
+        second_moment.divide(&mut gradient);
     }
     state.scale(&mut gradient);
     (loss, gradient)
@@ -420,7 +429,7 @@ mod tests {
     use crate::model::params::coefficient;
 
     const RUN: RunId = RunId([1; 32]);
-    const FRAMES: Frames = Frames { draws: RUN, pages: 1 };
+    const FRAMES: Basis = Basis { draws: RUN, pages: 1 };
 
     fn learner() -> Learner {
         let dataset = Arc::new(crate::data::digits::dataset(1));
@@ -435,33 +444,33 @@ mod tests {
         Change { round: Round(round), page: 0, from: Arc::default(), to: Arc::new([to, -to]) }
     }
 
-    fn walk() -> Walk {
+    fn assignment() -> Assignment {
         let (owner, slots) = (NodeId([2; 32]), [Slot(3), Slot(5), Slot(9)].into());
         let gradient = Gradient::Probe;
-        Walk { round: Round(9), slots, owner, rows: gradient, gradient, path: None }
+        Assignment { round: Round(9), slots, owner, rows: gradient, gradient, path: None }
     }
 
     /// What is measured after these changes.
     fn after(changes: &[Change]) -> Vec<f64> {
         let mut learner = learner();
         learner.apply(changes);
-        learner.measure(&walk())
+        learner.measure(&assignment())
     }
 
     #[test]
-    fn repetitions_are_measured_on_the_trailing_model_and_walks_on_the_present_one() {
+    fn repetitions_are_measured_on_the_trailing_model_and_assignments_on_the_present_one() {
         let changes = [0, 1, 2].map(|round| change(round, 1 << 34));
         let mut learner = learner();
         learner.apply(&changes[..2]);
         learner.trail(&Trail { anew: true, changes: inverse(&changes[..2]) });
         learner.apply(&changes[2..]);
-        assert_eq!(learner.repeat(&walk()), after(&[]));
-        assert_eq!(learner.measure(&walk()), after(&changes));
+        assert_eq!(learner.repeat(&assignment()), after(&[]));
+        assert_eq!(learner.measure(&assignment()), after(&changes));
         learner.trail(&Trail { anew: false, changes: changes[..1].to_vec() });
-        assert_eq!(learner.repeat(&walk()), after(&changes[..1]));
-        assert_eq!(learner.measure(&walk()), after(&changes));
+        assert_eq!(learner.repeat(&assignment()), after(&changes[..1]));
+        assert_eq!(learner.measure(&assignment()), after(&changes));
         learner.trail(&Trail { anew: true, changes: inverse(&changes[2..]) });
-        assert_eq!(learner.repeat(&walk()), after(&changes[..2]));
+        assert_eq!(learner.repeat(&assignment()), after(&changes[..2]));
         assert_ne!(after(&changes[..2]), after(&changes[..1]));
     }
 
@@ -486,14 +495,14 @@ mod tests {
         let mut learner = learner();
         let gradient = Gradient::Backprop;
         let path = Some(crate::subspace::job::LocalPath { steps, rate: 0.1 });
-        let found = learner.measure(&Walk { rows: gradient, gradient, path, ..walk() });
+        let found = learner.measure(&Assignment { rows: gradient, gradient, path, ..assignment() });
         (found, learner.state().hash())
     }
 
     #[test]
-    fn a_path_of_one_step_measures_ordinary_slopes_and_longer_ones_lead_somewhere() {
+    fn a_path_of_one_step_measures_ordinary_grads_and_longer_ones_lead_somewhere() {
         let gradient = Gradient::Backprop;
-        let exact = learner().measure(&Walk { rows: gradient, gradient, ..walk() });
+        let exact = learner().measure(&Assignment { rows: gradient, gradient, ..assignment() });
         let [one, four] = [1, 4].map(|steps| along(steps).0);
         assert!(exact.iter().zip(&one).all(|(a, b)| (a - b).abs() < 1e-6), "{exact:?} {one:?}");
         assert_ne!(one, four);
@@ -520,8 +529,9 @@ mod tests {
         let path = Some(crate::subspace::job::LocalPath { steps, rate });
         let before = learner.state().hash();
         let round = Round(round);
-        let found = learner.measure(&Walk { round, rows: gradient, gradient, path, ..walk() });
-        assert!(found.iter().all(|slope| slope.is_finite()), "{found:?}");
+        let found =
+            learner.measure(&Assignment { round, rows: gradient, gradient, path, ..assignment() });
+        assert!(found.iter().all(|grad| grad.is_finite()), "{found:?}");
         assert_eq!(learner.state().hash(), before);
         (found, learner.distance().shortened)
     }
@@ -549,13 +559,13 @@ mod tests {
     }
 
     #[test]
-    fn probes_and_a_backward_pass_measure_the_same_slopes() {
+    fn probes_and_a_backward_pass_measure_the_same_grads() {
         let (network, state) = some();
         let rows: Vec<u32> = (0..64).collect();
         let mut scratch = Scratch::default();
         let slots: Vec<Slot> = (0..40).map(|index| Slot(211 * index)).collect();
-        let mut slopes = |gradient, slots: &[Slot]| {
-            slopes_along(
+        let mut grads = |gradient, slots: &[Slot]| {
+            projected_gradients(
                 &network,
                 &state,
                 Directions { frames: &FRAMES, round: Round(3), slots },
@@ -564,10 +574,10 @@ mod tests {
                 &mut scratch,
             )
         };
-        let exact = slopes(Gradient::Backprop, &slots);
-        let one_sided = slopes(Gradient::Probe, &slots);
+        let exact = grads(Gradient::Backprop, &slots);
+        let one_sided = grads(Gradient::Probe, &slots);
         let two_sided: Vec<f64> =
-            slots.chunks(2).flat_map(|pair| slopes(Gradient::Probe, pair)).collect();
+            slots.chunks(2).flat_map(|pair| grads(Gradient::Probe, pair)).collect();
         let found = [&one_sided, &two_sided].map(|probed| correlation(probed, &exact));
         println!("correlation of probes with exact slopes: {found:?}");
         assert!(found[0] > 0.99 && found[1] > 0.999, "{found:?}");
@@ -575,7 +585,7 @@ mod tests {
 
     /// 4,096 slopes and one update per round, as in a run of one node.
     #[test]
-    fn rounds_of_slopes_train_the_built_in_task() {
+    fn rounds_of_grads_train_the_built_in_task() {
         let (network, mut state) = some();
         let mut scratch = Scratch::default();
         let slots: Vec<Slot> = (0..PAGE_SLOTS as u32).map(Slot).collect();
@@ -584,7 +594,7 @@ mod tests {
             let rows: Vec<u32> = (0..256).map(|_| rng.index(10_000)).collect();
             let way = Directions { frames: &FRAMES, round, slots: &slots[..] };
             let found =
-                slopes_along(&network, &state, way, Gradient::Backprop, &rows, &mut scratch);
+                projected_gradients(&network, &state, way, Gradient::Backprop, &rows, &mut scratch);
             let rms = (found.iter().map(|s| s * s).sum::<f64>() / found.len() as f64).sqrt();
             let to = found.iter().map(|s| coefficient(-0.2 * s / rms / found.len() as f64));
             let page = Page::new(&RUN, round, 0);

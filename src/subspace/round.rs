@@ -39,7 +39,7 @@
 //! # Momentum
 //!
 //! With local steps, an update goes on in later rounds. After `a` further rounds, the model contains `1 + m + … + m^(a+1)`
-//! times the update (Nesterov's momentum, [`growth`]). So momentum has no state of its own.
+//! times the update (Nesterov's momentum, [`momentum_factor`]). So momentum has no state of its own.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -92,7 +92,7 @@ impl SlotOrder {
         let mut members: Vec<u16> = active.iter().map(|origin| origin.0).collect();
         rng.shuffle(&mut members);
         let (common, columns) = (manifest.common_slots() as usize, members.len().max(1));
-        let (deal, places) = match manifest.interleaves_walks() {
+        let (deal, places) = match manifest.interleaves_assignments() {
             true => {
                 (Deal::Table { columns, shared: columns.min(manifest.redundancy.into()) }, columns)
             }
@@ -121,7 +121,7 @@ impl SlotOrder {
     }
 
     /// The slots of an origin's records in order, from its first one on.
-    pub fn walk(&self, origin: Origin) -> impl Iterator<Item = Slot> + '_ {
+    pub fn assignment(&self, origin: Origin) -> impl Iterator<Item = Slot> + '_ {
         let start = self.starts.get(origin.index()).copied().unwrap_or(0) as usize;
         let len = self.order.len();
         let (rows, positions) = match self.deal {
@@ -150,16 +150,19 @@ impl SlotOrder {
 
 /// The decoded records of a round, by member. A value is `None` where the member abstained.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Walks {
+pub struct MemberUpdates {
     /// The members, and where their values are.
     members: Vec<(Origin, Range<usize>)>,
     values: Vec<Option<f64>>,
 }
 
-impl Walks {
+impl MemberUpdates {
     /// Room for this number of walks with this length.
-    pub fn with_capacity(walks: usize, len: usize) -> Walks {
-        Walks { members: Vec::with_capacity(walks), values: Vec::with_capacity(walks * len) }
+    pub fn with_capacity(assignments: usize, len: usize) -> MemberUpdates {
+        MemberUpdates {
+            members: Vec::with_capacity(assignments),
+            values: Vec::with_capacity(assignments * len),
+        }
     }
 
     /// Adds a member's values, in the order of its walk.
@@ -172,7 +175,7 @@ impl Walks {
 
     /// Drops the walks of members that `counts` refuses.
     pub fn retain(&mut self, counts: impl Fn(Origin) -> bool) {
-        let Walks { members, values } = self;
+        let MemberUpdates { members, values } = self;
         members.retain(|(origin, range)| {
             if !counts(*origin) {
                 values[range.clone()].fill(None);
@@ -188,7 +191,7 @@ impl Walks {
 
     /// Scales every walk down to the usual size, which is the median of all walks' sizes. Of an even number of walks, it is
     /// the smaller middle one.
-    pub fn level(&mut self) {
+    pub fn clip_to_median(&mut self) {
         let mut sizes: Vec<f64> = self
             .members
             .iter()
@@ -197,9 +200,9 @@ impl Walks {
         sizes.sort_by(f64::total_cmp);
         let Some(&usual) = sizes.get(sizes.len().saturating_sub(1) / 2) else { return };
         for (_, range) in &self.members {
-            let walk = &mut self.values[range.clone()];
-            let size = size(walk);
-            for value in walk.iter_mut().flatten() {
+            let assignment = &mut self.values[range.clone()];
+            let size = size(assignment);
+            for value in assignment.iter_mut().flatten() {
                 *value = match size {
                     Some(size) if size > usual => *value * (usual / size),
                     Some(_) => *value,
@@ -222,7 +225,7 @@ impl Walks {
     /// Calls `visit` with the member and the slot of each value.
     fn for_each(&self, slot_order: &SlotOrder, mut visit: impl FnMut(Origin, usize, f64)) {
         for (origin, range) in &self.members {
-            for (slot, value) in slot_order.walk(*origin).zip(&self.values[range.clone()]) {
+            for (slot, value) in slot_order.assignment(*origin).zip(&self.values[range.clone()]) {
                 value.inspect(|value| visit(*origin, slot.0 as usize, *value));
             }
         }
@@ -237,12 +240,12 @@ impl Walks {
 }
 
 /// Root mean square of a walk's values; `None` if the walk is too short.
-fn size(walk: &[Option<f64>]) -> Option<f64> {
-    if walk.len() < SIZED_MIN {
+fn size(assignment: &[Option<f64>]) -> Option<f64> {
+    if assignment.len() < SIZED_MIN {
         return None;
     }
     let (count, sum) =
-        walk.iter().flatten().fold((0, 0.0), |(count, sum), v| (count + 1, sum + v * v));
+        assignment.iter().flatten().fold((0, 0.0), |(count, sum), v| (count + 1, sum + v * v));
     (count >= SIZED_MIN).then(|| (sum / count as f64).sqrt())
 }
 
@@ -283,22 +286,22 @@ impl RoundUpdate {
 /// Momentum of runs with local steps.
 ///
 /// Measured with ten nodes, MNIST and 22 rounds: 0.6 gives 95.2 % instead of 94.4 %. With 0.8 it is 94.7 %.
-pub const MOMENTUM: f64 = 0.6;
+pub const OUTER_MOMENTUM: f64 = 0.6;
 
 /// How far momentum carries an update in the end.
-pub const CARRIED: f64 = 1.0 / (1.0 - MOMENTUM);
+pub const CARRIED: f64 = 1.0 / (1.0 - OUTER_MOMENTUM);
 
 /// Number of rounds after its own in which an update still grows. What is left after them is below 1 %.
-pub const GROWTH_ROUNDS: u64 = 8;
+pub const MOMENTUM_ROUNDS: u64 = 8;
 
 /// The multiple of a round's update that the model contains, by the number of rounds that closed after it.
-pub fn growth(age: u64) -> f64 {
-    (0..=age.min(GROWTH_ROUNDS)).fold(1.0, |sum, _| 1.0 + MOMENTUM * sum)
+pub fn momentum_factor(age: u64) -> f64 {
+    (0..=age.min(MOMENTUM_ROUNDS)).fold(1.0, |sum, _| 1.0 + OUTER_MOMENTUM * sum)
 }
 
 /// How long a round's update is.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Stride {
+pub enum OuterStep {
     /// It has this length, whatever the slopes.
     Length(f64),
     /// It is the path of this number of steps of length one: the learning rate times the number of steps.
@@ -334,7 +337,7 @@ pub fn choose(manifest: &Manifest, window: &[&RoundRecords], candidates: Candida
 /// What a round adds to the model, with the weights of `choice`. Up to `faulty` origins may lie.
 pub fn round_update(
     manifest: &Manifest,
-    stride: Stride,
+    outer_step: OuterStep,
     round: &RoundRecords,
     Choice { weights, trust }: Choice,
     faulty: usize,
@@ -345,37 +348,37 @@ pub fn round_update(
     let slots = round.values().slots.iter();
     let averages: Vec<Option<f64>> =
         slots.map(|slot| selection.combine(slot, &weights, limits)).collect();
-    RoundUpdate { pages: pages(stride, &averages), weights, trust }
+    RoundUpdate { pages: pages(outer_step, &averages), weights, trust }
 }
 
-/// [`round_update`] with the same weight for all origins. `walks` must not contain excluded origins.
+/// [`round_update`] with the same weight for all origins. `assignments` must not contain excluded origins.
 pub fn mean_update(
     slot_order: &SlotOrder,
-    stride: Stride,
-    walks: &Walks,
+    outer_step: OuterStep,
+    assignments: &MemberUpdates,
     origins: usize,
 ) -> RoundUpdate {
     let mut sums = vec![(0.0, 0u32); slot_order.slots()];
     let mut weights = vec![0.0; origins];
-    walks.for_each(slot_order, |origin, slot, value| {
+    assignments.for_each(slot_order, |origin, slot, value| {
         let (sum, count) = &mut sums[slot];
         (*sum, *count) = (*sum + value, *count + 1);
         weights[origin.index()] = 1.0;
     });
     let mean = |&(sum, count): &(f64, u32)| (count > 0).then(|| sum / f64::from(count));
     let means: Vec<Option<f64>> = sums.iter().map(mean).collect();
-    RoundUpdate { pages: pages(stride, &means), weights, trust: Vec::new() }
+    RoundUpdate { pages: pages(outer_step, &means), weights, trust: Vec::new() }
 }
 
-fn pages(stride: Stride, averages: &[Option<f64>]) -> Vec<Arc<[i64]>> {
+fn pages(outer_step: OuterStep, averages: &[Option<f64>]) -> Vec<Arc<[i64]>> {
     let covered = averages.iter().flatten().count() as f64;
     let Some(rms) = robust_rms(averages) else { return Vec::new() };
     let rows = averages.len().min(PAGE_SLOTS) as f64;
-    let coefficient_of = |average: &Option<f64>| match (average, stride) {
-        (Some(average), Stride::Length(length)) => {
+    let coefficient_of = |average: &Option<f64>| match (average, outer_step) {
+        (Some(average), OuterStep::Length(length)) => {
             coefficient(-length * (average / rms).clamp(-CLIP, CLIP) / covered)
         }
-        (Some(average), Stride::Path(rate)) => {
+        (Some(average), OuterStep::Path(rate)) => {
             coefficient(-rate * average.clamp(-CLIP * rms, CLIP * rms) / rows)
         }
         (None, _) => 0,
@@ -407,14 +410,14 @@ mod tests {
     }
 
     fn taken(slots: &SlotOrder, origin: u16, len: usize) -> Vec<u32> {
-        slots.walk(Origin(origin)).take(len).map(|slot| slot.0).collect()
+        slots.assignment(Origin(origin)).take(len).map(|slot| slot.0).collect()
     }
 
     #[test]
-    fn equal_walks_cover_every_slot_equally_often() {
+    fn equal_assignments_cover_every_slot_equally_often() {
         let manifest = Manifest { slots_per_round: 32, redundancy: 3, ..Manifest::template() };
         let slots = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 8, &members(8));
-        assert_eq!(manifest.walk_len(8), 12);
+        assert_eq!(manifest.assignment_len(8), 12);
         let mut records = vec![0; 32];
         for origin in 0..8 {
             taken(&slots, origin, 12).into_iter().for_each(|slot| records[slot as usize] += 1);
@@ -423,31 +426,37 @@ mod tests {
     }
 
     #[test]
-    fn short_walks_that_are_compared_share_every_slot_and_meet_all_members() {
+    fn short_assignments_that_are_compared_share_every_slot_and_meet_all_members() {
         for (slots_per_round, count) in [(4096, 7), (100, 11), (64, 2), (4, 9), (50, 1)] {
             let selection = crate::aggregation::Rule::Nna;
             let manifest =
                 Manifest { slots_per_round, selection, redundancy: 3, ..Manifest::template() };
             let slots =
                 SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), count.into(), &members(count));
-            let walks = |len| Vec::from_iter((0..count).map(|origin| taken(&slots, origin, len)));
-            for mut whole in walks(usize::MAX) {
+            let assignments =
+                |len| Vec::from_iter((0..count).map(|origin| taken(&slots, origin, len)));
+            for mut whole in assignments(usize::MAX) {
                 whole.sort_unstable();
                 assert!(whole.into_iter().eq(0..slots_per_round));
             }
-            let usual = walks(manifest.walk_len(count.into())).concat();
+            let usual = assignments(manifest.assignment_len(count.into())).concat();
             assert!((0..slots_per_round).all(|slot| usual.contains(&slot)));
             if count == 7 {
-                let short = walks(24);
-                let sharing = |slot| short.iter().filter(|walk| walk.contains(slot)).count();
+                let short = assignments(24);
+                let sharing =
+                    |slot| short.iter().filter(|assignment| assignment.contains(slot)).count();
                 assert!(short.iter().flatten().all(|slot| sharing(slot) == 3));
-                assert!(short.iter().all(|walk| walk.iter().any(|slot| short[0].contains(slot))));
+                assert!(
+                    short
+                        .iter()
+                        .all(|assignment| assignment.iter().any(|slot| short[0].contains(slot)))
+                );
             }
         }
     }
 
     #[test]
-    fn in_older_runs_walks_that_are_compared_begin_with_common_slots() {
+    fn in_older_runs_assignments_that_are_compared_begin_with_common_slots() {
         let manifest = Manifest {
             version: crate::run::manifest::OLDEST_VERSION,
             slots_per_round: 512,
@@ -457,11 +466,11 @@ mod tests {
         let slots = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 5, &members(5));
         let first = taken(&slots, 0, 512);
         for origin in 1..5 {
-            let mut walk = taken(&slots, origin, 512);
-            assert_eq!(walk[..128], first[..128]);
-            assert_ne!(walk[128], first[128]);
-            walk.sort_unstable();
-            assert_eq!(walk, (0..512).collect::<Vec<u32>>());
+            let mut assignment = taken(&slots, origin, 512);
+            assert_eq!(assignment[..128], first[..128]);
+            assert_ne!(assignment[128], first[128]);
+            assignment.sort_unstable();
+            assert_eq!(assignment, (0..512).collect::<Vec<u32>>());
         }
     }
 
@@ -489,7 +498,7 @@ mod tests {
         candidates: Candidates<'_>,
     ) -> RoundUpdate {
         let choice = choose(manifest, &[round], candidates);
-        round_update(manifest, Stride::Length(length), round, choice, candidates.faulty)
+        round_update(manifest, OuterStep::Length(length), round, choice, candidates.faulty)
     }
 
     fn update(slots: &[f64]) -> Vec<i64> {
@@ -515,21 +524,21 @@ mod tests {
     }
 
     #[test]
-    fn walks_are_levelled_by_hand() {
+    fn updates_are_clipped_as_by_hand() {
         // The sizes are 1, 2, 4 and 8, and the smaller middle one is 2. The last walk is too short to be judged.
-        let mut walks = Walks::default();
+        let mut assignments = MemberUpdates::default();
         for origin in 0..4 {
             let size = f64::from(1 << origin);
-            walks.push(
+            assignments.push(
                 Origin(origin),
                 [Some(size), Some(-size)].repeat(4).into_iter().chain([None]),
             );
         }
-        walks.push(Origin(4), [100.0, 0.5].map(Some).into_iter());
-        walks.level();
-        assert!(walks.values().step_by(8).eq([1.0, 2.0, 2.0, 2.0, 6.0]));
-        assert_eq!((walks.values[37], walks.values[35]), (Some(0.5), None));
-        Walks::default().level();
+        assignments.push(Origin(4), [100.0, 0.5].map(Some).into_iter());
+        assignments.clip_to_median();
+        assert!(assignments.values().step_by(8).eq([1.0, 2.0, 2.0, 2.0, 6.0]));
+        assert_eq!((assignments.values[37], assignments.values[35]), (Some(0.5), None));
+        MemberUpdates::default().clip_to_median();
     }
 
     /// Both ways to compute a mean, with several origins per slot and one that is excluded.
@@ -539,13 +548,13 @@ mod tests {
         let members: Vec<Origin> = (0..5).map(Origin).collect();
         let slot_order = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 5, &members);
         let mut rng = crate::base::sample::KeyedRng::from_seed("rumormill v2 test", 1, 0);
-        let mut walks = Walks::default();
+        let mut assignments = MemberUpdates::default();
         for origin in 0..4 {
-            walks.push(Origin(origin), (0..24).map(|_| Some(f64::from(rng.symmetric(1.0)))));
+            assignments.push(Origin(origin), (0..24).map(|_| Some(f64::from(rng.symmetric(1.0)))));
         }
-        walks.values[27] = None;
-        let mean = mean_update(&slot_order, Stride::Length(0.25), &walks, 5);
-        let measured = walks.by_slot(&slot_order).into();
+        assignments.values[27] = None;
+        let mean = mean_update(&slot_order, OuterStep::Length(0.25), &assignments, 5);
+        let measured = assignments.by_slot(&slot_order).into();
         let candidates = Candidates { origins: 5, ..EVERYBODY };
         assert_eq!(mean, chosen(&manifest, 0.25, &measured, candidates));
         assert_eq!(mean.weights, [1.0, 1.0, 1.0, 1.0, 0.0]);
@@ -559,13 +568,13 @@ mod tests {
         let manifest =
             Manifest { selection: crate::aggregation::Rule::Stack, ..Manifest::template() };
         let honest = |slot: u16| [1.0, -0.5, 0.25, 2.0][usize::from(slot % 4)];
-        let round = |liars: u16| -> RoundRecords {
+        let round = |attackers: u16| -> RoundRecords {
             let slot = |slot: u16| {
                 let entry = |origin: u16| {
                     let value = if origin < 4 { honest(slot) } else { -3.0 * honest(slot) };
                     (Origin(origin), value * (1.0 + 0.01 * f64::from(origin)))
                 };
-                (0..4 + liars).map(entry).collect()
+                (0..4 + attackers).map(entry).collect()
             };
             RoundValues { slots: (0..40).map(slot).collect() }.into()
         };
@@ -586,9 +595,12 @@ mod tests {
 
     #[test]
     fn an_update_grows_to_what_momentum_adds_up_to() {
-        let expected = [1.0 + MOMENTUM, 1.0 + MOMENTUM + MOMENTUM * MOMENTUM];
-        assert!([0, 1].map(growth).iter().zip(expected).all(|(a, b)| (a - b).abs() < 1e-12));
-        assert!((growth(GROWTH_ROUNDS) / CARRIED - 1.0).abs() < 0.01);
-        assert_eq!(growth(GROWTH_ROUNDS), growth(1000));
+        let expected =
+            [1.0 + OUTER_MOMENTUM, 1.0 + OUTER_MOMENTUM + OUTER_MOMENTUM * OUTER_MOMENTUM];
+        assert!(
+            [0, 1].map(momentum_factor).iter().zip(expected).all(|(a, b)| (a - b).abs() < 1e-12)
+        );
+        assert!((momentum_factor(MOMENTUM_ROUNDS) / CARRIED - 1.0).abs() < 0.01);
+        assert_eq!(momentum_factor(MOMENTUM_ROUNDS), momentum_factor(1000));
     }
 }

@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::support::{Ended, clusters, folder, libsvm, run, shared, text};
 
 /// Runs a vector algorithm with `--json`, and checks what holds for all of them.
-fn rival(algorithm: &str, args: &[&str]) -> Value {
+fn baseline(algorithm: &str, args: &[&str]) -> Value {
     let start = ["local", "--json", "--timeout", "100", "--algorithm", algorithm];
     let ended = run(&[&start, args].concat());
     assert_eq!(ended.code, 0, "{ended:#?}");
@@ -51,11 +51,11 @@ fn every_vector_algorithm_learns_the_digits_over_sockets() {
     // Chance is 0.1.
     for (algorithm, rounds) in [("acid", "150"), ("gossip", "150"), ("monna", "150")] {
         let model = ["--model", "mlp:16", "--nodes", "4", "--rounds", rounds];
-        let result = rival(algorithm, &model);
+        let result = baseline(algorithm, &model);
         let accuracy = result["accuracy"]["min"].as_f64().unwrap();
         assert!(accuracy > 0.4, "{algorithm}: {accuracy}");
     }
-    let result = rival("dadao", &["--model", "softmax", "--nodes", "4", "--rounds", "150"]);
+    let result = baseline("dadao", &["--model", "softmax", "--nodes", "4", "--rounds", "150"]);
     assert!(result["accuracy"]["min"].as_f64().unwrap() > 0.4, "{}", result["accuracy"]);
 }
 
@@ -64,13 +64,13 @@ fn every_vector_algorithm_learns_the_digits_over_sockets() {
 fn dadao_brings_all_nodes_to_the_optimum_in_whole_vectors_or_in_bytes() {
     let (_folder, data) = two_clusters();
     let base = ["--data", &data, "--model", "logistic:0.1:no-bias", "--nodes", "5"];
-    let dense = rival("dadao", &[&base[..], &["--rounds", "400"]].concat());
+    let dense = baseline("dadao", &[&base[..], &["--rounds", "400"]].concat());
     assert!(dense["consensus_distance"].as_f64().unwrap() < 1e-4, "{dense}");
     // Twice the time does not change the loss further, so it is the optimum.
-    let longer = rival("dadao", &[&base[..], &["--rounds", "800"]].concat());
+    let longer = baseline("dadao", &[&base[..], &["--rounds", "800"]].concat());
     let (short, long) = (worst_train_loss(&dense), worst_train_loss(&longer));
     assert!((short - long).abs() < 1e-7, "{short} {long}");
-    let bytes = rival("one-byte-dadao", &[&base[..], &["--rounds", "400"]].concat());
+    let bytes = baseline("one-byte-dadao", &[&base[..], &["--rounds", "400"]].concat());
     assert!((worst_train_loss(&bytes) - long).abs() < 1e-6, "{} {long}", worst_train_loss(&bytes));
 }
 
@@ -78,7 +78,7 @@ fn dadao_brings_all_nodes_to_the_optimum_in_whole_vectors_or_in_bytes() {
 fn f32_vectors_take_half_the_bytes() {
     let bytes = |precision: &str| {
         let args = ["--model", "mlp:16", "--nodes", "3", "--rounds", "60", "--unit-ms", "4"];
-        let result = rival("gossip", &[&args[..], &["--precision", precision]].concat());
+        let result = baseline("gossip", &[&args[..], &["--precision", precision]].concat());
         let exchanges = result["exchanges"].as_f64().unwrap();
         let lines = result["per_node"].as_array().unwrap().iter();
         lines.map(|line| line["bytes_out"].as_f64().unwrap()).sum::<f64>() / exchanges
@@ -124,7 +124,7 @@ fn dadao_reaches_a9a_s_optimum_to_1e_4_over_sockets() {
     let test = shared("data/libsvm/a9a.t.gz").expect("both files come together");
     let data = ["--data", text(&data), "--test", text(&test), "--format", "libsvm"];
     let more = ["--model", "logistic:0.01:no-bias", "--rounds", "700"];
-    let result = rival("dadao", &[&data[..], &more].concat());
+    let result = baseline("dadao", &[&data[..], &more].concat());
     let excess = worst_train_loss(&result) - 0.372_723_746_863_93;
     assert!((-1e-12..1e-4).contains(&excess), "{excess}");
 }

@@ -14,6 +14,7 @@ use rumormill::base::id::RunId;
 use rumormill::base::sample::KeyedRng;
 use rumormill_node::config::run_file::RunFile;
 use rumormill_node::storage::log::{LOG_NAME, Store, Sync};
+
 use targets::{TARGETS, pack};
 
 /// Damaged inputs per decoder. `RUMORMILL_MUTATIONS` in the environment sets another number.
@@ -102,7 +103,7 @@ fn the_samples_are_of_every_kind() {
         ("founded", (|e| matches!(e, Entry::Founded(_))) as fn(&Entry) -> bool),
         ("own", |e| matches!(e, Entry::Own { .. })),
         ("backed", |e| matches!(e, Entry::Backed { .. })),
-        ("said", |e| matches!(e, Entry::Said { .. })),
+        ("said", |e| matches!(e, Entry::Broadcast { .. })),
         ("heard", |e| matches!(e, Entry::Heard { .. })),
         ("certified", |e| matches!(e, Entry::Certified(_))),
     ] {

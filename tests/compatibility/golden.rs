@@ -13,16 +13,14 @@ use rumormill::base::id::{Height, NodeId, Round, RunId, Slot};
 use rumormill::base::keys::{Keys, Scheme, Signature};
 use rumormill::base::sample::{KeyedRng, minibatch};
 use rumormill::base::time::Time;
-use rumormill::consensus::block::{
-    CertifiedHeight, ChainDigest, Control, RecordSet, voters_digest,
-};
+use rumormill::consensus::block::{CertifiedBlock, ChainDigest, Control, Proposal, voters_digest};
 use rumormill::consensus::genesis::{Founding, Presence};
 use rumormill::consensus::header::Header;
 use rumormill::consensus::ledger::{
     Context, Evidence, Ledger, Segment, SegmentDelta, SegmentLimits,
 };
-use rumormill::consensus::simplex::{Ballot, Question, Seal, Word};
-use rumormill::consensus::tally::{Tally, Wish};
+use rumormill::consensus::simplex::{Ballot, Question, VoteKind, VoteSignature};
+use rumormill::consensus::tally::{Tally, VoteRequest};
 use rumormill::consensus::ticket::Guest;
 use rumormill::model::direction::Page;
 use rumormill::protocol::message::{
@@ -30,7 +28,7 @@ use rumormill::protocol::message::{
 };
 use rumormill::protocol::{Config, Entry, Event, Input, Offence, Output, Protocol};
 use rumormill::run::manifest::{Founders, Manifest, OLDEST_VERSION};
-use rumormill::subspace::job::Walk;
+use rumormill::subspace::job::Assignment;
 use rumormill::subspace::lb8;
 use rumormill::subspace::projected_gradient::Gradient;
 
@@ -75,7 +73,7 @@ fn exchange() -> Exchange {
         tag: [1, 2, 3, 4],
         have: vec![Have { height: 3, lens: vec![(0, 5), (1, 251)] }],
         segments: vec![segment().delta(3, rumormill::base::id::Origin(1), 2)],
-        wish: Wish::Rest(Tally::default()),
+        wish: VoteRequest::Rest(Tally::default()),
         ballots: Vec::new(),
         sets: Vec::new(),
         controls: Vec::new(),
@@ -163,7 +161,7 @@ fn hello_carries_the_manifest_and_its_hash_is_the_run() {
 #[test]
 fn directions_are_pinned() {
     let signs = Page::new(&RUN, Round(3), 0).signs(0);
-    let found = |block: usize| signs[block][..4].iter().map(|word| format!("{word:08x}"));
+    let found = |block: usize| signs[block][..4].iter().map(|kind| format!("{kind:08x}"));
     let found_in = |block: usize| found(block).collect::<Vec<String>>();
     assert_eq!(found_in(4), ["7d7c9d25", "d68e8f3c", "270d033c", "af81eb47"]);
     assert_eq!(found_in(5), ["c0a72147", "dcec3ae0", "4bcfa9c0", "7f9275c6"]);
@@ -179,7 +177,7 @@ fn minibatches_are_pinned() {
 /// Computed by hand from the definition. Code 96 is the scale itself, and eight codes are an octave. 127 is the highest
 /// code, the top bit is the sign, and 128 means that there is no value.
 #[test]
-fn bytes_of_slopes_are_pinned() {
+fn bytes_of_grads_are_pinned() {
     let cases = [
         (0.0, 0x00),
         (0.25, 0x60),
@@ -212,10 +210,10 @@ fn frames() -> Vec<Frame> {
     let ballots = vec![Ballots {
         height: 3,
         view: 300,
-        word: Word::Final([8; 32]),
+        kind: VoteKind::Final([8; 32]),
         seals: vec![
-            (0, Seal { model: None, signature }),
-            (1, Seal { model: Some([9; 32]), signature }),
+            (0, VoteSignature { model: None, signature }),
+            (1, VoteSignature { model: Some([9; 32]), signature }),
         ],
     }];
     let guest = Guest::new(&RUN, &Keys::simulated(8), Keys::simulated(7), 300);
@@ -235,7 +233,7 @@ fn frames() -> Vec<Frame> {
     let founders = vec![Keys::simulated(0).id(), keys.id()];
     let founding = Some(Founding::sign(&RUN, &keys, founders));
     let present = vec![Presence { id: keys.id(), beat: 1 << 40, signature }];
-    let start = Start { era: RUN, maker: keys.id(), members: 3 };
+    let start = Start { genesis_id: RUN, creator: keys.id(), members: 3 };
     vec![
         Frame::Hello { manifest: Box::new(manifest()), start: Some(start), answer: false },
         Frame::Start { present, founding },
@@ -245,18 +243,18 @@ fn frames() -> Vec<Frame> {
 }
 
 /// A record set, and a voter's ballot on it.
-fn set() -> (RecordSet, Ballot) {
+fn set() -> (Proposal, Ballot) {
     let mut ledger = Ledger::new(2);
     ledger.set_certified(rumormill::base::id::Origin(1), Some(segment()));
     let control = Control::join(&RUN, Height(3), &Keys::simulated(4), None);
     let voters = [0, 1].map(|voter| (voter, Keys::simulated(voter.into()).id()));
-    let set = RecordSet {
+    let set = Proposal {
         voters: voters_digest(&voters),
-        ..RecordSet::new(&ledger, vec![control], 1 << 31)
+        ..Proposal::new(&ledger, vec![control], 1 << 31)
     };
     let chain = ChainDigest([6; 32]);
     let question = Question { run: &RUN, height: Height(3), chain: &chain };
-    let ballot = question.sign(&Keys::simulated(0), 2, Word::Final(set.digest()), None);
+    let ballot = question.sign(&Keys::simulated(0), 2, VoteKind::Final(set.digest()), None);
     (set, ballot)
 }
 
@@ -274,9 +272,9 @@ fn a_last_word_names_run_height_history_view_and_set() {
     );
 }
 
-fn certified_height() -> CertifiedHeight {
+fn certified_height() -> CertifiedBlock {
     let (set, ballot) = set();
-    CertifiedHeight {
+    CertifiedBlock {
         height: 3,
         segments: Arc::new(vec![rumormill::consensus::block::CertifiedSegment {
             origin: 1,
@@ -380,13 +378,13 @@ enum Parcel {
     Frame(Vec<u8>),
     Request(Request),
     Response(Option<Response>),
-    Slopes(Walk),
+    Gradients(Assignment),
 }
 
 /// Two protocol values, and a wire between them that may damage messages.
 struct Pair {
     nodes: [Protocol; 2],
-    history: [Vec<CertifiedHeight>; 2],
+    history: [Vec<CertifiedBlock>; 2],
     /// For each node: arrival times and messages.
     inbox: [VecDeque<(Time, Parcel)>; 2],
     now: Time,
@@ -428,7 +426,7 @@ impl Pair {
             self.handle(node, Input::Disconnected(other));
         }
         for node in 0..2 {
-            self.inbox[node].retain(|(_, parcel)| matches!(parcel, Parcel::Slopes(..)));
+            self.inbox[node].retain(|(_, parcel)| matches!(parcel, Parcel::Gradients(..)));
             let other = self.nodes[1 - node].id();
             self.handle(node, Input::Connected(other));
         }
@@ -443,14 +441,14 @@ impl Pair {
                 Output::Send { bytes, .. } => self.send(1 - node, Parcel::Frame(bytes)),
                 Output::Pass { .. } => unreachable!("frames are bytes here"),
                 Output::Request { request, .. } => self.send(1 - node, Parcel::Request(request)),
-                Output::Measure(walk) | Output::Repeat(walk) => {
+                Output::Measure(assignment) | Output::Repeat(assignment) => {
                     let due = self.now + Time::from_millis(2);
-                    self.inbox[node].push_back((due, Parcel::Slopes(walk)));
+                    self.inbox[node].push_back((due, Parcel::Gradients(assignment)));
                 }
                 Output::Distance | Output::Validate(_) => {
                     unreachable!("step size and length are fixed")
                 }
-                Output::Skip { from, .. } => self.handle(node, Input::NotSkipped { from }),
+                Output::Skip { from, .. } => self.handle(node, Input::SyncFailed { from }),
                 Output::Record(Entry::Certified(height)) => {
                     self.history[node].truncate(height.height as usize);
                     self.history[node].push(height);
@@ -507,12 +505,12 @@ impl Pair {
                     Parcel::Response(response) => {
                         self.handle(node, Input::Response { from: other, response });
                     }
-                    Parcel::Slopes(walk) => {
-                        let slope = |slot: &Slot| {
-                            ((walk.round.0 * 7 + u64::from(slot.0) * 3) % 11) as f64 / 10.0
+                    Parcel::Gradients(assignment) => {
+                        let grad = |slot: &Slot| {
+                            ((assignment.round.0 * 7 + u64::from(slot.0) * 3) % 11) as f64 / 10.0
                         };
-                        let slopes = walk.slots.iter().map(slope).collect();
-                        self.handle(node, Input::Slopes { walk, slopes });
+                        let grads = assignment.slots.iter().map(grad).collect();
+                        self.handle(node, Input::Gradients { assignment, grads });
                     }
                 }
             }

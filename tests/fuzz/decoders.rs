@@ -10,7 +10,7 @@ use rumormill::base::id::{Height, NodeId, RunId, Slot};
 use rumormill::base::keys::{Keys, Scheme};
 use rumormill::base::time::Time;
 use rumormill::baselines::peer;
-use rumormill::consensus::block::{CertifiedHeight, Control};
+use rumormill::consensus::block::{CertifiedBlock, Control};
 use rumormill::consensus::ledger::{Context, Segment, SegmentDelta, SegmentLimits};
 use rumormill::consensus::simplex::Question;
 use rumormill::data::cells::{Columns, Missing};
@@ -139,11 +139,11 @@ fn drive(node: &mut Protocol, mut now: Time) -> Time {
 /// The evaluator's answer to a request.
 fn measured(output: Output) -> Option<Input> {
     match output {
-        Output::Measure(walk) | Output::Repeat(walk) => {
-            let slope =
-                |slot: &Slot| ((walk.round.0 * 7 + u64::from(slot.0) * 3) % 11) as f64 / 10.0;
-            let slopes = walk.slots.iter().map(slope).collect();
-            Some(Input::Slopes { walk, slopes })
+        Output::Measure(assignment) | Output::Repeat(assignment) => {
+            let grad =
+                |slot: &Slot| ((assignment.round.0 * 7 + u64::from(slot.0) * 3) % 11) as f64 / 10.0;
+            let grads = assignment.slots.iter().map(grad).collect();
+            Some(Input::Gradients { assignment, grads })
         }
         Output::Distance => Some(Input::Distance(Distance {
             rms: 0.01,
@@ -158,7 +158,7 @@ fn measured(output: Output) -> Option<Input> {
 /// Signs the statements of a frame again, with the keys of the nodes that they name, where possible.
 fn signed_again(node: &Protocol, bytes: &[u8]) -> Vec<u8> {
     let Ok(Frame::Exchange(mut exchange)) = Frame::decode(bytes) else { return bytes.to_vec() };
-    let run = node.rules().era;
+    let run = node.rules().genesis_id;
     let limits = SegmentLimits { rounds: 0, bytes_per_round: 0, report: 0 };
     let keys = |origin: u16| (u64::from(origin) < NODES).then(|| Keys::simulated(origin.into()));
     let sign = |height: u64, keys: &Keys, segment: &Segment| {
@@ -197,7 +197,7 @@ fn signed_again(node: &Protocol, bytes: &[u8]) -> Vec<u8> {
         let question = Question { run: &run, height: Height(said.height), chain: &chain };
         for (origin, seal) in &mut said.seals {
             if let Some(keys) = keys(*origin) {
-                *seal = question.sign(&keys, said.view, said.word, seal.model).seal;
+                *seal = question.sign(&keys, said.view, said.kind, seal.model).seal;
             }
         }
     }
@@ -311,7 +311,7 @@ fn run(manifest: &Manifest) -> Trained {
         (0..NODES).map(|i| (Keys::simulated(i).id(), node(i, manifest.clone()))).collect();
     let ids: Vec<NodeId> = (0..NODES).map(|i| Keys::simulated(i).id()).collect();
     let mut trained = Trained::default();
-    let mut history: Vec<CertifiedHeight> = Vec::new();
+    let mut history: Vec<CertifiedBlock> = Vec::new();
     let mut queue: VecDeque<(NodeId, Input)> = VecDeque::new();
     for &a in &ids {
         queue.extend(ids.iter().filter(|&&b| b != a).map(|&b| (a, Input::Connected(b))));

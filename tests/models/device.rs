@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use rumormill::base::id::{Round, RunId, Slot};
 use rumormill::base::sample::KeyedRng;
-use rumormill::model::direction::{Direction, Frames, PAGE_SLOTS, Page};
+use rumormill::model::direction::{Basis, Direction, PAGE_SLOTS, Page};
 use rumormill::model::hadamard;
 use rumormill::model::params::{COEFFICIENT_LOG2, End, State, TensorSpec, Update};
 use tempfile::TempDir;
@@ -233,7 +233,7 @@ fn some_state() -> State {
 }
 
 #[test]
-fn kernels_of_a_card_make_the_signs_of_the_pages() {
+fn kernels_of_a_gpu_make_the_signs_of_the_pages() {
     let Some(host) = Host::compiled() else { return };
     // Adding a page with coefficients of 1 to zeros gives the page's signs.
     let zeros = vec![0; 70_000];
@@ -255,7 +255,7 @@ fn kernels_of_a_card_make_the_signs_of_the_pages() {
 }
 
 #[test]
-fn kernels_of_a_card_write_the_weights_bit_for_bit() {
+fn kernels_of_a_gpu_write_the_weights_bit_for_bit() {
     let Some(host) = Host::compiled() else { return };
     let state = some_state();
     let parts = parts_of(&state);
@@ -278,7 +278,7 @@ fn kernels_of_a_card_write_the_weights_bit_for_bit() {
     assert_written(None, &host.run(&[written(0, &page)])[0]);
     // The first and the last row of a page, rows that use one part of the row number alone, and a row of another page.
     // Its pages share the parameters.
-    let shared = Frames { draws: RUN, pages: 3 };
+    let shared = Basis { draws: RUN, pages: 3 };
     let slots = [0, 1, 8, 16, 256, 512, 2048, 2741, 4095, 4096 + 77];
     let steps = [(-8, true), (-8, false), (-30, true), (-126, false), (7, true)];
     for (slot, (epsilon_log2, plus)) in slots.into_iter().zip(steps.into_iter().cycle()) {
@@ -295,7 +295,7 @@ fn kernels_of_a_card_write_the_weights_bit_for_bit() {
 }
 
 #[test]
-fn kernels_of_a_card_apply_updates_bit_for_bit() {
+fn kernels_of_a_gpu_apply_updates_bit_for_bit() {
     let Some(host) = Host::compiled() else { return };
     let mut rng = KeyedRng::from_seed("rumormill v1 test", 10, 0);
     let mut state = some_state();
@@ -308,7 +308,7 @@ fn kernels_of_a_card_apply_updates_bit_for_bit() {
             (0..count).map(|_| rng.next_u64() as i64 >> (64 - bits) << 9).collect()
         };
         let pages = if page > 2 { 1 } else { 3 };
-        let page = Frames { draws: RUN, pages }.page(Round(4), page);
+        let page = Basis { draws: RUN, pages }.page(Round(4), page);
         let update = Update { page, from: coefficients(from), to: coefficients(to) };
         let arrays = vec![
             of_ints(state.values()),
@@ -380,7 +380,7 @@ fn erf(x: f64) -> f64 {
 }
 
 #[test]
-fn kernels_of_a_card_compute_values_and_rows_as_defined() {
+fn kernels_of_a_gpu_compute_values_and_rows_as_defined() {
     let Some(host) = Host::compiled() else { return };
     let mut rng = KeyedRng::from_seed("rumormill v1 test", 11, 0);
     // Widths below a warp, not a multiple of a warp, and above a block.
@@ -484,7 +484,7 @@ fn kernels_of_a_card_compute_values_and_rows_as_defined() {
 }
 
 #[test]
-fn kernels_of_a_card_find_losses_and_those_that_are_none() {
+fn kernels_of_a_gpu_find_losses_and_those_that_are_none() {
     let Some(host) = Host::compiled() else { return };
     let mut rng = KeyedRng::from_seed("rumormill v1 test", 12, 0);
     let width = 70;
@@ -527,7 +527,7 @@ fn kernels_of_a_card_find_losses_and_those_that_are_none() {
 }
 
 #[test]
-fn kernels_of_a_card_turn_heads_and_attend_within_sequences() {
+fn kernels_of_a_gpu_turn_heads_and_attend_within_sequences() {
     for (head, lanes) in [(8, 1), (6, 2), (64, 2)] {
         let Some(host) = Host::with_heads(head, lanes) else { return };
         let mut rng = KeyedRng::from_seed("rumormill v1 test", 13, head as u64);
@@ -604,7 +604,7 @@ fn kernels_of_a_card_turn_heads_and_attend_within_sequences() {
 }
 
 #[test]
-fn kernels_of_a_card_give_no_weight_to_a_score_that_has_overflowed() {
+fn kernels_of_a_gpu_give_no_weight_to_a_score_that_has_overflowed() {
     let Some(host) = Host::compiled() else { return };
     // The score of the first key is minus infinity for both queries.
     let q = [1e30f32; 16];

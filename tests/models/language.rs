@@ -249,7 +249,7 @@ fn mistakes_with_language_models_are_named() {
     fs::write(&rows, "label\tsentence\n1\tgood\n0\t\n").unwrap();
     let labels = ["--labels", "0:bad,1:good"];
     let hub = if cfg!(feature = "hub") { "from the hub" } else { "--features hub" };
-    let no_card = if cfg!(feature = "cuda") { "cannot be used" } else { "--features cuda" };
+    let no_gpu = if cfg!(feature = "cuda") { "cannot be used" } else { "--features cuda" };
     for (extra, code, says) in [
         (vec!["--weights", text(&empty)], 1, "no config.json"),
         (vec!["--weights", "hub:model"], 1, "not hub:OWNER/NAME"),
@@ -263,7 +263,7 @@ fn mistakes_with_language_models_are_named() {
         (vec!["--text-column", "review"], 1, "--text-column"),
         (vec!["--labels", "0:bad"], 1, "no word for label \"1\""),
         (vec!["--device", "gpu"], 2, "is no device"),
-        (vec!["--device", "cuda:99"], 1, no_card),
+        (vec!["--device", "cuda:99"], 1, no_gpu),
     ] {
         let mut command = vec!["local", "--nodes", "1", "--rounds", "1"];
         let is_given = |flag: &str| extra.contains(&flag);
@@ -281,7 +281,7 @@ fn mistakes_with_language_models_are_named() {
 /// Needs a card. One node computes on the card and one on the processor, and each repeats some walks of the other.
 #[cfg(feature = "cuda")]
 #[test]
-fn a_card_and_a_processor_end_one_run_alike() {
+fn a_gpu_and_a_processor_end_one_run_alike() {
     let folder = folder();
     let args = prepared(folder.path(), 1);
     let run_file = folder.path().join("run.toml");

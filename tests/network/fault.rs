@@ -35,7 +35,7 @@ fn faulty(result: &Value) -> Vec<(u64, &str)> {
 }
 
 #[test]
-fn a_liar_is_named_with_what_it_did_and_how_often_it_was_selected() {
+fn an_attacker_is_named_with_what_it_did_and_how_often_it_was_selected() {
     let args = ["--nodes", "4", "--faulty", "1:sign-flip", "--selection", "nnm"];
     let result = local(&args);
     assert_eq!(faulty(&result), [(3, "sign-flip")]);

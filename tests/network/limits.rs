@@ -52,12 +52,12 @@ fn slow_line(port: u16) -> u16 {
 fn a_friend_gets_data_and_a_late_model_at_100_kbit_per_second() {
     let home = Home::new();
     std::fs::write(home.path("long.csv"), csv(&clusters(6500, 0))).unwrap();
-    let maker = start(
+    let creator = start(
         &home,
         "share --members 1 --data long.csv --with-data --model mlp:8 --rounds 400 --data-dir a",
     );
-    maker.wait_for("all rounds are certified");
-    let line = slow_line(port(&maker));
+    creator.wait_for("all rounds are certified");
+    let line = slow_line(port(&creator));
     let friend =
         start(&home, &format!("join 127.0.0.1:{line} --catch-up checkpoint --data-dir b")).end();
     assert!(
@@ -77,17 +77,17 @@ fn a_node_without_traffic_follows_and_decides_also_after_a_restart() {
     home.run("init --members 2 --data clean.csv --rounds 100000", 0);
     let thrifty =
         "node --data-dir a --gradient-rate 100 --traffic-per-month 30kB --up-limit 1Mbit/s";
-    let maker = start(&home, thrifty);
-    maker.wait_for("this whole run costs this machine");
+    let creator = start(&home, thrifty);
+    creator.wait_for("this whole run costs this machine");
     let _friend = start(
         &home,
-        &format!("node --data-dir b --gradient-rate 100 --peer 127.0.0.1:{}", port(&maker)),
+        &format!("node --data-dir b --gradient-rate 100 --peer 127.0.0.1:{}", port(&creator)),
     );
-    maker.wait_for("only follows until");
+    creator.wait_for("only follows until");
     home.run("stop --data-dir a", 0);
     let before = status(&home, "b")["certified"].as_u64().unwrap();
 
-    let _maker = start(&home, thrifty);
+    let _creator = start(&home, thrifty);
     wait_until("the run goes on", || status(&home, "a")["certified"].as_u64() > Some(before + 6));
     let status = status(&home, "a");
     assert!(

@@ -24,9 +24,10 @@ fn the_readmes_spsa_on_a_ring_from_a_petgraph_file_gives_liars_little_weight() {
         "{summary}"
     );
     assert!(summary["accuracy"]["min"].as_f64() > Some(0.6), "{summary}");
-    let liars = summary["faulty"].as_array().unwrap();
+    let attackers = summary["faulty"].as_array().unwrap();
     assert!(
-        liars.len() == 2 && liars.iter().all(|liar| liar["selected_fraction"].as_f64() < Some(0.3)),
+        attackers.len() == 2
+            && attackers.iter().all(|attacker| attacker["selected_fraction"].as_f64() < Some(0.3)),
         "{summary}"
     );
 }
@@ -103,16 +104,16 @@ fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other()
     let (run_file, data) = (path("run.toml"), path("secret.csv"));
     let flags =
         ["--admission", "invited", "--with-data", "--run", text(&run_file), "--data", text(&data)];
-    let maker = start(
+    let creator = start(
         "share",
         &path("a"),
         &[&flags[..], &["--model", "softmax", "--rounds", "100000"], &PACED].concat(),
     );
-    let ticket = maker.first_line().trim().strip_prefix("rumormill join ").unwrap().to_owned();
-    maker.wait_for("nodes without the ticket learn nothing");
-    assert!(maker.said("withstands no liar"), "{}", maker.log());
+    let ticket = creator.first_line().trim().strip_prefix("rumormill join ").unwrap().to_owned();
+    creator.wait_for("nodes without the ticket learn nothing");
+    assert!(creator.said("withstands no liar"), "{}", creator.log());
 
-    let peer = address(&maker);
+    let peer = address(&creator);
     let refused = start("join", &path("stranger"), &[&peer]).end();
     assert!(refused.code == 1 && refused.stderr.contains("for invited members"), "{refused:#?}");
     assert!(!refused.stderr.contains("secret") && !path("stranger").exists(), "{refused:#?}");
@@ -126,7 +127,7 @@ fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other()
 
     let friends =
         ["b", "c", "d"].map(|name| start("join", &path(name), &[&[&*ticket], &PACED[..]].concat()));
-    maker.wait_for("1 liar in its updates, by MoNNA and audits");
+    creator.wait_for("1 liar in its updates, by MoNNA and audits");
     let status = |name: &str| run(&["status", "--json", "--data-dir", text(&path(name))]).json();
     friends[2].wait_for("this node is a member");
     crate::support::wait_until("the friends to meet", || {
@@ -146,13 +147,13 @@ fn restore_an_old_backup(folder: &Path) -> Vec<String> {
         node.signal("INT");
         assert_eq!(node.end().code, 0);
     };
-    let friend = |name: &str, maker: &Running| {
-        node(&folder.join(name), &[&args[..], &["--peer", &address(maker)]].concat())
+    let friend = |name: &str, creator: &Running| {
+        node(&folder.join(name), &[&args[..], &["--peer", &address(creator)]].concat())
     };
-    let maker = node(&folder.join("a"), &args);
-    let first = friend("b", &maker);
+    let creator = node(&folder.join("a"), &args);
+    let first = friend("b", &creator);
     first.wait_for(&certified(1));
-    let second = friend("c", &maker);
+    let second = friend("c", &creator);
     second.wait_for("this node is a member");
     let height = |name: &str| {
         run(&["status", "--json", "--data-dir", text(&folder.join(name))]).json()["certified"]
@@ -162,7 +163,7 @@ fn restore_an_old_backup(folder: &Path) -> Vec<String> {
     second.wait_for(&certified(height("a") + 5));
     stop(first);
     let backed_up = height("a");
-    stop(maker);
+    stop(creator);
     let copy = |from: &str, to: &str| {
         assert!(
             Command::new("cp")
@@ -174,26 +175,26 @@ fn restore_an_old_backup(folder: &Path) -> Vec<String> {
         )
     };
     copy("a", "backup");
-    let maker = node(&folder.join("a"), &[&args[..], &["--peer", &address(&second)]].concat());
+    let creator = node(&folder.join("a"), &[&args[..], &["--peer", &address(&second)]].concat());
     second.wait_for(&certified(backed_up + 20));
-    [second, maker].into_iter().for_each(stop);
+    [second, creator].into_iter().for_each(stop);
     std::fs::remove_dir_all(folder.join("a")).unwrap();
     copy("backup", "a");
     args.into_iter().map(String::from).collect()
 }
 
 #[test]
-fn a_restored_maker_waits_for_the_friend_that_has_seen_later_heights() {
+fn a_restored_creator_waits_for_the_friend_that_has_seen_later_heights() {
     let folder = folder();
     let args = restore_an_old_backup(folder.path());
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let maker = node(&folder.path().join("a"), &args);
-    let peer = address(&maker);
+    let creator = node(&folder.path().join("a"), &args);
+    let peer = address(&creator);
     let friend =
         |name: &str| node(&folder.path().join(name), &[&args[..], &["--peer", &peer]].concat());
     let first = friend("b");
-    maker.wait_for("its folder is a backup or a copy");
-    all_identical(vec![friend("c"), first, maker]);
+    creator.wait_for("its folder is a backup or a copy");
+    all_identical(vec![friend("c"), first, creator]);
 }
 
 #[test]
@@ -201,9 +202,9 @@ fn a_member_with_another_history_is_told_why_and_rejoins() {
     let folder = folder();
     let args = restore_an_old_backup(folder.path());
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let maker = node(&folder.path().join("a"), &[&args[..], &["--alone", "--stay"]].concat());
-    let peer = address(&maker);
-    let finished = maker.wait_for("all rounds are certified");
+    let creator = node(&folder.path().join("a"), &[&args[..], &["--alone", "--stay"]].concat());
+    let peer = address(&creator);
+    let finished = creator.wait_for("all rounds are certified");
     let friend = |more: &[&str]| {
         node(&folder.path().join("c"), &[&args[..], &["--peer", &peer], more].concat())
     };

@@ -8,7 +8,7 @@ use rumormill::base::time::Time;
 use rumormill::baselines::peer::{PeerInput, PeerOutput};
 
 use super::all_reduce::AllReduce;
-use super::{Rival, Seat, add, ask};
+use super::{BaselineMethod, Seat, add, ask};
 
 /// Momentum factor β: the usual one.
 const MOMENTUM: f64 = 0.9;
@@ -31,7 +31,7 @@ impl DataParallel {
     }
 }
 
-impl Rival for DataParallel {
+impl BaselineMethod for DataParallel {
     fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         let mean = match input {
             PeerInput::Wake => return ask(&self.x, out),

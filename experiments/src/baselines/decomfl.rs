@@ -12,7 +12,7 @@
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::{PeerInput, PeerOutput};
 
-use super::{LOSS_PASSES, Rival, Seat, add, ask, direction, read, slope};
+use super::{BaselineMethod, LOSS_PASSES, Seat, add, ask, direction, grad, read};
 
 /// Directions per round, P. The paper's tables have 5 and 10.
 const DIRECTIONS: u64 = 10;
@@ -46,18 +46,18 @@ impl DeComFl {
     }
 
     /// Ends a round at a node.
-    fn update(&mut self, slopes: &[f64], out: &mut Vec<PeerOutput>) {
-        for (u, slope) in self.directions().zip(slopes) {
-            add(&mut self.x, -self.step * slope / DIRECTIONS as f64, &u);
+    fn update(&mut self, grads: &[f64], out: &mut Vec<PeerOutput>) {
+        for (u, grad) in self.directions().zip(grads) {
+            add(&mut self.x, -self.step * grad / DIRECTIONS as f64, &u);
         }
         self.round += 1;
         ask(&self.x, out);
     }
 
     /// Adds a node's slopes at the server. The last ones end the round.
-    fn collect(&mut self, slopes: &[f64], out: &mut Vec<PeerOutput>) {
+    fn collect(&mut self, grads: &[f64], out: &mut Vec<PeerOutput>) {
         let (sum, count) = &mut self.arrived;
-        add(sum, 1.0, slopes);
+        add(sum, 1.0, grads);
         *count += 1;
         if *count == self.seat.count() {
             // The server uses what the others will read.
@@ -70,22 +70,22 @@ impl DeComFl {
     }
 }
 
-impl Rival for DeComFl {
+impl BaselineMethod for DeComFl {
     fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
             PeerInput::Wake => ask(&self.x, out),
             PeerInput::Gradient(gradient) => {
-                let slopes: Vec<f64> = self.directions().map(|u| slope(&gradient, &u)).collect();
+                let grads: Vec<f64> = self.directions().map(|u| grad(&gradient, &u)).collect();
                 match self.seat.is_server() {
-                    true => self.collect(&slopes, out),
-                    false => self.seat.send(0, self.round as u32, &slopes, out),
+                    true => self.collect(&grads, out),
+                    false => self.seat.send(0, self.round as u32, &grads, out),
                 }
             }
             PeerInput::Frame { bytes, .. } => {
-                let (_, slopes) = read(&bytes);
+                let (_, grads) = read(&bytes);
                 match self.seat.is_server() {
-                    true => self.collect(&slopes, out),
-                    false => self.update(&slopes, out),
+                    true => self.collect(&grads, out),
+                    false => self.update(&grads, out),
                 }
             }
             _ => {}

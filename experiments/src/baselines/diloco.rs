@@ -13,7 +13,7 @@ use rumormill::base::time::Time;
 use rumormill::baselines::peer::{PeerInput, PeerOutput};
 
 use super::all_reduce::AllReduce;
-use super::{Rival, Seat, Trip, add, ask};
+use super::{BaselineMethod, Seat, Trip, add, ask};
 
 /// Inner steps H. The paper has 500 in runs of 88,000 steps; runs here have some hundred.
 const INNER: u32 = 20;
@@ -38,7 +38,7 @@ impl Diloco {
     }
 }
 
-impl Rival for Diloco {
+impl BaselineMethod for Diloco {
     fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         let mean = match input {
             PeerInput::Wake => return ask(&self.trip.inner, out),

@@ -1,4 +1,4 @@
-//! Runs [`Rival`]s over simulated links: queues, delays, losses, slow machines, crashes and partitions.
+//! Runs [`BaselineMethod`]s over simulated links: queues, delays, losses, slow machines, crashes and partitions.
 //!
 //! There is only model time. The same seed gives the same run. The caller computes gradients, and the driver decides when
 //! they are ready: a node computes one at a time, at its own speed.
@@ -9,7 +9,7 @@ use rumormill::base::id::NodeId;
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::{PeerInput, PeerOutput};
 
-use crate::baselines::Rival;
+use crate::baselines::BaselineMethod;
 use crate::simulator::link::{Agenda, LinkModel, Links};
 use crate::simulator::network::Action;
 
@@ -26,8 +26,8 @@ enum DriverEvent {
     Action(Action),
 }
 
-struct RivalNode {
-    member: Box<dyn Rival>,
+struct BaselineNode {
+    member: Box<dyn BaselineMethod>,
     /// Time of a forward pass of a quarter of a minibatch.
     pass_time: Time,
     is_up: bool,
@@ -38,7 +38,7 @@ struct RivalNode {
 
 /// A network of members.
 pub struct Driver {
-    nodes: Vec<RivalNode>,
+    nodes: Vec<BaselineNode>,
     ids: Vec<NodeId>,
     numbers: BTreeMap<NodeId, usize>,
     edges: Vec<(usize, usize)>,
@@ -55,13 +55,13 @@ impl Driver {
     /// A network of nodes that are down. Each comes with its identity and the time of a forward pass of a quarter of a
     /// minibatch. [`Action::Start`] starts a node.
     pub fn new(
-        nodes: Vec<(NodeId, Time, Box<dyn Rival>)>,
+        nodes: Vec<(NodeId, Time, Box<dyn BaselineMethod>)>,
         edges: Vec<(usize, usize)>,
         link: LinkModel,
         seed: u64,
     ) -> Driver {
         let ids: Vec<NodeId> = nodes.iter().map(|(id, ..)| *id).collect();
-        let nodes = nodes.into_iter().map(|(_, pass_time, member)| RivalNode {
+        let nodes = nodes.into_iter().map(|(_, pass_time, member)| BaselineNode {
             member,
             pass_time,
             is_up: false,
@@ -87,7 +87,7 @@ impl Driver {
     }
 
     /// A node, if it is up.
-    pub fn member(&self, node: usize) -> Option<&dyn Rival> {
+    pub fn member(&self, node: usize) -> Option<&dyn BaselineMethod> {
         let node = &self.nodes[node];
         node.is_up.then_some(&*node.member)
     }

@@ -9,7 +9,7 @@
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::{PeerInput, PeerOutput};
 
-use super::{Rival, Seat, Trip, add, ask, read};
+use super::{BaselineMethod, Seat, Trip, add, ask, read};
 
 /// Local steps per round. The paper's best settings have 10 to 1,200.
 const LOCAL: u32 = 20;
@@ -45,7 +45,7 @@ impl FedAvg {
     }
 }
 
-impl Rival for FedAvg {
+impl BaselineMethod for FedAvg {
     fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
             PeerInput::Wake => ask(&self.trip.inner, out),

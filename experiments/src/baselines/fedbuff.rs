@@ -10,7 +10,7 @@
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::{PeerInput, PeerOutput};
 
-use super::{Rival, Seat, Trip, add, ask, read};
+use super::{BaselineMethod, Seat, Trip, add, ask, read};
 
 /// Local steps per change, as in [`fedavg`](super::fedavg).
 const LOCAL: u32 = 20;
@@ -57,7 +57,7 @@ impl FedBuff {
     }
 }
 
-impl Rival for FedBuff {
+impl BaselineMethod for FedBuff {
     fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
             PeerInput::Wake => ask(&self.trip.inner, out),

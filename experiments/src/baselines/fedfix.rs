@@ -12,7 +12,7 @@
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::{PeerInput, PeerOutput};
 
-use super::{Rival, Seat, Trip, add, ask, read};
+use super::{BaselineMethod, Seat, Trip, add, ask, read};
 
 /// Local steps per change, as in [`fedavg`](super::fedavg).
 const LOCAL: u32 = 20;
@@ -65,7 +65,7 @@ impl FedFix {
     }
 }
 
-impl Rival for FedFix {
+impl BaselineMethod for FedFix {
     fn handle(&mut self, input: PeerInput, now: Time, out: &mut Vec<PeerOutput>) {
         match input {
             PeerInput::Wake => match self.next {

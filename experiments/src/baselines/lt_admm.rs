@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::{PeerInput, PeerOutput};
 
-use super::{LocalSgd, Rival, Seat, add, ask, read};
+use super::{BaselineMethod, LocalSgd, Seat, add, ask, read};
 
 /// Local steps τ between two exchanges. The paper's experiments have 2 to 10.
 const LOCAL: u32 = 10;
@@ -73,7 +73,7 @@ impl LtAdmm {
     }
 }
 
-impl Rival for LtAdmm {
+impl BaselineMethod for LtAdmm {
     fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
             PeerInput::Wake => ask(&self.x, out),

@@ -1,6 +1,6 @@
 //! Methods that other tools use, one file each, behind one small trait.
 //!
-//! A [`Rival`] is one node of a method as a value. It takes the same inputs and gives the same outputs as the daemon's
+//! A [`BaselineMethod`] is one node of a method as a value. It takes the same inputs and gives the same outputs as the daemon's
 //! [`Peer`], which is a member too. [`driver`](crate::baselines::driver) runs members over simulated links.
 //!
 //! - [`data_parallel`], [`diloco`]: all nodes average by a ring all-reduce ([`all_reduce`]).
@@ -26,7 +26,7 @@ use rumormill::baselines::onebyte::{self, Stream};
 use rumormill::baselines::peer::{Peer, PeerInput, PeerOutput};
 
 /// One node of a method.
-pub trait Rival {
+pub trait BaselineMethod {
     /// Takes an input and appends the outputs to `out`, in order. The first input is [`PeerInput::Wake`].
     fn handle(&mut self, input: PeerInput, now: Time, out: &mut Vec<PeerOutput>);
 
@@ -55,7 +55,7 @@ const GRADIENT_PASSES: u64 = 12;
 /// A forward pass of a whole minibatch.
 const LOSS_PASSES: u64 = 4;
 
-impl Rival for Peer {
+impl BaselineMethod for Peer {
     fn handle(&mut self, input: PeerInput, now: Time, out: &mut Vec<PeerOutput>) {
         Peer::handle(self, input, now, out);
     }
@@ -140,7 +140,7 @@ fn direction(origin: usize, number: u64, out: &mut [f64]) {
 }
 
 /// The slope along a direction: the limit of a difference of two losses.
-fn slope(gradient: &[f64], direction: &[f64]) -> f64 {
+fn grad(gradient: &[f64], direction: &[f64]) -> f64 {
     gradient.iter().zip(direction).map(|(g, u)| g * u).sum()
 }
 

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::{PeerInput, PeerOutput};
 
-use super::{LOSS_PASSES, Rival, Seat, add, ask, direction, read, slope};
+use super::{BaselineMethod, LOSS_PASSES, Seat, add, ask, direction, grad, read};
 
 /// Slopes of a node that are remembered, so that none is applied twice. More are never under way.
 const REMEMBERED: u64 = 1024;
@@ -41,13 +41,13 @@ impl SeedFlood {
     }
 
     /// Applies a slope. Returns `false` if it was known.
-    fn apply(&mut self, origin: usize, number: u64, slope: f64) -> bool {
+    fn apply(&mut self, origin: usize, number: u64, grad: f64) -> bool {
         if !self.seen.insert((origin, number)) {
             return false;
         }
         self.seen.remove(&(origin, number.wrapping_sub(REMEMBERED)));
         direction(origin, number, &mut self.direction);
-        add(&mut self.x, -self.step / self.seat.count() as f64 * slope, &self.direction);
+        add(&mut self.x, -self.step / self.seat.count() as f64 * grad, &self.direction);
         true
     }
 
@@ -58,7 +58,7 @@ impl SeedFlood {
     }
 }
 
-impl Rival for SeedFlood {
+impl BaselineMethod for SeedFlood {
     fn handle(&mut self, input: PeerInput, _: Time, out: &mut Vec<PeerOutput>) {
         match input {
             PeerInput::Wake => ask(&self.x, out),
@@ -67,17 +67,17 @@ impl Rival for SeedFlood {
                 self.measured += 1;
                 direction(me, number, &mut self.direction);
                 // All nodes use the value that crosses the links.
-                let slope = f64::from(slope(&gradient, &self.direction) as f32);
-                self.apply(me, number, slope);
-                self.pass_on(&[me as f64, number as f64, slope], me, out);
+                let grad = f64::from(grad(&gradient, &self.direction) as f32);
+                self.apply(me, number, grad);
+                self.pass_on(&[me as f64, number as f64, grad], me, out);
                 ask(&self.x, out);
             }
             PeerInput::Frame { from, bytes } => {
-                let (_, slopes) = read(&bytes);
+                let (_, grads) = read(&bytes);
                 // Numbers of nodes and directions are exact in f32 up to 2²⁴.
-                let (slopes, _) = slopes.as_chunks::<3>();
-                let news = slopes.iter().filter(|[origin, number, slope]| {
-                    self.apply(*origin as usize, *number as u64, *slope)
+                let (grads, _) = grads.as_chunks::<3>();
+                let news = grads.iter().filter(|[origin, number, grad]| {
+                    self.apply(*origin as usize, *number as u64, *grad)
                 });
                 let news: Vec<f64> = news.flatten().copied().collect();
                 self.pass_on(&news, self.seat.number(from), out);

@@ -8,7 +8,7 @@ use crate::simulator::link::LinkModel;
 use crate::simulator::network::Action;
 
 /// Makes a node of a method from its place, its start and its step size.
-type Make = fn(Seat, Vec<f64>, f64) -> Box<dyn Rival>;
+type Make = fn(Seat, Vec<f64>, f64) -> Box<dyn BaselineMethod>;
 
 const METHODS: [(&str, Make, f64); 8] = [
     (
@@ -59,7 +59,7 @@ fn every_method_finds_the_minimum_of_the_mean() {
 fn a_round_of_data_parallel_sgd_sends_two_vectors_less_two_parts() {
     let (_, make, step) = METHODS[0];
     let driver = ran(make, step, 1);
-    let rounds = driver.member(0).and_then(Rival::round).expect("it has rounds");
+    let rounds = driver.member(0).and_then(BaselineMethod::round).expect("it has rounds");
     // Three numbers in five parts: 2·4 steps send 12 bytes per part set, and a tag per part.
     let exact = rounds as f64 * (2.0 * 4.0 * (12.0 + 5.0 * 4.0));
     let sent = driver.links.bytes as f64;

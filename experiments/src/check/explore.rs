@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rumormill::base::id::Origin;
 use rumormill::base::keys::Signature;
-use rumormill::consensus::simplex::{Ballot, Decision, Duty, Seal, View, Word};
+use rumormill::consensus::simplex::{Ballot, Decision, Duty, View, VoteKind, VoteSignature};
 
 /// The limits of a small decision.
 #[derive(Clone, Copy, Debug)]
@@ -39,16 +39,16 @@ pub struct Explored {
 #[derive(Clone)]
 struct HonestVoter {
     decision: Decision<()>,
-    said: Vec<(View, Word)>,
+    said: Vec<(View, VoteKind)>,
     /// Number of words heard from each honest voter.
     heard: Vec<usize>,
     /// Words heard from the faulty voters, in order.
-    lies: Vec<(u16, View, Word)>,
+    lies: Vec<(u16, View, VoteKind)>,
     has_crashed: bool,
 }
 
-fn ballot((view, word): (View, Word)) -> Ballot {
-    Ballot { view, word, seal: Seal { model: None, signature: Signature([0; 64]) } }
+fn ballot((view, kind): (View, VoteKind)) -> Ballot {
+    Ballot { view, kind, seal: VoteSignature { model: None, signature: Signature([0; 64]) } }
 }
 
 impl World {
@@ -78,26 +78,26 @@ impl World {
         loop {
             let node = &nodes[speaker];
             let view = node.decision.view();
-            let word = match (node.decision.owed(me), node.decision.duty(me)) {
-                (Some((view, digest)), _) => Some((view, Word::Final(digest))),
+            let kind = match (node.decision.owed(me), node.decision.duty(me)) {
+                (Some((view, digest)), _) => Some((view, VoteKind::Final(digest))),
                 (None, _) if view > self.views => None,
                 (None, Some(Duty::Propose)) => {
-                    Some((view, Word::Vote(World::value(speaker as u16))))
+                    Some((view, VoteKind::Vote(World::value(speaker as u16))))
                 }
                 (None, Some(Duty::Carry(digest) | Duty::Judge(digest))) => {
-                    Some((view, Word::Vote(digest)))
+                    Some((view, VoteKind::Vote(digest)))
                 }
                 (None, None) => None,
             };
-            let Some(word) = word else { break };
-            World::say(&mut nodes[speaker], me, word);
+            let Some(kind) = kind else { break };
+            World::say(&mut nodes[speaker], me, kind);
         }
     }
 
-    fn say(node: &mut HonestVoter, me: Origin, word: (View, Word)) {
-        node.decision.remember(word.0, &word.1);
-        node.decision.hear(me, ballot(word));
-        node.said.push(word);
+    fn say(node: &mut HonestVoter, me: Origin, kind: (View, VoteKind)) {
+        node.decision.remember(kind.0, &kind.1);
+        node.decision.hear(me, ballot(kind));
+        node.said.push(kind);
     }
 
     /// Visits all states that follow from one state.
@@ -116,26 +116,27 @@ impl World {
             let me = Origin(index as u16);
             let view = node.decision.view();
             if view <= self.views && node.decision.may_skip(me) {
-                step(index, &mut |next| World::say(&mut next[index], me, (view, Word::Skip)));
+                step(index, &mut |next| World::say(&mut next[index], me, (view, VoteKind::Skip)));
             }
             if !node.has_crashed && crashed < usize::from(self.crashes) {
                 step(index, &mut |next| {
                     next[index].decision = self.decision();
-                    for word in std::mem::take(&mut next[index].said) {
-                        World::say(&mut next[index], me, word);
+                    for kind in std::mem::take(&mut next[index].said) {
+                        World::say(&mut next[index], me, kind);
                     }
                     next[index].heard.fill(0);
                     next[index].lies.clear();
                     next[index].has_crashed = true;
                 });
             }
-            for liar in self.honest()..self.voters {
-                let values = [World::value(liar), World::value(0)];
-                let words =
-                    values.iter().flat_map(|&value| [Word::Vote(value), Word::Final(value)]);
-                for word in words.chain([Word::Skip]) {
+            for attacker in self.honest()..self.voters {
+                let values = [World::value(attacker), World::value(0)];
+                let words = values
+                    .iter()
+                    .flat_map(|&value| [VoteKind::Vote(value), VoteKind::Final(value)]);
+                for kind in words.chain([VoteKind::Skip]) {
                     for view in 1..=self.views {
-                        let lie = (liar, view, word);
+                        let lie = (attacker, view, kind);
                         // Each lie is told once, in ascending order. The order makes no difference to the voter that
                         // hears it.
                         let last = node.lies.last();
@@ -144,17 +145,17 @@ impl World {
                         }
                         step(index, &mut |next| {
                             next[index].lies.push(lie);
-                            next[index].decision.hear(Origin(liar), ballot((view, word)));
+                            next[index].decision.hear(Origin(attacker), ballot((view, kind)));
                         });
                     }
                 }
             }
             // These steps come last, so that they are followed first.
             for other in (0..nodes.len()).filter(|&other| other != index) {
-                let Some(&word) = nodes[other].said.get(node.heard[other]) else { continue };
+                let Some(&kind) = nodes[other].said.get(node.heard[other]) else { continue };
                 step(index, &mut |next| {
                     next[index].heard[other] += 1;
-                    next[index].decision.hear(Origin(other as u16), ballot(word));
+                    next[index].decision.hear(Origin(other as u16), ballot(kind));
                 });
             }
         }
@@ -162,21 +163,21 @@ impl World {
 
     fn key(nodes: &[HonestVoter]) -> u128 {
         let mut bytes = Vec::with_capacity(256);
-        let word = |bytes: &mut Vec<u8>, view: View, word: &Word| {
-            let (kind, value) = match word {
-                Word::Vote(digest) => (1, digest[0]),
-                Word::Skip => (2, 0),
-                Word::Final(digest) => (3, digest[0]),
+        let kind = |bytes: &mut Vec<u8>, view: View, kind: &VoteKind| {
+            let (kind, value) = match kind {
+                VoteKind::Vote(digest) => (1, digest[0]),
+                VoteKind::Skip => (2, 0),
+                VoteKind::Final(digest) => (3, digest[0]),
             };
             bytes.extend([view as u8, kind, value]);
         };
         for node in nodes {
-            node.said.iter().for_each(|(view, spoken)| word(&mut bytes, *view, spoken));
+            node.said.iter().for_each(|(view, spoken)| kind(&mut bytes, *view, spoken));
             bytes.push(255);
             bytes.extend(node.heard.iter().map(|&heard| heard as u8));
-            for (liar, view, spoken) in &node.lies {
-                bytes.push(*liar as u8);
-                word(&mut bytes, *view, spoken);
+            for (attacker, view, spoken) in &node.lies {
+                bytes.push(*attacker as u8);
+                kind(&mut bytes, *view, spoken);
             }
             bytes.extend([255, u8::from(node.has_crashed)]);
         }

@@ -153,8 +153,8 @@ fn troubled(seed: u64, audit_permille: u16, joiners: usize) -> Result<bool, Stri
     }
     let edges = some_graph(n, &mut rng);
     let mut network = network(n, manifest, edges, link, seed, &mut rng);
-    let liar = (n - 1, Keys::simulated(n as u64 - 1).id());
-    network.trainer.liar = (audit_permille > 0).then_some(liar);
+    let attacker = (n - 1, Keys::simulated(n as u64 - 1).id());
+    network.trainer.attacker = (audit_permille > 0).then_some(attacker);
     let mut late = BTreeSet::new();
     for _ in 0..rng.index(3) {
         late.insert(rng.index(n as u32) as usize);
@@ -194,7 +194,7 @@ fn troubled(seed: u64, audit_permille: u16, joiners: usize) -> Result<bool, Stri
     let witness = network.nodes.iter().find_map(|node| node.protocol.as_ref());
     let failed =
         witness.map(|protocol| protocol.state().failed_audits().clone()).unwrap_or_default();
-    match failed.keys().find(|origin| origin.index() != liar.0) {
+    match failed.keys().find(|origin| origin.index() != attacker.0) {
         Some(origin) => Err(format!("seed {seed}: honest node {} failed the audits", origin.0)),
         None => Ok(!failed.is_empty()),
     }
@@ -412,8 +412,9 @@ fn verdict(network: &Simulation<Bookkeeper>, faulty: usize, seed: u64) -> Result
         if model != other_model {
             return Err(format!("seed {seed}: nodes {other} and {index} differ in their models"));
         }
-        let of_faulty =
-            |line: &&String| (0..faulty).any(|liar| line.starts_with(&format!("Some({liar}) ")));
+        let of_faulty = |line: &&String| {
+            (0..faulty).any(|attacker| line.starts_with(&format!("Some({attacker}) ")))
+        };
         if let Some(line) = node.complaints.iter().find(|line| !of_faulty(line)) {
             return Err(format!("seed {seed}: node {index} complains of an honest node: {line}"));
         }

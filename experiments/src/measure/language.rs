@@ -9,12 +9,12 @@ use rumormill::base::id::{NodeId, Round, RunId, Slot};
 use rumormill::base::sample::minibatch;
 use rumormill::data::Dataset;
 use rumormill::data::source::Content;
-use rumormill::model::direction::{Frames, PAGE_SLOTS, Page};
+use rumormill::model::direction::{Basis, PAGE_SLOTS, Page};
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::language::LanguageTask;
 use rumormill::model::objective::{ModelSpec, Objective, Scratch};
 use rumormill::model::params::{State, Update, coefficient};
-use rumormill::subspace::learner::{Directions, slopes_along};
+use rumormill::subspace::learner::{Directions, projected_gradients};
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_language::{Folder, LanguageModel, memory};
 
@@ -104,9 +104,9 @@ fn time(args: &TimingArgs, model: &LanguageModel, state: &mut State, rows: usize
         let mut took = PARTS.map(|_| f64::NAN);
         if model.is_differentiable() {
             let began = Instant::now();
-            let frames = Frames { draws: run, pages: 1 };
+            let frames = Basis { draws: run, pages: 1 };
             let along = Directions { frames: &frames, round: number, slots: &slots[..] };
-            slopes_along(model, state, along, Gradient::Backprop, &batch, &mut scratch);
+            projected_gradients(model, state, along, Gradient::Backprop, &batch, &mut scratch);
             took[0] = began.elapsed().as_secs_f64();
         }
         let began = Instant::now();

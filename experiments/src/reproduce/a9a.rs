@@ -10,7 +10,6 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-
 use rumormill::baselines::acid;
 use rumormill::baselines::dadao::{Constants, Rates};
 use rumormill::baselines::model::Curvature;
@@ -45,7 +44,7 @@ struct Contender {
     name: &'static str,
     /// Bytes of one exchange, both ways.
     exchange: u64,
-    course: LearningCurve,
+    curve: LearningCurve,
 }
 
 impl Contender {
@@ -54,8 +53,8 @@ impl Contender {
     }
 
     fn describe(&self) -> String {
-        let end = self.course.last();
-        match self.course.reached(GOAL, |point| point.worst) {
+        let end = self.curve.last();
+        match self.curve.reached(GOAL, |point| point.worst) {
             Some(point) => format!(
                 "{} gradients, {} exchanges, {:.2} MB, time {:.0}",
                 point.gradients,
@@ -116,7 +115,7 @@ pub fn reproduce(data: &Path, seed: u64) -> Result<Claims> {
         "algorithm,time,gradients,exchanges,bytes,suboptimality_mean,suboptimality_worst".into(),
     ];
     for entry in &entries {
-        csv.extend(entry.course.points.iter().map(|point| {
+        csv.extend(entry.curve.points.iter().map(|point| {
             let CurvePoint { time, gradients, edges, mean, worst } = point;
             let bytes = entry.bytes(point);
             format!("{},{time},{gradients},{edges},{bytes},{mean:e},{worst:e}", entry.name)
@@ -142,8 +141,8 @@ fn entries(
     let rated = ring.scaled(least);
     let constants = |margin| Constants::new(mu, smoothness, Rates { chi: rated.chi(), margin });
     let mut entries = Vec::new();
-    let mut add = |name, exchange, course| {
-        let entry = Contender { name, exchange, course };
+    let mut add = |name, exchange, curve| {
+        let entry = Contender { name, exchange, curve };
         eprintln!("{name}: {}", entry.describe());
         entries.push(entry);
     };
@@ -177,8 +176,8 @@ fn entries(
     let rounds: [(&'static str, Step<'_>); 2] =
         [("synchronous D-SGD, step 1/L", &constant), ("synchronous D-SGD, falling step", &falling)];
     for (name, step) in rounds {
-        let course = baseline::synchronous(problem, &rated.edges, step, &start, &plan, loss);
-        add(name, vectors, course);
+        let curve = baseline::synchronous(problem, &rated.edges, step, &start, &plan, loss);
+        add(name, vectors, curve);
     }
 
     let faster = problem.dim() as f64;
@@ -200,11 +199,11 @@ fn falling_step(mu: f64, smoothness: f64, time: f64) -> f64 {
 }
 
 fn claims(entries: &[Contender], report: &mut Claims) {
-    let reached = |entry: &Contender| entry.course.reached(GOAL, |point| point.worst).copied();
+    let reached = |entry: &Contender| entry.curve.reached(GOAL, |point| point.worst).copied();
     let bytes = |entry: &Contender| reached(entry).map(|point| entry.bytes(&point));
     let dadao = &entries[0];
     for entry in entries {
-        let mean = entry.course.reached(GOAL, |point| point.mean);
+        let mean = entry.curve.reached(GOAL, |point| point.mean);
         report.notes.push(format!(
             "{}: {}; at the mean {}",
             entry.name,

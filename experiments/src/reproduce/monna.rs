@@ -13,7 +13,6 @@ use std::ops::Range;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-
 use rumormill::baselines::rule::VectorRule::{
     CenteredClipping, ClippedSum, GeometricMedian, Krum, Mean, Median, Nna, Nnm, TrimmedMean,
 };
@@ -42,15 +41,15 @@ struct Matchup {
 const ROWS: [Matchup; 11] = [
     Matchup { fault: Threat::None, scheme: Defense::Average, reference: &[87.40, 89.47, 90.23] },
     Matchup { fault: FOE, scheme: Defense::Monna, reference: &[86.45, 85.12, 82.44] },
-    Matchup { fault: FOE, scheme: Defense::Selection, reference: &[] },
+    Matchup { fault: FOE, scheme: Defense::Aggregator, reference: &[] },
     Matchup { fault: ALIE, scheme: Defense::Monna, reference: &[85.94, 86.04] },
-    Matchup { fault: ALIE, scheme: Defense::Selection, reference: &[] },
-    Matchup { fault: Threat::Adaptive(Attack::Foe), scheme: Defense::Selection, reference: &[] },
-    Matchup { fault: Threat::Adaptive(Attack::Alie), scheme: Defense::Selection, reference: &[] },
+    Matchup { fault: ALIE, scheme: Defense::Aggregator, reference: &[] },
+    Matchup { fault: Threat::Adaptive(Attack::Foe), scheme: Defense::Aggregator, reference: &[] },
+    Matchup { fault: Threat::Adaptive(Attack::Alie), scheme: Defense::Aggregator, reference: &[] },
     Matchup { fault: Threat::SignFlip, scheme: Defense::Monna, reference: &[86.32, 86.44, 89.91] },
-    Matchup { fault: Threat::SignFlip, scheme: Defense::Selection, reference: &[] },
+    Matchup { fault: Threat::SignFlip, scheme: Defense::Aggregator, reference: &[] },
     Matchup { fault: Threat::LabelFlip, scheme: Defense::Monna, reference: &[86.32, 86.44, 89.91] },
-    Matchup { fault: Threat::LabelFlip, scheme: Defense::Selection, reference: &[] },
+    Matchup { fault: Threat::LabelFlip, scheme: Defense::Aggregator, reference: &[] },
 ];
 
 impl Matchup {
@@ -63,7 +62,7 @@ fn scheme_name(scheme: Defense<'_>) -> String {
     match scheme {
         Defense::Average => "average".into(),
         Defense::Monna => "MoNNA".into(),
-        Defense::Selection => "selection".into(),
+        Defense::Aggregator => "selection".into(),
         Defense::Rule { rule, .. } => rule.name(),
     }
 }
@@ -257,7 +256,7 @@ pub fn rules(data: &Path, seeds: Range<u64>) -> Result<Claims> {
     let on_complete = complete.into_iter().map(|rule| Defense::Rule { rule, graph: None });
     let on_sparse = sparse.map(|rule| Defense::Rule { rule, graph: Some(&neighbors) });
     let schemes =
-        [Defense::Monna, Defense::Selection].into_iter().chain(on_complete).chain(on_sparse);
+        [Defense::Monna, Defense::Aggregator].into_iter().chain(on_complete).chain(on_sparse);
 
     let faults = [Threat::SignFlip, Threat::Fixed(Attack::Alie, 1.5), FOE];
     let mut report = Claims::default();

@@ -14,7 +14,7 @@ use rumormill::model::objective::{Scratch, Split};
 use rumormill::model::params::State;
 use rumormill::protocol::{Config, EdgeRate, Event, GradientClock, Protocol};
 use rumormill::run::manifest::{DataMode, Founders, Manifest, Method};
-use rumormill::subspace::calibrate::{Rehearsal, scales};
+use rumormill::subspace::calibrate::{RangeTest, scales};
 use rumormill::subspace::learning_rate::StepChoice;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::Topology;
@@ -75,16 +75,16 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
     manifest.check().map_err(|error| wrong(error.to_string()))?;
     let gradient = run.gradient().for_node(0);
     // Uneven slopes are divided by their sizes along a path of local steps.
-    let is_sized = manifest.has_local_steps() && plan.objective.is_uneven();
+    let is_sized = manifest.has_local_steps() && plan.objective.needs_preconditioner();
     if gradient == Gradient::Backprop && !is_sized {
         manifest.scales =
             scales(&*plan.objective, &base, manifest.batch, plan.dataset.train.rows());
         base.set_scales(&manifest.scales).map_err(wrong)?;
     }
-    let mut rehearsal =
-        Rehearsal::new(&manifest, &*plan.objective, &base, gradient, plan.dataset.train.rows());
-    manifest.scale_exponent = rehearsal.scale_exponent(Round(0));
-    let step = run.step.size().unwrap_or_else(|| rehearsal.step());
+    let mut range_test =
+        RangeTest::new(&manifest, &*plan.objective, &base, gradient, plan.dataset.train.rows());
+    manifest.scale_exponent = range_test.scale_exponent(Round(0));
+    let step = run.step.size().unwrap_or_else(|| range_test.step());
     manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
     Ok((manifest, base))
 }
@@ -168,7 +168,7 @@ pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<See
     if let Some(problem) = network.manifest.cannot_compare(plan.nodes) {
         eprintln!("warning: {problem}");
     }
-    let mut evaluator = Evaluator::default();
+    let mut trainer = Trainer::default();
     let span = plan.scenario.sample_s.unwrap_or(1.0);
     let end = plan.scenario.time_s.unwrap_or(TIME_LIMIT_S);
     let mut samples: Vec<Sample> = Vec::new();
@@ -183,7 +183,7 @@ pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<See
         let done = idle || is_settled(plan, &network);
         // The last sample of a finished run is taken at its last event.
         let time = if done { network.now.as_secs_f64() } else { time };
-        let sample = sample(plan, &network, time, &mut evaluator);
+        let sample = sample(plan, &network, time, &mut trainer);
         watch(&sample);
         let moved = samples.last().is_none_or(|last| {
             (last.work, last.rounds, last.up) != (sample.work, sample.rounds, sample.up)
@@ -337,12 +337,12 @@ fn is_settled(plan: &Plan, network: &Network) -> bool {
 
 /// Loss and accuracy of known models. Nodes that wait keep the same model for a long time.
 #[derive(Default)]
-struct Evaluator {
+struct Trainer {
     scratch: Scratch,
     known: BTreeMap<[u8; 32], (f64, f64)>,
 }
 
-impl Evaluator {
+impl Trainer {
     fn quality(&mut self, plan: &Plan, state: &State) -> (f64, f64) {
         let hash = state.hash();
         if let Some(quality) = self.known.get(&hash) {
@@ -357,14 +357,14 @@ impl Evaluator {
     }
 }
 
-fn sample(plan: &Plan, network: &Network, time_s: f64, evaluator: &mut Evaluator) -> Sample {
+fn sample(plan: &Plan, network: &Network, time_s: f64, trainer: &mut Trainer) -> Sample {
     let mut gathering = Sampler::default();
     for node in up(plan, network) {
         let state = network.trainer.state(node);
         let mut params = vec![0.0; state.layout().dim()];
         state.write(None, &mut params);
         let params = params.into_iter().map(f64::from).collect();
-        gathering.add(params, |_| evaluator.quality(plan, state));
+        gathering.add(params, |_| trainer.quality(plan, state));
     }
     let per_height = u64::from(network.manifest.rounds_per_height);
     let certified = protocols(plan, network).map(Protocol::certified).min();

@@ -166,7 +166,7 @@ fn every_lie_leaves_honest_nodes_agreed() {
 }
 
 #[test]
-fn a_liar_is_suspected_before_it_is_excluded_and_nobody_else_is() {
+fn an_attacker_is_suspected_before_it_is_excluded_and_nobody_else_is() {
     let text = "nodes = 7\n[graph]\nfamily = \"complete\"\n[run]\nrounds = 60\nrounds_per_height = 2\n\
                 step = 0.1\nselection = \"stack\"\nredundancy = 3\naudit_permille = 100\n\
                 [[fault]]\ncount = 2\nkind = \"sign-flip\"\n";

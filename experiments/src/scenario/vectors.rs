@@ -1,4 +1,4 @@
-//! Runs a scenario of a vector algorithm or of another tool's method: [`Rival`]s on simulated links, with the task's
+//! Runs a scenario of a vector algorithm or of another tool's method: [`BaselineMethod`]s on simulated links, with the task's
 //! gradients.
 //!
 //! Model time of the clocks counts in units of `vector.unit_ms`. In one unit a node asks for one gradient. A unit takes
@@ -34,7 +34,7 @@ use crate::baselines::fedbuff::FedBuff;
 use crate::baselines::fedfix::FedFix;
 use crate::baselines::lt_admm::LtAdmm;
 use crate::baselines::seedflood::SeedFlood;
-use crate::baselines::{Rival, Seat};
+use crate::baselines::{BaselineMethod, Seat};
 use crate::scenario::file::Algorithm;
 
 /// Units of time of a run whose scenario sets no time.
@@ -99,7 +99,7 @@ impl<'a> Oracle<'a> {
         let model = self.flipped.as_mut().filter(|_| flips).unwrap_or(&mut self.model);
         let mut gradient = vec![0.0; x.len()];
         model.gradient(x, rows, &mut gradient);
-        gradient.iter_mut().zip(x).for_each(|(slope, x)| *slope += vector.mu * x);
+        gradient.iter_mut().zip(x).for_each(|(grad, x)| *grad += vector.mu * x);
         gradient
     }
 
@@ -115,7 +115,7 @@ impl<'a> Oracle<'a> {
         }
         let decay = self.plan.scenario.vector.decay;
         let scale = if decay > 0.0 { ((1.0 - part) / decay).clamp(0.0, 1.0) } else { 1.0 };
-        gradient.iter_mut().for_each(|slope| *slope *= scale);
+        gradient.iter_mut().for_each(|grad| *grad *= scale);
         gradient
     }
 
@@ -145,11 +145,15 @@ fn end_s(plan: &Plan) -> f64 {
 }
 
 /// All nodes of a seed's run, at the base model.
-fn members(plan: &Plan, seed: u64, topology: &Topology) -> Result<Vec<Box<dyn Rival>>, String> {
+fn members(
+    plan: &Plan,
+    seed: u64,
+    topology: &Topology,
+) -> Result<Vec<Box<dyn BaselineMethod>>, String> {
     let x: Vec<f64> = plan.objective.base(seed).into_iter().map(f64::from).collect();
     let ids: Vec<NodeId> = (0..plan.nodes as u64).map(|node| Keys::simulated(node).id()).collect();
     let step = plan.scenario.vector.step;
-    let rival = |me: usize| -> Option<Box<dyn Rival>> {
+    let baseline = |me: usize| -> Option<Box<dyn BaselineMethod>> {
         let seat = Seat { me, members: ids.clone(), neighbors: topology.neighbors(me) };
         let x = x.clone();
         Some(match plan.scenario.algorithm {
@@ -168,7 +172,7 @@ fn members(plan: &Plan, seed: u64, topology: &Topology) -> Result<Vec<Box<dyn Ri
             | Algorithm::Monna => return None,
         })
     };
-    match (0..plan.nodes).map(rival).collect() {
+    match (0..plan.nodes).map(baseline).collect() {
         Some(members) => Ok(members),
         None => peers(plan, seed, topology, &ids, &x),
     }
@@ -181,7 +185,7 @@ fn peers(
     topology: &Topology,
     ids: &[NodeId],
     x: &[f64],
-) -> Result<Vec<Box<dyn Rival>>, String> {
+) -> Result<Vec<Box<dyn BaselineMethod>>, String> {
     let vector = &plan.scenario.vector;
     let parts = plan.probabilities(topology)?;
     let chi = chi(topology, &parts);
@@ -217,7 +221,7 @@ fn peers(
             peer::Algorithm::Acid { constants, schedule, momentum: vector.momentum }
         }
     };
-    let member = |me: usize| -> Result<Box<dyn Rival>, String> {
+    let member = |me: usize| -> Result<Box<dyn BaselineMethod>, String> {
         let edges = neighbor_parts(me, topology, &parts).into_iter();
         let peer = Peer::new(Settings {
             run: RunId([0; 32]),
@@ -231,7 +235,8 @@ fn peers(
             clock_seed: clock_seed(seed, me),
             start: x.to_vec(),
         });
-        peer.map(|peer| Box::new(peer) as Box<dyn Rival>).map_err(|error| error.to_string())
+        peer.map(|peer| Box::new(peer) as Box<dyn BaselineMethod>)
+            .map_err(|error| error.to_string())
     };
     (0..plan.nodes).map(member).collect()
 }
@@ -311,7 +316,7 @@ fn sample(driver: &Driver, time_s: f64, gradients: &mut Oracle<'_>) -> Sample {
             (evaluation.loss, evaluation.accuracy)
         });
     }
-    let rounds = up.filter_map(Rival::round).min();
+    let rounds = up.filter_map(BaselineMethod::round).min();
     let (work, bytes) = (driver.gradients, driver.links.bytes);
     Sample { time_s, work, bytes, rounds, ..gathering.finish() }
 }

@@ -10,16 +10,14 @@ use rumormill::base::id::{Height, NodeId, Round, Slot};
 use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
-use rumormill::consensus::block::{CertifiedHeight, MODEL_EVERY, ModelDigest, model_digest};
+use rumormill::consensus::block::{CertifiedBlock, MODEL_EVERY, ModelDigest, model_digest};
 use rumormill::consensus::header::Header;
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::protocol::message::{Request, Response};
-use rumormill::protocol::{
-    Cache, Config, Entry, Event, Foundation, Input, Output, Passed, Protocol,
-};
+use rumormill::protocol::{Cache, Config, Entry, Event, Input, Output, Passed, Protocol, Snapshot};
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::job::{Change, Trail, Walk};
+use rumormill::subspace::job::{Assignment, Change, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use rumormill::subspace::projected_gradient::Gradient;
 
@@ -30,7 +28,7 @@ pub trait Trainer {
     /// Applies changes of coefficients to a node's model.
     fn apply(&mut self, node: usize, changes: &[Change]);
     /// Measures the slopes of a walk, by slot, at the node's present model.
-    fn measure(&mut self, node: usize, walk: &Walk) -> Vec<f64>;
+    fn measure(&mut self, node: usize, assignment: &Assignment) -> Vec<f64>;
     /// The distance between the node's model and the base model ([`rumormill::subspace::learner::Learner::distance`]).
     fn distance(&mut self, node: usize) -> Distance;
     /// The loss on the node's validation rows, after the changes in `taken_back`.
@@ -40,8 +38,8 @@ pub trait Trainer {
         let _ = (node, trail);
     }
     /// Measures the slopes of a walk, by slot, at the node's trailing model.
-    fn repeat(&mut self, node: usize, walk: &Walk) -> Vec<f64> {
-        self.measure(node, walk)
+    fn repeat(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
+        self.measure(node, assignment)
     }
     /// Resets a node to its base model.
     fn reset(&mut self, node: usize);
@@ -176,9 +174,9 @@ pub struct Simulation<T: Trainer> {
     /// Whether nodes keep a log, which a restart needs. The logs of a thousand nodes need much memory.
     pub keeps_logs: bool,
     /// Certified heights of the run, each as the first node recorded it.
-    history: BTreeMap<u64, CertifiedHeight>,
+    history: BTreeMap<u64, CertifiedBlock>,
     /// Encoded foundations by height, each as the first node made it. A node can begin with one instead of the history.
-    foundations: BTreeMap<u64, Vec<u8>>,
+    snapshots: BTreeMap<u64, Vec<u8>>,
     /// Number of recent heights that a node can send to others; `None` means all.
     pub retained: Option<u64>,
     /// The models.
@@ -229,7 +227,7 @@ impl<T: Trainer> Simulation<T> {
             passes_frames: false,
             keeps_logs: true,
             history: BTreeMap::new(),
-            foundations: BTreeMap::new(),
+            snapshots: BTreeMap::new(),
             retained: None,
             trainer,
         }
@@ -291,15 +289,15 @@ impl<T: Trainer> Simulation<T> {
         let Some(protocol) = &mut host.protocol else { return };
         let first = certified.0.saturating_sub(protocol.rules().looked_back());
         let heights = self.history.range(first..certified.0).map(|(_, height)| height.clone());
-        let Some(foundation) =
-            protocol.deciding().foundation(protocol.rules(), certified, heights.collect())
+        let Some(snapshot) =
+            protocol.deciding().snapshot(protocol.rules(), certified, heights.collect())
         else {
             return;
         };
         let Some(chain) = protocol.deciding().chain_after(certified) else { return };
-        let bytes = foundation.encode();
+        let bytes = snapshot.encode();
         protocol.tell_model(certified, chain, model_digest(&bytes, &STATE_HASH));
-        if let Some(first) = self.foundations.get(&certified.0) {
+        if let Some(first) = self.snapshots.get(&certified.0) {
             if *first != bytes {
                 host.complaints.push(format!("the foundation of height {} differs", certified.0));
             }
@@ -309,16 +307,16 @@ impl<T: Trainer> Simulation<T> {
         if let Some(taken_back) = protocol.training().take_back_from(protocol.rules(), Round(round))
         {
             self.trainer.keep(certified, node, &taken_back);
-            self.foundations.insert(certified.0, bytes);
+            self.snapshots.insert(certified.0, bytes);
         }
     }
 
     /// Restarts a node with another node's model, as the daemon does.
     fn skip(&mut self, node: usize, skip: Skip) {
         let Skip { from, certified, model, handovers } = skip;
-        match self.foundation_of(node, from, certified, &model) {
-            Some(foundation) => {
-                self.nodes[node].log = vec![Entry::Foundation(Box::new(foundation), handovers)];
+        match self.snapshot_of(node, from, certified, &model) {
+            Some(snapshot) => {
+                self.nodes[node].log = vec![Entry::Snapshot(Box::new(snapshot), handovers)];
                 self.boot(node);
                 let neighbors: Vec<usize> = self.neighbors(node).collect();
                 for other in neighbors {
@@ -328,22 +326,22 @@ impl<T: Trainer> Simulation<T> {
                     }
                 }
             }
-            None => self.handle(node, Input::NotSkipped { from }),
+            None => self.handle(node, Input::SyncFailed { from }),
         }
     }
 
     /// Fetches the foundation with which a node restarts.
-    fn foundation_of(
+    fn snapshot_of(
         &mut self,
         node: usize,
         from: NodeId,
         certified: Height,
         model: &ModelDigest,
-    ) -> Option<Foundation> {
+    ) -> Option<Snapshot> {
         let other = *self.index.get(&from)?;
         let protocol = self.nodes[other].protocol.as_ref().filter(|_| self.carries(node, other))?;
         protocol.is_started().then_some(())?;
-        let bytes = self.foundations.get(&certified.0)?.clone();
+        let bytes = self.snapshots.get(&certified.0)?.clone();
         let bytes = match &mut self.nodes[other].saboteur {
             Some(saboteur) => saboteur.checkpoint(bytes),
             None => bytes,
@@ -351,8 +349,8 @@ impl<T: Trainer> Simulation<T> {
         if model_digest(&bytes, &STATE_HASH) != *model {
             return None;
         }
-        let foundation = Foundation::decode(&bytes).expect("voters have signed it");
-        self.trainer.begin(node, certified).then_some(foundation)
+        let snapshot = Snapshot::decode(&bytes).expect("voters have signed it");
+        self.trainer.begin(node, certified).then_some(snapshot)
     }
 
     fn neighbors(&self, node: usize) -> impl Iterator<Item = usize> + '_ {
@@ -392,12 +390,12 @@ impl<T: Trainer> Simulation<T> {
 
     /// Keeps a certified height for nodes that ask for it. A node that decides alone may have lost a height that no other
     /// node has seen, and decide it again.
-    fn note_history(&mut self, height: &CertifiedHeight) {
+    fn note_history(&mut self, height: &CertifiedBlock) {
         let known = self.history.get(&height.height);
         let content =
-            |certified: &CertifiedHeight| (certified.clock, Arc::clone(&certified.segments));
+            |certified: &CertifiedBlock| (certified.clock, Arc::clone(&certified.segments));
         if known.is_none_or(|known| content(known) != content(height)) {
-            self.foundations.split_off(&(height.height + 1));
+            self.snapshots.split_off(&(height.height + 1));
             self.history.insert(height.height, height.clone());
         }
     }
@@ -442,20 +440,20 @@ impl<T: Trainer> Simulation<T> {
                     self.agenda.push(due, Happening::Skip { node, life, skip });
                 }
                 Output::Trail(trail) => self.trainer.trail(node, &trail),
-                Output::Measure(walk) => {
-                    let slopes = self.trainer.measure(node, &walk);
+                Output::Measure(assignment) => {
+                    let grads = self.trainer.measure(node, &assignment);
                     self.compute(
                         node,
-                        passes(&walk, &self.manifest),
-                        Input::Slopes { walk, slopes },
+                        passes(&assignment, &self.manifest),
+                        Input::Gradients { assignment, grads },
                     );
                 }
-                Output::Repeat(walk) => {
-                    let slopes = self.trainer.repeat(node, &walk);
+                Output::Repeat(assignment) => {
+                    let grads = self.trainer.repeat(node, &assignment);
                     self.compute(
                         node,
-                        passes(&walk, &self.manifest),
-                        Input::Slopes { walk, slopes },
+                        passes(&assignment, &self.manifest),
+                        Input::Gradients { assignment, grads },
                     );
                 }
                 Output::Distance => {
@@ -696,9 +694,9 @@ impl<T: Trainer> Simulation<T> {
 
 /// The time of a walk in forward passes of a quarter of a minibatch. A backward pass takes as long as two forward
 /// passes.
-fn passes(walk: &Walk, manifest: &Manifest) -> u64 {
-    let [forward, backward] = walk.passes();
-    match walk.gradient {
+fn passes(assignment: &Assignment, manifest: &Manifest) -> u64 {
+    let [forward, backward] = assignment.passes();
+    match assignment.gradient {
         Gradient::Probe => forward.div_ceil(manifest.probe_factor() as u64),
         Gradient::Backprop => 4 * (forward + 2 * backward),
     }
@@ -718,7 +716,7 @@ pub struct Bookkeeper {
     /// Models after certified heights.
     pub kept: BTreeMap<u64, BTreeMap<(Round, Slot), i64>>,
     /// A node that reports the opposite of what it measures.
-    pub liar: Option<(usize, NodeId)>,
+    pub attacker: Option<(usize, NodeId)>,
     /// Number of rounds in the model with the lowest validation loss.
     pub best_round: u64,
 }
@@ -765,17 +763,17 @@ impl Trainer for Bookkeeper {
         Self::book(&mut self.trailing[node], &trail.changes);
     }
 
-    fn measure(&mut self, node: usize, walk: &Walk) -> Vec<f64> {
-        let sign = if self.liar == Some((node, walk.owner)) { -1.0 } else { 1.0 };
-        let slope = |slot: &Slot| {
+    fn measure(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
+        let sign = if self.attacker == Some((node, assignment.owner)) { -1.0 } else { 1.0 };
+        let grad = |slot: &Slot| {
             let mut rng = KeyedRng::from_seed(
                 "rumormill v1 bookkeeper",
-                walk.round.0 << 32 | u64::from(slot.0),
-                u64::from_le_bytes(std::array::from_fn(|index| walk.owner.0[index])),
+                assignment.round.0 << 32 | u64::from(slot.0),
+                u64::from_le_bytes(std::array::from_fn(|index| assignment.owner.0[index])),
             );
             sign * f64::from(rng.symmetric(1.0))
         };
-        walk.slots.iter().map(slope).collect()
+        assignment.slots.iter().map(grad).collect()
     }
 
     fn distance(&mut self, node: usize) -> Distance {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use rumormill::base::id::{NodeId, Round, Slot};
 use rumormill::base::sample::KeyedRng;
 use rumormill::fault::FaultKind;
-use rumormill::fault::value::{Liar, Lie};
+use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, ValueAttack};
 use rumormill::model::objective::Objective;
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::job::{Change, SimulatedMember, Trail, Walk};
+use rumormill::subspace::job::{Assignment, Change, SimulatedMember, Trail};
 use rumormill::subspace::learner::{Learner, Task};
 use rumormill::subspace::learning_rate::Distance;
 use serde::Deserialize;
@@ -19,7 +19,7 @@ use serde::Deserialize;
 use crate::simulator::network::Trainer;
 
 /// Number of walks whose slopes are kept for auditors that do not measure.
-const WALKS_MAX: usize = 1 << 12;
+const ASSIGNMENTS_MAX: usize = 1 << 12;
 
 /// A model for every node.
 pub struct ModelTrainer {
@@ -109,7 +109,7 @@ impl ModelTrainer {
         let witness = |pupil: &NodeSpec| SimulatedMember { id: pupil.id, rows: pupil.rows.clone() };
         let rng = KeyedRng::from_seed("rumormill v1 simulated lies", self.seed, node as u64);
         Some(ValueAttack {
-            liar: Liar::new(lie, rng),
+            attacker: Attacker::new(lie, rng),
             simulated: honest.take(SIMULATED_MAX).map(witness).collect(),
             honest: count,
             faulty: self.pupils.len() - count,
@@ -140,17 +140,17 @@ impl ModelTrainer {
     }
 
     /// The values that a faulty auditor reports without measuring; `None` if it measures.
-    fn repetition(&self, walk: &Walk) -> Option<Vec<f64>> {
+    fn repetition(&self, assignment: &Assignment) -> Option<Vec<f64>> {
         let mut honest = self.pupils.iter().filter(|other| other.lie.is_none());
         let accuses = match self.auditors {
             Auditors::Honest => return None,
-            Auditors::Accuse => honest.any(|other| other.id == walk.owner),
-            Auditors::Frame => honest.next().is_some_and(|victim| victim.id == walk.owner),
+            Auditors::Accuse => honest.any(|other| other.id == assignment.owner),
+            Auditors::Frame => honest.next().is_some_and(|victim| victim.id == assignment.owner),
             Auditors::Copy => false,
         };
-        let reported = self.reported.get(&(walk.round, walk.owner))?;
+        let reported = self.reported.get(&(assignment.round, assignment.owner))?;
         let sign = if accuses { -1.0 } else { 1.0 };
-        walk.slots.iter().map(|slot| Some(sign * reported.get(slot)?)).collect()
+        assignment.slots.iter().map(|slot| Some(sign * reported.get(slot)?)).collect()
     }
 }
 
@@ -159,21 +159,21 @@ impl Trainer for ModelTrainer {
         self.learners[node].apply(changes);
     }
 
-    fn measure(&mut self, node: usize, walk: &Walk) -> Vec<f64> {
+    fn measure(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
         self.gradients += 1;
         let learner = &mut self.learners[node];
-        let slopes = match &mut self.lies[node] {
-            None => learner.measure(walk),
-            Some(lie) => lie.measure(learner, walk),
+        let grads = match &mut self.lies[node] {
+            None => learner.measure(assignment),
+            Some(lie) => lie.measure(learner, assignment),
         };
         if self.auditors != Auditors::Honest {
-            if self.reported.len() == WALKS_MAX {
+            if self.reported.len() == ASSIGNMENTS_MAX {
                 self.reported.pop_first();
             }
-            let reported = self.reported.entry((walk.round, walk.owner)).or_default();
-            reported.extend(walk.slots.iter().copied().zip(slopes.iter().copied()));
+            let reported = self.reported.entry((assignment.round, assignment.owner)).or_default();
+            reported.extend(assignment.slots.iter().copied().zip(grads.iter().copied()));
         }
-        slopes
+        grads
     }
 
     fn distance(&mut self, node: usize) -> Distance {
@@ -188,9 +188,9 @@ impl Trainer for ModelTrainer {
         self.learners[node].trail(trail);
     }
 
-    fn repeat(&mut self, node: usize, walk: &Walk) -> Vec<f64> {
-        let lie = self.pupils[node].lie.and_then(|_| self.repetition(walk));
-        lie.unwrap_or_else(|| self.learners[node].repeat(walk))
+    fn repeat(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
+        let lie = self.pupils[node].lie.and_then(|_| self.repetition(assignment));
+        lie.unwrap_or_else(|| self.learners[node].repeat(assignment))
     }
 
     fn reset(&mut self, node: usize) {

@@ -1,9 +1,10 @@
 //! Baselines without links, for the theory's event counts: Nesterov's method and synchronous D-SGD.
 
+use rumormill::baselines::model::Curvature;
+
 use crate::theory::event::Effort;
 use crate::theory::learning_curve::{LearningCurve, Looks};
 use crate::theory::problem::Problem;
-use rumormill::baselines::model::Curvature;
 
 /// Minimizes the mean of all `f_i` by Nesterov's method for strongly convex functions.
 ///
@@ -63,9 +64,9 @@ pub fn synchronous(
     let mut x = start.to_vec();
     let mut next = x.clone();
     let mut gradient = vec![0.0; problem.dim()];
-    let mut course = LearningCurve::default();
+    let mut curve = LearningCurve::default();
     let mut now = Effort::default();
-    while course.look(plan, now, x.iter().map(Vec::as_slice), loss) {
+    while curve.look(plan, now, x.iter().map(Vec::as_slice), loss) {
         for (node, (next, x)) in next.iter_mut().zip(&x).enumerate() {
             problem.gradient(node, x, &mut gradient);
             for ((next, x), g) in next.iter_mut().zip(x).zip(&gradient) {
@@ -85,7 +86,7 @@ pub fn synchronous(
         now.gradients += x.len() as u64;
         now.edges += edges.len() as u64;
     }
-    course
+    curve
 }
 
 #[cfg(test)]

@@ -81,13 +81,13 @@ pub fn follow(
     plan: &Looks,
     loss: &mut dyn FnMut(&[f64]) -> f64,
 ) -> LearningCurve {
-    let mut course = LearningCurve::default();
+    let mut curve = LearningCurve::default();
     let mut now = Effort::default();
     loop {
         let (time, event) = clocks.next_event();
         now.time = time.as_secs_f64();
-        if !course.look(plan, now, (0..nodes).map(|node| network.x(node)), loss) {
-            return course;
+        if !curve.look(plan, now, (0..nodes).map(|node| network.x(node)), loss) {
+            return curve;
         }
         network.on_event(time, event, &mut now);
     }

@@ -48,7 +48,7 @@ impl LeastSquares {
         rows: usize,
     ) -> (LeastSquares, Vec<Vec<f64>>) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let slope: Vec<f64> = (0..dim).map(|_| 100.0 * uniform(&mut rng)).collect();
+        let grad: Vec<f64> = (0..dim).map(|_| 100.0 * uniform(&mut rng)).collect();
         let (mut all_rows, mut all_targets) = (Vec::new(), Vec::new());
         for _ in 0..nodes {
             let scale = 0.01 + 4.99 * uniform(&mut rng);
@@ -57,7 +57,7 @@ impl LeastSquares {
             let b = a
                 .iter()
                 .map(|row| {
-                    let clean: f64 = row.iter().zip(&slope).map(|(a, s)| a * s * scale).sum();
+                    let clean: f64 = row.iter().zip(&grad).map(|(a, s)| a * s * scale).sum();
                     clean + 10.0 * normal(&mut rng)
                 })
                 .collect();
@@ -221,7 +221,7 @@ impl Problem for Sharded<'_> {
 
     fn gradient(&self, node: usize, x: &[f64], out: &mut [f64]) {
         self.loss(x, &self.shards[node], out);
-        out.iter_mut().for_each(|slope| *slope *= self.weights[node]);
+        out.iter_mut().for_each(|grad| *grad *= self.weights[node]);
     }
 }
 

@@ -16,7 +16,6 @@ use std::fs;
 use anyhow::Result;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
-
 use rumormill::base::id::Origin;
 use rumormill::baselines::model::narrow;
 use rumormill::baselines::monna::{Config, Node, distance};
@@ -58,7 +57,7 @@ pub enum Threat {
     /// Moves along the attack's direction. The published search finds the factor against nearest-neighbor averaging on
     /// a full list.
     Searched(Attack),
-    /// Moves along the attack's direction. Under [`Defense::Selection`] a search finds the factor against the whole
+    /// Moves along the attack's direction. Under [`Defense::Aggregator`] a search finds the factor against the whole
     /// selection; otherwise as [`Threat::Searched`].
     Adaptive(Attack),
     /// Moves along the attack's direction by a given factor.
@@ -73,7 +72,7 @@ pub enum Defense<'a> {
     /// Nearest-neighbor averaging of half steps at every node.
     Monna,
     /// Selection of momenta on a common model.
-    Selection,
+    Aggregator,
     /// A rule on the half steps of the neighbors; the last f nodes are the faulty ones.
     Rule {
         /// The rule. A node's own half step is the first of its list.
@@ -171,24 +170,24 @@ pub fn run(
     scheme: Defense<'_>,
 ) -> Result<ArenaResult> {
     let mut group = Group::new(task, setup, seed, fault)?;
-    let mut course =
+    let mut curve =
         ArenaResult { accuracy: vec![], consensus: vec![], worst: f64::INFINITY, seconds: 0.0 };
     for round in 0..rounds {
         let step = setup.step / (1 + round / setup.span) as f64;
         group.half_step(step)?;
         let begin = cpu_seconds();
         group.mix(step, scheme)?;
-        course.seconds += (cpu_seconds() - begin) / rounds as f64;
+        curve.seconds += (cpu_seconds() - begin) / rounds as f64;
         if (round + 1) % setup.span == 0 {
-            course.accuracy.push(task.accuracy(group.nodes[0].x(), &mut group.scratch));
-            course.consensus.push(group.consensus());
+            curve.accuracy.push(task.accuracy(group.nodes[0].x(), &mut group.scratch));
+            curve.consensus.push(group.consensus());
         }
     }
-    let differ = !matches!(scheme, Defense::Average | Defense::Selection);
+    let differ = !matches!(scheme, Defense::Average | Defense::Aggregator);
     for node in group.nodes.iter().take(if differ { group.nodes.len() } else { 1 }) {
-        course.worst = course.worst.min(task.accuracy(node.x(), &mut group.scratch));
+        curve.worst = curve.worst.min(task.accuracy(node.x(), &mut group.scratch));
     }
-    Ok(course)
+    Ok(curve)
 }
 
 /// The honest nodes of a run.
@@ -274,7 +273,7 @@ impl<'a> Group<'a> {
                 vectors.push(&faulty);
                 combine(&vectors, &weights, &mut self.next);
             }
-            Defense::Selection => {
+            Defense::Aggregator => {
                 let momenta: Vec<&[f64]> = self.nodes.iter().map(Node::momentum).collect();
                 // The momentum follows from the half step: m = (x − half)/step.
                 let zero = vec![0.0; mean.len()];

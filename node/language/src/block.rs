@@ -15,7 +15,7 @@ use super::config::Config;
 use super::kernel::Reach;
 use super::norm::Norm;
 use super::op::backward::{
-    attention_back, gelu_times_and_slopes, rotate_back, silu_times_and_slopes, times,
+    attention_back, gelu_times_and_grads, rotate_back, silu_times_and_grads, times,
 };
 use super::op::{self, Angles};
 use super::recipe::{Inner, Recipe};
@@ -131,15 +131,15 @@ impl Block {
         let (mixed, kept) = match &self.mix {
             Mix::Attention(attention) => attention.forward(self.project(&read)?, batch, None)?,
             Mix::FeedForward(Inner::Plain(bend)) => {
-                let [mixed, slope] = self.inputs[0].apply_bent_with_slope(&read, *bend)?;
-                (mixed, vec![slope])
+                let [mixed, grad] = self.inputs[0].apply_bent_with_grad(&read, *bend)?;
+                (mixed, vec![grad])
             }
             Mix::FeedForward(inner) => {
-                let [mixed, slopes @ ..] = match (inner, self.project(&read)?) {
-                    (Inner::SiluGated, [gate, up]) => silu_times_and_slopes(gate, up)?,
-                    (_, [gate, up]) => gelu_times_and_slopes(gate, up)?,
+                let [mixed, grads @ ..] = match (inner, self.project(&read)?) {
+                    (Inner::SiluGated, [gate, up]) => silu_times_and_grads(gate, up)?,
+                    (_, [gate, up]) => gelu_times_and_grads(gate, up)?,
                 };
-                (mixed, slopes.into())
+                (mixed, grads.into())
             }
         };
         let sum = self.norm_after.as_ref().map(|_| self.output.apply_and_add(&mixed, x));
@@ -182,22 +182,22 @@ impl Block {
         {
             return Ok(None);
         }
-        let d_mixed = self.output.slopes(&d_sum)?;
-        let mut slopes = match &self.mix {
+        let d_mixed = self.output.grads(&d_sum)?;
+        let mut grads = match &self.mix {
             Mix::Attention(attention) => attention.back(&kept, &d_mixed, batch)?,
             Mix::FeedForward(_) => {
-                kept.into_iter().map(|slope| times(slope, &d_mixed)).collect::<Result<_>>()?
+                kept.into_iter().map(|grad| times(grad, &d_mixed)).collect::<Result<_>>()?
             }
         };
-        for ((norm, linear), slopes) in head_norms.iter().zip(&self.inputs).zip(&mut slopes) {
+        for ((norm, linear), grads) in head_norms.iter().zip(&self.inputs).zip(&mut grads) {
             // The trace has only the normalized values.
             let heads = norm.rows(&linear.apply(&read)?)?;
-            *slopes = norm.back(&heads, norm.rows(slopes)?, parts)?.reshape(slopes.shape())?;
+            *grads = norm.back(&heads, norm.rows(grads)?, parts)?.reshape(grads.shape())?;
         }
-        if slopes.len() > self.inputs.len() {
-            slopes = vec![Tensor::cat(&slopes, 1)?.contiguous()?];
+        if grads.len() > self.inputs.len() {
+            grads = vec![Tensor::cat(&grads, 1)?.contiguous()?];
         }
-        let Some(d_read) = inputs_back(&self.inputs, &read, &slopes, deeper, parts)? else {
+        let Some(d_read) = inputs_back(&self.inputs, &read, &grads, deeper, parts)? else {
             return Ok(None);
         };
         let dx = self.norm_before.iter().try_fold(d_read, |dy, norm| norm.back(x, dy, parts))?;

@@ -10,7 +10,7 @@ pub(crate) fn open(device: Device) -> Result<candle_core::Device, crate::Languag
     match device {
         Device::Cpu => Ok(candle_core::Device::Cpu),
         #[cfg(feature = "cuda")]
-        Device::Cuda(card) => crate::cuda::open(card).map_err(|error| refuses(device, &error)),
+        Device::Cuda(gpu) => crate::cuda::open(gpu).map_err(|error| refuses(device, &error)),
         #[cfg(not(feature = "cuda"))]
         Device::Cuda(_) => Err(crate::LanguageError::Setting {
             setting: "--device",

@@ -6,10 +6,10 @@
 
 use candle_core::{Result, Tensor};
 use rayon::prelude::*;
+use rumormill::model::params::TensorSpec;
 
 use super::op;
 use super::weights::backward::{Parts, Product};
-use rumormill::model::params::TensorSpec;
 
 /// Approximate number of values that one thread sums at a time: half of a core's cache.
 const BLOCK: usize = 1 << 18;
@@ -64,9 +64,9 @@ impl<'a> TensorGradients<'a> {
         }
         op::share(blocks, |(index, first, mut sum)| {
             passes.iter().try_for_each(|pass| {
-                let Product { slopes, inputs, .. } = &pass.products[index];
+                let Product { grads, inputs, .. } = &pass.products[index];
                 let rows = sum.values.len() / inputs.dim(1)?;
-                sum.add_product(&slopes.narrow(1, first, rows)?, inputs)
+                sum.add_product(&grads.narrow(1, first, rows)?, inputs)
             })
         })?;
         Ok(())
@@ -112,14 +112,14 @@ impl GradientBlock<'_> {
         }
     }
 
-    /// Adds `dyᵀ x`. `slopes` is tokens × outputs, `inputs` is tokens × inputs.
-    pub(super) fn add_product(&mut self, slopes: &Tensor, inputs: &Tensor) -> Result<()> {
+    /// Adds `dyᵀ x`. `grads` is tokens × outputs, `inputs` is tokens × inputs.
+    pub(super) fn add_product(&mut self, grads: &Tensor, inputs: &Tensor) -> Result<()> {
         let width = inputs.dim(1)?;
         let rows = rows_of_block(self.values.len(), width);
         // Each product is added while it is still in the cache.
         for (block, mut sum) in self.blocks(rows * width).enumerate() {
-            let slopes = slopes.narrow(1, block * rows, sum.values.len() / width)?;
-            op::with(&slopes.t()?.matmul(inputs)?, |product| sum.add(product))?;
+            let grads = grads.narrow(1, block * rows, sum.values.len() / width)?;
+            op::with(&grads.t()?.matmul(inputs)?, |product| sum.add(product))?;
         }
         Ok(())
     }

@@ -5,8 +5,6 @@ use std::sync::Arc;
 
 use candle_core::{Device, Result, Tensor};
 
-pub(super) use super::batch::Batch;
-pub(super) use super::block::Half;
 use super::block::{Attention, Block, Mix};
 use super::config::{Config, Kind, Stretch};
 use super::embedding::{Embedding, Positions};
@@ -17,6 +15,9 @@ use super::recipe::{HalfNames, Recipe, TYPES};
 use super::rotary::angles;
 use super::weights::Weight;
 use super::weights::backward::Parts;
+
+pub(super) use super::batch::Batch;
+pub(super) use super::block::Half;
 pub(super) use super::weights::{ADAPTER_SCALE, Table, TableRows, Weights};
 
 /// The halves of these layers, in the order of a forward pass.
@@ -106,14 +107,14 @@ impl<M> Model<M> {
         parts: &mut Parts,
     ) -> Result<Tensor> {
         let Some(norm) = &self.embedding_norm else { return Ok(dy) };
-        let slopes = norm.back_in_place(self.embedded(batch, rows)?, &dy, parts)?;
+        let grads = norm.back_in_place(self.embedded(batch, rows)?, &dy, parts)?;
         if let Some(types) = self.types.as_ref().filter(|types| types.trained.is_some()) {
             // All tokens are of the first type. The gradient of the other types is zero.
             let (mut sum, width) = (vec![0.0; types.elem_count()], types.dim(1)?);
-            op::with(&slopes, |dy| kernel::backward::add_columns(dy, &mut sum[..width]))?;
+            op::with(&grads, |dy| kernel::backward::add_columns(dy, &mut sum[..width]))?;
             parts.add_vector(types, sum);
         }
-        Ok(slopes)
+        Ok(grads)
     }
 
     /// Half a layer. It runs on the outputs of the previous half, or of the embedding.

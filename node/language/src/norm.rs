@@ -2,9 +2,10 @@
 
 use candle_core::{Result, Tensor};
 
-use super::kernel;
-use super::op::{self, backward::change};
-use super::weights::{Weight, Weights, backward::Parts};
+use super::op::backward::change;
+use super::weights::backward::Parts;
+use super::weights::{Weight, Weights};
+use super::{kernel, op};
 
 /// A layer normalization, or a division by the root mean square.
 pub(super) struct Norm {
@@ -74,9 +75,9 @@ impl Norm {
     ) -> Result<Tensor> {
         let Some(bias) = &self.bias else { return self.back(&x, dy.copy()?, parts) };
         let [mut by_weight, mut by_bias] = [(); 2].map(|()| vec![0.0; self.weight.elem_count()]);
-        let slopes = [&mut by_weight[..], &mut by_bias[..]];
+        let grads = [&mut by_weight[..], &mut by_bias[..]];
         change(&x, [dy, &self.weight], |x, [dy, weight]| {
-            kernel::backward::layer_norm(x, dy, weight, self.epsilon, slopes);
+            kernel::backward::layer_norm(x, dy, weight, self.epsilon, grads);
         })?;
         parts.add_vector(&self.weight, by_weight);
         parts.add_vector(bias, by_bias);

@@ -4,13 +4,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use candle_core::{Result as CandleResult, Tensor};
-
-use super::data::{Texts, Tokens};
-use super::folder::Folder;
-use super::kernel;
-use super::load::{Core, LanguageError};
-use super::view::{self, Source, WeightView};
-use crate::spec::{LanguageSpec, LanguageTask};
 use rumormill::base::id::{NodeId, Round, RunId};
 use rumormill::base::progress;
 use rumormill::base::sample::minibatch;
@@ -20,19 +13,25 @@ use rumormill::model::objective::device::Device;
 use rumormill::model::objective::{Confusion, Evaluation, Objective, Scratch, Split, parts};
 use rumormill::model::params::{End, Mark, State, TensorSpec, Update};
 
+use self::passes::{PASS_TOKENS, Pass, Passes, Rows};
+use super::data::{Texts, Tokens};
+use super::folder::Folder;
+use super::kernel;
+use super::load::{Core, LanguageError};
+use super::view::{self, Source, WeightView};
+use crate::spec::{LanguageSpec, LanguageTask};
+
 pub(super) mod backward;
 mod heads;
 #[cfg(test)]
 pub(super) mod inspect;
 mod passes;
 
-use self::passes::{PASS_TOKENS, Pass, Passes, Rows};
-
 /// Number of tokens in a forward pass of an evaluation: on the processor, and on a device.
 const EVALUATION_TOKENS: [usize; 2] = [1 << 11, 1 << 14];
 
 /// Maximum number of held-out texts that are evaluated while the model trains. All of them may take a minute.
-const GLANCE_ROWS: usize = 64;
+const SAMPLE_ROWS: usize = 64;
 
 /// Number of minibatches from which the memory of a backward pass is estimated.
 const MINIBATCHES_LOOKED_AT: u64 = 256;
@@ -206,7 +205,7 @@ impl LanguageModel {
         let most = EVALUATION_TOKENS[usize::from(!view::by_half(&self.core.device))];
         let (mut pieces, mut tokens) = (Vec::<Vec<u32>>::new(), 0);
         let sequences = &self.texts.split(split).sequences;
-        let stride = split.stride(sequences.len(), GLANCE_ROWS);
+        let stride = split.stride(sequences.len(), SAMPLE_ROWS);
         for (sequence, row) in sequences.iter().zip(0..).step_by(stride) {
             tokens += sequence.len();
             match pieces.last_mut() {
@@ -305,14 +304,14 @@ impl Objective for LanguageModel {
         evaluation
     }
 
-    fn slopes(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
+    fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
         assert!(self.core.device.is_cpu(), "gradients are computed on the processor");
         let batch = self.within_budget(batch);
         self.with_passes(Source::new(state), scratch, |passes| passes.differentiate(batch, out))
     }
 
     /// That of the largest of some minibatches.
-    fn slopes_memory(&self, batch: usize) -> usize {
+    fn grads_memory(&self, batch: usize) -> usize {
         let sequences = &self.texts.train.sequences;
         let mut rows = vec![0; if sequences.is_empty() { 0 } else { batch }];
         let minibatches = (0..MINIBATCHES_LOOKED_AT).map(|round| {
@@ -323,7 +322,7 @@ impl Objective for LanguageModel {
         self.bytes_to_differentiate(largest.unwrap_or_default())
     }
 
-    fn is_uneven(&self) -> bool {
+    fn needs_preconditioner(&self) -> bool {
         true
     }
 

@@ -20,6 +20,12 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use regex::Regex;
+use rumormill::data::conversation::Example;
+use rumormill::data::{Dataset, Features, Table};
+use rumormill::model::objective::device::Device;
+use rumormill::model::objective::reward::Reward;
+use rumormill::model::objective::{Evaluation, Minibatch, Objective, Scratch, Split};
+use rumormill::model::params::{End, State, TensorSpec};
 use serde_json::{Value, json};
 
 use super::data::Tokens;
@@ -28,15 +34,9 @@ use super::generate::{Completion, Generator, Sampling};
 use super::load::LanguageError;
 use super::objective::LanguageModel;
 use crate::spec::LanguageSpec;
-use rumormill::data::conversation::Example;
-use rumormill::data::{Dataset, Features, Table};
-use rumormill::model::objective::device::Device;
-use rumormill::model::objective::reward::Reward;
-use rumormill::model::objective::{Evaluation, Minibatch, Objective, Scratch, Split};
-use rumormill::model::params::{End, State, TensorSpec};
 
 /// Maximum number of held-out prompts that are answered while the model trains.
-const GLANCE_PROMPTS: usize = 32;
+const SAMPLE_PROMPTS: usize = 32;
 
 /// Scores answers.
 pub trait Scorer: Send + Sync {
@@ -343,7 +343,7 @@ impl Objective for RewardedModel {
             return evaluation.clone();
         }
         let prompts = if split == Split::Train { &self.train } else { &self.test };
-        let stride = split.stride(prompts.len(), GLANCE_PROMPTS);
+        let stride = split.stride(prompts.len(), SAMPLE_PROMPTS);
         let all: Vec<&Prompt> = prompts.iter().step_by(stride).collect();
         let reward = self.mean_reward(state, None, &all, scratch);
         let evaluation = Evaluation {
@@ -356,9 +356,9 @@ impl Objective for RewardedModel {
         evaluation
     }
 
-    fn slopes(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
+    fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
         match self.minibatch(state, batch, 0, scratch).or(self, batch) {
-            Some((objective, rows)) => objective.slopes(state, &rows, out, scratch),
+            Some((objective, rows)) => objective.grads(state, &rows, out, scratch),
             None => {
                 out.fill(0.0);
                 0.0
@@ -366,7 +366,7 @@ impl Objective for RewardedModel {
         }
     }
 
-    fn slopes_memory(&self, batch: usize) -> usize {
+    fn grads_memory(&self, batch: usize) -> usize {
         let longest = self.train.iter().map(|prompt| prompt.tokens.len()).max().unwrap_or(0);
         let longest = longest + self.spec.answer as usize;
         self.model.bytes_to_differentiate(vec![longest; batch * self.spec.samples as usize])

@@ -59,7 +59,7 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
     let model = 4.0 * run.task.base.layout().dim() as f64 / MODEL_EVERY as f64;
     // Records are written when they are voted for, when they are certified, and into foundations.
     let written = 4.0 * records + (model + WRITTEN_BESIDES) / f64::from(manifest.rounds_per_height);
-    let (sent, work_s) = (records + SENT_BESIDES, steps * round_s(&run.spec, run.walk_s, 1));
+    let (sent, work_s) = (records + SENT_BESIDES, steps * round_s(&run.spec, run.measuring_s, 1));
     let rested_s = limits.written_per_day.map_or(0.0, |limit| written / limit * DAY_S);
     let pace_s = work_s.max(rested_s).max(limits.sent_per_s.map_or(0.0, |limit| sent / limit));
     let whole_s = (manifest.rounds_total() as f64 * pace_s)
@@ -70,7 +70,7 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
         if whole_s < MONTH_S { "this whole run" } else { "a month of this run" },
         Bytes(rounds * sent),
         Bytes(rounds * written),
-        span((rounds * work_s.max(steps * run.walk_s)).ceil()),
+        span((rounds * work_s.max(steps * run.measuring_s)).ceil()),
     );
     if let Some(limit) = limits.written_per_day.filter(|_| rested_s > work_s) {
         text += &format!(

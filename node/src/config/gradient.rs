@@ -54,7 +54,7 @@ impl GradientChoice {
         if self == GradientChoice::Probe {
             return Ok((Gradient::Probe, None));
         }
-        let memory = objective.slopes_memory(batch).saturating_mul(nodes);
+        let memory = objective.grads_memory(batch).saturating_mul(nodes);
         let problem = match () {
             () if !objective.is_differentiable() => {
                 Some("the model has no backward pass on this device".to_owned())
@@ -136,7 +136,7 @@ mod tests {
         fn is_differentiable(&self) -> bool {
             false
         }
-        fn slopes(&self, _: &State, _: &[u32], _: &mut [f32], _: &mut Scratch) -> f64 {
+        fn grads(&self, _: &State, _: &[u32], _: &mut [f32], _: &mut Scratch) -> f64 {
             unreachable!("it has none")
         }
     }

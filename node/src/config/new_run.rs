@@ -15,7 +15,7 @@ use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{
     DataMode, Founders, LocalSteps, Manifest, Method, SLOTS_MAX, usual_rounds_per_height,
 };
-use rumormill::subspace::calibrate::{Rehearsal, TRIALS, scales};
+use rumormill::subspace::calibrate::{RangeTest, TRIALS, scales};
 use rumormill::subspace::learner::Task;
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 use rumormill::subspace::projected_gradient::Gradient;
@@ -24,7 +24,7 @@ use crate::config::busy::busy;
 use crate::config::defaults::{self, Length};
 use crate::config::gradient::GradientChoice;
 use crate::config::prepared::{
-    JUDGING_SHARE, Loaded, Prepared, base_hash, cores, model, round_s, task,
+    EVALUATION_SHARE, Loaded, Prepared, base_hash, cores, model, round_s, task,
 };
 use crate::config::program;
 use crate::config::run_args::RunArgs;
@@ -87,53 +87,53 @@ impl RunArgs {
             spec,
             task,
             shards: self.shards,
-            walk_s: 0.0,
-            judging_s: None,
+            measuring_s: 0.0,
+            evaluation_s: None,
             trial_score,
         };
         busy("measuring how fast this machine is", || self.measure(&mut run, gradient))?;
-        let gradient_s = round_s(&run.spec, run.walk_s, nodes);
+        let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
         let limit_s = defaults::time_limit_s(self, &run.spec, gradient_s);
         if let Some(paced) = paced.filter(|_| gradient == Gradient::Backprop) {
             let fitting = limit_s.map_or(u64::MAX, |limit_s| (limit_s / gradient_s) as u64);
             take_local_steps(&mut run, &paced, fitting)?;
         }
         let search_s = limit_s.map_or(f64::INFINITY, |limit_s| SEARCH_SHARE * limit_s);
-        let mut rehearsal = rehearsal(&run, gradient);
+        let mut range_test = range_test(&run, gradient);
         // A trial has a forward pass more than a step.
-        let trial_s = 1.4 * round_s(&run.spec, run.walk_s, 1) * rehearsal.rows() as f64
+        let trial_s = 1.4 * round_s(&run.spec, run.measuring_s, 1) * range_test.rows() as f64
             / f64::from(run.manifest.batch);
         // Trials on a network with random weights are mostly noise: they gave a ResNet a tenth of a good step size.
         let is_noisy = self.inputs.program.is_some() && run.manifest.has_local_steps();
         let searches = !is_noisy && TRIALS as f64 * trial_s < search_s;
         if !searches {
-            rehearsal = rehearsal.with_rows(run.manifest.batch);
+            range_test = range_test.with_rows(run.manifest.batch);
         }
         let started = Instant::now();
         let (exponent, step) = busy("searching a step size", || {
             let exponent =
-                run.manifest.has_local_steps().then(|| rehearsal.scale_exponent(Round(0)));
+                run.manifest.has_local_steps().then(|| range_test.scale_exponent(Round(0)));
             let step = match self.step {
                 StepChoice::Size(size) if size < 256.0 => size,
                 StepChoice::Size(size) => bail!("--step is {size}, must be below 256"),
-                StepChoice::Auto if searches || self.inputs.reward.is_some() => rehearsal
+                StepChoice::Auto if searches || self.inputs.reward.is_some() => range_test
                     .step_with(|trial| {
                         progress::report("the trials", trial as usize - 1, TRIALS as usize);
                         started.elapsed().as_secs_f64() < 2.0 * search_s
                     }),
-                StepChoice::Auto => rehearsal.usual_step(),
+                StepChoice::Auto => range_test.usual_step(),
             };
             Ok((exponent, step))
         })?;
         run.manifest.scale_exponent = exponent.unwrap_or(run.manifest.scale_exponent);
         run.manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
         if let Some(limit_s) = limit_s {
-            let all_s = *run.judging_s.insert(run.time_judging());
+            let all_s = *run.evaluation_s.insert(run.time_evaluation());
             let turns = processes.div_ceil(cores()) as f64;
-            let again_s = turns * (loading_s + 2.0 * round_s(&run.spec, run.walk_s, 1));
+            let again_s = turns * (loading_s + 2.0 * round_s(&run.spec, run.measuring_s, 1));
             let end_s = START_AND_END_S + LAST_GRADIENTS * gradient_s;
             let other_s = began.elapsed().as_secs_f64() + again_s + end_s;
-            let most_s = (limit_s - other_s).max(0.0) * JUDGING_SHARE / (1.0 + JUDGING_SHARE);
+            let most_s = (limit_s - other_s).max(0.0) * EVALUATION_SHARE / (1.0 + EVALUATION_SHARE);
             run.limit_time(limit_s, other_s + most_s.min(all_s * turns.max(1.0)));
         }
         run.works()?;
@@ -241,20 +241,21 @@ impl RunArgs {
             base.set_scales(&run.manifest.scales).map_err(anyhow::Error::msg)?;
         }
         done(1);
-        let mut rehearsal = rehearsal(run, gradient);
+        let mut range_test = range_test(run, gradient);
         if self.rounds.is_none() {
-            rehearsal = rehearsal.with_rows(batch);
+            range_test = range_test.with_rows(batch);
         }
         // The first pass of a large model also prepares its weights. So only the second one, on other rows, tells how long a
         // round takes. Writing answers takes much longer than either.
         if self.inputs.reward.is_none() {
-            rehearsal.scale_exponent(Round(1));
+            range_test.scale_exponent(Round(1));
         }
         done(2);
         let started = Instant::now();
-        let exponent = rehearsal.scale_exponent(Round(0));
+        let exponent = range_test.scale_exponent(Round(0));
         let used_cores = if run.spec.is_built_in() { 1 } else { cores() };
-        run.walk_s = started.elapsed().as_secs_f64() * f64::from(batch) / rehearsal.rows() as f64
+        run.measuring_s = started.elapsed().as_secs_f64() * f64::from(batch)
+            / range_test.rows() as f64
             * used_cores as f64;
         run.manifest.scale_exponent = exponent;
         Ok(())
@@ -280,20 +281,20 @@ impl RunArgs {
 impl Prepared {
     /// Measures how long this machine needs for a gradient of a run that was made before.
     pub fn time_gradient(&mut self, gradient: Gradient) {
-        let mut rehearsal = rehearsal(self, gradient).with_rows(self.manifest.batch);
+        let mut range_test = range_test(self, gradient).with_rows(self.manifest.batch);
         let (began, mut shortest_s) = (Instant::now(), f64::INFINITY);
         for round in (0..5).take_while(|round| *round == 0 || began.elapsed().as_millis() < 200) {
             let started = Instant::now();
-            busy("measuring how fast this machine is", || rehearsal.scale_exponent(Round(round)));
+            busy("measuring how fast this machine is", || range_test.scale_exponent(Round(round)));
             shortest_s = shortest_s.min(started.elapsed().as_secs_f64());
         }
-        self.walk_s = shortest_s * if self.spec.is_built_in() { 1.0 } else { cores() as f64 };
+        self.measuring_s = shortest_s * if self.spec.is_built_in() { 1.0 } else { cores() as f64 };
     }
 }
 
-fn rehearsal(run: &Prepared, gradient: Gradient) -> Rehearsal<'_> {
+fn range_test(run: &Prepared, gradient: Gradient) -> RangeTest<'_> {
     let Task { objective, base, population, .. } = &run.task;
-    Rehearsal::new(&run.manifest, &**objective, base, gradient, *population)
+    RangeTest::new(&run.manifest, &**objective, base, gradient, *population)
 }
 
 /// Lets members take several steps per round. Their number suits a run that has time for `fitting` gradients.
@@ -303,7 +304,7 @@ fn take_local_steps(run: &mut Prepared, paced: &LocalSteps, fitting: u64) -> Res
     *manifest =
         Manifest { rounds: gradients.min(fitting), ..manifest.clone() }.with_local_steps(paced);
     manifest.rounds = gradients.div_ceil(manifest.local_steps.into());
-    if manifest.has_local_steps() && task.objective.is_uneven() {
+    if manifest.has_local_steps() && task.objective.needs_preconditioner() {
         // Local steps are divided by the size of each parameter's slopes. So tensors need no scales, and the step size that the
         // trials find stays right.
         manifest.step_auto = false;

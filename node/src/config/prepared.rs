@@ -30,9 +30,9 @@ pub struct Prepared {
     /// How the training rows are distributed.
     pub shards: Shards,
     /// Seconds that one core of this machine needs for one member's part of a round.
-    pub walk_s: f64,
+    pub measuring_s: f64,
     /// Seconds that this machine needs to judge a model on all held-out rows, if a time limit had to allow for that.
-    pub judging_s: Option<f64>,
+    pub evaluation_s: Option<f64>,
     /// Accuracy or R² that a new run should reach, by the trials of its maker.
     pub trial_score: Option<f64>,
 }
@@ -47,9 +47,9 @@ pub(super) struct Loaded {
 }
 
 /// Seconds of a round with one step, if this many nodes share this machine. Exchanges take as long as short measurements.
-pub(crate) fn round_s(spec: &ModelSpec, walk_s: f64, nodes: usize) -> f64 {
+pub(crate) fn round_s(spec: &ModelSpec, measuring_s: f64, nodes: usize) -> f64 {
     let used = if spec.is_built_in() { cores().min(nodes) } else { cores() };
-    (walk_s + walk_s.min(EXCHANGE_S)) * nodes as f64 / used.max(1) as f64
+    (measuring_s + measuring_s.min(EXCHANGE_S)) * nodes as f64 / used.max(1) as f64
 }
 
 /// Number of cores that this process may use.
@@ -78,7 +78,7 @@ impl Prepared {
     /// About how long all rounds take, if this many nodes share this machine.
     pub fn seconds(&self, nodes: usize) -> f64 {
         let gradients = self.manifest.rounds_total() * u64::from(self.manifest.local_steps);
-        gradients as f64 * round_s(&self.spec, self.walk_s, nodes)
+        gradients as f64 * round_s(&self.spec, self.measuring_s, nodes)
     }
 
     /// The same within the time limit.
@@ -99,7 +99,7 @@ impl Prepared {
     }
 
     /// Judges the base model on held-out rows.
-    pub fn judge_base(&self, split: Split) -> Evaluation {
+    pub fn evaluate_base(&self, split: Split) -> Evaluation {
         let Task { objective, base, .. } = &self.task;
         busy("judging the base model", || objective.quality(base, split, &mut Scratch::default()))
     }
@@ -110,9 +110,9 @@ impl Prepared {
     }
 
     /// How long all held-out rows take, by the time for some of them.
-    pub(super) fn time_judging(&self) -> f64 {
+    pub(super) fn time_evaluation(&self) -> f64 {
         let started = Instant::now();
-        let judged = self.judge_base(Split::Glance).count;
+        let judged = self.evaluate_base(Split::Sample).count;
         let rows = self.task.objective.held_out_rows().unwrap_or(judged);
         started.elapsed().as_secs_f64() * rows as f64 / judged.max(1) as f64
     }
@@ -121,15 +121,15 @@ impl Prepared {
     pub fn sent_per_round(&self, members: usize) -> f64 {
         const RECORD: usize = 90;
         let times = usize::from(self.manifest.redundancy).min(members);
-        let slopes = self.manifest.slots_per_round as usize * times;
-        (slopes + RECORD * members) as f64
+        let grads = self.manifest.slots_per_round as usize * times;
+        (grads + RECORD * members) as f64
     }
 
     /// About how much memory a process with this many nodes needs, in bytes: what it has used so far, and for each node a
     /// model, what it trails behind, and a backward pass.
     pub fn memory(&self, nodes: usize) -> usize {
         let Task { objective, base, .. } = &self.task;
-        let pass = objective.slopes_memory(self.manifest.batch as usize);
+        let pass = objective.grads_memory(self.manifest.batch as usize);
         let records = SLOT_MEMORY * self.manifest.slots_per_round as usize;
         let node = 12 * base.layout().dim() + pass + records + NODE_MEMORY;
         crate::config::memory::peak().unwrap_or(0) + nodes * node
@@ -137,7 +137,7 @@ impl Prepared {
 }
 
 /// With a time limit, judging the final model takes at most this part of the training's time.
-pub(crate) const JUDGING_SHARE: f64 = 0.2;
+pub(crate) const EVALUATION_SHARE: f64 = 0.2;
 
 /// The most seconds of one core that a member's exchanges take in a round.
 const EXCHANGE_S: f64 = 0.01;

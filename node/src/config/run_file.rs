@@ -274,8 +274,8 @@ impl RunFile {
             spec,
             task,
             shards,
-            walk_s: 0.0,
-            judging_s: None,
+            measuring_s: 0.0,
+            evaluation_s: None,
             trial_score: None,
         })
     }

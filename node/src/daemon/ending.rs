@@ -9,7 +9,7 @@ use tracing::warn;
 use crate::daemon::Daemon;
 use crate::daemon::compute::trainer::{Keep, ModelReport, Quality};
 use crate::daemon::peers::address_book::AddressBook;
-use crate::daemon::report::summary::NodeLine;
+use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::setup::{DaemonError, Ending, FinalModel, NodeEnd, RunLength};
 
 /// Maximum time for closing the network.
@@ -49,7 +49,7 @@ impl Daemon {
         let round = best.map_or(protocol.certified(), |best| best.heights)
             * u64::from(manifest.rounds_per_height);
         if let Some(changes) = protocol.training().take_back_from(protocol.rules(), Round(round)) {
-            self.work.evaluator.apply(changes);
+            self.work.trainer.apply(changes);
         }
         let is_finished = protocol.is_finished();
         let keep = self.work.on_model.take().map(|on_model| -> Keep {
@@ -59,7 +59,7 @@ impl Daemon {
                 on_model(FinalModel { state, test, round, is_finished, failure });
             })
         });
-        self.work.evaluator.report(keep)
+        self.work.trainer.report(keep)
     }
 
     pub(super) async fn finish(mut self, ending: Ending) -> Result<NodeEnd, DaemonError> {
@@ -85,9 +85,9 @@ impl Daemon {
             _ => self.protocol.missing(),
         };
         let Ok(report) = report.await else {
-            return Err(DaemonError::Compute(self.work.evaluator.failure()));
+            return Err(DaemonError::Compute(self.work.trainer.failure()));
         };
-        let last = self.course.as_ref().and_then(|course| course.points.last());
+        let last = self.history.as_ref().and_then(|history| history.points.last());
         if let Some(train_loss) = last.map(|last| last.train_loss) {
             self.note_quality(Quality {
                 train_loss,
@@ -95,12 +95,12 @@ impl Daemon {
                 took: Duration::ZERO,
             });
         }
-        self.draw_course();
-        let mut snapshot = self.snapshot();
+        self.draw_history();
+        let mut status_report = self.status_report();
         self.disk.close().await?;
         let (_, counters) = self.network.close(CLOSE_WAIT).await;
         let baseline = self.protocol.manifest().baseline.filter(|_| ending == Ending::Certified);
-        snapshot.line = NodeLine {
+        status_report.line = NodeSummary {
             failure: baseline.and_then(|baseline| baseline.failure(&report.test)),
             accuracy: report.test.accuracy,
             loss: report.test.loss,
@@ -110,9 +110,9 @@ impl Daemon {
             stopped: matches!(ending, Ending::Stopped | Ending::TimedOut),
             transport_bytes_out: counters.transport_bytes_out,
             missing,
-            ..snapshot.line
+            ..status_report.line
         };
         let has_met_peers = counters.frames_in > 0;
-        Ok(NodeEnd { ending, snapshot, has_met_peers, next: self.models.next })
+        Ok(NodeEnd { ending, status_report, has_met_peers, next: self.models.next })
     }
 }

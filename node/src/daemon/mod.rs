@@ -11,7 +11,7 @@ use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::{Height, NodeId};
 use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
-use rumormill::consensus::block::CertifiedHeight;
+use rumormill::consensus::block::CertifiedBlock;
 use rumormill::data::shard::Shards;
 use rumormill::protocol::message::Response;
 use rumormill::protocol::{Config, Entry, Event, Input, Output, Protocol};
@@ -19,19 +19,19 @@ use rumormill::subspace::projected_gradient::Gradient;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, error, info, warn};
 
-use crate::daemon::compute::trainer::{Evaluator, Measured, ModelReport};
+use crate::daemon::compute::trainer::{Measured, ModelReport, Trainer};
 use crate::daemon::fault::Faults;
 use crate::daemon::peers::admission::Door;
 use crate::daemon::peers::presence::Attendance;
 use crate::daemon::peers::{Peers, Pending};
-use crate::daemon::report::api::{Handle, Pulse};
-use crate::daemon::report::history::Course;
+use crate::daemon::report::api::{Handle, ProgressUpdate};
+use crate::daemon::report::history::History;
 use crate::daemon::report::speed::Speed;
 use crate::daemon::report::status::{Tracker, name_of};
 use crate::daemon::setup::{DaemonError, Ending, NodeEnd, OnModel, Setup};
 use crate::daemon::sync::checkpoints::{MODELS_MAX, Models, NamedModel};
-use crate::daemon::sync::download::{Begun, Fetch, FetchError};
-use crate::daemon::throttle::Allowance;
+use crate::daemon::sync::download::{Fetch, FetchError, VerifiedCheckpoint};
+use crate::daemon::throttle::Throttle;
 use crate::net::{Network, ResponseToken};
 use crate::storage::disk::{Disk, Done, Full, HeldFrames, Parcel};
 use crate::storage::identity::{node_of, peer_of};
@@ -88,15 +88,15 @@ pub struct Daemon {
     models: Models,
     tracker: Tracker,
     /// Loss and accuracy so far, if the node measures them.
-    course: Option<Course>,
+    history: Option<History>,
     faults: Faults,
-    allowance: Allowance,
+    throttle: Throttle,
     life: Life,
 }
 
 /// The evaluator, and how this node measures.
 pub(super) struct Computing {
-    evaluator: Evaluator,
+    trainer: Trainer,
     measured: mpsc::Receiver<Measured>,
     /// How this node measures.
     gradient: Gradient,
@@ -125,9 +125,9 @@ pub(super) enum DiskResult {
     /// The answer to a peer's request.
     Answer { peer: PeerId, token: ResponseToken, response: Response },
     /// The earlier heights that belong to a foundation after `certified` heights.
-    Past { certified: Height, heights: Vec<CertifiedHeight> },
+    Past { certified: Height, heights: Vec<CertifiedBlock> },
     /// A model and its foundation from a neighbor, or why they cannot be used.
-    Fetched { from: NodeId, result: Result<Begun, FetchError> },
+    Fetched { from: NodeId, result: Result<VerifiedCheckpoint, FetchError> },
     /// The log could not be begun anew.
     Failed(StoreError),
 }
@@ -148,7 +148,7 @@ impl Daemon {
         let layout = setup.task.base.layout().clone();
         let config = Config { parameters: layout.dim() as u64, ..config };
         let (named, digests) = mpsc::channel(MODELS_MAX);
-        let (evaluator, measured) = Evaluator::start(setup.task, manifest);
+        let (trainer, measured) = Trainer::start(setup.task, manifest);
         let restored = setup.entries.len();
         let resumed = Instant::now();
         let mut model_from = "base";
@@ -161,9 +161,9 @@ impl Daemon {
             &mut |update| match update {
                 ModelUpdate::Add(beyond) => {
                     model_from = "checkpoint";
-                    evaluator.add(beyond);
+                    trainer.add(beyond);
                 }
-                ModelUpdate::Apply(changes) => evaluator.apply(changes),
+                ModelUpdate::Apply(changes) => trainer.apply(changes),
             },
         )?;
         drop(setup.entries);
@@ -183,7 +183,7 @@ impl Daemon {
         let process = u64::from_le_bytes(*process);
         let (stop_sender, stop) = mpsc::channel(1);
         let (command_sender, commands) = mpsc::channel(COMMANDS_MAX);
-        let (progress, watcher) = watch::channel(Pulse::default());
+        let (progress, watcher) = watch::channel(ProgressUpdate::default());
         let fault = setup.lab.as_ref().and_then(|lab| lab.fault);
         let now = Instant::now();
 
@@ -212,7 +212,7 @@ impl Daemon {
             outbox: HeldFrames::default(),
             start_file: setup.start_file,
             work: Computing {
-                evaluator,
+                trainer,
                 measured,
                 gradient,
                 shards: setup.shards,
@@ -220,9 +220,11 @@ impl Daemon {
                 on_model: setup.on_model,
                 report: None,
             },
-            course: setup.follows_course.then(|| Course::new(setup.course_files, setup.dataset)),
+            history: setup
+                .follows_history
+                .then(|| History::new(setup.history_files, setup.dataset)),
             peers: Peers::new(setup.neighbors, setup.directory.as_deref()),
-            allowance: Allowance::new(setup.limits, setup.directory.as_deref()),
+            throttle: Throttle::new(setup.limits, setup.directory.as_deref()),
             door: Door::new(setup.inviter),
             presence: Attendance::default(),
             process,
@@ -303,7 +305,7 @@ impl Daemon {
                     false => Ending::TimedOut,
                 };
             }
-            if self.work.evaluator.has_failed() {
+            if self.work.trainer.has_failed() {
                 break Ending::Stopped;
             }
             if self.models.next.is_some() {
@@ -321,7 +323,7 @@ impl Daemon {
             }
             self.report_progress();
             self.report_if_finished();
-            self.follow_course();
+            self.follow_history();
             self.checkpoint_if_due();
             self.name_model_if_due();
             self.compact_if_due();
@@ -343,7 +345,7 @@ impl Daemon {
                 Some(command) = self.tracker.commands.recv() => self.on_command(command),
                 measured = self.work.measured.recv() => match measured {
                     Some(measured) => self.on_measured(measured)?,
-                    None => return Err(DaemonError::Compute(self.work.evaluator.failure())),
+                    None => return Err(DaemonError::Compute(self.work.trainer.failure())),
                 },
                 done = self.disk.next() => self.on_disk(done)?,
                 Some(NamedModel { certified, chain, digest }) = self.models.digests.recv() => {
@@ -423,7 +425,7 @@ impl Daemon {
                     if matches!(error, FetchError::False(_)) {
                         self.refuse(from);
                     }
-                    self.feed(Input::NotSkipped { from })?;
+                    self.feed(Input::SyncFailed { from })?;
                 }
             },
         }
@@ -441,7 +443,7 @@ impl Daemon {
 
     fn on_measured(&mut self, measured: Measured) -> Result<(), DaemonError> {
         self.feed(match measured {
-            Measured::Slopes(walk, slopes) => Input::Slopes { walk, slopes },
+            Measured::Gradients(assignment, grads) => Input::Gradients { assignment, grads },
             Measured::Distance(distance) => Input::Distance(distance),
             Measured::Validated(loss) => Input::Validated(loss),
         })
@@ -501,9 +503,9 @@ impl Daemon {
             Output::Request { to, request } => return Ok(self.post(to, Parcel::Request(request))),
             Output::Skip { from, certified, model, handovers } => {
                 if self.models.checkpoints.is_none() {
-                    return Ok(Some(Input::NotSkipped { from }));
+                    return Ok(Some(Input::SyncFailed { from }));
                 }
-                let len_max = self.protocol.rules().foundation_len_max();
+                let len_max = self.protocol.rules().snapshot_len_max();
                 let dim = self.models.layout.dim() as u64;
                 self.models.fetch =
                     Some(Fetch::new(from, certified, model, handovers, len_max, dim));
@@ -515,14 +517,14 @@ impl Daemon {
                          A lower --gradient-rate on the other nodes slows the run down"
                     );
                 }
-                self.ask_stretch();
+                self.ask_chunk();
             }
-            Output::Measure(walk) => self.work.evaluator.measure(walk),
-            Output::Distance => self.work.evaluator.distance(),
-            Output::Validate(taken_back) => self.work.evaluator.validate(taken_back),
-            Output::Trail(trail) => self.work.evaluator.trail(trail),
-            Output::Repeat(walk) => self.work.evaluator.repeat(walk),
-            Output::Apply(changes) => self.work.evaluator.apply(changes),
+            Output::Measure(assignment) => self.work.trainer.measure(assignment),
+            Output::Distance => self.work.trainer.distance(),
+            Output::Validate(taken_back) => self.work.trainer.validate(taken_back),
+            Output::Trail(trail) => self.work.trainer.trail(trail),
+            Output::Repeat(assignment) => self.work.trainer.repeat(assignment),
+            Output::Apply(changes) => self.work.trainer.apply(changes),
             Output::Misbehaved { peer, offence } => self.on_offence(peer, &offence),
             Output::Refused { peer, manifest, start } => self.meet_other(peer, &manifest, start),
             Output::Event(event) => self.on_event(&event)?,
@@ -650,7 +652,7 @@ impl Daemon {
 
     /// Warns of a member. Of several nodes in one process, only the one that follows the course does.
     fn tell_once(&self, text: &str) {
-        match self.course.is_some() {
+        match self.history.is_some() {
             true => warn!("{text}"),
             false => info!("{text}"),
         }
@@ -670,7 +672,7 @@ impl Daemon {
             .shards
             .rows(&self.work.labels, origin.index() % founders, founders, seed)
             .map_err(|error| DaemonError::Shards(error.to_string()))?;
-        self.work.evaluator.set_rows(Arc::new(rows));
+        self.work.trainer.set_rows(Arc::new(rows));
         Ok(())
     }
 }

@@ -19,8 +19,8 @@ use rumormill::subspace::learner::Task;
 use crate::config::cost::Limits;
 use crate::config::fault::Lab;
 use crate::config::prepared::Prepared;
-use crate::daemon::report::history::CourseFiles;
-use crate::daemon::report::snapshot::Snapshot;
+use crate::daemon::report::history::HistoryFiles;
+use crate::daemon::report::status_report::StatusReport;
 use crate::net::{NetworkConfig, NetworkError};
 use crate::storage::checkpoint::CheckpointDelta;
 use crate::storage::identity::Identity;
@@ -133,9 +133,9 @@ pub struct Setup {
     /// What the node needs to misbehave, in runs whose manifest allows it.
     pub lab: Option<Lab>,
     /// Whether the node measures the model while it trains.
-    pub follows_course: bool,
+    pub follows_history: bool,
     /// Files for these measurements.
-    pub course_files: CourseFiles,
+    pub history_files: HistoryFiles,
     /// About how long the run takes per gradient of a member, if that is known.
     pub gradient_s: Option<f64>,
     /// What the node may send and write.
@@ -178,8 +178,8 @@ impl Setup {
             timeout: None,
             stay: false,
             lab: None,
-            follows_course: false,
-            course_files: CourseFiles::default(),
+            follows_history: false,
+            history_files: HistoryFiles::default(),
             gradient_s: None,
             limits: Limits::default(),
             directory: None,
@@ -253,7 +253,7 @@ pub struct NodeEnd {
     /// How it ended.
     pub ending: Ending,
     /// The run at the end. Its last line is complete.
-    pub snapshot: Snapshot,
+    pub status_report: StatusReport,
     /// Whether any frame has come from a peer.
     pub has_met_peers: bool,
     /// The run in which the node continues, if it follows one.

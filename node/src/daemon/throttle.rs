@@ -75,7 +75,7 @@ struct Consumed {
 }
 
 /// A node's limits, and what it has used.
-pub(super) struct Allowance {
+pub(super) struct Throttle {
     limits: Limits,
     file: Option<PathBuf>,
     usage: Consumed,
@@ -88,15 +88,15 @@ pub(super) struct Allowance {
     certified: u64,
 }
 
-impl Allowance {
-    pub(super) fn new(limits: Limits, directory: Option<&Path>) -> Allowance {
+impl Throttle {
+    pub(super) fn new(limits: Limits, directory: Option<&Path>) -> Throttle {
         let file = directory.map(|directory| directory.join("usage.json"));
         let usage =
             file.as_ref().and_then(|file| serde_json::from_slice(&std::fs::read(file).ok()?).ok());
         let mut usage: Consumed = usage.unwrap_or_default();
         usage.writes.counted.0 = written();
         let saved = (usage.clone(), Instant::now());
-        Allowance { limits, file, usage, saved, checked: None, follows: false, certified: 0 }
+        Throttle { limits, file, usage, saved, checked: None, follows: false, certified: 0 }
     }
 
     /// Bytes that the node has sent in this month.
@@ -129,12 +129,11 @@ impl Allowance {
 impl Daemon {
     /// Lets the node follow or rest if it has used too much.
     pub(super) fn keep_limits(&mut self) -> Result<(), DaemonError> {
-        if self.allowance.checked.is_none_or(|(_, time)| time.elapsed() >= CHECK_EVERY) {
+        if self.throttle.checked.is_none_or(|(_, time)| time.elapsed() >= CHECK_EVERY) {
             self.count_traffic(false);
             self.follow_if_due()?;
         }
-        let Allowance { limits, usage: Consumed { writes, .. }, certified, .. } =
-            &mut self.allowance;
+        let Throttle { limits, usage: Consumed { writes, .. }, certified, .. } = &mut self.throttle;
         if std::mem::replace(certified, self.protocol.certified()) == self.protocol.certified()
             || self.protocol.is_finished()
         {
@@ -152,7 +151,7 @@ impl Daemon {
 
     /// Adds what was sent since the last call, and saves the sum now and then.
     pub(super) fn count_traffic(&mut self, must_save: bool) {
-        let Allowance { limits, file, usage, checked, saved, .. } = &mut self.allowance;
+        let Throttle { limits, file, usage, checked, saved, .. } = &mut self.throttle;
         let (total, now) = (self.network.counters().transport_bytes_out, Instant::now());
         let before = checked.replace((total, now)).map_or(0, |(before, _)| before);
         usage.traffic.add(total - before, OffsetDateTime::now_utc().date());
@@ -172,8 +171,7 @@ impl Daemon {
     }
 
     fn follow_if_due(&mut self) -> Result<(), DaemonError> {
-        let Allowance { limits, usage: Consumed { traffic, .. }, follows, .. } =
-            &mut self.allowance;
+        let Throttle { limits, usage: Consumed { traffic, .. }, follows, .. } = &mut self.throttle;
         let Some(limit) = limits.sent_per_month else { return Ok(()) };
         let is_used_up = traffic.bytes_sent as f64 >= limit;
         match (std::mem::replace(follows, is_used_up), is_used_up) {

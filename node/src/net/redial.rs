@@ -251,8 +251,8 @@ fn pause(local: PeerId, target: &DialTarget, attempts: u32, pause_max: Duration)
     let doubled = PAUSE_MIN * 2u32.saturating_pow(attempts.saturating_sub(1).min(16));
     let mut hasher = DefaultHasher::new();
     (local, target, attempts).hash(&mut hasher);
-    let stretch = 0.75 + 0.5 * (hasher.finish() as f64 / u64::MAX as f64);
-    doubled.mul_f64(stretch).min(pause_max.mul_f64(0.375 + stretch / 2.0))
+    let chunk = 0.75 + 0.5 * (hasher.finish() as f64 / u64::MAX as f64);
+    doubled.mul_f64(chunk).min(pause_max.mul_f64(0.375 + chunk / 2.0))
 }
 
 #[cfg(test)]

@@ -15,11 +15,11 @@ const REPEATED_TOLERANCE: f64 = 1e-4;
 /// Its answers cannot train a model.
 pub fn check_answers(program: &ProgramObjective, base: &State, rows: &[u32]) -> Result<bool> {
     let mut scratch = Scratch::default();
-    let held_out = program.rows(Split::Glance);
+    let held_out = program.rows(Split::Sample);
     let judged = program.mean_at(base, &held_out[..rows.len().min(held_out.len())]);
     let mut gradient = vec![0.0; base.layout().dim()];
     let first = match program.is_differentiable() {
-        true => program.slopes(base, rows, &mut gradient, &mut scratch),
+        true => program.grads(base, rows, &mut gradient, &mut scratch),
         false => program.losses(base, &[None], rows, &mut scratch)[0],
     };
     let second = program.losses(base, &[None], rows, &mut scratch)[0];
@@ -43,15 +43,15 @@ pub fn check_answers(program: &ProgramObjective, base: &State, rows: &[u32]) -> 
 fn check_gradient(base: &State, gradient: &[f32]) -> Result<()> {
     let mut is_unwritten = true;
     for (index, tensor) in base.layout().tensors().iter().enumerate() {
-        let slopes = &gradient[tensor.offset..][..tensor.len];
+        let grads = &gradient[tensor.offset..][..tensor.len];
         ensure!(
-            slopes.iter().all(|slope| slope.is_finite()),
+            grads.iter().all(|grad| grad.is_finite()),
             "your program's gradient of {:?} is not finite before any training; look for a root or logarithm of zero",
             tensor.name
         );
         let mut values = vec![0.0; tensor.len];
         base.write_part(index, 0, None, &mut values);
-        is_unwritten &= values == slopes;
+        is_unwritten &= values == grads;
     }
     ensure!(
         !is_unwritten,

@@ -13,7 +13,7 @@ use super::message::{Query, Reply};
 use super::session::ModelPoint;
 
 /// Minibatches of held-out rows that are evaluated while the model trains.
-const GLANCE_BATCHES: usize = 4;
+const SAMPLE_BATCHES: usize = 4;
 
 /// Number of evaluations that are remembered. Nodes of one process are at most a few heights apart.
 const KNOWN_MAX: usize = 8;
@@ -85,7 +85,7 @@ impl ProgramObjective {
         let Some(session) = &self.session else { return Vec::new() };
         let (rows, held_out) = (session.description.rows, session.description.held_out);
         let range = if split == Split::Train { 0..rows } else { rows..rows + held_out };
-        range.step_by(split.stride(held_out as usize, GLANCE_BATCHES * self.batch)).collect()
+        range.step_by(split.stride(held_out as usize, SAMPLE_BATCHES * self.batch)).collect()
     }
 }
 
@@ -117,7 +117,7 @@ impl Objective for ProgramObjective {
         ends.iter().map(|end| loss(end).unwrap_or(f64::NAN)).collect()
     }
 
-    fn slopes(&self, state: &State, batch: &[u32], out: &mut [f32], _: &mut Scratch) -> f64 {
+    fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], _: &mut Scratch) -> f64 {
         let question = Query::Gradient { rows: batch, seed: seed(batch) };
         self.ask(question, ModelPoint { state, end: None }, out).loss.unwrap_or(f64::NAN)
     }
@@ -139,7 +139,7 @@ impl Objective for ProgramObjective {
     }
 
     /// Nothing is known of its layers, so its steps need to suit any.
-    fn is_uneven(&self) -> bool {
+    fn needs_preconditioner(&self) -> bool {
         true
     }
 

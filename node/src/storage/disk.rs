@@ -232,11 +232,11 @@ mod tests {
     use crate::storage::log::Sync;
     use rumormill::base::id::RunId;
     use rumormill::base::keys::Signature;
-    use rumormill::consensus::simplex::{Ballot, Seal, Word};
+    use rumormill::consensus::simplex::{Ballot, VoteKind, VoteSignature};
 
     fn said(height: u64) -> Entry {
-        let seal = Seal { model: None, signature: Signature([1; 64]) };
-        Entry::Said { height, ballot: Ballot { view: 1, word: Word::Skip, seal } }
+        let seal = VoteSignature { model: None, signature: Signature([1; 64]) };
+        Entry::Broadcast { height, ballot: Ballot { view: 1, kind: VoteKind::Skip, seal } }
     }
 
     #[tokio::test]

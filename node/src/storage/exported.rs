@@ -300,14 +300,14 @@ mod tests {
             let objective =
                 TableModel::new(&model.parse::<ModelSpec>().unwrap(), dataset.clone()).unwrap();
             let mut state = State::from_base(objective.tensors(), objective.base(1)).unwrap();
-            let mut slopes = vec![0.0; state.layout().dim()];
+            let mut grads = vec![0.0; state.layout().dim()];
             let mut scratch = Scratch::default();
             for batch in 0..60 {
                 let rows: Vec<u32> = (batch * 64..(batch + 1) * 64).collect();
-                objective.slopes(&state, &rows, &mut slopes, &mut scratch);
-                let mut params = vec![0.0; slopes.len()];
+                objective.grads(&state, &rows, &mut grads, &mut scratch);
+                let mut params = vec![0.0; grads.len()];
                 state.write(None, &mut params);
-                params.iter_mut().zip(&slopes).for_each(|(param, slope)| *param -= step * slope);
+                params.iter_mut().zip(&grads).for_each(|(param, grad)| *param -= step * grad);
                 state = State::from_base(objective.tensors(), params).unwrap();
             }
             let Evaluation { accuracy, count, .. } =

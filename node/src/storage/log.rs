@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 
 use rumormill::base::codec;
 use rumormill::base::id::RunId;
-use rumormill::consensus::block::CertifiedHeight;
+use rumormill::consensus::block::CertifiedBlock;
 use rumormill::consensus::header::Header;
-use rumormill::protocol::{Entry, Foundation};
+use rumormill::protocol::{Entry, Snapshot};
 
 use super::file::count_written;
 
@@ -139,7 +139,7 @@ pub struct Store {
     /// Offset and length of each certified height, from `first` on.
     index: Vec<(u64, usize)>,
     /// Offset and length of the foundation, if the log begins with one.
-    foundation: Option<(u64, usize)>,
+    snapshot: Option<(u64, usize)>,
     /// End of the part before all heights: the header, and everything up to the founders or the foundation.
     prelude: u64,
     len: u64,
@@ -163,7 +163,7 @@ impl Store {
             sync: Sync::Votes,
             first: 0,
             index: Vec::new(),
-            foundation: None,
+            snapshot: None,
             prelude: 0,
             len: 0,
             compacted: 0,
@@ -230,9 +230,9 @@ impl Store {
             {
                 self.index.push((offset, len));
             }
-            Entry::Foundation(foundation, _) => {
-                self.first = foundation.certified();
-                self.foundation = Some((offset, len));
+            Entry::Snapshot(snapshot, _) => {
+                self.first = snapshot.certified();
+                self.snapshot = Some((offset, len));
                 self.prelude = offset + len as u64;
             }
             Entry::Founded(_) if self.index.is_empty() => {
@@ -286,10 +286,10 @@ impl Store {
     }
 
     /// Reads these certified heights; `None` if the log lacks one of them.
-    pub fn heights(&mut self, heights: std::ops::Range<u64>) -> Option<Vec<CertifiedHeight>> {
-        let of_foundation = match self.foundation.filter(|_| heights.start < self.first) {
+    pub fn heights(&mut self, heights: std::ops::Range<u64>) -> Option<Vec<CertifiedBlock>> {
+        let of_snapshot = match self.snapshot.filter(|_| heights.start < self.first) {
             Some((offset, len)) => match self.read_back(offset, len).ok()? {
-                Entry::Foundation(foundation, _) => foundation.heights().to_vec(),
+                Entry::Snapshot(snapshot, _) => snapshot.heights().to_vec(),
                 _ => return None,
             },
             None => Vec::new(),
@@ -299,7 +299,7 @@ impl Store {
                 let (offset, len) = self.index.get(index as usize).copied()?;
                 self.certified_at(offset, len).ok()
             }
-            None => of_foundation.iter().find(|certified| certified.height == height).cloned(),
+            None => of_snapshot.iter().find(|certified| certified.height == height).cloned(),
         };
         heights.map(height).collect()
     }
@@ -308,15 +308,15 @@ impl Store {
     ///
     /// # Errors
     /// The system refused. The log is unchanged.
-    pub fn begin(&mut self, foundation: &Entry) -> Result<(), StoreError> {
+    pub fn begin(&mut self, snapshot: &Entry) -> Result<(), StoreError> {
         self.flush()?;
         let header_len = self.header_len();
         let mut head = self.read(0, header_len).map_err(|source| self.io("read", source))?;
-        let payload = codec::encode(foundation);
+        let payload = codec::encode(snapshot);
         push_entry(&mut head, &payload);
         self.rewrite(&head, &[])?;
         self.index.clear();
-        self.note(foundation, (header_len + ENTRY_HEADER_LEN) as u64, payload.len());
+        self.note(snapshot, (header_len + ENTRY_HEADER_LEN) as u64, payload.len());
         self.compacted = self.len;
         Ok(())
     }
@@ -341,20 +341,20 @@ impl Store {
     pub fn compact(
         &mut self,
         settled: u64,
-        foundation: Option<(Box<Foundation>, Vec<Header>)>,
+        snapshot: Option<(Box<Snapshot>, Vec<Header>)>,
     ) -> Result<(), StoreError> {
         self.flush()?;
         let certified = self.first + self.index.len() as u64;
         if settled >= certified {
             return Ok(());
         }
-        let from = foundation.as_ref().map_or(self.first, |(foundation, _)| foundation.certified());
-        let head_len = if foundation.is_some() { self.header_len() } else { self.prelude as usize };
+        let from = snapshot.as_ref().map_or(self.first, |(snapshot, _)| snapshot.certified());
+        let head_len = if snapshot.is_some() { self.header_len() } else { self.prelude as usize };
         let mut head = self.read(0, head_len).map_err(|source| self.io("read", source))?;
-        let mut place_of_foundation = self.foundation;
-        if let Some((foundation, handovers)) = foundation {
-            let payload = codec::encode(&Entry::Foundation(foundation, handovers));
-            place_of_foundation = Some(((head.len() + ENTRY_HEADER_LEN) as u64, payload.len()));
+        let mut place_of_snapshot = self.snapshot;
+        if let Some((snapshot, handovers)) = snapshot {
+            let payload = codec::encode(&Entry::Snapshot(snapshot, handovers));
+            place_of_snapshot = Some(((head.len() + ENTRY_HEADER_LEN) as u64, payload.len()));
             push_entry(&mut head, &payload);
         }
         // One entry at a time: a long history may not fit into the memory that the node has left.
@@ -373,7 +373,7 @@ impl Store {
             let offset = start + ENTRY_HEADER_LEN as u64;
             if let Entry::Own { height, .. }
             | Entry::Backed { height, .. }
-            | Entry::Said { height, .. }
+            | Entry::Broadcast { height, .. }
             | Entry::Heard { height, .. } = entry
                 && height >= settled
             {
@@ -383,7 +383,7 @@ impl Store {
         }
         self.rewrite(&head, &kept)?;
         (self.first, self.prelude, self.index) = (from, head.len() as u64, index);
-        self.foundation = place_of_foundation;
+        self.snapshot = place_of_snapshot;
         self.compacted = self.len;
         Ok(())
     }
@@ -456,7 +456,7 @@ impl Store {
     }
 
     /// Certified heights from `from` on, up to about `bytes_max` bytes. At least one, if there is one.
-    pub fn history(&mut self, from: u64, bytes_max: usize) -> Vec<CertifiedHeight> {
+    pub fn history(&mut self, from: u64, bytes_max: usize) -> Vec<CertifiedBlock> {
         let mut heights = Vec::new();
         let mut used = 0;
         let skipped = from.saturating_sub(self.first) as usize;
@@ -480,7 +480,7 @@ impl Store {
     /// Reads a certified height from its place in the log.
     ///
     /// If the disk has changed the data, they are not served. Otherwise peers would take this node for a liar.
-    fn certified_at(&mut self, offset: u64, len: usize) -> Result<CertifiedHeight, String> {
+    fn certified_at(&mut self, offset: u64, len: usize) -> Result<CertifiedBlock, String> {
         match self.read_back(offset, len)? {
             Entry::Certified(height) => Ok(height),
             _ => Err("it is no certified height".into()),
@@ -651,7 +651,7 @@ mod tests {
     const RUN: RunId = RunId([5; 32]);
 
     fn certified(height: u64) -> Entry {
-        Entry::Certified(CertifiedHeight {
+        Entry::Certified(CertifiedBlock {
             height,
             segments: Default::default(),
             equivocators: Vec::new(),

@@ -96,7 +96,7 @@ pub fn resume(
 /// The first height of a log whose older history was dropped.
 pub fn begins_at(log: &[Logged]) -> Option<u64> {
     match &log.first()?.entry {
-        Entry::Foundation(foundation, _) => Some(foundation.certified()),
+        Entry::Snapshot(snapshot, _) => Some(snapshot.certified()),
         _ => None,
     }
 }

@@ -24,7 +24,7 @@ impl FromStr for Device {
     type Err = DeviceNameError;
 
     fn from_str(text: &str) -> Result<Device, DeviceNameError> {
-        let card = match text.strip_prefix("cuda") {
+        let gpu = match text.strip_prefix("cuda") {
             None if text == "cpu" => return Ok(Device::Cpu),
             Some("") => Some(0),
             // Only digits are allowed. The number parser would also accept a plus sign.
@@ -34,7 +34,7 @@ impl FromStr for Device {
                 .and_then(|number| number.parse().ok()),
             None => None,
         };
-        card.map(Device::Cuda).ok_or_else(|| DeviceNameError(text.to_owned()))
+        gpu.map(Device::Cuda).ok_or_else(|| DeviceNameError(text.to_owned()))
     }
 }
 
@@ -42,7 +42,7 @@ impl fmt::Display for Device {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Device::Cpu => f.write_str("cpu"),
-            Device::Cuda(card) => write!(f, "cuda:{card}"),
+            Device::Cuda(gpu) => write!(f, "cuda:{gpu}"),
         }
     }
 }

@@ -6,7 +6,7 @@
 //! except `sqrt`.
 //!
 //! A node that only runs the model forward takes differences of [`Objective::losses`]. A node that also runs it
-//! backward takes [`Objective::slopes`].
+//! backward takes [`Objective::grads`].
 //!
 //! A loss that is not finite is returned like any other value.
 
@@ -17,8 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-pub use crate::model::params::TensorSpec;
 use crate::model::params::{End, Mark, State, Update};
+
+pub use crate::model::params::TensorSpec;
 
 mod confusion;
 pub mod device;
@@ -59,14 +60,14 @@ pub trait Objective: Any + Send + Sync {
     ///
     /// # Panics
     /// As [`Objective::losses`].
-    fn slopes(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64;
+    fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64;
 
     /// Loss and accuracy over all rows of a table.
     fn quality(&self, state: &State, split: Split, scratch: &mut Scratch) -> Evaluation;
 
-    /// An upper estimate of the bytes that [`Objective::slopes`] needs in addition to the state, for a minibatch of
+    /// An upper estimate of the bytes that [`Objective::grads`] needs in addition to the state, for a minibatch of
     /// `batch` rows. It includes the gradient itself. It is zero if the amount does not matter.
-    fn slopes_memory(&self, batch: usize) -> usize {
+    fn grads_memory(&self, batch: usize) -> usize {
         let _ = batch;
         0
     }
@@ -108,7 +109,7 @@ pub trait Objective: Any + Send + Sync {
         None
     }
 
-    /// Number of held-out rows, if a [`Split::Glance`] has only some of them.
+    /// Number of held-out rows, if a [`Split::Sample`] has only some of them.
     fn held_out_rows(&self) -> Option<usize> {
         None
     }
@@ -127,7 +128,7 @@ pub trait Objective: Any + Send + Sync {
     }
 
     /// Whether the slopes of its parameters differ by orders of magnitude. Local steps are divided by their sizes then.
-    fn is_uneven(&self) -> bool {
+    fn needs_preconditioner(&self) -> bool {
         false
     }
 
@@ -137,7 +138,7 @@ pub trait Objective: Any + Send + Sync {
         1.0
     }
 
-    /// Whether [`Objective::slopes`] exists.
+    /// Whether [`Objective::grads`] exists.
     fn is_differentiable(&self) -> bool {
         true
     }
@@ -202,13 +203,13 @@ pub enum Split {
     Test,
     /// A look at the model while it trains: the held-out rows, or some of them if all would take long. They are the same
     /// each time.
-    Glance,
+    Sample,
 }
 
 impl Split {
-    /// Of this many rows, one in how many is evaluated, if a [`Split::Glance`] may have `most` rows.
+    /// Of this many rows, one in how many is evaluated, if a [`Split::Sample`] may have `most` rows.
     pub fn stride(self, rows: usize, most: usize) -> usize {
-        if self == Split::Glance { rows.div_ceil(most).max(1) } else { 1 }
+        if self == Split::Sample { rows.div_ceil(most).max(1) } else { 1 }
     }
 }
 
@@ -228,9 +229,9 @@ pub struct Evaluation {
 
 /// A place for what an objective of another package keeps between probes. It is empty at first, and in a clone.
 #[derive(Default)]
-pub struct Room(Option<Box<dyn Any + Send>>);
+pub struct Workspace(Option<Box<dyn Any + Send>>);
 
-impl Room {
+impl Workspace {
     /// Takes out what is kept, if it is of this type.
     pub fn take<T: Any>(&mut self) -> Option<Box<T>> {
         self.0.take()?.downcast().ok()
@@ -247,13 +248,13 @@ impl Room {
     }
 }
 
-impl Clone for Room {
-    fn clone(&self) -> Room {
-        Room(None)
+impl Clone for Workspace {
+    fn clone(&self) -> Workspace {
+        Workspace(None)
     }
 }
 
-impl fmt::Debug for Room {
+impl fmt::Debug for Workspace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() { "Room(kept)" } else { "Room" })
     }
@@ -265,7 +266,7 @@ pub struct Scratch {
     /// The gradient of a walk.
     pub(crate) gradient: Vec<f32>,
     /// What an objective of another package keeps between probes.
-    pub room: Room,
+    pub room: Workspace,
     /// How long objectives waited for other nodes of the process.
     pub waited: Duration,
     /// If there is one, [`Objective::quality`] may leave out the remaining rows as soon as it is set.

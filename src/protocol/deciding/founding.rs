@@ -45,7 +45,7 @@ impl Deciding {
             return false;
         }
         if self.gathering.take().is_some() {
-            rules.era = Founding::id(&rules.id, &founding.founders);
+            rules.genesis_id = Founding::id(&rules.id, &founding.founders);
             let state = RunState::first(rules, &founding.founders, Some(founding.clone()));
             self.state = Arc::new(state);
             out.push(Output::Record(Entry::Founded(founding)));
@@ -74,8 +74,8 @@ impl Deciding {
     /// How the run has started, if it has.
     pub(in crate::protocol) fn start(&self, run: &Run) -> Option<Start> {
         let roster = self.state.roster();
-        let maker = *roster.id(Origin(0))?;
-        Some(Start { era: run.rules.era, maker, members: roster.len() as u16 })
+        let creator = *roster.id(Origin(0))?;
+        Some(Start { genesis_id: run.rules.genesis_id, creator, members: roster.len() as u16 })
     }
 
     /// What this node tells neighbors while it waits for the founders.

@@ -10,7 +10,7 @@ use crate::base::id::{Height, NodeId, Origin};
 use crate::base::keys::Signature;
 use crate::base::time::Time;
 use crate::consensus::block::{
-    CertifiedHeight, CertifiedSegment, ControlKey, RecordSet, VerifiedHeight,
+    CertifiedBlock, CertifiedSegment, ControlKey, Proposal, VerifiedHeight,
 };
 use crate::consensus::ledger::{Ledger, Segment, counts_of_prefix};
 use crate::consensus::simplex::{Decision, Question, View};
@@ -29,7 +29,7 @@ pub(in crate::protocol) const UNSIGNED: Signature = Signature([0; 64]);
 impl Deciding {
     /// The set of the lowest open height, once it is decided and its records are here. Then these are the height's
     /// records.
-    pub(in crate::protocol) fn decided(&mut self, now: Time) -> Option<Arc<RecordSet>> {
+    pub(in crate::protocol) fn decided(&mut self, now: Time) -> Option<Arc<Proposal>> {
         let began = self.view_began();
         let lowest = self.certified();
         let state = self.heights.get_mut(&lowest)?;
@@ -50,7 +50,7 @@ impl Deciding {
     }
 
     /// Makes the records of this set those of the lowest open height, for ever.
-    pub(in crate::protocol) fn settle_on(&mut self, set: &Arc<RecordSet>) {
+    pub(in crate::protocol) fn settle_on(&mut self, set: &Arc<Proposal>) {
         let height = self.certified();
         let state = self.heights.get_mut(&height).expect("only open heights are certified");
         for index in 0..state.ledger.roster_len() {
@@ -173,7 +173,7 @@ impl Deciding {
         &mut self,
         run: &Run,
         before: &RunState,
-        set: &RecordSet,
+        set: &Proposal,
         out: &mut Vec<Output>,
     ) {
         let me = self.origin(&run.me);
@@ -199,7 +199,7 @@ impl Deciding {
     }
 
     /// A certified height in the form that other nodes need.
-    fn export(&self, run: &Run, height: u64) -> CertifiedHeight {
+    fn export(&self, run: &Run, height: u64) -> CertifiedBlock {
         let state = &self.heights[&height];
         let Decided { set, digest } = state.certified.as_ref().expect("only certified heights");
         let segments = || {
@@ -215,7 +215,7 @@ impl Deciding {
             segments.collect()
         };
         let decision = state.agreement.decision.as_ref().expect("a certified height was decided");
-        CertifiedHeight {
+        CertifiedBlock {
             height,
             segments: match &run.cache {
                 Some(cache) => cache.lock().export(height, *digest, segments),
@@ -237,14 +237,14 @@ impl Deciding {
     pub(in crate::protocol) fn adopt(
         &mut self,
         rules: &Rules,
-        certified: &CertifiedHeight,
-    ) -> Result<Option<Arc<RecordSet>>, Offence> {
+        certified: &CertifiedBlock,
+    ) -> Result<Option<Arc<Proposal>>, Offence> {
         let height = certified.height;
         if !self.is_started() || height != self.certified() || !self.heights.contains_key(&height) {
             return Ok(None);
         }
         let chain = self.state.chain();
-        let question = Question { run: &rules.era, height: Height(height), chain: &chain };
+        let question = Question { run: &rules.genesis_id, height: Height(height), chain: &chain };
         let electorate = self.state.electorate(rules);
         let (roster, limits) = (self.state.roster(), rules.limits());
         let VerifiedHeight { mut ledger, set, finals } = certified
@@ -268,7 +268,7 @@ impl Deciding {
     pub(super) fn take_past(
         &mut self,
         rules: &Rules,
-        heights: &[CertifiedHeight],
+        heights: &[CertifiedBlock],
     ) -> Result<(), String> {
         for certified in heights {
             let height = certified.height;

@@ -11,7 +11,7 @@ pub(in crate::protocol) const STRANGERS_PASSED: usize = 2;
 
 /// What this node itself has asked for.
 #[derive(Debug, Default)]
-pub(super) struct Wishes {
+pub(super) struct MembershipRequests {
     /// The last height in which it asked to become a member.
     join_asked: Option<u64>,
     /// Whether it wants to give up its vote, and the member that is to get it.
@@ -20,7 +20,7 @@ pub(super) struct Wishes {
     pub(super) left_at: Option<u64>,
 }
 
-impl Wishes {
+impl MembershipRequests {
     /// Notes that this node has no vote any more after this number of certified heights.
     pub(super) fn note_left(&mut self, certified: u64) {
         (self.leaves, self.left_at) = (None, Some(certified));
@@ -97,7 +97,7 @@ impl Deciding {
             rules.manifest.admission != Admission::Open || used < Some(&guest.ticket.uses)
         });
         let invitation = guest.map(|guest| guest.invite(&rules.id, &run.me));
-        let control = Control::join(&rules.era, Height(height), &run.keys, invitation);
+        let control = Control::join(&rules.genesis_id, Height(height), &run.keys, invitation);
         if let Some(state) = self.heights.get_mut(&height) {
             state.controls.insert(control.key(), control);
             self.wishes.join_asked = Some(height);

@@ -24,7 +24,7 @@ impl Deciding {
             let key = ControlKey::Leave(run.me);
             let Some(state) = self.heights.get_mut(&height) else { continue };
             if state.certified.is_none() && !state.controls.contains_key(&key) {
-                let control = Control::leave(&run.rules.era, Height(height), &run.keys, to);
+                let control = Control::leave(&run.rules.genesis_id, Height(height), &run.keys, to);
                 state.controls.insert(key, control);
             }
         }

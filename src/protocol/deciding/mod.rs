@@ -10,34 +10,33 @@ mod joining;
 mod leaving;
 mod records;
 mod restore;
-mod skip;
+mod state_sync;
 mod voting;
 
 pub(super) use history::{AUDIT_LAG, UNSIGNED};
 pub(super) use joining::STRANGERS_PASSED;
 pub(super) use records::{Statement, Taken};
-pub use skip::CatchUp;
-pub(super) use skip::Followed;
+pub use state_sync::CatchUp;
+pub(super) use state_sync::Followed;
 pub(super) use voting::{HeardBallot, Situation};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::run_state::{Foundation, HeightSettings, OwnRecords, Records, RunState};
+use super::run_state::{HeightSettings, OwnRecords, Records, RunState, Snapshot};
 use super::{KEPT_HEIGHTS, OPEN_HEIGHTS, Rules, SPARE_HEIGHTS, Stats};
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
 use crate::consensus::block::{
-    CertifiedHeight, ChainDigest, Control, ControlKey, RecordSet, SetDigest,
+    CertifiedBlock, ChainDigest, Control, ControlKey, Proposal, SetDigest,
 };
 use crate::consensus::genesis::Gathering;
 use crate::consensus::ledger::Ledger;
-use crate::consensus::simplex::{Decision, Said, View};
+use crate::consensus::simplex::{Broadcast, Decision, View};
 use crate::run::manifest::Founders;
 use crate::subspace::audit::Score;
-
-use joining::Wishes;
-use skip::Skips;
+use joining::MembershipRequests;
+use state_sync::StateSync;
 
 /// What was said and decided so far.
 pub struct Deciding {
@@ -53,8 +52,8 @@ pub struct Deciding {
     built_on: u64,
     /// Mean time of the views in which heights were decided, in seconds.
     view_s: f64,
-    wishes: Wishes,
-    skips: Skips,
+    wishes: MembershipRequests,
+    state_sync: StateSync,
     /// The scores of members that failed the audits, as far as this node has derived them.
     verdicts: BTreeMap<Origin, Score>,
     stats: Stats,
@@ -76,7 +75,7 @@ struct HeightState {
 #[derive(Clone, Debug, Default)]
 struct Agreement {
     /// It begins when all heights before this one are certified.
-    decision: Option<Decision<Arc<RecordSet>>>,
+    decision: Option<Decision<Arc<Proposal>>>,
     /// Number of things that were said in it and are in the log.
     logged: usize,
     /// When its present view began.
@@ -92,7 +91,7 @@ struct Agreement {
 /// What was decided.
 #[derive(Clone, Debug)]
 struct Decided {
-    set: Arc<RecordSet>,
+    set: Arc<Proposal>,
     digest: SetDigest,
 }
 
@@ -132,8 +131,8 @@ impl Deciding {
             heights: BTreeMap::new(),
             built_on: 0,
             view_s: 0.0,
-            wishes: Wishes::default(),
-            skips: Skips::default(),
+            wishes: MembershipRequests::default(),
+            state_sync: StateSync::default(),
             verdicts: BTreeMap::new(),
             stats: Stats::default(),
         };
@@ -242,7 +241,7 @@ impl Deciding {
         }
     }
 
-    pub(super) fn decision(&self, height: u64) -> Option<&Decision<Arc<RecordSet>>> {
+    pub(super) fn decision(&self, height: u64) -> Option<&Decision<Arc<Proposal>>> {
         self.heights.get(&height)?.agreement.decision.as_ref()
     }
 
@@ -273,17 +272,17 @@ impl Deciding {
 
     /// The foundation after `certified` heights. `heights` must be the last [`Rules::looked_back`] of them, in order.
     /// Returns `None` if they are not, or if `certified` is too early or too late.
-    pub fn foundation(
+    pub fn snapshot(
         &self,
         rules: &Rules,
         certified: Height,
-        heights: Vec<CertifiedHeight>,
-    ) -> Option<Foundation> {
+        heights: Vec<CertifiedBlock>,
+    ) -> Option<Snapshot> {
         let state = match certified.0 == self.certified() {
             true => &self.state,
             false => self.earlier.get(&certified.0)?,
         };
-        Foundation::new(rules, state, heights)
+        Snapshot::new(rules, state, heights)
     }
 
     /// Number of heights before the foundation with which the log began. It is zero without a foundation.
@@ -300,7 +299,8 @@ impl Deciding {
     pub fn hears(&self, id: &NodeId) -> bool {
         let Some(origin) = self.origin(id) else { return false };
         let works = |height| self.ledger(height).is_some_and(|ledger| ledger.len_of(origin) > 0);
-        let speaks = |said: &Said| matches!(said, Said::Ballot(voter, _) if *voter == origin);
+        let speaks =
+            |said: &Broadcast| matches!(said, Broadcast::Ballot(voter, _) if *voter == origin);
         let decision = self.decision(self.certified());
         self.open().any(works)
             || decision.is_some_and(|decision| decision.said().iter().any(speaks))
@@ -338,7 +338,7 @@ pub(super) mod tests {
         /// Certifies the lowest open height, without records.
         pub(in crate::protocol) fn certify_nothing(&mut self, run: &Run) {
             let ledger = self.ledger(self.certified()).expect("the run goes on");
-            let set = Arc::new(RecordSet::new(ledger, Vec::new(), 0));
+            let set = Arc::new(Proposal::new(ledger, Vec::new(), 0));
             self.settle_on(&set);
             self.advance(run, &[], &mut Vec::new());
         }

@@ -3,39 +3,39 @@
 use std::sync::Arc;
 
 use super::super::run::Run;
-use super::super::run_state::Foundation;
+use super::super::run_state::Snapshot;
 use super::super::{Offence, Rules};
 use super::Deciding;
-use super::skip::Skips;
 use crate::base::id::Origin;
 use crate::base::time::Time;
-use crate::consensus::block::RecordSet;
+use crate::consensus::block::Proposal;
 use crate::consensus::genesis::Founding;
 use crate::consensus::header::Header;
 use crate::consensus::ledger::{Evidence, Segment, StoredSegment};
 use crate::consensus::simplex::Ballot;
+use crate::protocol::deciding::state_sync::StateSync;
 
 impl Deciding {
     /// Begins with a foundation, before anything else is restored.
     pub(in crate::protocol) fn build_on(
         &mut self,
         rules: &mut Rules,
-        foundation: Foundation,
+        snapshot: Snapshot,
         handovers: Vec<Header>,
     ) -> Result<(), Offence> {
         let refused = |problem: &str| Offence::FalseHistory(format!("a foundation: {problem}"));
         if self.certified() > 0 {
             return Err(refused("it is not at the beginning"));
         }
-        foundation.check(rules).map_err(refused)?;
-        let Foundation { state, heights } = foundation;
+        snapshot.check(rules).map_err(refused)?;
+        let Snapshot { state, heights } = snapshot;
         if let Some(founding) = state.founding() {
-            rules.era = Founding::id(&rules.id, &founding.founders);
+            rules.genesis_id = Founding::id(&rules.id, &founding.founders);
         }
         self.gathering = None;
         self.built_on = state.certified();
         self.state = Arc::new(state);
-        self.skips = Skips::after(handovers);
+        self.state_sync = StateSync::after(handovers);
         self.heights.clear();
         self.take_past(rules, &heights).map_err(|problem| refused(&problem))?;
         self.open_heights(rules);
@@ -46,7 +46,7 @@ impl Deciding {
     pub(in crate::protocol) fn restore_backed(
         &mut self,
         height: u64,
-        set: Arc<RecordSet>,
+        set: Arc<Proposal>,
         segments: Vec<(Origin, Arc<StoredSegment>)>,
         evidence: Vec<Evidence>,
     ) -> Result<(), Offence> {
@@ -83,7 +83,7 @@ impl Deciding {
         if let (Some(me), Some(state)) = (me, state)
             && let Some(decision) = &mut state.agreement.decision
         {
-            decision.remember(ballot.view, &ballot.word);
+            decision.remember(ballot.view, &ballot.kind);
             decision.hear(me, ballot);
             state.complete_at = Some(Time::ZERO);
         }

@@ -9,8 +9,8 @@ use super::super::{Entry, Output};
 use super::{Deciding, Disputed};
 use crate::base::id::{Height, Origin};
 use crate::base::time::Time;
-use crate::consensus::block::{RecordSet, SetDigest};
-use crate::consensus::simplex::{Ballot, Duty, Heard, Question, Said, View, Word};
+use crate::consensus::block::{Proposal, SetDigest};
+use crate::consensus::simplex::{Ballot, Broadcast, Duty, Heard, Question, View, VoteKind};
 use crate::protocol::message::Ballots;
 
 /// Maximum number of record sets that are kept before a vote for them is known.
@@ -40,7 +40,7 @@ pub(in crate::protocol) struct HeardBallot {
 
 impl Deciding {
     /// Says everything that this node can say now in the decision under way. Returns `false` if that was nothing.
-    pub(in crate::protocol) fn speak(
+    pub(in crate::protocol) fn cast_votes(
         &mut self,
         run: &Run,
         situation: Situation,
@@ -54,18 +54,18 @@ impl Deciding {
         if self.model_due(run).is_some_and(|due| now < due) {
             return false;
         }
-        let mut spoke = false;
+        let mut has_voted = false;
         while let Some(state) = self.heights.get_mut(&height) {
             let Some(decision) = &state.agreement.decision else { break };
             let view = decision.view();
             if state.agreement.view_since.is_none_or(|(last, _)| last != view) {
                 state.agreement.view_since = Some((view, now));
             }
-            let Some((view, word)) = self.next_word(run, me, situation, now, out) else { break };
-            self.say(run, me, view, word, out);
-            spoke = true;
+            let Some((view, kind)) = self.next_vote(run, me, situation, now, out) else { break };
+            self.cast(run, me, view, kind, out);
+            has_voted = true;
         }
-        spoke
+        has_voted
     }
 
     /// Whether this node may speak in the decision on the lowest open height.
@@ -74,17 +74,17 @@ impl Deciding {
         !situation.is_recalling && state.is_some_and(|state| !state.agreement.is_mute)
     }
 
-    fn next_word(
+    fn next_vote(
         &mut self,
         run: &Run,
         me: Origin,
         situation: Situation,
         now: Time,
         out: &mut Vec<Output>,
-    ) -> Option<(View, Word)> {
+    ) -> Option<(View, VoteKind)> {
         let decision = self.decision(self.certified())?;
         if let Some((view, digest)) = decision.owed(me) {
-            return Some((view, Word::Final(digest)));
+            return Some((view, VoteKind::Final(digest)));
         }
         let (view, leads) = (decision.view(), decision.leader(decision.view()) == me);
         let waited = |due: Option<Time>| due.is_some_and(|due| due <= now);
@@ -97,25 +97,25 @@ impl Deciding {
             _ => None,
         };
         match vote {
-            Some(digest) => Some((view, Word::Vote(digest))),
-            None => waited(self.skip_due(run, situation)).then_some((view, Word::Skip)),
+            Some(digest) => Some((view, VoteKind::Vote(digest))),
+            None => waited(self.skip_due(run, situation)).then_some((view, VoteKind::Skip)),
         }
     }
 
     /// Signs a word, and counts it like the words of other voters.
-    fn say(&mut self, run: &Run, me: Origin, view: View, word: Word, out: &mut Vec<Output>) {
+    fn cast(&mut self, run: &Run, me: Origin, view: View, kind: VoteKind, out: &mut Vec<Output>) {
         let height = self.certified();
-        let model = match word {
-            Word::Final(_) => self.model_of_final(),
+        let model = match kind {
+            VoteKind::Final(_) => self.model_of_final(),
             _ => None,
         };
-        let (era, chain) = (&run.rules.era, self.state.chain());
-        let question = Question { run: era, height: Height(height), chain: &chain };
-        let ballot = question.sign(&run.keys, view, word, model);
+        let (genesis_id, chain) = (&run.rules.genesis_id, self.state.chain());
+        let question = Question { run: genesis_id, height: Height(height), chain: &chain };
+        let ballot = question.sign(&run.keys, view, kind, model);
         let state = self.heights.get_mut(&height).expect("a decision is under way");
         let decision = state.agreement.decision.as_mut().expect("the caller asked it");
-        let heard = |said: &Said| match said {
-            Said::Ballot(voter, ballot) if *voter != me => Some((*voter, *ballot)),
+        let heard = |said: &Broadcast| match said {
+            Broadcast::Ballot(voter, ballot) if *voter != me => Some((*voter, *ballot)),
             _ => None,
         };
         let ballots: Vec<_> =
@@ -124,9 +124,9 @@ impl Deciding {
         if !ballots.is_empty() {
             out.push(Output::Record(Entry::Heard { height, ballots }));
         }
-        out.push(Output::Record(Entry::Said { height, ballot }));
+        out.push(Output::Record(Entry::Broadcast { height, ballot }));
         self.stats.ballots += 1;
-        decision.remember(view, &word);
+        decision.remember(view, &kind);
         decision.hear(me, ballot);
     }
 
@@ -150,9 +150,9 @@ impl Deciding {
         let controls =
             self.state.admissible(&run.rules, state.controls.values().cloned().collect());
         let clock = run.config.unix_s + now.as_secs_f64() as u64;
-        let set = RecordSet::new(&state.ledger, controls, clock);
+        let set = Proposal::new(&state.ledger, controls, clock);
         let voters = self.state.voters_digest_after(&run.rules, &set);
-        let set = Arc::new(RecordSet { voters, ..set });
+        let set = Arc::new(Proposal { voters, ..set });
         let digest = set.digest();
         self.back(run, digest, &set, out);
         let decision = self.heights.get_mut(&height)?.agreement.decision.as_mut()?;
@@ -188,7 +188,7 @@ impl Deciding {
     }
 
     /// Keeps the records of a set and writes them to the log, before this node votes for it.
-    fn back(&mut self, run: &Run, digest: SetDigest, set: &Arc<RecordSet>, out: &mut Vec<Output>) {
+    fn back(&mut self, run: &Run, digest: SetDigest, set: &Arc<Proposal>, out: &mut Vec<Output>) {
         let (height, me) = (self.certified(), self.origin(&run.me));
         let Some(state) = self.heights.get_mut(&height) else { return };
         let counted = |origin: &Origin| set.lens[origin.index()] > 0 && Some(*origin) != me;
@@ -262,17 +262,17 @@ impl Deciding {
         are_checked: bool,
         mut heard: impl FnMut(HeardBallot),
     ) -> bool {
-        let Ballots { height, view, word, seals } = ballots;
+        let Ballots { height, view, kind, seals } = ballots;
         if height != self.certified() {
             return true;
         }
         let (rules, chain) = (&run.rules, self.state.chain());
-        let question = Question { run: &rules.era, height: Height(height), chain: &chain };
+        let question = Question { run: &rules.genesis_id, height: Height(height), chain: &chain };
         let voters = self.state.voters().voting().len();
         let Some(state) = self.heights.get_mut(&height) else { return true };
         let Some(decision) = &mut state.agreement.decision else { return true };
         for (origin, seal) in seals.into_iter().take(voters) {
-            let (origin, ballot) = (Origin(origin), Ballot { view, word, seal });
+            let (origin, ballot) = (Origin(origin), Ballot { view, kind, seal });
             if let Some(place) = decision.find(origin, &ballot) {
                 heard(HeardBallot { place: Some(place), is_new: false });
                 continue;
@@ -304,7 +304,7 @@ impl Deciding {
     pub(in crate::protocol) fn take_set(
         &mut self,
         height: u64,
-        set: Arc<RecordSet>,
+        set: Arc<Proposal>,
     ) -> Option<usize> {
         if height != self.certified() {
             return None;
@@ -320,7 +320,7 @@ impl Deciding {
     }
 
     /// The proposed set that counts other records than this node holds.
-    pub(in crate::protocol) fn disputed(&self) -> Option<&RecordSet> {
+    pub(in crate::protocol) fn disputed(&self) -> Option<&Proposal> {
         let agreement = &self.heights.get(&self.certified())?.agreement;
         let digest = agreement.disputed?.digest;
         agreement.decision.as_ref()?.value(&digest).map(Arc::as_ref)
@@ -352,17 +352,17 @@ mod tests {
         let run = run_of_four(0, 8);
         let mut deciding = Deciding::new(&run.rules);
         let (me, chain) = (Keys::simulated(0), deciding.state().chain());
-        let question = Question { run: &run.rules.era, height: Height(0), chain: &chain };
+        let question = Question { run: &run.rules.genesis_id, height: Height(0), chain: &chain };
         let situation = Situation { is_recalling: false, closed: 0, round_trip_s: 0.0 };
         assert!(deciding.may_vote(situation));
-        for word in [Word::Skip, Word::Vote([3; 32])] {
-            let seal = question.sign(&me, 2, word, None).seal;
-            let ballots = Ballots { height: 0, view: 2, word, seals: vec![(0, seal)] };
+        for kind in [VoteKind::Skip, VoteKind::Vote([3; 32])] {
+            let seal = question.sign(&me, 2, kind, None).seal;
+            let ballots = Ballots { height: 0, view: 2, kind, seals: vec![(0, seal)] };
             assert!(deciding.take_ballots(&run, ballots, false, |_| ()));
             assert!(!deciding.may_vote(situation));
         }
-        let seals = vec![(1, question.sign(&me, 1, Word::Skip, None).seal)];
-        let forged = Ballots { height: 0, view: 1, word: Word::Skip, seals };
+        let seals = vec![(1, question.sign(&me, 1, VoteKind::Skip, None).seal)];
+        let forged = Ballots { height: 0, view: 1, kind: VoteKind::Skip, seals };
         assert!(!deciding.take_ballots(&run, forged, false, |_| ()));
     }
 }

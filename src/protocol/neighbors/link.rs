@@ -7,7 +7,7 @@ use crate::base::clock::PoissonClock;
 use crate::base::id::{NodeId, Origin};
 use crate::base::time::Time;
 use crate::consensus::block::ControlKey;
-use crate::consensus::tally::Wish;
+use crate::consensus::tally::VoteRequest;
 
 /// How long an exchange or a request may stay unanswered.
 const ANSWER_WAIT: Time = Time::from_millis(10_000);
@@ -124,7 +124,7 @@ pub(super) struct HeardFrom {
     /// Later places that the neighbor itself has told this node.
     pub(super) known: BTreeSet<usize>,
     /// What the neighbor wants to be told.
-    pub(super) wish: Wish,
+    pub(super) wish: VoteRequest,
     /// Whether something was left out because of its tally.
     pub(super) is_thinned: bool,
 }

@@ -6,11 +6,11 @@
 //! list on the link.
 
 mod edge_rate;
-mod hearing;
 mod history;
 mod link;
-mod recall;
-mod telling;
+mod receive;
+mod recovery;
+mod send;
 
 pub(super) use edge_rate::Tempo;
 
@@ -23,10 +23,9 @@ use crate::base::clock::PoissonClock;
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
 use crate::protocol::message::{Frame, Start};
-
 use edge_rate::{HURRY, HURRY_RECORDS};
 use link::Link;
-use recall::Recall;
+use recovery::Recall;
 
 /// A link is slow if an exchange takes longer than this, in seconds.
 const SLOW_S: f64 = 0.02;
@@ -48,7 +47,7 @@ pub struct Neighbors {
     has_spoken: bool,
     /// Whether records have come that end a round of local steps. Neighbors wait for them.
     has_records: bool,
-    asking: telling::Asking,
+    asking: send::Asking,
     /// Set while neighbors are asked what they hold of this node, after a restart.
     recall: Option<Recall>,
     stats: Stats,

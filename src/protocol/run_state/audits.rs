@@ -43,7 +43,7 @@ impl RunState {
                 || !audit::is_seed_of(
                     id,
                     &seed,
-                    &rules.era,
+                    &rules.genesis_id,
                     Height(audited_settings),
                     digest,
                     rules.scheme,

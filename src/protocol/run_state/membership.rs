@@ -3,7 +3,7 @@
 use super::super::rules::Rules;
 use super::RunState;
 use crate::base::id::{Height, NodeId, Origin};
-use crate::consensus::block::{CONTROLS_MAX, Control, Electorate, RecordSet, voters_digest};
+use crate::consensus::block::{CONTROLS_MAX, Control, Electorate, Proposal, voters_digest};
 use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::consensus::ticket::Invitation;
 use crate::consensus::voters::{News, Voters, quorum};
@@ -23,7 +23,7 @@ impl Rules {
     /// Whether a wish is signed by its node, and fits the run's admission. This does not check whether the ticket is
     /// used up, or whether the node is a member already.
     pub(in crate::protocol) fn is_wish(&self, height: u64, control: &Control) -> bool {
-        control.is_signed(&self.era, Height(height), self.scheme)
+        control.is_signed(&self.genesis_id, Height(height), self.scheme)
             && match control {
                 Control::Leave { .. } => true,
                 Control::Hand { .. } => self.manifest.vote_rule().lasts,
@@ -52,7 +52,7 @@ impl RunState {
     pub(super) fn newcomers<'a>(
         &self,
         rules: &Rules,
-        set: &'a RecordSet,
+        set: &'a Proposal,
     ) -> Vec<(Origin, &'a NodeId, Option<&'a Invitation>)> {
         let joining = set.controls.iter().filter_map(|control| match control {
             Control::Join { id, invitation, .. } if self.roster.origin(id).is_none() => {
@@ -136,7 +136,7 @@ impl RunState {
     }
 
     /// Whether a set of the next height changes members and voters as the rules demand.
-    pub(in crate::protocol) fn is_lawful(&self, rules: &Rules, set: &RecordSet) -> bool {
+    pub(in crate::protocol) fn is_lawful(&self, rules: &Rules, set: &Proposal) -> bool {
         set.controls.iter().all(|control| rules.is_wish(self.certified, control))
             && self.admissible(rules, set.controls.clone()) == set.controls
             && self.voters_digest_after(rules, set) == set.voters
@@ -146,13 +146,13 @@ impl RunState {
     pub(in crate::protocol) fn voters_digest_after(
         &self,
         rules: &Rules,
-        set: &RecordSet,
+        set: &Proposal,
     ) -> [u8; 32] {
         voters_digest(&self.names_of(&self.voters_after(rules, set)))
     }
 
     /// The voters after the next height, if this set is decided.
-    pub(super) fn voters_after(&self, rules: &Rules, set: &RecordSet) -> Voters {
+    pub(super) fn voters_after(&self, rules: &Rules, set: &Proposal) -> Voters {
         let mut voters = self.voters.clone();
         let (mut invited, mut left, mut handed) = (Vec::new(), Vec::new(), Vec::new());
         for (place, _, invitation) in self.newcomers(rules, set) {

@@ -10,17 +10,17 @@
 //! means for later ones, `audits` who is excluded or suspected, and `membership` who joins and who votes.
 
 mod audits;
-mod foundation;
 mod membership;
 mod outcome;
 mod records;
 mod settings;
+mod snapshot;
 
 pub(super) use audits::repeated;
-pub use foundation::{FOUNDATION_LEN_MAX, Foundation};
 pub(super) use outcome::with_update;
 pub(super) use records::{OwnRecords, Records};
 pub(super) use settings::HeightSettings;
+pub use snapshot::{SNAPSHOT_LEN_MAX, Snapshot};
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -30,19 +30,18 @@ use bincode::{Decode, Encode};
 use super::rules::Rules;
 use crate::base::digest::{ChainDigest, SetDigest};
 use crate::base::id::{Height, NodeId, Origin};
-use crate::consensus::block::RecordSet;
+use crate::consensus::block::Proposal;
 use crate::consensus::genesis::Founding;
 use crate::consensus::roster::Roster;
 use crate::consensus::voters::Voters;
 use crate::subspace::audit::Score;
 use crate::subspace::learning_rate::Lengths;
 use crate::subspace::round::RoundUpdate;
-
 use outcome::HeightOutcome;
 
 /// Everything that follows from the certified heights so far. It is equal at every node.
 ///
-/// Its encoding is a part of the [`Foundation`] that voters sign. So a change of its fields needs a new version of the
+/// Its encoding is a part of the [`Snapshot`] that voters sign. So a change of its fields needs a new version of the
 /// protocol.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct RunState {
@@ -65,7 +64,7 @@ pub struct RunState {
 /// A height that was certified just now.
 pub(super) struct Certified<'a> {
     /// What was decided, and its digest.
-    pub(super) set: &'a RecordSet,
+    pub(super) set: &'a Proposal,
     pub(super) digest: SetDigest,
     /// The records that count.
     pub(super) records: Records<'a>,
@@ -107,7 +106,7 @@ impl RunState {
         let roster = Roster::new(founders);
         RunState {
             certified: 0,
-            chains: [ChainDigest::start(&rules.era)].into(),
+            chains: [ChainDigest::start(&rules.genesis_id)].into(),
             founding,
             equivocators: BTreeMap::new(),
             failed_audits: BTreeMap::new(),

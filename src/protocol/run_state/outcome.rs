@@ -61,9 +61,9 @@ impl HeightOutcome {
         let mut magnitudes = Vec::new();
         let has_weight = |origin: Origin| certified.has_weight(rules, origin);
         for within in 0..rules.manifest.rounds_per_height as usize {
-            let mut walks = records.walks(within);
-            walks.retain(has_weight);
-            magnitudes.extend(walks.values());
+            let mut assignments = records.assignments(within);
+            assignments.retain(has_weight);
+            magnitudes.extend(assignments.values());
             for (origin, part) in records.parts(within) {
                 let records = part.iter().filter(|&&byte| byte != lb8::ABSTAIN).count();
                 counts[origin.index()].push(records as u32);

@@ -6,7 +6,7 @@ use crate::base::id::{Height, Origin};
 use crate::consensus::ledger::Ledger;
 use crate::subspace::audit::{self, Auditor, Target};
 use crate::subspace::projected_gradient::Gradient;
-use crate::subspace::round::Walks;
+use crate::subspace::round::MemberUpdates;
 use crate::subspace::{lb8, pace};
 
 /// The records that a node holds of a height, with what says which of them count.
@@ -36,7 +36,7 @@ impl<'a> Records<'a> {
         let held = || self.ledger.segment(origin).map(|held| (&held.counts[..], &held.bytes[..]));
         let part =
             own.or_else(held).map_or(&[][..], |(counts, bytes)| round_part(counts, bytes, within));
-        &part[..part.len().min(self.settings.walk_len)]
+        &part[..part.len().min(self.settings.assignment_len)]
     }
 
     /// How a member has measured, if it has any records here.
@@ -73,7 +73,7 @@ impl<'a> Records<'a> {
     }
 
     /// The decoded records of a round, without those that have no weight.
-    pub(in crate::protocol) fn walks(&self, within: usize) -> Walks {
+    pub(in crate::protocol) fn assignments(&self, within: usize) -> MemberUpdates {
         let exponent = self.settings.exponent;
         let decoded: Vec<Option<f64>> =
             (0..=u8::MAX).map(|byte| lb8::decode(byte, exponent).map(f64::from)).collect();
@@ -81,11 +81,12 @@ impl<'a> Records<'a> {
         let counted = self
             .parts(within)
             .filter(|(origin, part)| !part.is_empty() && !self.settings.is_suspected(*origin));
-        let mut walks = Walks::with_capacity(self.settings.active.len(), self.settings.walk_len);
+        let mut assignments =
+            MemberUpdates::with_capacity(self.settings.active.len(), self.settings.assignment_len);
         for (origin, part) in counted {
-            walks.push(origin, part.iter().map(|&byte| decoded[usize::from(byte)]));
+            assignments.push(origin, part.iter().map(|&byte| decoded[usize::from(byte)]));
         }
-        walks
+        assignments
     }
 
     /// The records of a member at these positions of its walk.
@@ -127,7 +128,7 @@ impl<'a> Records<'a> {
             _ => &[],
         };
         let (height, roster_len) = (Height(settings.height), settings.roster_len);
-        audit::targets(&rules.manifest, &rules.era, height, auditor, roster_len, counts)
+        audit::targets(&rules.manifest, &rules.genesis_id, height, auditor, roster_len, counts)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::subspace::pace::Pace;
 
 /// Minimum length of a walk in runs with local steps. Rounds are long, so these bytes cost nothing, and the sizes of short
 /// walks could not be compared.
-const WALK_MIN: usize = 256;
+const ASSIGNMENT_MIN: usize = 256;
 
 /// Other runs have that minimum, too, while all walks together have at most this number of bytes. So all members measure all
 /// slots of a tiny model.
@@ -36,7 +36,7 @@ pub(in crate::protocol) struct HeightSettings {
     pub(in crate::protocol) pace: Pace,
     pub(in crate::protocol) limits: SegmentLimits,
     /// Maximum number of a member's records in a round that count. The wire format allows more.
-    pub(in crate::protocol) walk_len: usize,
+    pub(in crate::protocol) assignment_len: usize,
     /// Members whose records have no weight after the last audits, in order.
     pub(in crate::protocol) suspected: Vec<Origin>,
     /// The additional audits that are made in this height.
@@ -82,20 +82,21 @@ impl RunState {
             // Their records have no weight anyway, and even probes can repeat a single step.
             suspected.iter().for_each(|origin| pace.take_one_step(origin.index()));
         }
-        let walk_len = manifest.walk_len(active.len()) * usize::from(pace.copies.max(1));
+        let assignment_len =
+            manifest.assignment_len(active.len()) * usize::from(pace.copies.max(1));
         let least = match () {
-            () if manifest.has_local_steps() => WALK_MIN,
-            () if manifest.is_hardened() => WALK_MIN.min(FREE_BYTES / active.len().max(1)),
+            () if manifest.has_local_steps() => ASSIGNMENT_MIN,
+            () if manifest.is_hardened() => ASSIGNMENT_MIN.min(FREE_BYTES / active.len().max(1)),
             () => 0,
         };
-        let walk_len = walk_len.max(least).min(manifest.slots_per_round as usize);
+        let assignment_len = assignment_len.max(least).min(manifest.slots_per_round as usize);
         let mut quotas = vec![0; roster_len];
         for origin in &active {
             // A round does not wait for a member that has not worked yet.
             let known = before.filter(|outcome| outcome.quotas.iter().any(|quota| *quota > 0));
             let known =
                 known.map(|outcome| outcome.quotas.get(origin.index()).copied().unwrap_or(0));
-            let most = walk_len
+            let most = assignment_len
                 .min(known.map_or(PROBES * manifest.probe_factor(), |quota| quota as usize));
             quotas[origin.index()] = most as u32;
         }
@@ -112,7 +113,7 @@ impl RunState {
                 .schedule(manifest),
             pace,
             limits: rules.limits(),
-            walk_len,
+            assignment_len,
             suspected,
             watch: before.map(|outcome| outcome.watch.clone()).unwrap_or_default(),
             reputation: before.map(|outcome| outcome.reputation.values()).unwrap_or_default(),

@@ -13,7 +13,7 @@ use crate::base::digest::SetDigest;
 use crate::base::id::{Height, Round};
 use crate::base::keys::Signature;
 use crate::subspace::audit::{self, Auditor, Target};
-use crate::subspace::job::{Trail, Walk};
+use crate::subspace::job::{Assignment, Trail};
 use crate::subspace::lb8;
 
 /// The model of a round cannot be made any more.
@@ -29,7 +29,7 @@ const FITS: f64 = 0.995;
 struct Repetition {
     /// Where its bytes begin in the report.
     start: usize,
-    walk: Walk,
+    assignment: Assignment,
     /// The walk is repeated with the model that includes the rounds before this one.
     to: u64,
     /// The audited records.
@@ -75,7 +75,7 @@ impl Training {
         deciding: &Deciding,
         height: u64,
         idle: bool,
-    ) -> Option<Walk> {
+    ) -> Option<Assignment> {
         let manifest = &run.rules.manifest;
         let audited = height.checked_sub(AUDIT_LAG).filter(|_| manifest.audit_permille > 0)?;
         if manifest.is_hardened() && deciding.settings(audited)?.roster_len <= audit::DOUBTERS_MIN {
@@ -94,12 +94,12 @@ impl Training {
         while work.repetitions.get(work.asked).is_some_and(|next| work.fits(next)) {
             work.asked += 1;
         }
-        let walk = work.repetitions.get(work.asked)?.walk.clone();
+        let assignment = work.repetitions.get(work.asked)?.assignment.clone();
         if !idle && (passed + 1) * work.repetitions.len() < rounds * work.asked {
             return None;
         }
         work.asked += 1;
-        Some(walk)
+        Some(assignment)
     }
 
     fn plan_audits(
@@ -113,7 +113,7 @@ impl Training {
         let records: Records<'_> = deciding.records(height, None)?;
         let settings = records.settings;
         let me = deciding.origin_at(&run.me, settings)?;
-        let seed = audit::seed(&rules.era, Height(height), &digest, &run.keys);
+        let seed = audit::seed(&rules.genesis_id, Height(height), &digest, &run.keys);
         let gradient = run.config.gradient;
         let watch = &deciding.settings(height + AUDIT_LAG)?.watch;
         let auditor = Auditor { origin: me, seed: &seed, watch };
@@ -125,8 +125,9 @@ impl Training {
             let positions = &positions[..positions.len().min(repeated(gradient))];
             let audited = records.select(origin, within, positions)?;
             let rows = records.ledger.segment(origin)?.tag.into();
-            let walk: Vec<_> = self.rounds.slot_order(run, round, settings).walk(origin).collect();
-            let slots = positions.iter().map(|&position| walk.get(position).copied());
+            let assignment: Vec<_> =
+                self.rounds.slot_order(run, round, settings).assignment(origin).collect();
+            let slots = positions.iter().map(|&position| assignment.get(position).copied());
             let slots = slots.collect::<Option<Vec<_>>>()?.into();
             let owner = *deciding.state().roster().id(origin)?;
             let path = path_of(run, round, origin, settings, rows);
@@ -135,12 +136,12 @@ impl Training {
             if !records.is_repeatable(origin, gradient) {
                 continue;
             }
-            let walk = Walk { round: Round(round), slots, owner, rows, gradient, path };
+            let assignment = Assignment { round: Round(round), slots, owner, rows, gradient, path };
             // The member had closed all earlier rounds, or all but the last one. Nobody knows which, so both models are
             // tried.
             for to in round.saturating_sub(open.into())..=round {
-                let (walk, records) = (walk.clone(), audited.clone());
-                repetitions.push(Repetition { start, walk, to, records });
+                let (assignment, records) = (assignment.clone(), audited.clone());
+                repetitions.push(Repetition { start, assignment, to, records });
             }
         }
         repetitions.sort_by_key(|repetition| repetition.to);
@@ -153,9 +154,13 @@ impl Training {
     ///
     /// # Errors
     /// Changes since that round are forgotten, so its model cannot be made.
-    pub(super) fn trail(&mut self, run: &Run, walk: &Walk) -> Result<Option<Trail>, Forgotten> {
+    pub(super) fn trail(
+        &mut self,
+        run: &Run,
+        assignment: &Assignment,
+    ) -> Result<Option<Trail>, Forgotten> {
         let rules = &run.rules;
-        let own = self.own.get(&(rules.height_of(walk.round.0) + AUDIT_LAG));
+        let own = self.own.get(&(rules.height_of(assignment.round.0) + AUDIT_LAG));
         let work = own.and_then(|own| own.work.as_ref());
         // It was asked for just now.
         let planned = work.and_then(|work| work.repetitions.get(work.asked.checked_sub(1)?));
@@ -180,18 +185,18 @@ impl Training {
         &mut self,
         run: &Run,
         deciding: &Deciding,
-        walk: &Walk,
-        slopes: &[f64],
+        assignment: &Assignment,
+        grads: &[f64],
     ) {
-        let audited = run.rules.height_of(walk.round.0);
+        let audited = run.rules.height_of(assignment.round.0);
         let Some(exponent) = deciding.settings(audited).map(|settings| settings.exponent) else {
             return;
         };
         let own = self.own.get_mut(&(audited + AUDIT_LAG));
         let Some(work) = own.and_then(|own| own.work.as_mut()) else { return };
-        let planned = work.repetitions.iter().find(|planned| planned.walk == *walk);
+        let planned = work.repetitions.iter().find(|planned| planned.assignment == *assignment);
         let Some(Repetition { start, records, .. }) = planned else { return };
-        let repeated = slopes.iter().map(|slope| lb8::encode(*slope, exponent));
+        let repeated = grads.iter().map(|grad| lb8::encode(*grad, exponent));
         let repeated: Vec<u8> = repeated.take(records.len()).collect();
         let before = &mut work.bytes[*start..][..repeated.len()];
         // Of the two models, the one of the records fits better.

@@ -52,7 +52,7 @@ pub(super) struct Survey {
     /// Whether the distance was asked for at this height.
     pub(super) surveyed: bool,
     /// What the distance says of the step size.
-    pub(super) stride: Option<u8>,
+    pub(super) outer_step: Option<u8>,
     /// The validation loss, once it was asked for. It is NaN while it is not known.
     pub(super) loss: Option<f32>,
     /// How long the run had lasted when the report was made.
@@ -134,7 +134,7 @@ impl Training {
         let has_loss = run.rules.manifest.has_loss_reports();
         let has_news = (has_loss && !records.bytes.is_empty())
             || audits.is_some()
-            || own.survey.stride.is_some()
+            || own.survey.outer_step.is_some()
             || pace.is_some();
         if !has_news || is_final {
             return;
@@ -144,7 +144,7 @@ impl Training {
         } else if records.gradient != gradient {
             return;
         }
-        let mut report = vec![own.survey.stride.unwrap_or(lb8::ABSTAIN)];
+        let mut report = vec![own.survey.outer_step.unwrap_or(lb8::ABSTAIN)];
         if has_pace {
             report.extend(pace.unwrap_or_default());
         }
@@ -177,7 +177,8 @@ impl Training {
             closed: segment.closed,
         };
         let rounds = run.rules.rounds_of(height);
-        if matches!(&self.worker.task, Some(Job::Measure(walk)) if rounds.contains(&walk.round.0)) {
+        if matches!(&self.worker.task, Some(Job::Measure(assignment)) if rounds.contains(&assignment.round.0))
+        {
             self.worker.task = None;
         }
         let (first, end) = (rounds.start, rounds.end);

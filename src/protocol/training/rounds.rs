@@ -21,8 +21,8 @@ use crate::subspace::job::Change;
 use crate::subspace::lb8;
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::round::{
-    Candidates, GROWTH_ROUNDS, RoundUpdate, SlotOrder, Stride, Walks, choose, growth, mean_update,
-    round_update,
+    Candidates, MOMENTUM_ROUNDS, MemberUpdates, OuterStep, RoundUpdate, SlotOrder, choose,
+    mean_update, momentum_factor, round_update,
 };
 
 /// In older runs, the smallest part of a round's slots that stands for all of them. With fewer, updates are shorter.
@@ -107,9 +107,9 @@ impl Rounds {
         if !rules.manifest.has_local_steps() {
             return Some(update.pages.clone());
         }
-        let growth = growth(age);
+        let momentum_factor = momentum_factor(age);
         let grown = |page: &Arc<[i64]>| {
-            page.iter().map(|coefficient| scaled(*coefficient, growth)).collect()
+            page.iter().map(|coefficient| scaled(*coefficient, momentum_factor)).collect()
         };
         Some(update.pages.iter().map(grown).collect())
     }
@@ -139,7 +139,7 @@ impl Rounds {
 
 /// Number of the last closed rounds whose updates still grow.
 fn growing(rules: &Rules) -> u64 {
-    if rules.manifest.has_local_steps() { GROWTH_ROUNDS + 1 } else { 0 }
+    if rules.manifest.has_local_steps() { MOMENTUM_ROUNDS + 1 } else { 0 }
 }
 
 /// Number of rounds whose coefficients a record may change: its own round, and those that look back at it.
@@ -151,15 +151,15 @@ fn reach(rules: &Rules) -> u64 {
 }
 
 /// How long the update of a round is.
-fn stride(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -> Stride {
+fn outer_step(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -> OuterStep {
     let (manifest, settings) = (&rules.manifest, records.settings);
     let step = settings.step_in(round);
     if !manifest.has_local_steps() {
-        return Stride::Length(step);
+        return OuterStep::Length(step);
     }
     let path = step * f64::from(settings.pace.usual);
     if manifest.is_hardened() {
-        return Stride::Path(path);
+        return OuterStep::Path(path);
     }
     // If fewer slots are expected to be filled, each record stands for several. That overshoots where the loss is curved.
     let slots = f64::from(manifest.slots_per_round);
@@ -171,25 +171,30 @@ fn stride(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -> St
     }
     let is_known = settings.height >= 2;
     let part = if is_known { (f64::from(expected) / slots).clamp(FILLED_MIN, 1.0) } else { 1.0 };
-    Stride::Path(path / part)
+    OuterStep::Path(path / part)
 }
 
 /// The decoded records of a round, with all walks scaled down to the usual size. A path with fewer steps than usual counts
 /// only as far as it led. Drawn out to the usual length, it would overshoot wherever the loss is curved.
-fn levelled(rules: &Rules, records: &Records<'_>, within: usize, mut walks: Walks) -> Walks {
+fn clipped_updates(
+    rules: &Rules,
+    records: &Records<'_>,
+    within: usize,
+    mut assignments: MemberUpdates,
+) -> MemberUpdates {
     let pace = &records.settings.pace;
-    walks.level();
+    assignments.clip_to_median();
     if rules.manifest.has_local_steps() {
         let probe_weight =
             if rules.manifest.is_hardened() { probe_weight(rules, records, within) } else { 1.0 };
-        walks.scale(|origin| match records.gradient(origin) {
+        assignments.scale(|origin| match records.gradient(origin) {
             Some(Gradient::Backprop) => {
                 f64::from(pace.steps(origin.index())) / f64::from(pace.usual)
             }
             _ => probe_weight,
         });
     }
-    walks
+    assignments
 }
 
 /// How many local steps all probes of a round may stand for, if they filled all slots.
@@ -259,7 +264,7 @@ impl Training {
         if rules.manifest.has_local_steps() {
             // Several rounds may have closed since the last time.
             let settled = std::mem::replace(&mut self.rounds.settled, end).min(end);
-            affected.extend(settled.saturating_sub(GROWTH_ROUNDS + 1)..end);
+            affected.extend(settled.saturating_sub(MOMENTUM_ROUNDS + 1)..end);
         }
         let mut changes = Vec::new();
         for round in affected {
@@ -300,12 +305,13 @@ impl Training {
         let manifest = &run.rules.manifest;
         let settings = deciding.settings(run.rules.height_of(round))?;
         let (records, within) = self.records_of(run, deciding, round)?;
-        let stride = stride(&run.rules, round, &records, within);
+        let outer_step = outer_step(&run.rules, round, &records, within);
         if manifest.selection == Rule::Mean {
             let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
             let (records, within) = self.records_of(run, deciding, round)?;
-            let walks = levelled(&run.rules, &records, within, records.walks(within));
-            return Some(mean_update(&slot_order, stride, &walks, settings.roster_len));
+            let assignments =
+                clipped_updates(&run.rules, &records, within, records.assignments(within));
+            return Some(mean_update(&slot_order, outer_step, &assignments, settings.roster_len));
         }
         let mut window: Vec<&RoundRecords> = Vec::new();
         let alone;
@@ -338,9 +344,9 @@ impl Training {
         if manifest.is_hardened() && !senders.all(has_weight) {
             // Members without weight must not even shift the usual size of the walks.
             let values = self.values_of(run, deciding, round, has_weight)?;
-            return Some(round_update(manifest, stride, &values, choice, faulty));
+            return Some(round_update(manifest, outer_step, &values, choice, faulty));
         }
-        Some(round_update(manifest, stride, values, choice, faulty))
+        Some(round_update(manifest, outer_step, values, choice, faulty))
     }
 
     /// The decoded and scaled records of a round, by slot. Only those of members that `counts` accepts take part.
@@ -354,9 +360,9 @@ impl Training {
         let settings = deciding.settings(run.rules.height_of(round))?;
         let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
         let (records, within) = self.records_of(run, deciding, round)?;
-        let mut walks = records.walks(within);
-        walks.retain(counts);
-        Some(levelled(&run.rules, &records, within, walks).by_slot(&slot_order).into())
+        let mut assignments = records.assignments(within);
+        assignments.retain(counts);
+        Some(clipped_updates(&run.rules, &records, within, assignments).by_slot(&slot_order).into())
     }
 
     /// What the rounds of a height add to the model.
@@ -479,7 +485,7 @@ impl Training {
             return;
         }
         self.rounds.settled = closed;
-        for round in closed.saturating_sub(GROWTH_ROUNDS + 1)..closed {
+        for round in closed.saturating_sub(MOMENTUM_ROUNDS + 1)..closed {
             if !self.rounds.applied.contains_key(&round)
                 && let Some(update) = self.update(run, deciding, round)
             {

@@ -14,7 +14,7 @@ use crate::base::clock::PoissonClock;
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::run::manifest::PROBES;
-use crate::subspace::job::{Change, LocalPath, Walk};
+use crate::subspace::job::{Assignment, Change, LocalPath};
 use crate::subspace::learning_rate::{self, Distance, Path};
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::round::CARRIED;
@@ -29,8 +29,8 @@ const STEPPING: f64 = 0.75;
 /// A piece of work that was asked for.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Job {
-    Measure(Walk),
-    Repeat(Walk),
+    Measure(Assignment),
+    Repeat(Assignment),
     Distance,
     Validate(Vec<Change>),
 }
@@ -132,13 +132,13 @@ impl Training {
         }
         self.worker.due.take_if(|due| *due <= now);
         match self.next_task(run, deciding, now, out) {
-            Ok(Job::Measure(walk)) if run.follows => {
-                self.abstain(run, deciding, &walk);
+            Ok(Job::Measure(assignment)) if run.follows => {
+                self.abstain(run, deciding, &assignment);
                 (self.worker.due, self.worker.stalled) = (Some(now), None);
                 return true;
             }
-            Ok(Job::Measure(walk)) if self.is_overdue(run) => {
-                self.add_slopes(run, deciding, &walk, &vec![f64::NAN; walk.slots.len()]);
+            Ok(Job::Measure(assignment)) if self.is_overdue(run) => {
+                self.add_grads(run, deciding, &assignment, &vec![f64::NAN; assignment.slots.len()]);
                 self.worker.due = Some(now);
                 return true;
             }
@@ -146,8 +146,8 @@ impl Training {
                 self.worker.since = now;
                 self.worker.height = run.rules.height_of(self.worker.round);
                 out.push(match &task {
-                    Job::Measure(walk) => Output::Measure(walk.clone()),
-                    Job::Repeat(walk) => Output::Repeat(walk.clone()),
+                    Job::Measure(assignment) => Output::Measure(assignment.clone()),
+                    Job::Repeat(assignment) => Output::Repeat(assignment.clone()),
                     Job::Distance => Output::Distance,
                     Job::Validate(changes) => Output::Validate(changes.clone()),
                 });
@@ -170,14 +170,14 @@ impl Training {
 
     /// Abstains from as many slots as the others still wait for. At least one byte shows that this member is there, so its
     /// vote does not lapse.
-    fn abstain(&mut self, run: &Run, deciding: &Deciding, walk: &Walk) {
-        let settings = deciding.settings(run.rules.height_of(walk.round.0));
+    fn abstain(&mut self, run: &Run, deciding: &Deciding, assignment: &Assignment) {
+        let settings = deciding.settings(run.rules.height_of(assignment.round.0));
         let quota =
             settings.and_then(|settings| settings.quotas.get(deciding.origin(&run.me)?.index()));
         let count = quota.map_or(1, |quota| (*quota as usize).max(1));
-        self.add_slopes(run, deciding, walk, &vec![f64::NAN; count]);
+        self.add_grads(run, deciding, assignment, &vec![f64::NAN; count]);
         if self.worker.position >= count {
-            self.worker.enter(walk.round.0 + 1);
+            self.worker.enter(assignment.round.0 + 1);
         }
     }
 
@@ -239,9 +239,9 @@ impl Training {
             }
             let factor = rules.manifest.probe_factor();
             let most = match gradient {
-                Gradient::Backprop => settings.walk_len,
-                Gradient::Probe if self.others_take_steps(run, now) => settings.walk_len,
-                Gradient::Probe => settings.walk_len.min(PROBES * factor),
+                Gradient::Backprop => settings.assignment_len,
+                Gradient::Probe if self.others_take_steps(run, now) => settings.assignment_len,
+                Gradient::Probe => settings.assignment_len.min(PROBES * factor),
             };
             // A closed round has changed the model. Auditors could not repeat what was measured after that.
             if self.worker.position >= most || self.worker.round < self.rounds.closed {
@@ -255,10 +255,17 @@ impl Training {
             let (round, from) = (self.worker.round, self.worker.position);
             let path = path_of(run, round, origin, settings, gradient);
             let slot_order = self.rounds.slot_order(run, round, settings);
-            let slots = slot_order.walk(origin).skip(from).take(piece).collect();
+            let slots = slot_order.assignment(origin).skip(from).take(piece).collect();
             self.worker.position += piece;
             let (round, owner) = (Round(round), run.me);
-            return Ok(Job::Measure(Walk { round, slots, owner, rows: gradient, gradient, path }));
+            return Ok(Job::Measure(Assignment {
+                round,
+                slots,
+                owner,
+                rows: gradient,
+                gradient,
+                path,
+            }));
         }
     }
 
@@ -303,60 +310,66 @@ impl Training {
 
     /// Adds the bytes of measured slopes to this node's own records, or to its own audits. Returns whether a path of local
     /// steps has ended.
-    pub(in crate::protocol) fn on_slopes(
+    pub(in crate::protocol) fn on_gradients(
         &mut self,
         run: &Run,
         deciding: &Deciding,
-        walk: Walk,
-        slopes: &[f64],
+        assignment: Assignment,
+        grads: &[f64],
         now: Time,
     ) -> bool {
         let repeats = match &self.worker.task {
-            Some(Job::Measure(asked)) if *asked == walk => false,
-            Some(Job::Repeat(asked)) if *asked == walk => true,
+            Some(Job::Measure(asked)) if *asked == assignment => false,
+            Some(Job::Repeat(asked)) if *asked == assignment => true,
             // This piece of work is no longer needed.
             _ => return false,
         };
         self.task_done(run, now);
-        let [forward, backward] = walk.passes();
+        let [forward, backward] = assignment.passes();
         self.stats.forward += forward;
         self.stats.backward += backward;
         if repeats {
             self.stats.audit_passes += forward + backward;
-            self.on_repetition(run, deciding, &walk, slopes);
+            self.on_repetition(run, deciding, &assignment, grads);
             return false;
         }
-        let round = walk.round.0;
-        if let Some(path) = walk.path {
+        let round = assignment.round.0;
+        if let Some(path) = assignment.path {
             let took = now.since(self.worker.since).as_secs_f64();
             follow(&mut self.worker.step_s, took / f64::from(path.steps));
             self.worker.ended = Some((round, now));
         }
-        self.stats.slots += slopes.len().min(walk.slots.len()) as u64;
-        self.add_slopes(run, deciding, &walk, slopes);
-        walk.path.is_some()
+        self.stats.slots += grads.len().min(assignment.slots.len()) as u64;
+        self.add_grads(run, deciding, &assignment, grads);
+        assignment.path.is_some()
     }
 
-    fn add_slopes(&mut self, run: &Run, deciding: &Deciding, walk: &Walk, slopes: &[f64]) {
-        let round = walk.round.0;
+    fn add_grads(
+        &mut self,
+        run: &Run,
+        deciding: &Deciding,
+        assignment: &Assignment,
+        grads: &[f64],
+    ) {
+        let round = assignment.round.0;
         let height = run.rules.height_of(round);
         let within = (round - run.rules.first_round(height)) as usize;
         let Some(settings) = deciding.settings(height) else { return };
-        let slopes = &slopes[..slopes.len().min(walk.slots.len())];
+        let grads = &grads[..grads.len().min(assignment.slots.len())];
         let is_frozen = self.is_frozen(deciding, height);
         let own = &mut self.own.entry(height).or_default().records;
         if is_frozen || own.counts.len() > settings.limits.rounds {
-            self.stats.dropped += slopes.len() as u64;
+            self.stats.dropped += grads.len() as u64;
             return;
         }
         if own.bytes.is_empty() {
-            own.gradient = walk.gradient;
+            own.gradient = assignment.gradient;
         }
-        own.bytes.extend(slopes.iter().map(|slope| lb8::encode(*slope, settings.exponent)));
+        own.bytes.extend(grads.iter().map(|grad| lb8::encode(*grad, settings.exponent)));
         if own.counts.len() <= within {
             own.counts.resize(within + 1, 0);
         }
-        own.counts[within] += slopes.len() as u16;
+        own.counts[within] += grads.len() as u16;
         self.note_changed(round);
     }
 
@@ -409,7 +422,7 @@ impl Training {
         };
         let relative = step_of(last) / state.step_of(manifest, height);
         let own = self.own.entry(height).or_default();
-        own.survey.stride =
+        own.survey.outer_step =
             Some(learning_rate::encode(multiple.map(|multiple| multiple * relative)));
     }
 

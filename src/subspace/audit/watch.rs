@@ -9,7 +9,7 @@ use super::{AuditScores, DOUBTERS_MIN, DOUBTFUL, pooled};
 use crate::base::id::{Height, Origin};
 
 /// Maximum number of watched members that an auditor repeats in a height.
-const WALKS_MAX: usize = 2;
+const ASSIGNMENTS_MAX: usize = 2;
 
 /// Maximum number of auditors that repeat a watched member in a height. They take turns.
 const AUDITORS_MAX: u64 = 8;
@@ -38,10 +38,10 @@ impl Watch {
         };
         let mut origins: Vec<Origin> =
             self.members.iter().copied().filter(is_my_turn).filter(&is_open).collect();
-        if origins.len() > WALKS_MAX {
+        if origins.len() > ASSIGNMENTS_MAX {
             let first = (height.0 + me) % origins.len() as u64;
             origins.rotate_left(first as usize);
-            origins.truncate(WALKS_MAX);
+            origins.truncate(ASSIGNMENTS_MAX);
         }
         if self.novices.binary_search(&auditor).is_ok() {
             let mut circle = (0..len).map(|step| Origin(((me + height.0 + step) % len) as u16));

@@ -11,7 +11,7 @@
 //! displacement lies in the subspace. With one step, the record is an ordinary slope.
 //!
 //! The slopes of a language model differ by orders of magnitude. So each step's gradient is first divided by the usual size
-//! of each parameter's slopes along the path ([`Sizes`]).
+//! of each parameter's slopes along the path ([`SecondMoment`]).
 //!
 //! If the loss exceeds twice that of the base model and twice that at the start of the path, the steps are too long. Then the
 //! member begins its path anew with steps of a quarter of the length. Its record is a quarter of the mean slope, so the
@@ -23,14 +23,14 @@
 
 use std::sync::Arc;
 
-use super::sizes::Sizes;
+use super::second_moment::SecondMoment;
 use super::{Learner, scaled_gradient, seed};
 use crate::base::id::NodeId;
 use crate::base::sample::minibatch;
 use crate::model::direction::{PAGE_SLOTS, Page};
 use crate::model::objective::{Minibatch, Objective};
 use crate::model::params::{Update, coefficients};
-use crate::subspace::job::{LocalPath, Walk};
+use crate::subspace::job::{Assignment, LocalPath};
 
 /// Steps that are too long are divided by this.
 const SHORTENING: f64 = 4.0;
@@ -42,14 +42,14 @@ const SHORTENED_MIN: f64 = 1e-6;
 struct PagePath {
     page: Page,
     displacement: Arc<[i64]>,
-    slopes: Vec<f64>,
+    grads: Vec<f64>,
 }
 
 impl Learner {
     /// The mean slopes along a member's path, by slot of the walk. They are NaN if there is nothing to measure.
     pub(super) fn along_path(
         &mut self,
-        walk: &Walk,
+        assignment: &Assignment,
         path: LocalPath,
         node: &NodeId,
         rows: Option<&[u32]>,
@@ -59,26 +59,26 @@ impl Learner {
         let batch = self.batch.len();
         let mut drawn = vec![0; batch * steps];
         let population = rows.map_or(self.population, <[u32]>::len);
-        minibatch(&self.frames.draws, node, walk.round, population, &mut drawn);
+        minibatch(&self.frames.draws, node, assignment.round, population, &mut drawn);
         if let Some(rows) = rows {
             drawn.iter_mut().for_each(|row| *row = rows[*row as usize]);
         }
         let mut pages: Vec<PagePath> = (0..)
             .zip((0..self.slots).step_by(PAGE_SLOTS))
             .map(|(page, first)| PagePath {
-                page: self.frames.page(walk.round, page),
+                page: self.frames.page(assignment.round, page),
                 displacement: Arc::default(),
-                slopes: vec![0.0; (self.slots - first).min(PAGE_SLOTS)],
+                grads: vec![0.0; (self.slots - first).min(PAGE_SLOTS)],
             })
             .collect();
         let own = Arc::clone(&self.objective);
         let objective = objective.unwrap_or(&*own);
         let mut worst = f64::INFINITY;
-        let mut sizes = objective.is_uneven().then(Sizes::default);
+        let mut second_moment = objective.needs_preconditioner().then(SecondMoment::default);
         let (mut measured, mut step, mut part) = (0, 0, 1.0);
         while let Some(rows) = drawn.chunks(batch).nth(step) {
-            let seed = seed(&self.frames.draws, node, walk.round).wrapping_add(step as u64);
-            let loss = self.add_slopes(objective, seed, rows, &mut pages, sizes.as_mut());
+            let seed = seed(&self.frames.draws, node, assignment.round).wrapping_add(step as u64);
+            let loss = self.add_grads(objective, seed, rows, &mut pages, second_moment.as_mut());
             measured += u32::from(loss.is_some());
             if step == 0 {
                 worst = loss.map_or(f64::INFINITY, |loss| too_high(loss.max(self.base_loss)));
@@ -88,8 +88,8 @@ impl Learner {
             if is_suspect && self.is_raised(objective, loss, rows, &mut pages) {
                 part /= SHORTENING;
                 self.shortened = self.shortened.min(part);
-                pages.iter_mut().for_each(|walked| walked.slopes.fill(0.0));
-                sizes = sizes.map(|_| Sizes::default());
+                pages.iter_mut().for_each(|walked| walked.grads.fill(0.0));
+                second_moment = second_moment.map(|_| SecondMoment::default());
                 (measured, step) = (0, 0);
                 continue;
             }
@@ -101,8 +101,8 @@ impl Learner {
         self.go_back(&mut pages);
         // Without a measured step, this is NaN.
         let unit = part / f64::from(measured);
-        let mean = |slot: usize| pages[slot / PAGE_SLOTS].slopes[slot % PAGE_SLOTS] * unit;
-        walk.slots.iter().map(|slot| mean(slot.0 as usize)).collect()
+        let mean = |slot: usize| pages[slot / PAGE_SLOTS].grads[slot % PAGE_SLOTS] * unit;
+        assignment.slots.iter().map(|slot| mean(slot.0 as usize)).collect()
     }
 
     /// Goes back to where the path began, and compares the loss on these rows there. It is as high for rows that are
@@ -132,21 +132,22 @@ impl Learner {
 
     /// Adds the slopes at the present model. Returns the loss, or `None` if there is nothing to measure. Losses on rows that
     /// the model writes itself cannot be compared, so they count as zero.
-    fn add_slopes(
+    fn add_grads(
         &mut self,
         objective: &dyn Objective,
         seed: u64,
         rows: &[u32],
         pages: &mut [PagePath],
-        sizes: Option<&mut Sizes>,
+        second_moment: Option<&mut SecondMoment>,
     ) -> Option<f64> {
         let minibatch = objective.minibatch(&self.state, rows, seed, &mut self.scratch);
         let is_drawn = matches!(minibatch, Minibatch::Drawn);
         let (on, rows) = minibatch.or(objective, rows)?;
-        let (loss, gradient) = scaled_gradient(on, &self.state, &rows, sizes, &mut self.scratch);
-        for PagePath { page, slopes, .. } in pages {
-            let found = page.slopes(&gradient);
-            slopes.iter_mut().zip(found).for_each(|(sum, slope)| *sum += f64::from(slope));
+        let (loss, gradient) =
+            scaled_gradient(on, &self.state, &rows, second_moment, &mut self.scratch);
+        for PagePath { page, grads, .. } in pages {
+            let found = page.grads(&gradient);
+            grads.iter_mut().zip(found).for_each(|(sum, grad)| *sum += f64::from(grad));
         }
         self.scratch.gradient = gradient;
         Some(if is_drawn { loss } else { 0.0 })
@@ -158,7 +159,7 @@ impl Learner {
         let updates: Vec<Update> = pages
             .iter_mut()
             .map(|walked| {
-                let to = coefficients(&walked.slopes, -unit);
+                let to = coefficients(&walked.grads, -unit);
                 let from = std::mem::replace(&mut walked.displacement, Arc::clone(&to));
                 Update { page: walked.page, from, to }
             })

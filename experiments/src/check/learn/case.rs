@@ -15,7 +15,7 @@ use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_node::config::gradient::GradientChoice;
 use rumormill_node::config::prepared::Prepared;
 use rumormill_node::config::run_args::RunArgs;
-use rumormill_node::daemon::report::summary::{NodeLine, Passes};
+use rumormill_node::daemon::report::summary::{NodeSummary, Passes};
 use rumormill_topology::family::Family;
 
 use super::table::Table;
@@ -38,7 +38,7 @@ pub(super) struct Case {
     pub(super) table: Table,
     pub(super) nodes: usize,
     pub(super) gradient: Gradients,
-    pub(super) liars: Option<(usize, FaultKind)>,
+    pub(super) attackers: Option<(usize, FaultKind)>,
     /// Whether the run has the defenses of `share`. Otherwise it has the defaults of `local`.
     pub(super) is_defended: bool,
     scenario: Scenario,
@@ -77,7 +77,7 @@ impl Case {
             [Gradients::Backprop, Gradients::Backprop, Gradients::Mixed, Gradients::Probe]
                 [rng.index(4) as usize];
         let lies = LIES.len() - usize::from(table.classes().is_none());
-        let liars = (nodes >= 4 && chance(rng, 0.6)).then(|| {
+        let attackers = (nodes >= 4 && chance(rng, 0.6)).then(|| {
             (1 + rng.index((nodes as u32 - 1) / 3) as usize, LIES[rng.index(lies as u32) as usize])
         });
         let mut scenario = Scenario { nodes: Some(nodes), ..Scenario::default() };
@@ -92,13 +92,13 @@ impl Case {
         scenario.compute.pass_ms = log_uniform(rng, 0.1, 10.0);
         scenario.compute.spread = [1.0, 3.0, 30.0][rng.index(3) as usize];
         (scenario.run.gradient, scenario.run.exchanges_per_round) = (gradient, 2.0);
-        scenario.fault.extend(liars.map(|(count, kind)| FaultKeys {
+        scenario.fault.extend(attackers.map(|(count, kind)| FaultKeys {
             nodes: Vec::new(),
             count: Some(count),
             kind,
             factor: None,
         }));
-        let is_defended = chance(rng, 0.5) || liars.is_some();
+        let is_defended = chance(rng, 0.5) || attackers.is_some();
         let folder = tempfile::tempdir().context("cannot make a temporary folder")?;
         let mut flags = vec!["--seed".into(), seed.to_string()];
         for (name, text) in ["data", "test"].into_iter().zip(table.files(rng)) {
@@ -111,7 +111,7 @@ impl Case {
             flags.extend(["--task".into(), "regression".into()]);
         }
         flags.extend_from_slice(more);
-        Ok(Case { table, nodes, gradient, liars, is_defended, scenario, flags, seed, folder })
+        Ok(Case { table, nodes, gradient, attackers, is_defended, scenario, flags, seed, folder })
     }
 
     /// Makes the run, with the daemon's own code and defaults.
@@ -127,7 +127,7 @@ impl Case {
             GradientChoice::Auto
         };
         let mut run = args.prepare(founders, self.nodes, 0, choice)?;
-        run.set_baseline(&run.judge_base(Split::Test));
+        run.set_baseline(&run.evaluate_base(Split::Test));
         Ok(run)
     }
 
@@ -180,9 +180,9 @@ impl Case {
         command.args(["local", "--json", "--no-page", "--log", "error"]).args(&self.flags);
         command.args(["--nodes", &self.nodes.to_string(), "--gradient", &name_of(self.gradient)]);
         command.args(self.scenario.graph.family.map(|family| format!("--family={family}")));
-        command.args(self.liars.map(|(count, kind)| format!("--faulty={count}:{kind}")));
+        command.args(self.attackers.map(|(count, kind)| format!("--faulty={count}:{kind}")));
         if self.is_defended
-            && self.liars.is_none()
+            && self.attackers.is_none()
             && !self.flags.iter().any(|flag| flag.starts_with("--selection"))
         {
             command.args([
@@ -199,7 +199,7 @@ impl Case {
         let summary: serde_json::Value =
             serde_json::from_slice(&output.stdout).with_context(said)?;
         ensure!(summary["agreement"]["identical"] == true, "the models differ: {}", said());
-        let nodes: Vec<NodeLine> = serde_json::from_value(summary["per_node"].clone())?;
+        let nodes: Vec<NodeSummary> = serde_json::from_value(summary["per_node"].clone())?;
         let honest = || nodes.iter().filter(|node| !node.faulty);
         let first = honest().next().context("no node is honest")?;
         Ok(Ended {

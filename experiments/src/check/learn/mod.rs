@@ -116,7 +116,7 @@ impl LearnArgs {
             run.manifest.model.clone(),
             case.nodes.to_string(),
             name_of(case.gradient),
-            case.liars.map_or(String::new(), |(count, kind)| format!("{count}:{kind}")),
+            case.attackers.map_or(String::new(), |(count, kind)| format!("{count}:{kind}")),
             case.is_defended.to_string(),
             gradients.to_string(),
             ended.rollbacks.to_string(),

@@ -29,19 +29,18 @@ pub(super) fn score(run: &Prepared, gradient: Gradient, gradients: u64) -> Resul
     for rate in RATES[usize::from(run.spec.has_hidden_layers())] {
         let mut params: Vec<f64> =
             model.base(run.manifest.seed).into_iter().map(f64::from).collect();
-        let (mut slopes, mut moments) = (vec![0.0; params.len()], vec![[0.0_f64; 2]; params.len()]);
+        let (mut grads, mut moments) = (vec![0.0; params.len()], vec![[0.0_f64; 2]; params.len()]);
         for step in 1..=gradients {
             batch.fill_with(|| training[rng.index(training.len() as u32) as usize]);
-            model.gradient(&params, gradient.rows(&batch), &mut slopes, &mut scratch);
+            model.gradient(&params, gradient.rows(&batch), &mut grads, &mut scratch);
             if gradient == Gradient::Probe {
-                slopes = spsa_estimate(&slopes, &mut rng);
+                grads = spsa_estimate(&grads, &mut rng);
             }
             let [first, second] = KEPT.map(|kept| 1.0 - kept.powf(step as f64));
             let rate = rate * (1.0 - (step - 1) as f64 / gradients as f64) * second.sqrt() / first;
-            for ((param, slope), [mean, square]) in params.iter_mut().zip(&slopes).zip(&mut moments)
-            {
-                *mean += (1.0 - KEPT[0]) * (slope - *mean);
-                *square += (1.0 - KEPT[1]) * (slope * slope - *square);
+            for ((param, grad), [mean, square]) in params.iter_mut().zip(&grads).zip(&mut moments) {
+                *mean += (1.0 - KEPT[0]) * (grad - *mean);
+                *square += (1.0 - KEPT[1]) * (grad * grad - *square);
                 *param -= rate * *mean / (square.sqrt() + 1e-8);
             }
             let is_checkpoint =
@@ -49,7 +48,7 @@ pub(super) fn score(run: &Prepared, gradient: Gradient, gradients: u64) -> Resul
             if is_checkpoint || step == gradients {
                 let narrow: Vec<f32> = params.iter().map(|param| *param as f32).collect();
                 let loss = match validation {
-                    [] => model.gradient(&params, training, &mut slopes, &mut scratch),
+                    [] => model.gradient(&params, training, &mut grads, &mut scratch),
                     rows => model.squared_error(&narrow, rows, &mut scratch),
                 };
                 if loss < best.0 {
@@ -68,15 +67,15 @@ fn spsa_estimate(gradient: &[f64], rng: &mut KeyedRng) -> Vec<f64> {
     let signed = |value: f64, bits: u64, probe: usize| {
         f64::from_bits(value.to_bits() ^ (bits >> probe) << 63)
     };
-    let mut slopes = [0.0; PROBES];
+    let mut grads = [0.0; PROBES];
     for (value, bits) in gradient.iter().zip(&signs) {
-        slopes
+        grads
             .iter_mut()
             .enumerate()
-            .for_each(|(probe, slope)| *slope += signed(*value, *bits, probe));
+            .for_each(|(probe, grad)| *grad += signed(*value, *bits, probe));
     }
     let estimate = |bits: &u64| {
-        slopes.iter().enumerate().map(|(probe, slope)| signed(*slope, *bits, probe)).sum::<f64>()
+        grads.iter().enumerate().map(|(probe, grad)| signed(*grad, *bits, probe)).sum::<f64>()
     };
     signs.iter().map(|bits| estimate(bits) / PROBES as f64).collect()
 }

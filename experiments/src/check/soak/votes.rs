@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_maker_with_an_old_disk_makes_no_second_history() {
+    fn a_creator_with_an_old_disk_makes_no_second_history() {
         holds(restored);
     }
 

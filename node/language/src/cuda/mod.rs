@@ -13,6 +13,7 @@ use candle_core::cuda_backend::cudarc::driver::sys::CUmemPool_attribute;
 use candle_core::cuda_backend::cudarc::driver::{LaunchConfig, result};
 use candle_core::cuda_backend::cudarc::nvrtc::{CompileOptions, compile_ptx_with_opts};
 use candle_core::{CudaDevice, Result, bail};
+use launch;
 
 pub(super) mod pass;
 pub(super) mod state;
@@ -21,8 +22,8 @@ pub(super) mod state;
 ///
 /// All work of a model goes through one stream, whatever thread it comes from. By default, candle uses one stream per
 /// thread. Then weights that one thread has sent may not have arrived when another thread uses them.
-pub(super) fn open(card: usize) -> Result<candle_core::Device> {
-    let device = CudaDevice::new_with_stream(card)?;
+pub(super) fn open(gpu: usize) -> Result<candle_core::Device> {
+    let device = CudaDevice::new_with_stream(gpu)?;
     // SAFETY: this context has only one stream and never gets another, so there is nothing to synchronize between
     // streams. With event tracking, every tensor would have two events, and every launch would wait for those of its
     // arguments. That takes longer than a small model's kernels.
@@ -120,14 +121,13 @@ macro_rules! launch {
         unsafe { builder.launch($grid) }.w()?;
     }};
 }
-use launch;
 
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
 
     /// The first card, if there is one.
-    pub(crate) fn card() -> Option<candle_core::Device> {
+    pub(crate) fn gpu() -> Option<candle_core::Device> {
         match crate::device::open(rumormill::model::objective::device::Device::Cuda(0)) {
             Ok(device) => Some(device),
             Err(error) => {

@@ -403,7 +403,7 @@ pub(crate) fn pool((x, layout): Beside<'_>, rows: &[Range<usize>]) -> Result<Cud
 mod tests {
     use candle_core::Device;
 
-    use super::super::tests::card;
+    use super::super::tests::gpu;
     use super::*;
     use crate::model::Batch;
     use crate::op;
@@ -423,8 +423,8 @@ mod tests {
     }
 
     /// Does the same work in main memory and on the card, and compares the results.
-    fn compare(card: &Device, what: &str, work: impl Fn(&Device) -> Result<Tensor>) {
-        let [here, there] = [&Device::Cpu, card].map(|device| {
+    fn compare(gpu: &Device, what: &str, work: impl Fn(&Device) -> Result<Tensor>) {
+        let [here, there] = [&Device::Cpu, gpu].map(|device| {
             work(device).and_then(|tensor| tensor.flatten_all()?.to_vec1::<f32>()).unwrap()
         });
         assert_eq!(here.len(), there.len(), "{what}");
@@ -435,8 +435,8 @@ mod tests {
     }
 
     #[test]
-    fn a_card_computes_what_main_memory_does() {
-        let Some(card) = card() else { return };
+    fn a_gpu_computes_what_main_memory_does() {
+        let Some(gpu) = gpu() else { return };
         for (rows, width) in [(1, 5), (11, 70), (300, 384), (9, 2048)] {
             let x = |device: &Device| random(1, rows, width, device);
             let other = |device: &Device| random(2, rows, width, device);
@@ -444,7 +444,7 @@ mod tests {
             let bias = |device: &Device| row(4, width, device);
             let all = format!("{rows} rows of {width}");
             let compare = |what: &str, work: &dyn Fn(&Device) -> Result<Tensor>| {
-                compare(&card, &format!("{what}, {all}"), work);
+                compare(&gpu, &format!("{what}, {all}"), work);
             };
             compare("bias", &|on| op::add_bias(x(on), &bias(on)));
             compare("other", &|on| op::add(x(on), &other(on)));
@@ -473,8 +473,8 @@ mod tests {
     }
 
     #[test]
-    fn a_card_attends_and_turns_as_main_memory_does() {
-        let Some(card) = card() else { return };
+    fn a_gpu_attends_and_turns_as_main_memory_does() {
+        let Some(gpu) = gpu() else { return };
         let sequences: Vec<Vec<u32>> =
             [1, 70, 31, 32, 33, 200].iter().map(|&len| vec![0; len]).collect();
         let sequences: Vec<&[u32]> = sequences.iter().map(Vec::as_slice).collect();
@@ -497,7 +497,7 @@ mod tests {
             let windows = [Some(1), Some(40), None].map(Reach::causal);
             for reach in windows.into_iter().chain([Reach::ALL, Reach { before: 9, after: 40 }]) {
                 let what = format!("{heads} heads of {head}, {reach:?}");
-                compare(&card, &what, |on| work(on, reach));
+                compare(&gpu, &what, |on| work(on, reach));
             }
         }
     }

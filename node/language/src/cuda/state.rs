@@ -225,7 +225,7 @@ mod tests {
 
     use candle_core::{DType, Device, Tensor};
 
-    use super::super::tests::card;
+    use super::super::tests::gpu;
     use super::*;
     use crate::view::{Source, WriteAll, places_in_view};
     use rumormill::base::id::{Round, RunId, Slot};
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn a_device_has_the_weights_and_follows_the_updates_bit_for_bit() {
-        let Some(device) = card() else { return };
+        let Some(device) = gpu() else { return };
         let mut state = some_state();
         let mut copy =
             StateCopy::new(device.as_cuda_device().unwrap(), &state, &places_of(&state)).unwrap();

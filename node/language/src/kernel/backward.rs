@@ -12,21 +12,21 @@ use super::{Activation, dot, erf, exp, exponentials, largest, sums};
 const NORMAL_DENSITY: f32 = 0.398_942_3;
 
 /// Writes `activation(x + bias)` to `out`. Overwrites `x` with the derivative of the activation.
-pub(crate) fn bias_activation_and_slope(
+pub(crate) fn bias_activation_and_grad(
     x: &mut [f32],
     bias: &[f32],
     activation: Activation,
     out: &mut [f32],
 ) {
     match activation {
-        Activation::Gelu => gelu_and_slope(x, bias, out),
-        Activation::GeluTanh => gelu_tanh_and_slope(x, bias, out),
-        Activation::Relu => relu_and_slope(x, bias, out),
+        Activation::Gelu => gelu_and_grad(x, bias, out),
+        Activation::GeluTanh => gelu_tanh_and_grad(x, bias, out),
+        Activation::Relu => relu_and_grad(x, bias, out),
     }
 }
 
 #[multiversion(targets("x86_64+avx512f+avx512dq+avx512vl", "x86_64+avx2+fma", "aarch64+neon"))]
-fn gelu_and_slope(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
+fn gelu_and_grad(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
     let width = bias.len();
     for (row, out) in x.chunks_exact_mut(width).zip(out.chunks_exact_mut(width)) {
         for ((x, bias), out) in row.iter_mut().zip(bias).zip(out) {
@@ -39,7 +39,7 @@ fn gelu_and_slope(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
 }
 
 #[multiversion(targets("x86_64+avx512f+avx512dq+avx512vl", "x86_64+avx2+fma", "aarch64+neon"))]
-fn gelu_tanh_and_slope(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
+fn gelu_tanh_and_grad(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
     let width = bias.len();
     for (row, out) in x.chunks_exact_mut(width).zip(out.chunks_exact_mut(width)) {
         for ((x, bias), out) in row.iter_mut().zip(bias).zip(out) {
@@ -47,15 +47,15 @@ fn gelu_tanh_and_slope(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
             // The forward kernel multiplies x by the logistic function of 2u.
             let u = 0.797_884_6 * (value + 0.044_715 * value * value * value);
             let share = 1.0 / (1.0 + exp(-2.0 * u));
-            let u_slope = 0.797_884_6 * (1.0 + 0.134_145 * value * value);
+            let u_grad = 0.797_884_6 * (1.0 + 0.134_145 * value * value);
             *out = value * share;
-            *x = share + value * share * (1.0 - share) * 2.0 * u_slope;
+            *x = share + value * share * (1.0 - share) * 2.0 * u_grad;
         }
     }
 }
 
 #[multiversion(targets("x86_64+avx2+fma", "aarch64+neon"))]
-fn relu_and_slope(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
+fn relu_and_grad(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
     let width = bias.len();
     for (row, out) in x.chunks_exact_mut(width).zip(out.chunks_exact_mut(width)) {
         for ((x, bias), out) in row.iter_mut().zip(bias).zip(out) {
@@ -68,7 +68,7 @@ fn relu_and_slope(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
 
 /// Writes `gelu(gate) · up` to `out`. Overwrites both factors with the derivatives with respect to them.
 #[multiversion(targets("x86_64+avx512f+avx512dq+avx512vl", "x86_64+avx2+fma", "aarch64+neon"))]
-pub(crate) fn gelu_times_and_slopes(gate: &mut [f32], up: &mut [f32], out: &mut [f32]) {
+pub(crate) fn gelu_times_and_grads(gate: &mut [f32], up: &mut [f32], out: &mut [f32]) {
     for ((gate, up), out) in gate.iter_mut().zip(up).zip(out) {
         let x = *gate;
         let share = 0.5 * (1.0 + erf(x * std::f32::consts::FRAC_1_SQRT_2));
@@ -80,7 +80,7 @@ pub(crate) fn gelu_times_and_slopes(gate: &mut [f32], up: &mut [f32], out: &mut 
 
 /// Writes `silu(gate) · up` to `out`. Overwrites both factors with the derivatives with respect to them.
 #[multiversion(targets("x86_64+avx512f+avx512dq+avx512vl", "x86_64+avx2+fma", "aarch64+neon"))]
-pub(crate) fn silu_times_and_slopes(gate: &mut [f32], up: &mut [f32], out: &mut [f32]) {
+pub(crate) fn silu_times_and_grads(gate: &mut [f32], up: &mut [f32], out: &mut [f32]) {
     for ((gate, up), out) in gate.iter_mut().zip(up).zip(out) {
         let share = 1.0 / (1.0 + exp(-*gate));
         let silu = *gate * share;
@@ -112,19 +112,19 @@ pub(crate) fn layer_norm(
     dy: &[f32],
     weight: &[f32],
     epsilon: f32,
-    [weight_slopes, bias_slopes]: [&mut [f32]; 2],
+    [weight_grads, bias_grads]: [&mut [f32]; 2],
 ) {
     let width = weight.len();
     for (row, dy) in x.chunks_exact_mut(width).zip(dy.chunks_exact(width)) {
         let mean = sums(row, 0.0).0 / width as f32;
         let variance = sums(row, mean).1 / width as f32;
         let scale = 1.0 / (variance + epsilon).sqrt();
-        for (value, (dy, (weight_slope, bias_slope))) in
-            row.iter_mut().zip(dy.iter().zip(weight_slopes.iter_mut().zip(bias_slopes.iter_mut())))
+        for (value, (dy, (weight_grad, bias_grad))) in
+            row.iter_mut().zip(dy.iter().zip(weight_grads.iter_mut().zip(bias_grads.iter_mut())))
         {
             *value = (*value - mean) * scale;
-            *weight_slope += dy * *value;
-            *bias_slope += dy;
+            *weight_grad += dy * *value;
+            *bias_grad += dy;
         }
         let (sum, product) = weighted_sums(row, dy, weight);
         let (mean, along) = (sum / width as f32, product / width as f32);
@@ -142,9 +142,9 @@ fn weighted_sums(normal: &[f32], dy: &[f32], weight: &[f32]) -> (f32, f32) {
         (normal.as_chunks::<16>(), dy.as_chunks::<16>(), weight.as_chunks::<16>());
     for ((normal, dy), weight) in normal.iter().zip(dy).zip(weight) {
         for lane in 0..16 {
-            let slope = weight[lane] * dy[lane];
-            sum[lane] += slope;
-            product[lane] += slope * normal[lane];
+            let grad = weight[lane] * dy[lane];
+            sum[lane] += grad;
+            product[lane] += grad * normal[lane];
         }
     }
     for (lane, ((normal, dy), weight)) in n.iter().zip(d).zip(w).enumerate() {
@@ -164,16 +164,16 @@ pub(crate) fn rms_norm(
     dy: &mut [f32],
     weight: &[f32],
     epsilon: f32,
-    weight_slopes: &mut [f32],
+    weight_grads: &mut [f32],
 ) {
     let width = weight.len();
     for (row, dy) in x.chunks_exact(width).zip(dy.chunks_exact_mut(width)) {
         let scale = 1.0 / (sums(row, 0.0).1 / width as f32 + epsilon).sqrt();
         let along = scale * scale * weighted_sums(row, dy, weight).1 / width as f32;
-        for ((value, dy), (weight, weight_slope)) in
-            row.iter().zip(dy).zip(weight.iter().zip(weight_slopes.iter_mut()))
+        for ((value, dy), (weight, weight_grad)) in
+            row.iter().zip(dy).zip(weight.iter().zip(weight_grads.iter_mut()))
         {
-            *weight_slope += *dy * value * scale;
+            *weight_grad += *dy * value * scale;
             *dy = scale * (weight * *dy - value * along);
         }
     }
@@ -226,9 +226,9 @@ pub(crate) fn pool(values: &[f32], dv: &[f32], out: &mut [f32]) {
     let length = dot(&sum, &sum).sqrt().max(f32::MIN_POSITIVE);
     let along = dot(&sum, dv) / (length * length);
     let scale = (width as f32).sqrt() / length;
-    let slopes = sum.iter().zip(dv).map(|(sum, dv)| scale * (dv - sum * along));
-    let slopes: Vec<f32> = slopes.collect();
-    out.chunks_exact_mut(width).for_each(|row| row.copy_from_slice(&slopes));
+    let grads = sum.iter().zip(dv).map(|(sum, dv)| scale * (dv - sum * along));
+    let grads: Vec<f32> = grads.collect();
+    out.chunks_exact_mut(width).for_each(|row| row.copy_from_slice(&grads));
 }
 
 #[cfg(test)]
@@ -249,15 +249,15 @@ mod tests {
         let x: Vec<f64> = x.iter().map(|x| f64::from(*x)).collect();
         let loss =
             |x: &[f64]| -> f64 { f(x).iter().zip(dy).map(|(y, dy)| y * f64::from(*dy)).sum() };
-        for (index, slope) in dx.iter().enumerate() {
+        for (index, grad) in dx.iter().enumerate() {
             let shifted = |by: f64| {
                 let mut x = x.clone();
                 x[index] += by;
                 loss(&x)
             };
             let expected = (shifted(1e-5) - shifted(-1e-5)) / 2e-5;
-            let far = (f64::from(*slope) - expected).abs();
-            assert!(far < 3e-6 * (1.0 + expected.abs()), "{what} {index}: {slope}, not {expected}");
+            let far = (f64::from(*grad) - expected).abs();
+            assert!(far < 3e-6 * (1.0 + expected.abs()), "{what} {index}: {grad}, not {expected}");
         }
     }
 
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn activations_have_the_slopes_of_their_definitions() {
+    fn activations_have_the_grads_of_their_definitions() {
         let (x, bias, dy) = (numbers(38, 1), vec![0.0; 19], vec![1.0; 38]);
         let gelu = |x: f64| 0.5 * x * (1.0 + erf64(x / 2f64.sqrt()));
         let gelu_tanh = |x: f64| {
@@ -286,10 +286,10 @@ mod tests {
             (Activation::GeluTanh, &gelu_tanh),
             (Activation::Relu, &relu),
         ] {
-            let (mut slopes, mut out) = (x.clone(), vec![0.0; 38]);
-            bias_activation_and_slope(&mut slopes, &bias, activation, &mut out);
+            let (mut grads, mut out) = (x.clone(), vec![0.0; 38]);
+            bias_activation_and_grad(&mut grads, &bias, activation, &mut out);
             let f = |x: &[f64]| x.iter().map(|x| exact(*x)).collect();
-            check(&format!("{activation:?}"), &x, &slopes, &dy, f);
+            check(&format!("{activation:?}"), &x, &grads, &dy, f);
             let mut forward = x.clone();
             kernel::bias_activation(&mut forward, &bias, activation);
             let far = forward.iter().zip(&out).map(|(a, b)| (a - b).abs());
@@ -298,26 +298,26 @@ mod tests {
     }
 
     #[test]
-    fn gates_have_the_slopes_of_both_factors() {
+    fn gates_have_the_grads_of_both_factors() {
         let [x, u, dy] = [numbers(21, 2), numbers(21, 3), vec![1.0; 21]];
         let silu = |x: f64| x / (1.0 + (-x).exp());
         let gelu = |x: f64| 0.5 * x * (1.0 + erf64(x / 2f64.sqrt()));
         let by = |other: &[f32], f: &dyn Fn(f64, f64) -> f64, x: &[f64]| -> Vec<f64> {
             x.iter().zip(other).map(|(x, other)| f(*x, f64::from(*other))).collect()
         };
-        type Slopes = fn(&mut [f32], &mut [f32], &mut [f32]);
+        type Gradients = fn(&mut [f32], &mut [f32], &mut [f32]);
         type Forward = fn(&mut [f32], &[f32]);
-        for (name, exact, slopes, forward) in [
+        for (name, exact, grads, forward) in [
             (
                 "silu",
                 &silu as &dyn Fn(f64) -> f64,
-                silu_times_and_slopes as Slopes,
+                silu_times_and_grads as Gradients,
                 kernel::silu_times as Forward,
             ),
-            ("gelu", &gelu, gelu_times_and_slopes, kernel::gelu_times),
+            ("gelu", &gelu, gelu_times_and_grads, kernel::gelu_times),
         ] {
             let (mut gate, mut up, mut out) = (x.clone(), u.clone(), vec![0.0; 21]);
-            slopes(&mut gate, &mut up, &mut out);
+            grads(&mut gate, &mut up, &mut out);
             check(&format!("{name}, gate"), &x, &gate, &dy, |x| by(&u, &|x, u| exact(x) * u, x));
             check(&format!("{name}, up"), &u, &up, &dy, |up| by(&x, &|u, x| exact(x) * u, up));
             let mut values = x.clone();
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn normalizations_have_the_slopes_of_their_definitions() {
+    fn normalizations_have_the_grads_of_their_definitions() {
         let [x, dy, weight, bias] =
             [(38, 4), (38, 5), (19, 6), (19, 7)].map(|(n, s)| numbers(n, s));
         let wide = |values: &[f32]| values.iter().map(|v| f64::from(*v)).collect::<Vec<f64>>();
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn softmax_and_cross_entropy_have_the_slopes_of_their_definitions() {
+    fn softmax_and_cross_entropy_have_the_grads_of_their_definitions() {
         let (x, dy) = (numbers(33, 8), numbers(33, 9));
         let exact = |x: &[f64], scale: f64| -> Vec<f64> {
             let sum = |row: &[f64]| row.iter().map(|x| (scale * x).exp()).sum::<f64>();
@@ -371,15 +371,15 @@ mod tests {
         kernel::softmax(&mut p, 11, 0.7, kernel::Reach::ALL);
         softmax(&p, &mut dx, 11, 0.7);
         check("softmax", &x, &dx, &dy, |x| exact(x, 0.7));
-        let mut slopes = x[..11].to_vec();
-        let loss = cross_entropy(&mut slopes, 4, 0.5);
-        check("entropy", &x[..11], &slopes, &[0.5], |x| vec![-exact(x, 1.0)[4].ln()]);
+        let mut grads = x[..11].to_vec();
+        let loss = cross_entropy(&mut grads, 4, 0.5);
+        check("entropy", &x[..11], &grads, &[0.5], |x| vec![-exact(x, 1.0)[4].ln()]);
         assert!((loss - kernel::cross_entropy(&mut x[..11].to_vec(), 4).0).abs() < 1e-6);
         assert!(cross_entropy(&mut [f32::INFINITY, 0.0], 1, 1.0).is_nan());
     }
 
     #[test]
-    fn pooled_rows_have_the_slope_of_their_mean() {
+    fn pooled_rows_have_the_grad_of_their_mean() {
         let (x, dv) = (numbers(21, 10), numbers(7, 11));
         let mut dx = vec![0.0; 21];
         pool(&x, &dv, &mut dx);

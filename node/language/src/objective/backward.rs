@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use candle_core::{Result, Tensor};
+use rumormill::model::objective::Split;
+use rumormill::model::params::TensorSpec;
 
 use super::heads::backward::LOGITS_MAX;
 use super::{LanguageModel, PASS_TOKENS, Pass, Passes, Rows};
@@ -21,8 +23,6 @@ use crate::op;
 use crate::spec::LanguageTask;
 use crate::view::frozen;
 use crate::weights::backward::Parts;
-use rumormill::model::objective::Split;
-use rumormill::model::params::TensorSpec;
 
 /// Maximum number of trace values that are kept for the backward pass: 512 MB.
 const TRACES_MAX: usize = 1 << 27;
@@ -158,13 +158,13 @@ impl Passes<'_> {
         Ok(TracedPasses { passes, halves })
     }
 
-    /// The backward pass through all trained layers. `slopes` holds the slopes of the last layer's outputs, one tensor
+    /// The backward pass through all trained layers. `grads` holds the slopes of the last layer's outputs, one tensor
     /// per pass.
     pub(super) fn back(
         &self,
         rows: &Rows<'_>,
         run: TracedPasses,
-        mut slopes: Vec<Tensor>,
+        mut grads: Vec<Tensor>,
         gradient: &mut TensorGradients<'_>,
     ) -> Result<()> {
         let batches: Vec<_> = run.passes.into_iter().map(|pass| pass.batch).collect();
@@ -173,8 +173,8 @@ impl Passes<'_> {
         for (half, kept) in run.halves.into_iter().rev() {
             self.view.write_half(&self.source, half)?;
             let deeper = Lowest::Half(half.place()) > lowest;
-            let mut below = Vec::with_capacity(slopes.len());
-            let mut waiting: Vec<_> = kept.into_iter().zip(slopes).zip(&batches).collect();
+            let mut below = Vec::with_capacity(grads.len());
+            let mut waiting: Vec<_> = kept.into_iter().zip(grads).zip(&batches).collect();
             // Only as many passes at a time as there are threads, because their parts of the gradient are large.
             while !waiting.is_empty() {
                 let rest = waiting.split_off(rayon::current_num_threads().min(waiting.len()));
@@ -185,14 +185,14 @@ impl Passes<'_> {
                     let dx = model.block(half).back(&x, trace, &dy, batch, deeper, &mut parts)?;
                     Ok((dx, parts))
                 })?;
-                let (slopes, parts): (Vec<_>, Vec<_>) = given.into_iter().unzip();
+                let (grads, parts): (Vec<_>, Vec<_>) = given.into_iter().unzip();
                 gradient.add(&parts)?;
-                below.extend(slopes.into_iter().flatten());
+                below.extend(grads.into_iter().flatten());
             }
-            slopes = below;
+            grads = below;
         }
         match lowest {
-            Lowest::Embedding => self.embed_back(rows, batches.iter().zip(slopes), gradient),
+            Lowest::Embedding => self.embed_back(rows, batches.iter().zip(grads), gradient),
             _ => Ok(()),
         }
     }
@@ -214,12 +214,12 @@ impl Passes<'_> {
             Ok((batch, model.embed_back(batch, &tables, dy, &mut parts)?, parts))
         })?;
         let mut all = Vec::with_capacity(given.len());
-        for (batch, slopes, parts) in given {
+        for (batch, grads, parts) in given {
             all.push(parts);
             let embedding = model.embedding();
             for (table, numbers) in embedding.tables().into_iter().zip(embedding.rows_read(batch)) {
                 if let Some(tensor) = table.trained() {
-                    op::with(&slopes, |rows| gradient.add_rows(tensor, &numbers, rows))?;
+                    op::with(&grads, |rows| gradient.add_rows(tensor, &numbers, rows))?;
                 }
             }
         }

@@ -4,13 +4,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use candle_core::{Result, Tensor};
+use rumormill::model::objective::Split;
 
 use crate::data::Texts;
 use crate::load::Core;
 use crate::model::{self, Batch, Model};
 use crate::op;
 use crate::view::{self, Source, WeightView};
-use rumormill::model::objective::Split;
 
 /// Approximate number of tokens in a pass. A pass needs several times the memory of its hidden states, and one pass
 /// runs per thread. But each pass packs the weights for its products again. With half as many tokens, a step of 64
@@ -110,7 +110,7 @@ impl<'a> Passes<'a> {
         let tokens = self.texts.split(split);
         let first = match split {
             Split::Train => 0,
-            Split::Test | Split::Glance => self.texts.train.sequences.len(),
+            Split::Test | Split::Sample => self.texts.train.sequences.len(),
         };
         let entry = |row: &u32| (self.core.depth > 0).then_some(first + *row as usize);
         Rows {

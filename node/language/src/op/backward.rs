@@ -66,26 +66,26 @@ pub(crate) fn times(x: Tensor, other: &Tensor) -> Result<Tensor> {
 }
 
 /// `activation(x + bias)`, and the derivative of the activation.
-pub(crate) fn bias_activation_and_slope(
+pub(crate) fn bias_activation_and_grad(
     x: Tensor,
     bias: &Tensor,
     activation: Activation,
 ) -> Result<[Tensor; 2]> {
     let mut out = vec![0.0; x.elem_count()];
     change(&x, [bias], |x, [bias]| {
-        kernel::backward::bias_activation_and_slope(x, bias, activation, &mut out);
+        kernel::backward::bias_activation_and_grad(x, bias, activation, &mut out);
     })?;
     Ok([Tensor::from_vec(out, x.shape(), x.device())?, x])
 }
 
 /// `gelu(gate) · up`, and the derivatives with respect to `gate` and `up`.
-pub(crate) fn gelu_times_and_slopes(gate: Tensor, up: Tensor) -> Result<[Tensor; 3]> {
-    gated(gate, up, kernel::backward::gelu_times_and_slopes)
+pub(crate) fn gelu_times_and_grads(gate: Tensor, up: Tensor) -> Result<[Tensor; 3]> {
+    gated(gate, up, kernel::backward::gelu_times_and_grads)
 }
 
 /// `silu(gate) · up`, and the derivatives with respect to `gate` and `up`.
-pub(crate) fn silu_times_and_slopes(gate: Tensor, up: Tensor) -> Result<[Tensor; 3]> {
-    gated(gate, up, kernel::backward::silu_times_and_slopes)
+pub(crate) fn silu_times_and_grads(gate: Tensor, up: Tensor) -> Result<[Tensor; 3]> {
+    gated(gate, up, kernel::backward::silu_times_and_grads)
 }
 
 fn gated(
@@ -142,7 +142,7 @@ pub(crate) fn attention_back(
             sequences.push((inputs, [dq, dk, dv]));
             rest = [q, k, v];
         }
-        let one = |(inputs, slopes)| sequence_back(inputs, slopes, head, reach);
+        let one = |(inputs, grads)| sequence_back(inputs, grads, head, reach);
         match rayon::current_num_threads() {
             1 => sequences.into_iter().for_each(one),
             _ => sequences.into_par_iter().for_each(one),

@@ -29,7 +29,7 @@ fn attention64(q: &[f64], k: &[f64], v: &[f64], offsets: &[usize], window: usize
 }
 
 #[test]
-fn attention_has_the_slopes_of_its_definition() {
+fn attention_has_the_grads_of_its_definition() {
     let batch = Batch::new(4, &[&[1, 2, 3, 4, 5], &[6], &[7, 8]], &Device::Cpu).unwrap();
     let mut rng = KeyedRng::from_seed("rumormill v1 test", 9, 0);
     let values = [8, 4, 4, 8]
@@ -38,16 +38,16 @@ fn attention_has_the_slopes_of_its_definition() {
         Tensor::from_slice(values, (8, values.len() / 8), &Device::Cpu).unwrap()
     };
     let [q, k, v, dy] = values.each_ref().map(tensor);
-    let slopes =
+    let grads =
         op::backward::attention_back([&q, &k, &v], &dy, &batch, 4, Reach::causal(Some(3))).unwrap();
     let wide = values.map(|values| values.into_iter().map(f64::from).collect::<Vec<f64>>());
     let loss = |[q, k, v, dy]: &[Vec<f64>; 4]| -> f64 {
         let seen = attention64(q, k, v, &batch.offsets, 3);
         seen.iter().zip(dy).map(|(y, dy)| y * dy).sum()
     };
-    for (input, slopes) in slopes.iter().enumerate() {
-        let slopes = op::with(slopes, <[f32]>::to_vec).unwrap();
-        for (index, slope) in slopes.into_iter().enumerate() {
+    for (input, grads) in grads.iter().enumerate() {
+        let grads = op::with(grads, <[f32]>::to_vec).unwrap();
+        for (index, grad) in grads.into_iter().enumerate() {
             let shifted = |by: f64| {
                 let mut wide = wide.clone();
                 wide[input][index] += by;
@@ -55,8 +55,8 @@ fn attention_has_the_slopes_of_its_definition() {
             };
             let expected = (shifted(1e-5) - shifted(-1e-5)) / 2e-5;
             assert!(
-                (f64::from(slope) - expected).abs() < 1e-5,
-                "{input} {index}: {slope} {expected}"
+                (f64::from(grad) - expected).abs() < 1e-5,
+                "{input} {index}: {grad} {expected}"
             );
         }
     }
@@ -134,23 +134,23 @@ fn gradients_are_the_differences_of_the_loss() {
         let (model, state, params) = shaken(&files, &spec, &data);
         let batch: &[u32] = if settings.starts_with("causal") { &[0, 1] } else { &[0, 4, 3, 1, 2] };
         let mut scratch = Scratch::default();
-        let mut slopes = vec![f32::NAN; params.len()];
-        let loss = model.slopes(&state, batch, &mut slopes, &mut scratch);
+        let mut grads = vec![f32::NAN; params.len()];
+        let loss = model.grads(&state, batch, &mut grads, &mut scratch);
         let (same, _) = model.loss_pair(&params, &params, batch, &mut scratch);
         assert!((loss - same).abs() < ROUNDING, "{model_type} {spec}: {loss} {same}");
         let mut rng = KeyedRng::from_seed("rumormill v1 test", 8, 0);
         for tensor in state.layout().tensors() {
             let own = tensor.offset..tensor.offset + tensor.shape.iter().product::<usize>();
-            let length = slopes[own.clone()].iter().map(|x| x * x).sum::<f32>().sqrt();
+            let length = grads[own.clone()].iter().map(|x| x * x).sum::<f32>().sqrt();
             let size = (own.len() as f32).sqrt();
             // One direction is the gradient, which shows an error in its length. The other one is random.
-            let along = slopes[own.clone()].iter().map(|slope| slope / length.max(1e-6)).collect();
+            let along = grads[own.clone()].iter().map(|grad| grad / length.max(1e-6)).collect();
             let random = own.clone().map(|_| rng.symmetric(3f32.sqrt()) / size).collect();
             for part in [along, random] {
                 let part: Vec<f32> = part;
                 let mut direction = vec![0.0; params.len()];
                 direction[own.clone()].copy_from_slice(&part);
-                let pairs = slopes.iter().zip(&direction);
+                let pairs = grads.iter().zip(&direction);
                 let found: f64 = pairs.map(|(s, d)| f64::from(*s) * f64::from(*d)).sum();
                 // Small steps show the rounding of losses, about 10⁻⁶. Large steps show the curvature of the loss. One
                 // of both must be close.
@@ -187,17 +187,17 @@ fn gradients_do_not_depend_on_threads_or_on_what_is_kept() {
             let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
             pool.install(|| {
                 TRACES.set(kept);
-                let mut slopes = vec![f32::NAN; params.len()];
-                let loss = model.slopes(&state, batch, &mut slopes, &mut Scratch::default());
-                (loss, slopes)
+                let mut grads = vec![f32::NAN; params.len()];
+                let loss = model.grads(&state, batch, &mut grads, &mut Scratch::default());
+                (loss, grads)
             })
         };
         let one = gradient(1, 0, &few);
         for threads in [1, 2, 3] {
             for (kept, batch) in [(0, &few[..]), (1 << 20, &few), (1 << 18, &many)] {
-                let (loss, slopes) = gradient(threads, kept, batch);
-                assert_eq!(gradient(threads, kept, batch), (loss, slopes.clone()), "{model_type}");
-                let far = apart(&slopes, &one.1).max((loss - one.0).abs() as f32);
+                let (loss, grads) = gradient(threads, kept, batch);
+                assert_eq!(gradient(threads, kept, batch), (loss, grads.clone()), "{model_type}");
+                let far = apart(&grads, &one.1).max((loss - one.0).abs() as f32);
                 // The tolerance allows for sums over thousands of tokens in 32 bits.
                 assert!(far < 1e-4, "{model_type} {threads} threads {kept}: {far}");
             }
@@ -211,7 +211,7 @@ fn memory_is_that_of_the_gradient_and_grows_with_rows_and_trained_layers() {
     let memory = |train: &str, rows: usize| {
         let spec = format!("classify;train={train};{WORDS}");
         let (model, state) = joined(&files, &spec, &dataset(ROWS)).unwrap();
-        model.slopes_memory(rows) - 4 * state.layout().dim()
+        model.grads_memory(rows) - 4 * state.layout().dim()
     };
     assert!(memory(".*", 1) < memory(".*", 2));
     assert!(memory("encoder.layer.1.*", 4) < memory("encoder.*", 4));
@@ -254,7 +254,7 @@ fn gradients_are_those_of_pytorch() {
         let params = tensors.iter().flat_map(|tensor| values(&tensor.name, tensor.len()));
         let state = State::from_base(tensors.clone(), params.collect()).unwrap();
         let mut gradient = vec![0.0; state.layout().dim()];
-        let loss = model.slopes(&state, &[0, 1, 2, 3], &mut gradient, &mut Scratch::default());
+        let loss = model.grads(&state, &[0, 1, 2, 3], &mut gradient, &mut Scratch::default());
         let gradient: Vec<f64> = gradient.into_iter().map(f64::from).collect();
         let expected = golden["loss"].as_f64().unwrap();
         assert!((loss - expected).abs() < 1e-5, "{model_type}: {loss}, not {expected}");

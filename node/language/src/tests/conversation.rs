@@ -1,9 +1,10 @@
 //! Conversations: which tokens are the answers, and that only these count.
 
+use rumormill::data::conversation::{Example, Message};
+
 use super::*;
 use crate::conversation::{Conversations, plain_template};
 use crate::objective::inspect::weights_of;
-use rumormill::data::conversation::{Example, Message};
 
 /// As ChatML: every message between marks. The first one is the system's.
 const CHATML: &str = "{% for m in messages %}{% if loop.first and m.role != 'system' %}<|im_start|>system\nBe \
@@ -102,14 +103,14 @@ fn a_long_conversation_keeps_its_first_answer() {
 }
 
 #[test]
-fn a_backward_pass_has_the_slopes_of_weighted_losses() {
+fn a_backward_pass_has_the_grads_of_weighted_losses() {
     let files = folder_files("qwen2", "model.");
     let rows = "{\"prompt\": \"a good film\", \"completion\": \"it was\"}\n{\"text\": \"not a bad film\"}\n";
     let (model, state) = joined(&files, "chat", &talks(rows)).unwrap();
     let batch = [0, 1];
     let mut scratch = Scratch::default();
     let mut gradient = vec![0.0; state.layout().dim()];
-    let loss = model.slopes(&state, &batch, &mut gradient, &mut scratch);
+    let loss = model.grads(&state, &batch, &mut gradient, &mut scratch);
     let direct = model.losses(&state, &[None], &batch, &mut scratch)[0];
     assert!((loss - direct).abs() < ROUNDING, "{loss} {direct}");
     // The last word's output row is no answer's target, but the softmax of every counted token moves it.
@@ -118,14 +119,14 @@ fn a_backward_pass_has_the_slopes_of_weighted_losses() {
         state.write(None, &mut params);
         params
     };
-    let norm: f32 = gradient.iter().map(|slope| slope * slope).sum::<f32>().sqrt();
+    let norm: f32 = gradient.iter().map(|grad| grad * grad).sum::<f32>().sqrt();
     let step = 1e-2 / norm;
     let shifted = |sign: f32| -> Vec<f32> {
         params.iter().zip(&gradient).map(|(p, g)| p + sign * step * g).collect()
     };
     let (plus, minus) = model.loss_pair(&shifted(1.0), &shifted(-1.0), &batch, &mut scratch);
-    let slope = (plus - minus) / f64::from(2.0 * step * norm);
-    assert!((slope / f64::from(norm) - 1.0).abs() < 1e-2, "{slope} {norm}");
+    let grad = (plus - minus) / f64::from(2.0 * step * norm);
+    assert!((grad / f64::from(norm) - 1.0).abs() < 1e-2, "{grad} {norm}");
 }
 
 #[test]

@@ -95,7 +95,7 @@ fn all_weights_of_an_end_at_once_give_the_losses_of_half_by_half() {
 #[cfg(feature = "cuda")]
 #[test]
 fn a_device_measures_what_main_memory_does() {
-    let Some(_) = cuda::tests::card() else { return };
+    let Some(_) = cuda::tests::gpu() else { return };
     let on = |device| {
         move |files: &Files, spec: &str, data: &Dataset| measured(files, spec, data, device)
     };
@@ -108,7 +108,7 @@ fn a_device_measures_what_main_memory_does() {
 #[cfg(feature = "cuda")]
 #[test]
 fn a_device_follows_updates_that_it_is_told_of_and_others() {
-    let Some(_) = cuda::tests::card() else { return };
+    let Some(_) = cuda::tests::gpu() else { return };
     for (model_type, prefix, spec) in [
         ("bert", "bert.", format!("classify;{WORDS}")),
         ("mistral", "model.", format!("classify;lora=2;{WORDS}")),

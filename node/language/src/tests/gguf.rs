@@ -1,8 +1,8 @@
 //! GGUF files that other programs wrote, with their values, tokens and losses. `gguf_files.py` made them.
 
-use candle_core::quantized::GgmlDType;
-
 use std::ops::ControlFlow;
+
+use candle_core::quantized::GgmlDType;
 
 use super::*;
 use crate::chat_template::ChatTemplate;
@@ -81,8 +81,8 @@ fn losses_are_those_of_transformers_whatever_is_trained() {
             let mut scratch = Scratch::default();
             let quality = model.quality(&state, Split::Test, &mut scratch);
             let probed = model.losses(&state, &[None, None], &[0, 1], &mut scratch);
-            let mut slopes = vec![0.0; state.layout().dim()];
-            let passed_back = model.slopes(&state, &[1], &mut slopes, &mut scratch);
+            let mut grads = vec![0.0; state.layout().dim()];
+            let passed_back = model.grads(&state, &[1], &mut grads, &mut scratch);
             for loss in [quality.loss, probed[0], probed[1], passed_back] {
                 assert!((loss - expected).abs() < 1e-4, "{name} {trained}: {loss}, not {expected}");
             }
@@ -103,18 +103,18 @@ fn folder_of(bytes: &[u8]) -> Files {
 }
 
 #[test]
-fn packed_and_wide_weights_give_the_same_slopes() {
+fn packed_and_wide_weights_give_the_same_grads() {
     for (name, bytes) in [("llama", LLAMA), ("qwen2", QWEN2)] {
         for spec in ["causal;lora=2;tokens=24", "classify;lora=2;labels=a:a,b:the;tokens=24"] {
-            let slopes = [file(bytes), folder_of(bytes)].map(|files| {
+            let grads = [file(bytes), folder_of(bytes)].map(|files| {
                 let (model, mut state) = joined(&files, spec, &texts()).unwrap();
                 step(&mut state, 0.05);
-                let mut slopes = vec![0.0; state.layout().dim()];
-                model.slopes(&state, &[0, 1], &mut slopes, &mut Scratch::default());
-                slopes
+                let mut grads = vec![0.0; state.layout().dim()];
+                model.grads(&state, &[0, 1], &mut grads, &mut Scratch::default());
+                grads
             });
-            assert!(slopes[0].iter().any(|slope| slope.abs() > 1e-3), "{name} {spec}");
-            close(&slopes[0], &slopes[1], &format!("{name} {spec}"));
+            assert!(grads[0].iter().any(|grad| grad.abs() > 1e-3), "{name} {spec}");
+            close(&grads[0], &grads[1], &format!("{name} {spec}"));
         }
     }
 }

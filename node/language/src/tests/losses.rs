@@ -182,7 +182,7 @@ fn a_loss_that_is_none_is_none_wherever_it_is_computed() {
     ];
     let targets = [1, 1, 0, 2, 2];
     #[cfg(feature = "cuda")]
-    let devices = [Some(Device::Cpu), cuda::tests::card()];
+    let devices = [Some(Device::Cpu), cuda::tests::gpu()];
     #[cfg(not(feature = "cuda"))]
     let devices = [Some(Device::Cpu)];
     for device in devices.into_iter().flatten() {

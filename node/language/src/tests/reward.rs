@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use super::*;
-use rumormill::model::direction::{Frames, PAGE_SLOTS, Page};
+use rumormill::model::direction::{Basis, PAGE_SLOTS, Page};
 use rumormill::model::objective::Minibatch;
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::reward::Reward;
-use rumormill::subspace::learner::{Directions, slopes_along};
+use rumormill::subspace::learner::{Directions, projected_gradients};
 use rumormill::subspace::projected_gradient::Gradient;
 
+use super::*;
+
 const RUN: RunId = RunId([1; 32]);
-const FRAMES: Frames = Frames { draws: RUN, pages: 1 };
+const FRAMES: Basis = Basis { draws: RUN, pages: 1 };
 
 /// A small model that is rewarded for the word *good*.
 fn rewarded(reward: &str) -> (RewardedModel, State) {
@@ -57,10 +58,10 @@ fn a_written_minibatch_can_be_repeated_and_both_ways_measure_the_same() {
     let mut scratch = Scratch::default();
     let drawn = [0, 1, 2, 0];
     let slots: Vec<Slot> = (0..20).map(|index| Slot(211 * index)).collect();
-    let mut slopes = |seed, gradient| {
+    let mut grads = |seed, gradient| {
         let minibatch = model.minibatch(&state, &drawn, seed, &mut scratch);
         let (on, rows) = minibatch.or(&model, &drawn).expect("some answers are worth more");
-        slopes_along(
+        projected_gradients(
             on,
             &state,
             Directions { frames: &FRAMES, round: Round(3), slots: &slots },
@@ -69,10 +70,10 @@ fn a_written_minibatch_can_be_repeated_and_both_ways_measure_the_same() {
             &mut scratch,
         )
     };
-    let exact = slopes(5, Gradient::Backprop);
-    assert_eq!(exact, slopes(5, Gradient::Backprop));
-    assert_ne!(exact, slopes(6, Gradient::Backprop));
-    let probed = slopes(5, Gradient::Probe);
+    let exact = grads(5, Gradient::Backprop);
+    assert_eq!(exact, grads(5, Gradient::Backprop));
+    assert_ne!(exact, grads(6, Gradient::Backprop));
+    let probed = grads(5, Gradient::Probe);
     let dot = |a: &[f64], b: &[f64]| a.iter().zip(b).map(|(a, b)| a * b).sum::<f64>();
     let fit = dot(&exact, &probed) / (dot(&exact, &exact) * dot(&probed, &probed)).sqrt();
     assert!(fit > 0.99, "{fit}");
@@ -96,7 +97,7 @@ fn what_is_rewarded_becomes_more_likely() {
         let minibatch = model.minibatch(&state, &[0, 1, 2, 0, 1, 2], round.0, &mut scratch);
         let Some((on, rows)) = minibatch.or(&model, &[]) else { continue };
         let way = Directions { frames: &FRAMES, round, slots: &slots[..] };
-        let found = slopes_along(on, &state, way, Gradient::Backprop, &rows, &mut scratch);
+        let found = projected_gradients(on, &state, way, Gradient::Backprop, &rows, &mut scratch);
         let rms = (found.iter().map(|s| s * s).sum::<f64>() / found.len() as f64).sqrt();
         let to = found.iter().map(|s| coefficient(-0.5 * s / rms.max(1e-9) / found.len() as f64));
         let page = Page::new(&RUN, round, 0);

@@ -6,7 +6,8 @@ use candle_core::{Result, Tensor};
 
 use super::{ADAPTER_SCALE, Linear, Weight};
 use crate::kernel::{self, Activation};
-use crate::op::{self, backward::bias_activation_and_slope};
+use crate::op;
+use crate::op::backward::bias_activation_and_grad;
 
 /// The part of the gradient that comes from a backward pass over some texts.
 ///
@@ -24,23 +25,23 @@ pub(crate) struct Product {
     /// Index of the matrix among the trained tensors.
     pub(crate) tensor: usize,
     /// `dy`: tokens × outputs.
-    pub(crate) slopes: Tensor,
+    pub(crate) grads: Tensor,
     /// `x`: tokens × inputs.
     pub(crate) inputs: Tensor,
 }
 
 impl Parts {
-    fn add_product(&mut self, weight: &Weight, slopes: &Tensor, inputs: &Tensor) {
+    fn add_product(&mut self, weight: &Weight, grads: &Tensor, inputs: &Tensor) {
         self.products.extend(weight.trained.map(|tensor| Product {
             tensor,
-            slopes: slopes.clone(),
+            grads: grads.clone(),
             inputs: inputs.clone(),
         }));
     }
 
     /// Adds the gradient of a vector if the vector is trained.
-    pub(crate) fn add_vector(&mut self, weight: &Weight, slopes: Vec<f32>) {
-        self.vectors.extend(weight.trained.map(|tensor| (tensor, slopes)));
+    pub(crate) fn add_vector(&mut self, weight: &Weight, grads: Vec<f32>) {
+        self.vectors.extend(weight.trained.map(|tensor| (tensor, grads)));
     }
 }
 
@@ -66,53 +67,53 @@ impl Linear {
                 parts.add_product(up, dy, &(x.matmul(down)? * ADAPTER_SCALE)?);
             }
             if down.trained.is_some() {
-                parts.add_product(down, &self.low_slopes(dy, up)?, x);
+                parts.add_product(down, &self.low_grads(dy, up)?, x);
             }
         }
         Ok(())
     }
 
     /// `activation(x Wᵀ + b)`, and the derivative of the activation.
-    pub(crate) fn apply_bent_with_slope(
+    pub(crate) fn apply_bent_with_grad(
         &self,
         x: &Tensor,
         activation: Activation,
     ) -> Result<[Tensor; 2]> {
         let bias = self.bias.as_ref().expect("an encoder's layers have biases");
-        bias_activation_and_slope(self.product(x)?, bias, activation)
+        bias_activation_and_grad(self.product(x)?, bias, activation)
     }
 
     /// The slopes of the inputs: `dx = dy W`. An adapter adds `s dy B A`.
-    pub(crate) fn slopes(&self, dy: &Tensor) -> Result<Tensor> {
+    pub(crate) fn grads(&self, dy: &Tensor) -> Result<Tensor> {
         let dx = dy.matmul(&self.weight.t()?)?;
         match &self.adapter {
-            Some((down, up)) => op::add(dx, &self.low_slopes(dy, up)?.matmul(&down.t()?)?),
+            Some((down, up)) => op::add(dx, &self.low_grads(dy, up)?.matmul(&down.t()?)?),
             None => Ok(dx),
         }
     }
 
     /// The slopes of the values between an adapter's two matrices, times the adapter's scale.
-    fn low_slopes(&self, dy: &Tensor, up: &Weight) -> Result<Tensor> {
+    fn low_grads(&self, dy: &Tensor, up: &Weight) -> Result<Tensor> {
         dy.matmul(&up.t()?)? * ADAPTER_SCALE
     }
 }
 
-/// The backward pass of linear layers with the same inputs `x`. `slopes` holds those of each layer's outputs. Adds the
+/// The backward pass of linear layers with the same inputs `x`. `grads` holds those of each layer's outputs. Adds the
 /// gradient of the trained tensors to `parts`. Returns the slopes of `x` if something below is trained (`deeper`).
 pub(crate) fn inputs_back(
     layers: &[Linear],
     x: &Tensor,
-    slopes: &[Tensor],
+    grads: &[Tensor],
     deeper: bool,
     parts: &mut Parts,
 ) -> Result<Option<Tensor>> {
-    for (linear, dy) in layers.iter().zip(slopes) {
+    for (linear, dy) in layers.iter().zip(grads) {
         linear.give(x, dy, parts)?;
     }
     if !deeper {
         return Ok(None);
     }
-    let mut each = layers.iter().zip(slopes).map(|(linear, dy)| linear.slopes(dy));
+    let mut each = layers.iter().zip(grads).map(|(linear, dy)| linear.grads(dy));
     let first = each.next().transpose()?;
     first.map(|first| each.try_fold(first, |sum, dx| op::add(sum, &dx?))).transpose()
 }

@@ -83,8 +83,8 @@ fn check(directory: &Path) -> Result<u8> {
 fn last_status(directory: &Path, json: bool) -> Result<u8> {
     let directory = newest(directory);
     let file = RunFile::read(&directory.join("run.toml"))?;
-    let course = std::fs::read_to_string(directory.join("metrics.jsonl"))?;
-    let last: Point = serde_json::from_str(course.lines().last().unwrap_or_default())?;
+    let history = std::fs::read_to_string(directory.join("metrics.jsonl"))?;
+    let last: Point = serde_json::from_str(history.lines().last().unwrap_or_default())?;
     let rounds = if last.finished { last.step } else { file.run.rounds_total() };
     let of_rounds =
         if file.run.time_limit_ms > 0 { String::new() } else { format!(" of {rounds}") };

@@ -236,11 +236,11 @@ pub(crate) fn check_owner(
                 run = Founding::id(&run, &founding.founders);
                 members.extend(&founding.founders);
             }
-            Entry::Foundation(foundation, _) => {
-                if let Some(founding) = foundation.founding() {
+            Entry::Snapshot(snapshot, _) => {
+                if let Some(founding) = snapshot.founding() {
                     run = Founding::id(&run, &founding.founders);
                 }
-                members.extend(foundation.members());
+                members.extend(snapshot.members());
             }
             Entry::Own { height, segment } => {
                 let limits = SegmentLimits { rounds: 0, bytes_per_round: 0, report: 0 };

@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn the_screen_shows_the_curve_and_who_is_excluded() {
         let point = |step| Point { step, seconds: step as f64, loss: 2.0, ..Point::default() };
-        let liar = MemberView {
+        let attacker = MemberView {
             node: "liar".into(),
             is_here: false,
             state: MemberState::Excluded,
@@ -176,7 +176,7 @@ mod tests {
             rounds: 100,
             seconds_left: Some(90.0),
             points: vec![point(0), Point { loss: 0.5, accuracy: 0.9, ..point(50) }],
-            members: vec![liar],
+            members: vec![attacker],
             ..RunView::default()
         };
         for (width, height) in [(100, 30), (20, 6), (1, 1)] {

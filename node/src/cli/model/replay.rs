@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use rumormill::base::keys::Keys;
-use rumormill::model::direction::Frames;
+use rumormill::model::direction::Basis;
 use rumormill::model::params::{State, Update};
 use rumormill::protocol::{Config, Protocol};
 use rumormill::subspace::job::Change;
@@ -98,7 +98,7 @@ impl Replayed {
 /// Changes that are replayed in one call.
 const REPLAYED_TOGETHER: usize = 64;
 
-fn apply(state: &mut State, frames: &Frames, changes: &[Change]) {
+fn apply(state: &mut State, frames: &Basis, changes: &[Change]) {
     let updates: Vec<Update> = changes.iter().map(|change| change.update(frames)).collect();
     state.apply(&updates);
 }

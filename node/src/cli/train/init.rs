@@ -74,7 +74,7 @@ pub(crate) fn create(args: &InitArgs) -> Result<RunFile> {
     let key = Identity::generate();
     let mut prepared = run.prepare(Founders::Minimum(members(args)), 1, 1, GradientChoice::Auto)?;
     if prepared.manifest.guard {
-        prepared.set_baseline(&prepared.judge_base(Split::Glance));
+        prepared.set_baseline(&prepared.evaluate_base(Split::Sample));
     }
     // More members may come.
     if let Some(problem) = prepared

@@ -26,18 +26,16 @@ use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
 use crate::console::{Unreachable, usage};
 use crate::daemon::report::api::Handle;
-use crate::daemon::report::history::CourseFiles;
-use crate::daemon::report::summary::NodeLine;
+use crate::daemon::report::history::HistoryFiles;
+use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::view::Measure;
 use crate::daemon::setup::{Checkpoints, Ending, NodeEnd, Setup};
 use crate::daemon::{Daemon, TWO_HISTORIES};
-use crate::storage::checkpoint;
 use crate::storage::file::{make_private, newest, remove_parts};
 use crate::storage::identity::{DirectoryLock, Identity, node_of};
 use crate::storage::log::{self, LOG_NAME, Store, StoreError};
-use crate::storage::restored;
-use crate::storage::run_key;
 use crate::storage::running::Registration;
+use crate::storage::{checkpoint, restored, run_key};
 
 /// A node that is to be started.
 #[derive(Clone, Debug)]
@@ -255,8 +253,8 @@ async fn start(
     let peer = identity.peer_id().to_string();
     let curves = format!("{}-{}", run.short(), &peer[peer.len().saturating_sub(6)..]);
     let setup = Setup {
-        follows_course: true,
-        course_files: CourseFiles {
+        follows_history: true,
+        history_files: HistoryFiles {
             metrics: Some(directory.join("metrics.jsonl")),
             // A restart goes on with the same curves.
             tensorboard: args.show.curves(&curves),
@@ -331,8 +329,8 @@ fn colluders(args: &Options, identity: &Identity) -> Vec<NodeId> {
 }
 
 fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
-    let status = &outcome.snapshot.status;
-    let line = NodeLine { index: args.index, ..outcome.snapshot.line.clone() };
+    let status = &outcome.status_report.status;
+    let line = NodeSummary { index: args.index, ..outcome.status_report.line.clone() };
     let measure = Measure::new(model);
     if args.json {
         crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;

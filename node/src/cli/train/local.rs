@@ -34,9 +34,9 @@ use crate::config::run_file::RunFile;
 use crate::console::{span, usage};
 use crate::daemon::Daemon;
 use crate::daemon::report::api::Handle;
-use crate::daemon::report::history::CourseFiles;
-use crate::daemon::report::snapshot::Snapshot;
-use crate::daemon::report::summary::NodeLine;
+use crate::daemon::report::history::HistoryFiles;
+use crate::daemon::report::status_report::StatusReport;
+use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::view::Measure;
 use crate::daemon::setup::{FinalModel, OnModel, Peering, Setup};
 use crate::net::{allow_oversized, network_limits};
@@ -107,9 +107,9 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
         prepared.manifest.time_limit_ms = prepared.manifest.time_limit_ms.div_ceil(2);
     }
     // If a time limit has no room for all held-out rows, some suffice for the base model.
-    let times = prepared.judging_s.zip(prepared.manifest.time_limit_s());
-    let is_long = times.is_some_and(|(judging_s, limit_s)| judging_s > 0.02 * limit_s);
-    let before = prepared.judge_base(if is_long { Split::Glance } else { Split::Test });
+    let times = prepared.evaluation_s.zip(prepared.manifest.time_limit_s());
+    let is_long = times.is_some_and(|(evaluation_s, limit_s)| evaluation_s > 0.02 * limit_s);
+    let before = prepared.evaluate_base(if is_long { Split::Sample } else { Split::Test });
     prepared.set_baseline(&before);
     announce(args, &topology, &prepared);
     let results = (!args.processes).then(|| Arc::new(Results::open(args, &prepared)));
@@ -275,7 +275,7 @@ async fn tasks(
     identities: &[Identity],
     prepared: &Prepared,
     results: Option<&Arc<Results>>,
-) -> Result<Vec<NodeLine>> {
+) -> Result<Vec<NodeSummary>> {
     let &Cast { args, topology, shares, gradients, faults } = cast;
     let nodes = identities.len();
     let ids: Vec<_> = identities.iter().map(Identity::node_id).collect();
@@ -312,16 +312,16 @@ async fn tasks(
             on_model: on_model.take_if(|_| is_first_honest),
             timeout: Some(Duration::from_secs_f64(args.timeout_s(prepared.expected_s(nodes)))),
             lab: fault.map(|fault| Lab { fault: Some(fault), ..lab.clone() }),
-            follows_course: is_first_honest,
-            gradient_s: Some(round_s(&prepared.spec, prepared.walk_s, nodes)),
-            course_files: match is_first_honest {
-                true => CourseFiles {
+            follows_history: is_first_honest,
+            gradient_s: Some(round_s(&prepared.spec, prepared.measuring_s, nodes)),
+            history_files: match is_first_honest {
+                true => HistoryFiles {
                     metrics: results.and_then(|results| {
                         Some(results.folder.as_ref()?.path.join("metrics.jsonl"))
                     }),
                     tensorboard: args.show.curves(&curves),
                 },
-                false => CourseFiles::default(),
+                false => HistoryFiles::default(),
             },
             ..Setup::new(prepared.clone(), identity, config, network, neighbors)
         };
@@ -351,8 +351,8 @@ async fn tasks(
     let outcomes = run_nodes(daemons, all, &args.show, page).await?;
     drop((watcher, ender));
     was_written.try_iter().collect::<Result<()>>()?;
-    let lines = outcomes.into_iter().map(|outcome| outcome.snapshot.line).enumerate();
-    Ok(lines.map(|(index, line)| NodeLine { index, ..line }).collect())
+    let lines = outcomes.into_iter().map(|outcome| outcome.status_report.line).enumerate();
+    Ok(lines.map(|(index, line)| NodeSummary { index, ..line }).collect())
 }
 
 /// Stops all nodes as soon as the honest ones have certified the same end. A faulty node may never reach it, and the
@@ -386,7 +386,7 @@ async fn watch(handles: Vec<Handle>) {
         if progress[0].finished.is_some() {
             return;
         }
-        let Some(Snapshot { view, .. }) = handles[0].snapshot().await else { return };
+        let Some(StatusReport { view, .. }) = handles[0].status_report().await else { return };
         bar.set_length(if view.rounds > 0 { view.rounds } else { u64::MAX });
         bar.set_position(view.round);
         let quality = view.quality().map(|quality| quality + ", ").unwrap_or_default();

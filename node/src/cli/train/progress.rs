@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::console::span;
-use crate::daemon::report::api::{Handle, Pulse};
-use crate::daemon::report::snapshot::Snapshot;
+use crate::daemon::report::api::{Handle, ProgressUpdate};
+use crate::daemon::report::status_report::StatusReport;
 use crate::net::{Reach, reach};
 
 /// Time after which a node without peers explains what to do.
@@ -20,7 +20,8 @@ pub(crate) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
     let mut defense = None;
     loop {
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let Some(Snapshot { status, view, gathering, other_runs, .. }) = handle.snapshot().await
+        let Some(StatusReport { status, view, gathering, other_runs, .. }) =
+            handle.status_report().await
         else {
             return;
         };
@@ -88,7 +89,7 @@ pub(crate) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
 }
 
 /// The warning of a node that has found no peer for a while.
-fn no_peer_warning(progress: &Pulse, other_runs: usize) -> String {
+fn no_peer_warning(progress: &ProgressUpdate, other_runs: usize) -> String {
     let mut text = String::from("no peer was found yet. ");
     if other_runs > 0 {
         text += "There are nodes of other runs here: every machine needs the same run.toml, or `rumormill join`. ";

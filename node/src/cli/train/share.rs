@@ -174,9 +174,12 @@ async fn tell(
                 "It works on this machine only, because this machine has no network.".into(),
         }
     );
-    if let Some(snapshot) = handle.snapshot().await {
-        eprintln!("{}", decides(&snapshot.status, snapshot.gathering.map(|(_, needed)| needed)));
-        eprintln!("The run now {}.\n{exposed}\n", snapshot.status.defense);
+    if let Some(status_report) = handle.status_report().await {
+        eprintln!(
+            "{}",
+            decides(&status_report.status, status_report.gathering.map(|(_, needed)| needed))
+        );
+        eprintln!("The run now {}.\n{exposed}\n", status_report.status.defense);
     }
     Ok(())
 }

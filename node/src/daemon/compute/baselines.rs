@@ -10,13 +10,12 @@ use rumormill::base::id::NodeId;
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::{Peer, PeerEvent, PeerInput, PeerOutput, PeerStats};
-use rumormill::model::objective::Scratch;
-use rumormill::model::objective::TableModel;
+use rumormill::model::objective::{Scratch, TableModel};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{debug, error, warn};
 
-use crate::daemon::report::summary::NodeLine;
+use crate::daemon::report::summary::NodeSummary;
 use crate::net::{Network, NetworkConfig, NetworkError, NetworkEvent};
 use crate::storage::identity::{Identity, node_of, peer_of};
 
@@ -83,7 +82,7 @@ pub(crate) struct VectorProgress {
 pub(crate) struct VectorEnd {
     pub(crate) x: Vec<f64>,
     pub(crate) exchanges: u64,
-    pub(crate) line: NodeLine,
+    pub(crate) line: NodeSummary,
 }
 
 pub(crate) struct VectorDaemon {
@@ -193,7 +192,7 @@ impl VectorDaemon {
         let (stats, peer_id) = (self.peer.stats(), self.network.local_peer_id().to_string());
         let (_, counters) = self.network.close(CLOSE_WAIT).await;
         let running_s = stats.running.as_secs_f64();
-        let line = NodeLine {
+        let line = NodeSummary {
             peer_id,
             probes: stats.gradients,
             round: self.peer.time().round() as u64,
@@ -205,7 +204,7 @@ impl VectorDaemon {
             out_of_range: self.peer.has_diverged(),
             running_s,
             edges: self.peer.edges().into_iter().map(Into::into).collect(),
-            ..NodeLine::default()
+            ..NodeSummary::default()
         };
         VectorEnd { x: self.peer.x().to_vec(), exchanges: stats.exchanges, line }
     }

@@ -12,27 +12,27 @@ use rumormill::subspace::learner::Learner;
 use crate::config::busy::busy;
 
 /// The last judgment of this process. The nodes of a local run end with one model.
-static LAST: Mutex<Option<Judgment>> = Mutex::new(None);
+static LAST: Mutex<Option<EvaluationResult>> = Mutex::new(None);
 
-struct Judgment {
+struct EvaluationResult {
     objective: Weak<dyn Objective>,
     state_hash: [u8; 32],
     evaluation: Evaluation,
 }
 
 /// What a node needs to judge its final model.
-pub(crate) struct Judge {
+pub(crate) struct FinalEvaluation {
     /// The learner's objective.
     pub(crate) objective: Weak<dyn Objective>,
     /// After this time, the remaining rows are left out.
     pub(crate) limit: Option<Duration>,
 }
 
-impl Judge {
+impl FinalEvaluation {
     /// The quality of the learner's model, which has this hash.
     pub(crate) fn judge(&self, learner: &mut Learner, state_hash: [u8; 32]) -> Evaluation {
         let mut last = LAST.lock();
-        let is_same = |last: &&Judgment| {
+        let is_same = |last: &&EvaluationResult| {
             last.state_hash == state_hash && last.objective.ptr_eq(&self.objective)
         };
         if let Some(last) = last.as_ref().filter(is_same) {
@@ -50,7 +50,7 @@ impl Judge {
             );
         }
         let objective = self.objective.clone();
-        last.insert(Judgment { objective, state_hash, evaluation }).evaluation.clone()
+        last.insert(EvaluationResult { objective, state_hash, evaluation }).evaluation.clone()
     }
 
     fn measure(&self, learner: &mut Learner) -> Evaluation {

@@ -12,14 +12,14 @@ use rumormill::fault::value_attack::ValueAttack;
 use rumormill::model::objective::{Evaluation, Objective, Split};
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::job::{Change, Trail, Walk};
+use rumormill::subspace::job::{Assignment, Change, Trail};
 use rumormill::subspace::learner::{Learner, Task};
 use rumormill::subspace::learning_rate::Distance;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
-use crate::config::prepared::JUDGING_SHARE;
-use crate::daemon::compute::evaluation::Judge;
+use crate::config::prepared::EVALUATION_SHARE;
+use crate::daemon::compute::evaluation::FinalEvaluation;
 
 /// Maximum number of waiting commands. One measurement is under way at a time, and a round brings one list of changes.
 const COMMANDS_MAX: usize = 1024;
@@ -34,7 +34,7 @@ const CHANGES_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub enum Measured {
     /// The slopes of a walk.
-    Slopes(Walk, Vec<f64>),
+    Gradients(Assignment, Vec<f64>),
     /// The model's distance from the base model ([`Learner::distance`]).
     Distance(Distance),
     /// The validation loss ([`Learner::validate`]).
@@ -66,11 +66,11 @@ pub struct Quality {
 /// Gets the model of a report, and its quality on the held-out rows.
 pub type Keep = Box<dyn FnOnce(&State, &Evaluation) + Send>;
 
-enum EvaluatorJob {
+enum TrainerJob {
     Apply(Vec<Change>),
-    Measure(Walk),
+    Measure(Assignment),
     Trail(Trail),
-    Repeat(Walk),
+    Repeat(Assignment),
     Distance,
     Validate(Vec<Change>),
     Rows(Arc<Vec<u32>>),
@@ -83,15 +83,15 @@ enum EvaluatorJob {
 }
 
 /// A handle to the evaluator's thread. Dropping it ends the thread.
-pub struct Evaluator {
-    commands: Option<SyncSender<EvaluatorJob>>,
+pub struct Trainer {
+    commands: Option<SyncSender<TrainerJob>>,
     thread: Option<JoinHandle<()>>,
     objective: Arc<dyn Objective>,
 }
 
-impl Evaluator {
+impl Trainer {
     /// Starts the thread. The receiver gives the results in the order of the requests.
-    pub fn start(task: Task, manifest: &Manifest) -> (Evaluator, mpsc::Receiver<Measured>) {
+    pub fn start(task: Task, manifest: &Manifest) -> (Trainer, mpsc::Receiver<Measured>) {
         let (manifest, objective) = (manifest.clone(), Arc::clone(&task.objective));
         let (commands, inbox) = sync_channel(COMMANDS_MAX);
         let (results, outbox) = mpsc::channel(RESULTS_MAX);
@@ -101,88 +101,89 @@ impl Evaluator {
                 within(task.threads, move || {
                     let limit = manifest
                         .time_limit_s()
-                        .map(|limit_s| Duration::from_secs_f64(JUDGING_SHARE * limit_s));
-                    let judge = Judge { objective: Arc::downgrade(&task.objective), limit };
+                        .map(|limit_s| Duration::from_secs_f64(EVALUATION_SHARE * limit_s));
+                    let judge =
+                        FinalEvaluation { objective: Arc::downgrade(&task.objective), limit };
                     let learner = Learner::new(task, &manifest);
                     let finds_step = manifest.step_auto;
                     let value_attack = None;
-                    EvaluatorThread { learner, judge, value_attack, finds_step }
+                    TrainerThread { learner, judge, value_attack, finds_step }
                         .work(&inbox, &results);
                 });
             })
             .expect("the system can start a thread");
-        (Evaluator { commands: Some(commands), thread: Some(thread), objective }, outbox)
+        (Trainer { commands: Some(commands), thread: Some(thread), objective }, outbox)
     }
 
     /// Changes coefficients.
     pub fn apply(&self, changes: Vec<Change>) {
-        self.send(EvaluatorJob::Apply(changes));
+        self.send(TrainerJob::Apply(changes));
     }
 
     /// Asks for the slopes of a walk.
-    pub fn measure(&self, walk: Walk) {
-        self.send(EvaluatorJob::Measure(walk));
+    pub fn measure(&self, assignment: Assignment) {
+        self.send(TrainerJob::Measure(assignment));
     }
 
     /// Moves the trailing model.
     pub fn trail(&self, trail: Trail) {
-        self.send(EvaluatorJob::Trail(trail));
+        self.send(TrainerJob::Trail(trail));
     }
 
     /// Asks for the slopes of a walk at the trailing model. They are true even if the node lies.
-    pub fn repeat(&self, walk: Walk) {
-        self.send(EvaluatorJob::Repeat(walk));
+    pub fn repeat(&self, assignment: Assignment) {
+        self.send(TrainerJob::Repeat(assignment));
     }
 
     /// Asks for the model's distance from the base model.
     pub fn distance(&self) {
-        self.send(EvaluatorJob::Distance);
+        self.send(TrainerJob::Distance);
     }
 
     /// Asks for the validation loss after the changes in `taken_back`.
     pub fn validate(&self, taken_back: Vec<Change>) {
-        self.send(EvaluatorJob::Validate(taken_back));
+        self.send(TrainerJob::Validate(taken_back));
     }
 
     /// From now on, minibatches are drawn from these rows.
     pub fn set_rows(&self, rows: Arc<Vec<u32>>) {
-        self.send(EvaluatorJob::Rows(rows));
+        self.send(TrainerJob::Rows(rows));
     }
 
     /// From now on, lies about the node's own slopes. With `None`, tells the truth again.
     pub fn deceive(&self, value_attack: Option<ValueAttack>) {
-        self.send(EvaluatorJob::Deceive(value_attack.map(Box::new)));
+        self.send(TrainerJob::Deceive(value_attack.map(Box::new)));
     }
 
     /// Asks for a report on the model, after everything that was sent so far.
     pub fn report(&self, keep: Option<Keep>) -> oneshot::Receiver<ModelReport> {
         let (reply, report) = oneshot::channel();
-        self.send(EvaluatorJob::Report(reply, keep));
+        self.send(TrainerJob::Report(reply, keep));
         report
     }
 
     /// Asks how good the model is, after everything that was sent so far.
     pub fn quality(&self) -> oneshot::Receiver<Quality> {
         let (reply, quality) = oneshot::channel();
-        self.send(EvaluatorJob::Quality(reply));
+        self.send(TrainerJob::Quality(reply));
         quality
     }
 
     /// Adds the difference between a checkpoint's model and the base model. The difference does not include changes
     /// that are applied separately, before or after this call.
     pub fn add(&self, beyond: State) {
-        self.send(EvaluatorJob::Add(Box::new(beyond)));
+        self.send(TrainerJob::Add(Box::new(beyond)));
     }
 
     /// Replaces the model.
     pub fn replace(&self, state: State) {
-        self.send(EvaluatorJob::Replace(Box::new(state)));
+        self.send(TrainerJob::Replace(Box::new(state)));
     }
 
     /// Shows the model after everything that was sent so far. The changes in `taken_back` are applied first, and undone
     /// afterwards.
     pub fn show(&self, taken_back: Vec<Change>, look: impl FnOnce(&State) + Send + 'static) {
-        self.send(EvaluatorJob::Show(taken_back, Box::new(look)));
+        self.send(TrainerJob::Show(taken_back, Box::new(look)));
     }
 
     /// Whether its objective can compute nothing any more. The thread still holds the model then.
@@ -201,7 +202,7 @@ impl Evaluator {
 
     /// Sends a command. The queue is far longer than the protocol needs. If it is full all the same, the sender waits,
     /// because computing is then the bottleneck.
-    fn send(&self, command: EvaluatorJob) {
+    fn send(&self, command: TrainerJob) {
         let Some(commands) = &self.commands else { return };
         if let Err(TrySendError::Full(command)) = commands.try_send(command) {
             // The thread never waits for the sender's loop: its results fit their channel.
@@ -210,7 +211,7 @@ impl Evaluator {
     }
 }
 
-impl Drop for Evaluator {
+impl Drop for Trainer {
     fn drop(&mut self) {
         self.commands = None;
         if let Some(thread) = self.thread.take() {
@@ -239,9 +240,9 @@ fn within(_: usize, work: impl FnOnce()) {
     work();
 }
 
-struct EvaluatorThread {
+struct TrainerThread {
     learner: Learner,
-    judge: Judge,
+    judge: FinalEvaluation,
     /// How the node lies about its slopes, if it does.
     value_attack: Option<Box<ValueAttack>>,
     /// Whether the members find the step size, instead of the user.
@@ -251,16 +252,16 @@ struct EvaluatorThread {
 /// The user is told once that steps are too long, and not by every node of the process.
 static SHORTENED: Once = Once::new();
 
-impl EvaluatorThread {
-    fn work(mut self, inbox: &Receiver<EvaluatorJob>, results: &mpsc::Sender<Measured>) {
+impl TrainerThread {
+    fn work(mut self, inbox: &Receiver<TrainerJob>, results: &mpsc::Sender<Measured>) {
         let mut next = None;
         while let Some(command) = next.take().or_else(|| inbox.recv().ok()) {
             let learner = &mut self.learner;
             let measured = match command {
-                EvaluatorJob::Apply(mut changes) => {
+                TrainerJob::Apply(mut changes) => {
                     while next.is_none() && changes.len() < CHANGES_MAX {
                         match inbox.try_recv() {
-                            Ok(EvaluatorJob::Apply(more)) => changes.extend(more),
+                            Ok(TrainerJob::Apply(more)) => changes.extend(more),
                             Ok(other) => next = Some(other),
                             Err(_) => break,
                         }
@@ -268,10 +269,10 @@ impl EvaluatorThread {
                     learner.apply(&changes);
                     continue;
                 }
-                EvaluatorJob::Measure(walk) => {
-                    let slopes = match &mut self.value_attack {
-                        None => learner.measure(&walk),
-                        Some(lie) => lie.measure(learner, &walk),
+                TrainerJob::Measure(assignment) => {
+                    let grads = match &mut self.value_attack {
+                        None => learner.measure(&assignment),
+                        Some(lie) => lie.measure(learner, &assignment),
                     };
                     if learner.shortened() < 1.0 {
                         SHORTENED.call_once(|| {
@@ -281,29 +282,29 @@ impl EvaluatorThread {
                             }
                         });
                     }
-                    Measured::Slopes(walk, slopes)
+                    Measured::Gradients(assignment, grads)
                 }
-                EvaluatorJob::Repeat(walk) => {
-                    let slopes = learner.repeat(&walk);
-                    Measured::Slopes(walk, slopes)
+                TrainerJob::Repeat(assignment) => {
+                    let grads = learner.repeat(&assignment);
+                    Measured::Gradients(assignment, grads)
                 }
-                EvaluatorJob::Distance => Measured::Distance(learner.distance()),
-                EvaluatorJob::Validate(taken_back) => {
+                TrainerJob::Distance => Measured::Distance(learner.distance()),
+                TrainerJob::Validate(taken_back) => {
                     Measured::Validated(learner.validate(&taken_back))
                 }
-                EvaluatorJob::Trail(trail) => {
+                TrainerJob::Trail(trail) => {
                     learner.trail(&trail);
                     continue;
                 }
-                EvaluatorJob::Rows(rows) => {
+                TrainerJob::Rows(rows) => {
                     learner.set_rows(rows);
                     continue;
                 }
-                EvaluatorJob::Deceive(value_attack) => {
+                TrainerJob::Deceive(value_attack) => {
                     self.value_attack = value_attack;
                     continue;
                 }
-                EvaluatorJob::Report(reply, keep) => {
+                TrainerJob::Report(reply, keep) => {
                     let report = self.report();
                     let (objective, state) = (self.learner.objective(), self.learner.state());
                     if let Some(keep) = keep {
@@ -313,23 +314,23 @@ impl EvaluatorThread {
                     let _ = reply.send(report);
                     continue;
                 }
-                EvaluatorJob::Quality(reply) => {
+                TrainerJob::Quality(reply) => {
                     learner.waited();
                     let started = Instant::now();
-                    let (train_loss, test) = (learner.train_loss(), learner.quality(Split::Glance));
+                    let (train_loss, test) = (learner.train_loss(), learner.quality(Split::Sample));
                     let took = started.elapsed().saturating_sub(learner.waited());
                     let _ = reply.send(Quality { train_loss, test, took });
                     continue;
                 }
-                EvaluatorJob::Add(beyond) => {
+                TrainerJob::Add(beyond) => {
                     learner.add(&beyond);
                     continue;
                 }
-                EvaluatorJob::Replace(state) => {
+                TrainerJob::Replace(state) => {
                     learner.replace(*state);
                     continue;
                 }
-                EvaluatorJob::Show(changes, look) => {
+                TrainerJob::Show(changes, look) => {
                     learner.show(&changes, look);
                     continue;
                 }
@@ -363,15 +364,16 @@ mod tests {
         let objective: Arc<dyn Objective> = Arc::new(TableModel::mlp(dataset, &[], 0.0));
         let base = State::from_base(objective.tensors(), objective.base(1)).unwrap();
         let task = Task { objective, rows: None, population, base, threads: 1 };
-        let (mut evaluator, mut results) = Evaluator::start(task, &Manifest::template());
+        let (mut trainer, mut results) = Trainer::start(task, &Manifest::template());
         let (gradient, slots) = (Gradient::Backprop, [Slot(3)].into());
         let owner = NodeId([2; 32]);
-        let walk = Walk { round: Round(9), slots, owner, rows: gradient, gradient, path: None };
-        evaluator.measure(walk.clone());
+        let assignment =
+            Assignment { round: Round(9), slots, owner, rows: gradient, gradient, path: None };
+        trainer.measure(assignment.clone());
         assert!(results.blocking_recv().is_none());
         // The thread has ended; nothing takes this.
-        evaluator.measure(walk);
-        let failure = evaluator.failure();
+        trainer.measure(assignment);
+        let failure = trainer.failure();
         // The text comes from ndarray, and depends on how that was built.
         let unsaid = ["", "its thread has ended", "no reason was given"];
         assert!(!unsaid.contains(&&*failure), "{failure}");

@@ -9,7 +9,7 @@ use libp2p::Multiaddr;
 use rumormill::base::id::{NodeId, Origin};
 use rumormill::base::sample::KeyedRng;
 use rumormill::data::shard::Shards;
-use rumormill::fault::value::{Liar, Lie};
+use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{SIMULATED_MAX, ValueAttack};
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::fault::{Fault, FaultKind};
@@ -71,7 +71,7 @@ impl Daemon {
     /// Makes the node misbehave as its fault says. Without a fault, the node behaves.
     pub(super) fn misbehave(&mut self) -> Result<(), String> {
         let (Some(lab), Some(fault)) = (&self.faults.lab, self.faults.fault) else {
-            self.work.evaluator.deceive(None);
+            self.work.trainer.deceive(None);
             (self.faults.saboteur, self.faults.socket_attack) = (None, None);
             return Ok(());
         };
@@ -81,17 +81,18 @@ impl Daemon {
         let rng = |context| KeyedRng::from_seed(context, manifest.seed, place as u64);
         let value_attack = match fault.kind.is_value() {
             true => {
-                let liar = Liar::new(Lie::for_fault(fault, place), rng("rumormill v1 lies"));
-                Some(self.value_attack(lab, liar)?)
+                let attacker =
+                    Attacker::new(Lie::for_fault(fault, place), rng("rumormill v1 lies"));
+                Some(self.value_attack(lab, attacker)?)
             }
             false => None,
         };
         let saboteur = (!fault.kind.is_value()).then(|| {
             let rng = rng("rumormill v1 saboteur");
-            let run = self.protocol.rules().era;
+            let run = self.protocol.rules().genesis_id;
             ProtocolAttack::new(fault.kind, manifest.clone(), run, self.keys.clone(), rng)
         });
-        self.work.evaluator.deceive(value_attack);
+        self.work.trainer.deceive(value_attack);
         self.faults.saboteur = saboteur;
         self.besiege();
         warn!(%fault, "this node misbehaves on request");
@@ -110,7 +111,7 @@ impl Daemon {
     }
 
     /// A lie, together with the honest nodes whose values it uses.
-    fn value_attack(&self, lab: &Lab, liar: Liar) -> Result<ValueAttack, String> {
+    fn value_attack(&self, lab: &Lab, attacker: Attacker) -> Result<ValueAttack, String> {
         let me = self.protocol.id();
         let roster = self.protocol.state().roster();
         let honest: Vec<(Origin, NodeId)> = roster
@@ -119,7 +120,7 @@ impl Daemon {
             .filter(|(_, id)| *id != me && !lab.colluders.contains(id))
             .collect();
         let founders = roster.len_at(rumormill::base::id::Height(0)).max(1);
-        let shards = match (self.work.shards, liar.lie.needs_crowd()) {
+        let shards = match (self.work.shards, attacker.lie.needs_crowd()) {
             (Shards::Public, _) | (_, false) => None,
             (shards, true) => {
                 let seed = self.protocol.manifest().seed;
@@ -133,12 +134,12 @@ impl Daemon {
         };
         let simulated = honest.iter().take(SIMULATED_MAX);
         let simulated = simulated.map(|&(origin, id)| SimulatedMember { id, rows: rows(origin) });
-        let flipped = match liar.lie.kind {
+        let flipped = match attacker.lie.kind {
             FaultKind::LabelFlip => Some(lab.flipped().map_err(|error| format!("{error:#}"))?),
             _ => None,
         };
         Ok(ValueAttack {
-            liar,
+            attacker,
             simulated: simulated.collect(),
             honest: honest.len(),
             faulty: lab.colluders.len().max(1),

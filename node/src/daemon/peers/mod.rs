@@ -256,7 +256,7 @@ impl Daemon {
                     return Ok(());
                 }
                 let Some(Pending { to: from, .. }) = self.peers.requests.remove(&id) else {
-                    return self.on_stretch(id, result.ok());
+                    return self.on_chunk(id, result.ok());
                 };
                 let response = match result {
                     Ok(bytes) => match Response::decode(&bytes) {
@@ -492,7 +492,7 @@ impl Daemon {
                 return self.disk.run(move |_| {
                     let path = directory
                         .map(|directory| download::path_of(&directory, Height(certified), part));
-                    let read = path.and_then(|path| download::stretch(&path, offset).ok());
+                    let read = path.and_then(|path| download::chunk(&path, offset).ok());
                     let response = read.map_or(Response::Nothing, |(total, bytes)| {
                         Response::Checkpoint { total, bytes }
                     });

@@ -107,8 +107,8 @@ impl Daemon {
     fn tell_apart(&self, node: &NodeId, difference: Option<&Difference>, theirs: Option<Start>) {
         let peer = name_of(node);
         let started = |start: Option<Start>| match start {
-            Some(Start { maker, members, .. }) => {
-                format!("started by {}, members: {members}", name_of(&maker))
+            Some(Start { creator, members, .. }) => {
+                format!("started by {}, members: {members}", name_of(&creator))
             }
             None => "not started yet".into(),
         };

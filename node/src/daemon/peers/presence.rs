@@ -213,7 +213,7 @@ impl Daemon {
             && !self.protocol.awaits_company()
             && self.models.fetch.is_none()
             && self.tracker.moved.elapsed()
-                < self.allowance.usual_rest(4 * self.models.layout.dim()).max(USUAL_WAIT);
+                < self.throttle.usual_rest(4 * self.models.layout.dim()).max(USUAL_WAIT);
         self.waits_for().filter(|_| !is_usual)
     }
 

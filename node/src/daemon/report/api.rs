@@ -7,13 +7,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::amount::Bytes;
 use crate::daemon::report::defense::Defense;
-use crate::daemon::report::snapshot::Snapshot;
+use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::report::view::RunView;
 use crate::net::LinkStatus;
 
 /// What other tasks wait for. It is cheap, and stays readable while the node ends.
 #[derive(Clone, Debug, Default)]
-pub struct Pulse {
+pub struct ProgressUpdate {
     /// Rounds closed.
     pub round: u64,
 
@@ -32,7 +32,7 @@ pub struct Handle {
     pub(crate) stop: mpsc::Sender<()>,
     pub(crate) commands: mpsc::Sender<Call>,
     /// The node's progress.
-    pub progress: watch::Receiver<Pulse>,
+    pub progress: watch::Receiver<ProgressUpdate>,
 }
 
 impl Handle {
@@ -43,10 +43,10 @@ impl Handle {
     }
 
     /// The run, as the node sees it; `None` if the node has ended.
-    pub async fn snapshot(&self) -> Option<Snapshot> {
-        let (reply, snapshot) = oneshot::channel();
-        self.commands.send(Call::Snapshot(reply)).await.ok()?;
-        snapshot.await.ok()
+    pub async fn status_report(&self) -> Option<StatusReport> {
+        let (reply, status_report) = oneshot::channel();
+        self.commands.send(Call::StatusReport(reply)).await.ok()?;
+        status_report.await.ok()
     }
 
     /// Sends a request to the node; `None` if the node has ended.
@@ -210,7 +210,7 @@ pub struct Status {
 /// A request on its way to the node's loop, with the place for its answer.
 pub(crate) enum Call {
     Ask(Request, oneshot::Sender<Answer>),
-    Snapshot(oneshot::Sender<Snapshot>),
+    StatusReport(oneshot::Sender<StatusReport>),
 }
 
 impl Status {

@@ -45,7 +45,7 @@ impl Defense {
 
 impl fmt::Display for Defense {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let liars = |count: usize| match count {
+        let attackers = |count: usize| match count {
             0 => "no liar".to_owned(),
             1 => "1 liar".to_owned(),
             count => format!("{count} liars"),
@@ -53,8 +53,8 @@ impl fmt::Display for Defense {
         write!(
             f,
             "withstands {} in its votes and {} in its updates",
-            liars(self.votes),
-            liars(self.updates)
+            attackers(self.votes),
+            attackers(self.updates)
         )?;
         match (self.by.join(" and "), self.updates) {
             (by, _) if by.is_empty() => f.write_str(", which are a plain mean"),

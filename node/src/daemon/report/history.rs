@@ -57,7 +57,7 @@ pub struct Point {
 
 /// Where measurements are written.
 #[derive(Clone, Debug, Default)]
-pub struct CourseFiles {
+pub struct HistoryFiles {
     /// A file with a line of JSON for each. The curve is drawn next to it.
     pub metrics: Option<PathBuf>,
     /// A folder for TensorBoard.
@@ -65,27 +65,27 @@ pub struct CourseFiles {
 }
 
 /// The measurements of this node since its start.
-pub(crate) struct Course {
+pub(crate) struct History {
     pub(crate) points: Vec<Point>,
     /// The classes at the last measurement.
     pub(crate) classes: Option<ClassReport>,
     dataset: Arc<Dataset>,
-    files: CourseFiles,
+    files: HistoryFiles,
     asked: Option<oneshot::Receiver<Quality>>,
     due: Instant,
     /// Whether the final model was asked about. It changes no more.
     is_complete: bool,
 }
 
-impl Course {
-    pub(crate) fn new(mut files: CourseFiles, dataset: Arc<Dataset>) -> Course {
+impl History {
+    pub(crate) fn new(mut files: HistoryFiles, dataset: Arc<Dataset>) -> History {
         files.tensorboard = files.tensorboard.and_then(|folder| {
             let file = tensorboard::new_file(&folder);
             let written = std::fs::create_dir_all(&folder)
                 .and_then(|()| std::fs::write(&file, tensorboard::beginning()));
             written.inspect_err(|error| warn!("{}: {error}", file.display())).ok().map(|()| file)
         });
-        Course {
+        History {
             points: Vec::new(),
             classes: None,
             dataset,
@@ -116,41 +116,41 @@ impl Course {
 
 impl Daemon {
     /// Takes a measurement that is ready, and asks for the next one when it is due.
-    pub(crate) fn follow_course(&mut self) {
-        let Some(course) = &mut self.course else { return };
-        match &mut course.asked {
+    pub(crate) fn follow_history(&mut self) {
+        let Some(history) = &mut self.history else { return };
+        match &mut history.asked {
             Some(asked) => match asked.try_recv() {
                 Ok(quality) => {
-                    course.asked = None;
+                    history.asked = None;
                     let age = self.life.started.elapsed() / DENSITY;
-                    let share = (25 * course.points.len() as u32).clamp(SHARE[0], SHARE[1]);
-                    course.due = Instant::now() + PAUSE.max(share * quality.took).max(age);
+                    let share = (25 * history.points.len() as u32).clamp(SHARE[0], SHARE[1]);
+                    history.due = Instant::now() + PAUSE.max(share * quality.took).max(age);
                     self.note_quality(quality);
                 }
                 Err(oneshot::error::TryRecvError::Empty) => {}
                 // The evaluator has ended, which the loop notices.
-                Err(oneshot::error::TryRecvError::Closed) => course.asked = None,
+                Err(oneshot::error::TryRecvError::Closed) => history.asked = None,
             },
-            None if Instant::now() >= course.due
+            None if Instant::now() >= history.due
                 && self.protocol.is_started()
-                && !course.is_complete =>
+                && !history.is_complete =>
             {
-                course.is_complete = self.protocol.is_finished();
-                course.asked = Some(self.work.evaluator.quality());
+                history.is_complete = self.protocol.is_finished();
+                history.asked = Some(self.work.trainer.quality());
             }
             None => {}
         }
     }
 
     /// Draws the course into `curve.svg`, in the folder of its file.
-    pub(crate) fn draw_course(&self) {
-        let Some(course) = self.course.as_ref().filter(|course| course.points.len() > 1) else {
+    pub(crate) fn draw_history(&self) {
+        let Some(history) = self.history.as_ref().filter(|history| history.points.len() > 1) else {
             return;
         };
         let measure = Measure::new(&self.protocol.manifest().model);
-        if let Some(file) = &course.files.metrics
+        if let Some(file) = &history.files.metrics
             && let Err(error) =
-                curve::draw(&file.with_file_name("curve.svg"), &course.points, measure)
+                curve::draw(&file.with_file_name("curve.svg"), &history.points, measure)
         {
             warn!("{error:#}");
         }
@@ -174,20 +174,20 @@ impl Daemon {
             bytes_received: stats.bytes_received,
             finished: self.protocol.is_finished(),
         };
-        let Some(course) = &mut self.course else { return };
-        course.classes = ClassReport::new(&course.dataset.class_names, &quality.test.confusion)
+        let Some(history) = &mut self.history else { return };
+        history.classes = ClassReport::new(&history.dataset.class_names, &quality.test.confusion)
             .map(ClassReport::shortened);
         // The end of a run changes the model without a further round.
         let is_same = |last: &Point| {
             (last.step, last.finished) == (point.step, point.finished)
                 && (!point.finished || last.loss == point.loss)
         };
-        if course.points.last().is_some_and(is_same) {
+        if history.points.last().is_some_and(is_same) {
             return;
         }
-        course.add(point);
+        history.add(point);
         let line = serde_json::to_string(&point).map(|line| line + "\n").unwrap_or_default();
-        let CourseFiles { metrics, tensorboard } = &course.files;
+        let HistoryFiles { metrics, tensorboard } = &history.files;
         let both = [(metrics, line.into_bytes()), (tensorboard, tensorboard::measurement(&point))];
         for (path, bytes) in both {
             let Some(path) = path.clone() else { continue };
@@ -207,14 +207,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_course_stays_short_and_keeps_its_ends() {
-        let mut course =
-            Course::new(CourseFiles::default(), Arc::new(rumormill::data::digits::dataset(1)));
+    fn a_long_history_stays_short_and_keeps_its_ends() {
+        let mut history =
+            History::new(HistoryFiles::default(), Arc::new(rumormill::data::digits::dataset(1)));
         for step in 0..10_000 {
-            course.add(Point { step, ..Point::default() });
+            history.add(Point { step, ..Point::default() });
         }
-        assert!((POINTS_MAX / 2..=POINTS_MAX).contains(&course.points.len()));
-        assert_eq!((course.points[0].step, course.points.last().unwrap().step), (0, 9999));
-        assert!(course.points.is_sorted_by_key(|point| point.step));
+        assert!((POINTS_MAX / 2..=POINTS_MAX).contains(&history.points.len()));
+        assert_eq!((history.points[0].step, history.points.last().unwrap().step), (0, 9999));
+        assert!(history.points.is_sorted_by_key(|point| point.step));
     }
 }

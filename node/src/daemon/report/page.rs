@@ -29,7 +29,7 @@ use tokio::sync::Semaphore;
 
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::metrics;
-use crate::daemon::report::snapshot::Snapshot;
+use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::report::view::RunView;
 
 /// The page.
@@ -157,14 +157,14 @@ async fn view(handles: &[Handle]) -> Option<String> {
 pub(crate) async fn view_of_all(handles: &[Handle]) -> Option<RunView> {
     let mut views = Vec::with_capacity(handles.len());
     for handle in handles {
-        views.extend(handle.snapshot().await.map(|snapshot| snapshot.view));
+        views.extend(handle.status_report().await.map(|status_report| status_report.view));
     }
     RunView::of_all(views)
 }
 
 /// The metrics of the first node.
 async fn numbers(handles: &[Handle]) -> Option<String> {
-    let Snapshot { status, members, view, .. } = handles.first()?.snapshot().await?;
+    let StatusReport { status, members, view, .. } = handles.first()?.status_report().await?;
     Some(metrics::text(&status, &members, view.points.last()))
 }
 

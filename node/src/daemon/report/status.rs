@@ -9,13 +9,13 @@ use tokio::sync::{mpsc, watch};
 use tracing::info;
 
 use crate::daemon::Daemon;
-use crate::daemon::report::api::{Answer, Call, Pulse, Request as Question};
+use crate::daemon::report::api::{Answer, Call, ProgressUpdate, Request as Question};
 use crate::net::reach;
 use crate::storage::identity::peer_of;
 
 /// The numbers behind progress and status.
 pub(crate) struct Tracker {
-    pub(crate) progress: watch::Sender<Pulse>,
+    pub(crate) progress: watch::Sender<ProgressUpdate>,
     pub(crate) progressed: Instant,
     /// When a round was closed last.
     pub(crate) moved: Instant,
@@ -49,11 +49,11 @@ impl Daemon {
         }
         let done = self.gradients(self.protocol.training().round().0);
         // The first point of the course holds the training up for long.
-        if self.course.as_ref().is_none_or(|course| !course.points.is_empty()) {
+        if self.history.as_ref().is_none_or(|history| !history.points.is_empty()) {
             self.life.speed.note(self.protocol.stats().running.as_secs_f64(), done);
         }
         self.tell_addresses();
-        let progress = Pulse {
+        let progress = ProgressUpdate {
             round: self.protocol.training().round().0,
 
             slots: self.protocol.stats().slots,
@@ -85,7 +85,7 @@ impl Daemon {
         let (request, reply) = match command {
             Call::Ask(request, reply) => (request, reply),
             // The client may be gone.
-            Call::Snapshot(reply) => return drop(reply.send(self.snapshot())),
+            Call::StatusReport(reply) => return drop(reply.send(self.status_report())),
         };
         let answer = match request {
             Question::Status => Answer::Status(Box::new(self.status())),
@@ -104,8 +104,8 @@ impl Daemon {
                 self.life.stop.close();
                 Answer::Done
             }
-            Question::View => Answer::View(Box::new(self.snapshot().view)),
-            Question::Peers => Answer::Peers { members: self.snapshot().members },
+            Question::View => Answer::View(Box::new(self.status_report().view)),
+            Question::Peers => Answer::Peers { members: self.status_report().members },
             Question::FaultSet { fault } => self.set_fault(Some(fault)),
             Question::FaultClear => self.set_fault(None),
             Question::Leave { to } => match self.leave(to.as_deref()) {

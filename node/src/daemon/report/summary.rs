@@ -12,7 +12,7 @@ use crate::daemon::setup::RunLength;
 /// The result of one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NodeLine {
+pub struct NodeSummary {
     /// Position in the topology.
     pub index: usize,
     /// libp2p name.

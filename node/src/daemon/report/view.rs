@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::daemon::Daemon;
 use crate::daemon::report::api::{MemberLine, Status};
 use crate::daemon::report::classes::ClassReport;
-use crate::daemon::report::history::{Course, Point};
+use crate::daemon::report::history::{History, Point};
 
 /// A run, as a node sees it now.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -141,9 +141,9 @@ impl Daemon {
             rounds,
             seconds,
             seconds_left: left.filter(|_| !self.protocol.is_finished()),
-            points: self.course.as_ref().map(|course| course.points.clone()).unwrap_or_default(),
-            per_class: self.course.as_ref().and_then(|course| course.classes.clone()),
-            rmse: self.course.as_ref().and_then(Course::rmse),
+            points: self.history.as_ref().map(|history| history.points.clone()).unwrap_or_default(),
+            per_class: self.history.as_ref().and_then(|history| history.classes.clone()),
+            rmse: self.history.as_ref().and_then(History::rmse),
             bytes_sent: counts.bytes_sent,
             links: links.collect(),
             members: members.collect(),

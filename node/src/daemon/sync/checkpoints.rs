@@ -8,19 +8,19 @@ use std::time::Instant;
 use anyhow::Context as _;
 use rumormill::base::id::{Height, NodeId, Round};
 use rumormill::consensus::block::{
-    CertifiedHeight, ChainDigest, MODEL_EVERY, ModelDigest, model_digest,
+    CertifiedBlock, ChainDigest, MODEL_EVERY, ModelDigest, model_digest,
 };
 use rumormill::consensus::header::Header;
 use rumormill::model::params::Layout;
 use rumormill::protocol::message::{Part, Response};
-use rumormill::protocol::{Entry, Foundation, Input, Protocol};
+use rumormill::protocol::{Entry, Input, Protocol, Snapshot};
 use rumormill::run::manifest::Manifest;
 use tokio::sync::mpsc;
 use tracing::{debug, error, info, warn};
 
 use crate::daemon::report::status::name_of;
 use crate::daemon::setup::{Checkpoints, DaemonError, Next};
-use crate::daemon::sync::download::{self, Begun, Fetch};
+use crate::daemon::sync::download::{self, Fetch, VerifiedCheckpoint};
 use crate::daemon::{Daemon, DiskResult};
 use crate::net::RequestId;
 use crate::storage::checkpoint::CheckpointId;
@@ -71,7 +71,7 @@ impl Daemon {
             return;
         };
         let certified = self.protocol.certified();
-        let every = every.max(self.allowance.checkpoint_pause(4 * self.models.layout.dim()));
+        let every = every.max(self.throttle.checkpoint_pause(4 * self.models.layout.dim()));
         if self.models.checkpoint_at.elapsed() < every || certified == self.models.certified_then {
             return;
         }
@@ -107,7 +107,7 @@ impl Daemon {
             round,
             chain: self.protocol.digest(),
         };
-        self.work.evaluator.show(beyond, move |state| {
+        self.work.trainer.show(beyond, move |state| {
             then(crate::storage::checkpoint::write(&path, &id, state).map(|()| id));
         });
     }
@@ -117,14 +117,14 @@ impl Daemon {
     }
 
     /// Asks for the next piece of the download with which the node begins anew.
-    pub(crate) fn ask_stretch(&mut self) {
+    pub(crate) fn ask_chunk(&mut self) {
         let Some(fetch) = &mut self.models.fetch else { return };
         let Some(peer) = peer_of(fetch.from) else { return };
         fetch.request = self.network.request(peer, fetch.question().encode());
     }
 
     /// Handles a piece of a download, or an answer that came too late.
-    pub(crate) fn on_stretch(
+    pub(crate) fn on_chunk(
         &mut self,
         id: RequestId,
         answer: Option<Vec<u8>>,
@@ -138,7 +138,7 @@ impl Daemon {
             _ => None,
         };
         if taken == Some(false) {
-            self.ask_stretch();
+            self.ask_chunk();
             return Ok(());
         }
         let (Some(fetch), Some(Checkpoints { directory, .. })) =
@@ -149,7 +149,7 @@ impl Daemon {
         let from = fetch.from;
         if taken.is_none() {
             debug!("{} has no such model", name_of(&from));
-            return self.feed(Input::NotSkipped { from });
+            return self.feed(Input::SyncFailed { from });
         }
         let (run, layout) = (self.protocol.rules().id, self.models.layout.clone());
         self.disk.run(move |_| {
@@ -159,15 +159,15 @@ impl Daemon {
     }
 
     /// Continues with the model that the voters have signed, and with a protocol that begins there.
-    pub(crate) fn begin(&mut self, begun: Begun) -> Result<(), DaemonError> {
-        let Begun { from, foundation, handovers, state } = begun;
-        let certified = Height(foundation.certified());
+    pub(crate) fn begin(&mut self, begun: VerifiedCheckpoint) -> Result<(), DaemonError> {
+        let VerifiedCheckpoint { from, snapshot, handovers, state } = begun;
+        let certified = Height(snapshot.certified());
         let manifest = self.protocol.manifest().clone();
         let mut protocol = Protocol::new(manifest, self.keys.clone(), self.config.clone())?;
-        let entry = Entry::Foundation(foundation, handovers);
+        let entry = Entry::Snapshot(snapshot, handovers);
         if let Err(offence) = protocol.restore(entry.clone(), &mut Vec::new()) {
             error!("cannot continue from the model that the voters have signed: {offence}");
-            return self.feed(Input::NotSkipped { from });
+            return self.feed(Input::SyncFailed { from });
         }
         info!(
             "the model after {} heights is the one that the voters name; the history before it is left out",
@@ -188,7 +188,7 @@ impl Daemon {
             None
         });
         self.protocol = protocol;
-        self.work.evaluator.replace(state);
+        self.work.trainer.replace(state);
         (self.models.named_then, self.models.compacted_then) = (certified.0, certified.0);
         for node in self.peers.links.keys().copied().collect::<Vec<NodeId>>() {
             self.feed(Input::Connected(node))?;
@@ -210,10 +210,10 @@ impl Daemon {
         });
     }
 
-    pub(crate) fn name_model(&mut self, certified: Height, heights: Vec<CertifiedHeight>) {
+    pub(crate) fn name_model(&mut self, certified: Height, heights: Vec<CertifiedBlock>) {
         let round = self.first_round(certified);
-        let Some(foundation) =
-            self.protocol.deciding().foundation(self.protocol.rules(), certified, heights)
+        let Some(snapshot) =
+            self.protocol.deciding().snapshot(self.protocol.rules(), certified, heights)
         else {
             return;
         };
@@ -227,17 +227,14 @@ impl Daemon {
         let id = CheckpointId { run: self.protocol.rules().id, height: certified.0, round, chain };
         let fetched = self.models.downloads.models(certified.0, Instant::now());
         let named = self.models.named.clone();
-        self.work.evaluator.show(beyond, move |state| {
-            let foundation = foundation.encode();
-            let digest = model_digest(&foundation, &state.hash());
+        self.work.trainer.show(beyond, move |state| {
+            let snapshot = snapshot.encode();
+            let digest = model_digest(&snapshot, &state.hash());
             // If the channel is full, the loop is far behind. Then the model is not signed.
             let _ = named.try_send(NamedModel { certified, chain, digest });
             let path = |part| download::path_of(&directory, certified, part);
-            let written =
-                crate::storage::file::write_atomically(&path(Part::Foundation), &foundation)
-                    .and_then(|()| {
-                        crate::storage::checkpoint::write(&path(Part::Model), &id, state)
-                    });
+            let written = crate::storage::file::write_atomically(&path(Part::Snapshot), &snapshot)
+                .and_then(|()| crate::storage::checkpoint::write(&path(Part::Model), &id, state));
             match written {
                 Ok(()) => download::forget_served(&directory, certified, &fetched),
                 Err(error) => warn!("the model for late nodes was not written: {error:#}"),
@@ -291,17 +288,17 @@ fn drop_history(
     chain: ChainDigest,
     handovers: Vec<Header>,
 ) -> anyhow::Result<()> {
-    let path = download::path_of(directory, height, Part::Foundation);
+    let path = download::path_of(directory, height, Part::Snapshot);
     if !path.exists() || !download::path_of(directory, height, Part::Model).exists() {
         // The node was behind at this height, so it has no model of it.
         return Ok(());
     }
     let bytes = std::fs::read(&path).with_context(|| path.display().to_string())?;
-    let foundation = Foundation::decode(&bytes).with_context(|| path.display().to_string())?;
-    anyhow::ensure!(foundation.chain() == chain, "{} is of another history", path.display());
+    let snapshot = Snapshot::decode(&bytes).with_context(|| path.display().to_string())?;
+    anyhow::ensure!(snapshot.chain() == chain, "{} is of another history", path.display());
     // The model comes first. With it, the old log is as good as the new one.
     download::keep_as_base(directory, height)?;
-    store.compact(height.0, Some((Box::new(foundation), handovers)))?;
+    store.compact(height.0, Some((Box::new(snapshot), handovers)))?;
     download::forget_bases(directory, height);
     debug!(height = height.0, "the history before this height was dropped");
     Ok(())

@@ -13,7 +13,7 @@ use rumormill::base::id::{Height, NodeId, RunId};
 use rumormill::consensus::block::{MODEL_EVERY, ModelDigest, model_digest};
 use rumormill::consensus::header::Header;
 use rumormill::model::params::{Layout, State};
-use rumormill::protocol::Foundation;
+use rumormill::protocol::Snapshot;
 use rumormill::protocol::message::{Part, Request};
 
 use crate::config::amount::Bytes;
@@ -23,7 +23,7 @@ use crate::storage::checkpoint;
 use crate::storage::file::write_atomically;
 
 /// Maximum number of bytes of a file in one answer.
-pub const STRETCH: usize = 1 << 20;
+pub const CHUNK: usize = 1 << 20;
 
 /// Maximum length of a checkpoint without its values: names, shapes and metadata.
 const HEADER_MAX: u64 = 1 << 20;
@@ -45,7 +45,7 @@ pub struct Fetch {
     pub request: RequestId,
     /// Maximum length of each file.
     room: [u64; 2],
-    foundation: Vec<u8>,
+    snapshot: Vec<u8>,
     state: Vec<u8>,
     part: Part,
     total: Option<u64>,
@@ -53,11 +53,11 @@ pub struct Fetch {
 
 /// A model and its foundation, after the node has found that the voters signed them.
 #[derive(Debug)]
-pub struct Begun {
+pub struct VerifiedCheckpoint {
     /// The neighbor that sent them.
     pub from: NodeId,
     /// The foundation, from which later heights follow.
-    pub foundation: Box<Foundation>,
+    pub snapshot: Box<Snapshot>,
     /// The headers that lead to it.
     pub handovers: Vec<Header>,
     /// The model.
@@ -82,7 +82,7 @@ impl Fetch {
         certified: Height,
         model: ModelDigest,
         handovers: Vec<Header>,
-        foundation_len_max: u64,
+        snapshot_len_max: u64,
         parameters: u64,
     ) -> Fetch {
         Fetch {
@@ -91,10 +91,10 @@ impl Fetch {
             model,
             handovers,
             request: RequestId::default(),
-            room: [foundation_len_max, 4 * parameters + HEADER_MAX],
-            foundation: Vec::new(),
+            room: [snapshot_len_max, 4 * parameters + HEADER_MAX],
+            snapshot: Vec::new(),
             state: Vec::new(),
-            part: Part::Foundation,
+            part: Part::Snapshot,
             total: None,
         }
     }
@@ -118,7 +118,7 @@ impl Fetch {
 
     /// How much of the present file is here, for people.
     pub fn progress(&self) -> String {
-        let held = if self.part == Part::Foundation { &self.foundation } else { &self.state };
+        let held = if self.part == Part::Snapshot { &self.snapshot } else { &self.state };
         self.total
             .map(|total| format!(" ({} of {})", Bytes(held.len() as f64), Bytes(total as f64)))
             .unwrap_or_default()
@@ -127,7 +127,7 @@ impl Fetch {
     /// The next request.
     pub fn question(&self) -> Request {
         let held = match self.part {
-            Part::Foundation => &self.foundation,
+            Part::Snapshot => &self.snapshot,
             Part::Model | Part::Data => &self.state,
         };
         Request::Checkpoint {
@@ -140,10 +140,10 @@ impl Fetch {
     /// Adds a piece of a file. Returns whether everything is complete; `None` if the piece does not fit.
     pub fn take(&mut self, total: u64, bytes: &[u8]) -> Option<bool> {
         let (held, room) = match self.part {
-            Part::Foundation => (&mut self.foundation, self.room[0]),
+            Part::Snapshot => (&mut self.snapshot, self.room[0]),
             Part::Model | Part::Data => (&mut self.state, self.room[1]),
         };
-        let due = total.checked_sub(held.len() as u64)?.min(STRETCH as u64);
+        let due = total.checked_sub(held.len() as u64)?.min(CHUNK as u64);
         // Pieces must have full length. So a neighbor cannot prolong the download with short ones.
         let fits = due > 0 && bytes.len() as u64 == due && total <= room;
         if !fits || *self.total.get_or_insert(total) != total {
@@ -155,7 +155,7 @@ impl Fetch {
         }
         self.total = None;
         match std::mem::replace(&mut self.part, Part::Model) {
-            Part::Foundation => Some(false),
+            Part::Snapshot => Some(false),
             Part::Model | Part::Data => Some(true),
         }
     }
@@ -169,34 +169,34 @@ impl Fetch {
         directory: &Path,
         run: RunId,
         layout: &Layout,
-    ) -> Result<Begun, FetchError> {
-        let (foundation, state) = self.check(run, layout).map_err(FetchError::False)?;
+    ) -> Result<VerifiedCheckpoint, FetchError> {
+        let (snapshot, state) = self.check(run, layout).map_err(FetchError::False)?;
         let Fetch { from, certified, handovers, .. } = self;
-        write_atomically(&path_of(directory, certified, Part::Foundation), &self.foundation)
+        write_atomically(&path_of(directory, certified, Part::Snapshot), &self.snapshot)
             .and_then(|()| {
                 write_atomically(&path_of(directory, certified, Part::Model), &self.state)
             })
             .and_then(|()| keep_as_base(directory, certified))
             .map_err(FetchError::Disk)?;
-        Ok(Begun { from, foundation, handovers, state })
+        Ok(VerifiedCheckpoint { from, snapshot, handovers, state })
     }
 
-    fn check(&self, run: RunId, layout: &Layout) -> Result<(Box<Foundation>, State)> {
+    fn check(&self, run: RunId, layout: &Layout) -> Result<(Box<Snapshot>, State)> {
         let checkpoint = checkpoint::decode(Cursor::new(&self.state), run, layout)?;
-        let found = model_digest(&self.foundation, &checkpoint.state.hash());
+        let found = model_digest(&self.snapshot, &checkpoint.state.hash());
         ensure!(
             found == self.model,
             "the voters have signed model {}, but this is {}",
             hex::encode(self.model),
             hex::encode(found)
         );
-        let foundation = Box::new(Foundation::decode(&self.foundation)?);
-        let is_same = foundation.certified() == self.certified.0;
+        let snapshot = Box::new(Snapshot::decode(&self.snapshot)?);
+        let is_same = snapshot.certified() == self.certified.0;
         ensure!(
-            is_same && foundation.chain() == checkpoint.id.chain,
+            is_same && snapshot.chain() == checkpoint.id.chain,
             "the model and its foundation are of different heights"
         );
-        Ok((foundation, checkpoint.state))
+        Ok((snapshot, checkpoint.state))
     }
 }
 
@@ -236,7 +236,7 @@ impl Downloads {
 /// Path of a file that other nodes may fetch.
 pub fn path_of(directory: &Path, certified: Height, part: Part) -> PathBuf {
     let suffix = match part {
-        Part::Foundation => "foundation",
+        Part::Snapshot => "foundation",
         Part::Model => "safetensors",
         Part::Data => return directory.join("data.shared"),
     };
@@ -294,7 +294,7 @@ pub fn forget_bases(directory: &Path, certified: Height) {
 ///
 /// # Errors
 /// There is no such file, or it ends before `offset`.
-pub fn stretch(path: &Path, offset: u64) -> std::io::Result<(u64, Vec<u8>)> {
+pub fn chunk(path: &Path, offset: u64) -> std::io::Result<(u64, Vec<u8>)> {
     use std::io::{Error, ErrorKind, Read, Seek, SeekFrom};
     let mut file = std::fs::File::open(path)?;
     let total = file.metadata()?.len();
@@ -303,7 +303,7 @@ pub fn stretch(path: &Path, offset: u64) -> std::io::Result<(u64, Vec<u8>)> {
     }
     file.seek(SeekFrom::Start(offset))?;
     let mut bytes = Vec::new();
-    file.take(STRETCH as u64).read_to_end(&mut bytes)?;
+    file.take(CHUNK as u64).read_to_end(&mut bytes)?;
     Ok((total, bytes))
 }
 
@@ -317,29 +317,29 @@ mod tests {
 
     #[test]
     fn both_files_come_in_whole_stretches() {
-        let (first, rest) = (vec![1; STRETCH], [2, 3]);
-        let total = STRETCH as u64 + 2;
+        let (first, rest) = (vec![1; CHUNK], [2, 3]);
+        let total = CHUNK as u64 + 2;
         let mut whole = fetch();
         let offset = |fetch: &Fetch| match fetch.question() {
             Request::Checkpoint { part, offset, .. } => (part, offset),
             _ => unreachable!(),
         };
         assert_eq!(whole.take(total, &first), Some(false));
-        assert_eq!(offset(&whole), (Part::Foundation, STRETCH as u64));
+        assert_eq!(offset(&whole), (Part::Snapshot, CHUNK as u64));
         assert_eq!(whole.take(total, &rest), Some(false));
         assert_eq!(offset(&whole), (Part::Model, 0));
         assert_eq!(whole.take(3, &[4; 3]), Some(true));
-        assert!(whole.foundation == [&first[..], &rest].concat() && whole.state == [4; 3]);
+        assert!(whole.snapshot == [&first[..], &rest].concat() && whole.state == [4; 3]);
     }
 
     #[test]
     fn stretches_are_bounded() {
         let mut longer = fetch();
-        let total = STRETCH as u64 + 2;
-        assert_eq!(longer.take(total, &vec![1; STRETCH]), Some(false));
+        let total = CHUNK as u64 + 2;
+        assert_eq!(longer.take(total, &vec![1; CHUNK]), Some(false));
         assert_eq!(longer.take(total + 1, &[2; 3]), None, "it has grown");
         for (total, len) in
-            [(5, 0), (5, 4), (5, 6), (0, 0), ((3 << 20) + 1, STRETCH), (1 << 20, STRETCH + 1)]
+            [(5, 0), (5, 4), (5, 6), (0, 0), ((3 << 20) + 1, CHUNK), (1 << 20, CHUNK + 1)]
         {
             assert_eq!(fetch().take(total, &vec![0; len]), None, "{total} {len}");
         }
@@ -350,7 +350,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = |height, part| path_of(folder.path(), Height(height), part);
         for height in [16, 32, 48] {
-            for part in [Part::Foundation, Part::Model] {
+            for part in [Part::Snapshot, Part::Model] {
                 std::fs::write(path(height, part), vec![height as u8; 10]).unwrap();
             }
             keep_as_base(folder.path(), Height(height)).unwrap();
@@ -358,14 +358,14 @@ mod tests {
         std::fs::write(folder.path().join("model-x.safetensors"), [0]).unwrap();
         forget_served(folder.path(), Height(48), &[]);
         forget_bases(folder.path(), Height(32));
-        for part in [Part::Foundation, Part::Model] {
+        for part in [Part::Snapshot, Part::Model] {
             assert_eq!([16, 32, 48].map(|height| path(height, part).exists()), [false, true, true]);
         }
         let base = |height| checkpoint::base_path(folder.path(), height).exists();
         assert_eq!([16, 32, 48].map(base), [false, true, false]);
         let last = path(48, Part::Model);
-        assert_eq!(stretch(&last, 7).unwrap(), (10, vec![48; 3]));
-        assert!(stretch(&last, 10).is_err() && stretch(&path(16, Part::Model), 0).is_err());
+        assert_eq!(chunk(&last, 7).unwrap(), (10, vec![48; 3]));
+        assert!(chunk(&last, 10).is_err() && chunk(&path(16, Part::Model), 0).is_err());
     }
 
     #[test]

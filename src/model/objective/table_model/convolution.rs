@@ -116,7 +116,7 @@ impl Convolutions {
         params: &[f32],
         deltas: &[f32],
         images: &mut Images,
-        slopes: &mut [f32],
+        grads: &mut [f32],
     ) {
         let Images { pixels, pooled, winners, patches, patch_deltas, outputs, pooled_deltas } =
             images;
@@ -124,12 +124,12 @@ impl Convolutions {
         for (index, deltas) in deltas.chunks_exact(self.outputs()).enumerate() {
             second.spread(deltas, &winners[1][second.pooled_range(index)], outputs);
             let pooled = &pooled[second.input_range(index)];
-            second.add_slopes(pooled, patches, outputs, slopes);
+            second.add_grads(pooled, patches, outputs, grads);
             second.filters.backward(params, outputs, patch_deltas, second.positions());
             second.add_patches(patch_deltas, pooled_deltas);
-            layer::rectify_slopes(pooled_deltas, pooled);
+            layer::rectify_grads(pooled_deltas, pooled);
             first.spread(pooled_deltas, &winners[0][first.pooled_range(index)], outputs);
-            first.add_slopes(&pixels[first.input_range(index)], patches, outputs, slopes);
+            first.add_grads(&pixels[first.input_range(index)], patches, outputs, grads);
         }
     }
 }
@@ -228,12 +228,12 @@ impl Convolution {
     }
 
     /// Adds the slopes by the filters, given an image and the slopes by its outputs.
-    fn add_slopes(&self, image: &[f32], patches: &mut Vec<f32>, deltas: &[f32], out: &mut [f32]) {
+    fn add_grads(&self, image: &[f32], patches: &mut Vec<f32>, deltas: &[f32], out: &mut [f32]) {
         self.copy_patches(image, patches);
         let layer = &self.filters;
         let (weights, bias) = out[layer.offset..].split_at_mut(layer.inputs * layer.outputs);
-        layer.add_weight_slopes(patches, deltas, weights, self.positions());
-        layer.add_bias_slopes(deltas, bias);
+        layer.add_weight_grads(patches, deltas, weights, self.positions());
+        layer.add_bias_grads(deltas, bias);
     }
 
     /// Where each of the four outputs of a maximum begins.
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn gradient_is_the_slope_of_the_loss() {
+    fn gradient_is_the_grad_of_the_loss() {
         for bytes in [true, false] {
             let cnn = TableModel::convolutional(noise(bytes), TINY).unwrap();
             let mut scratch = Scratch::default();
@@ -404,7 +404,7 @@ mod tests {
                 assert!((loss - slow).abs() < 1e-6, "{loss} {slow}");
                 let (plus, minus) = cnn.loss_pair(&params, &params, &batch, &mut scratch);
                 assert!((plus - slow).abs() < 1e-6 && plus == minus);
-                for (place, &slope) in gradient.iter().enumerate() {
+                for (place, &grad) in gradient.iter().enumerate() {
                     let loss_at = |by: f64| {
                         let mut params = wide.clone();
                         params[place] += by;
@@ -412,11 +412,11 @@ mod tests {
                     };
                     let difference = (loss_at(1e-6) - loss_at(-1e-6)) / 2e-6;
                     assert!(
-                        (slope - difference).abs() < 3e-6 * (1.0 + difference.abs()),
-                        "{place}: {slope} {difference}"
+                        (grad - difference).abs() < 3e-6 * (1.0 + difference.abs()),
+                        "{place}: {grad} {difference}"
                     );
                 }
-                let alive = gradient.iter().filter(|&&slope| slope != 0.0).count();
+                let alive = gradient.iter().filter(|&&grad| grad != 0.0).count();
                 assert!(alive > gradient.len() / 2, "{alive} of {}", gradient.len());
             }
             let whole = cnn.evaluate(&params, Split::Test, &mut scratch);
@@ -441,12 +441,12 @@ mod tests {
         let cnn = TableModel::new(&ModelSpec::Cnn, some_digits()).unwrap();
         let mut scratch = Scratch::default();
         let mut params: Vec<f64> = cnn.base(1).into_iter().map(f64::from).collect();
-        let mut slopes = vec![0.0; params.len()];
+        let mut grads = vec![0.0; params.len()];
         let mut losses = Vec::new();
         for step in 0..48 {
             let batch: Vec<u32> = (0..50).map(|row| (50 * step + row) % 600).collect();
-            losses.push(cnn.gradient(&params, &batch, &mut slopes, &mut scratch));
-            params.iter_mut().zip(&slopes).for_each(|(param, slope)| *param -= 0.05 * slope);
+            losses.push(cnn.gradient(&params, &batch, &mut grads, &mut scratch));
+            params.iter_mut().zip(&grads).for_each(|(param, grad)| *param -= 0.05 * grad);
         }
         let view: Vec<f32> = params.iter().map(|&param| param as f32).collect();
         let evaluation = cnn.evaluate(&view, Split::Test, &mut scratch);

@@ -51,9 +51,9 @@ impl TableModel {
         let count = batch.len() as f64;
         let (by_weights, rest) = out.split_at_mut(weights.len());
         if offset != 0.0 && width == 1 {
-            by_weights.iter_mut().for_each(|slope| *slope += offset * by_bias[0]);
+            by_weights.iter_mut().for_each(|grad| *grad += offset * by_bias[0]);
         }
-        by_weights.iter_mut().chain(&mut by_bias).for_each(|slope| *slope /= count);
+        by_weights.iter_mut().chain(&mut by_bias).for_each(|grad| *grad /= count);
         if offset != 0.0 && width > 1 {
             by_weights.chunks_exact_mut(width).for_each(|row| add_scaled(row, offset, &by_bias));
         }

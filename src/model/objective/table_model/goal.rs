@@ -35,14 +35,14 @@ impl Goal {
     /// The squared error of the number, or of the classes' probabilities. It overwrites the outputs.
     pub(super) fn squared_error(self, outputs: &mut [f32]) -> f64 {
         let Goal::Class(class) = self else { return self.loss(outputs) };
-        layer::softmax_slopes(outputs, class);
+        layer::softmax_grads(outputs, class);
         outputs.iter().map(|error| error * error).sum::<f32>().into()
     }
 
     /// Replaces outputs by the slopes of the loss.
-    pub(super) fn slopes(self, outputs: &mut [f32]) {
+    pub(super) fn grads(self, outputs: &mut [f32]) {
         match self {
-            Goal::Class(class) => layer::softmax_slopes(outputs, class),
+            Goal::Class(class) => layer::softmax_grads(outputs, class),
             Goal::Number(target) => outputs[0] = 2.0 * (outputs[0] - target),
             Goal::UnitVector(_) | Goal::Sign(_) => unreachable!("their gradients are exact"),
         }

@@ -143,20 +143,20 @@ pub(super) fn zeros(buffer: &mut Vec<f32>, len: usize) -> &mut [f32] {
     &mut buffer[from..][..len]
 }
 
-/// Adds to `slopes` the outer product of the inputs and `deltas`, the slopes by a layer's outputs. It is the transpose
+/// Adds to `grads` the outer product of the inputs and `deltas`, the slopes by a layer's outputs. It is the transpose
 /// of [`add_rows`].
 #[multiversion(targets("x86_64+avx2+bmi2", "aarch64+neon"))]
-pub(super) fn add_outer(inputs: &Sparse, deltas: &[f32], slopes: &mut [f32]) {
+pub(super) fn add_outer(inputs: &Sparse, deltas: &[f32], grads: &mut [f32]) {
     let width = deltas.len();
     let mut from = 0;
     while from < width {
         match width - from {
-            32.. => from += add_outer_columns::<32>(inputs, deltas, from, slopes),
-            16.. => from += add_outer_columns::<16>(inputs, deltas, from, slopes),
-            8.. => from += add_outer_columns::<8>(inputs, deltas, from, slopes),
-            4.. => from += add_outer_columns::<4>(inputs, deltas, from, slopes),
-            2.. => from += add_outer_columns::<2>(inputs, deltas, from, slopes),
-            _ => from += add_outer_columns::<1>(inputs, deltas, from, slopes),
+            32.. => from += add_outer_columns::<32>(inputs, deltas, from, grads),
+            16.. => from += add_outer_columns::<16>(inputs, deltas, from, grads),
+            8.. => from += add_outer_columns::<8>(inputs, deltas, from, grads),
+            4.. => from += add_outer_columns::<4>(inputs, deltas, from, grads),
+            2.. => from += add_outer_columns::<2>(inputs, deltas, from, grads),
+            _ => from += add_outer_columns::<1>(inputs, deltas, from, grads),
         }
     }
 }
@@ -166,14 +166,14 @@ fn add_outer_columns<const C: usize>(
     inputs: &Sparse,
     deltas: &[f32],
     from: usize,
-    slopes: &mut [f32],
+    grads: &mut [f32],
 ) -> usize {
     let width = deltas.len();
     let deltas: [f32; C] = *deltas[from..].first_chunk().expect("C columns are left");
     let entries = inputs.positions[..inputs.len].iter().zip(&inputs.values[..inputs.len]);
     for (&position, &value) in entries {
         let start = position as usize * width + from;
-        let row: &mut [f32; C] = slopes[start..].first_chunk_mut().expect("C columns are left");
+        let row: &mut [f32; C] = grads[start..].first_chunk_mut().expect("C columns are left");
         add_scaled(row, value, &deltas);
     }
     C

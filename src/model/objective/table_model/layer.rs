@@ -56,23 +56,23 @@ impl Layer {
     }
 
     /// Adds the slopes by the weights, given those by the outputs.
-    pub(super) fn add_weight_slopes(
+    pub(super) fn add_weight_grads(
         &self,
         inputs: &[f32],
         deltas: &[f32],
-        slopes: &mut [f32],
+        grads: &mut [f32],
         rows: usize,
     ) {
         let inputs = matrix(rows, self.inputs, inputs);
         let deltas = matrix(rows, self.outputs, deltas);
-        let mut slopes = matrix_mut(self.inputs, self.outputs, slopes);
-        general_mat_mul(1.0, &inputs.t(), &deltas, 1.0, &mut slopes);
+        let mut grads = matrix_mut(self.inputs, self.outputs, grads);
+        general_mat_mul(1.0, &inputs.t(), &deltas, 1.0, &mut grads);
     }
 
     /// Adds the slopes by the biases, given those by the outputs.
-    pub(super) fn add_bias_slopes(&self, deltas: &[f32], slopes: &mut [f32]) {
+    pub(super) fn add_bias_grads(&self, deltas: &[f32], grads: &mut [f32]) {
         for row in deltas.chunks_exact(self.outputs) {
-            slopes.iter_mut().zip(row).for_each(|(sum, delta)| *sum += delta);
+            grads.iter_mut().zip(row).for_each(|(sum, delta)| *sum += delta);
         }
     }
 
@@ -116,7 +116,7 @@ pub(super) fn rectify(values: &mut [f32]) {
 }
 
 /// Sets the slopes by rectified outputs to zero where the rectifier is flat.
-pub(super) fn rectify_slopes(deltas: &mut [f32], rectified: &[f32]) {
+pub(super) fn rectify_grads(deltas: &mut [f32], rectified: &[f32]) {
     for (delta, &output) in deltas.iter_mut().zip(rectified) {
         *delta = if output == 0.0 { 0.0 } else { *delta };
     }
@@ -130,7 +130,7 @@ pub(super) fn cross_entropy(logits: &[f32], class: usize) -> f32 {
 }
 
 /// Replaces logits by the slopes of the cross entropy: `exp(logit) / Σ exp(logits) − [class]`.
-pub(super) fn softmax_slopes(logits: &mut [f32], class: usize) {
+pub(super) fn softmax_grads(logits: &mut [f32], class: usize) {
     let largest = logits.iter().fold(f32::NEG_INFINITY, |largest, &logit| largest.max(logit));
     logits.iter_mut().for_each(|logit| *logit = (*logit - largest).exp());
     let sum: f32 = logits.iter().sum();

@@ -30,15 +30,16 @@ use thiserror::Error;
 
 use self::convolution::{Convolutions, NetworkSizes};
 use self::goal::Goal;
-pub use self::kernel::Sparse;
 use self::layer::Layer;
-pub(super) use self::pass::Buffers;
 use super::{
     Evaluation, ModelSpec, Objective, PARAMETERS_MAX, Scratch, Split, TensorSpec, mean_in_parts,
 };
 use crate::base::sample::KeyedRng;
 use crate::data::{Dataset, Features, Table};
 use crate::model::params::{End, State};
+
+pub use self::kernel::Sparse;
+pub(super) use self::pass::Buffers;
 
 /// A built-in model on a data set.
 #[derive(Clone, Debug)]
@@ -255,12 +256,12 @@ impl Objective for TableModel {
         losses
     }
 
-    fn slopes(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
+    fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
         state.write(None, out);
         let params: Vec<f64> = out.iter().map(|&weight| weight.into()).collect();
-        let mut slopes = vec![0.0; params.len()];
-        let loss = self.gradient(&params, batch, &mut slopes, scratch);
-        out.iter_mut().zip(slopes).for_each(|(out, slope)| *out = slope as f32);
+        let mut grads = vec![0.0; params.len()];
+        let loss = self.gradient(&params, batch, &mut grads, scratch);
+        out.iter_mut().zip(grads).for_each(|(out, grad)| *out = grad as f32);
         loss
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct Buffers {
     /// The slopes of a block's loss by a layer's outputs, and by its inputs.
     deltas: [Vec<f32>; 2],
     /// The slopes of a block's loss by a layer's parameters.
-    slopes: Vec<f32>,
+    grads: Vec<f32>,
     images: Images,
 }
 
@@ -46,8 +46,8 @@ struct Pass<'a> {
     buffers: &'a mut Buffers,
 }
 
-/// Maximum number of rows of a [`Split::Glance`] at a model with convolutions.
-const GLANCE_ROWS: usize = 500;
+/// Maximum number of rows of a [`Split::Sample`] at a model with convolutions.
+const SAMPLE_ROWS: usize = 500;
 
 impl TableModel {
     /// The mean losses over rows of the training table, at two parameter vectors.
@@ -99,7 +99,7 @@ impl TableModel {
         let table = if split == Split::Train { &self.dataset.train } else { &self.dataset.test };
         // Only convolutions take long.
         let is_slow = self.convolutions.is_some();
-        let stride = if is_slow { split.stride(table.rows(), GLANCE_ROWS) } else { 1 };
+        let stride = if is_slow { split.stride(table.rows(), SAMPLE_ROWS) } else { 1 };
         let rows = Vec::from_iter((0..table.rows() as u32).step_by(stride));
         let blocks = Vec::from_iter(rows.chunks(self.block_rows()));
         let order = parts(blocks.len(), scratch.hurry.clone().filter(|_| is_slow));
@@ -150,13 +150,13 @@ impl TableModel {
         for rows in batch.chunks(self.block_rows()) {
             pass.forward(rows, |goal, outputs| {
                 loss += goal.loss(outputs);
-                goal.slopes(outputs);
+                goal.grads(outputs);
             });
             pass.backward(rows.len(), 1.0 / count, out);
         }
         for layer in self.layers.iter().filter(|_| self.l2 > 0.0) {
-            let slopes = out[layer.offset..].iter_mut().zip(layer.weights(&narrow));
-            slopes.for_each(|(slope, &weight)| *slope += self.l2 * f64::from(weight));
+            let grads = out[layer.offset..].iter_mut().zip(layer.weights(&narrow));
+            grads.for_each(|(grad, &weight)| *grad += self.l2 * f64::from(weight));
         }
         scratch.table.ends[0] = narrow;
         loss / count + self.penalty(&scratch.table.ends[0])
@@ -224,13 +224,13 @@ impl Pass<'_> {
     /// Adds the slopes of the last block's losses, multiplied by `share`. Its outputs must have been replaced by their slopes.
     fn backward(&mut self, rows: usize, share: f64, out: &mut [f64]) {
         let TableModel { layers, convolutions, .. } = self.model;
-        let Buffers { sparse_rows, values, deltas, slopes, images, .. } = self.buffers;
+        let Buffers { sparse_rows, values, deltas, grads, images, .. } = self.buffers;
         let [deltas, by_inputs] = deltas;
         deltas.clone_from(&values[layers.len()]);
         for (index, layer) in layers.iter().enumerate().rev() {
-            let slopes = kernel::zeros(slopes, layer.len());
-            let (by_weights, by_bias) = slopes.split_at_mut(layer.inputs * layer.outputs);
-            layer.add_bias_slopes(deltas, by_bias);
+            let grads = kernel::zeros(grads, layer.len());
+            let (by_weights, by_bias) = grads.split_at_mut(layer.inputs * layer.outputs);
+            layer.add_bias_grads(deltas, by_bias);
             let mut offset = 0.0;
             if index == 0 && self.is_sparse {
                 offset = self.table.features.offset();
@@ -238,21 +238,21 @@ impl Pass<'_> {
                     kernel::add_outer(inputs, deltas, by_weights);
                 }
             } else {
-                layer.add_weight_slopes(&values[index], deltas, by_weights, rows);
+                layer.add_weight_grads(&values[index], deltas, by_weights, rows);
             }
             let (out_weights, out_bias) = out[layer.offset..].split_at_mut(by_weights.len());
-            add_slopes(by_weights, offset, by_bias, share, out_weights);
-            add_slopes(by_bias, 0.0, by_bias, share, out_bias);
+            add_grads(by_weights, offset, by_bias, share, out_weights);
+            add_grads(by_bias, 0.0, by_bias, share, out_bias);
             if index > 0 || convolutions.is_some() {
                 layer.backward(self.params, deltas, by_inputs, rows);
-                layer::rectify_slopes(by_inputs, &values[index]);
+                layer::rectify_grads(by_inputs, &values[index]);
                 std::mem::swap(deltas, by_inputs);
             }
         }
         if let Some(convolutions) = convolutions {
-            let slopes = kernel::zeros(slopes, convolutions.end());
-            convolutions.backward(self.params, deltas, images, slopes);
-            add_slopes(slopes, 0.0, slopes, share, out);
+            let grads = kernel::zeros(grads, convolutions.end());
+            convolutions.backward(self.params, deltas, images, grads);
+            add_grads(grads, 0.0, grads, share, out);
         }
     }
 }
@@ -274,11 +274,11 @@ fn forward(layer: &Layer, params: &[f32], inputs: &mut Sparse, outputs: &mut Vec
 
 /// Adds a block's slopes by the weights, multiplied by `share`. It includes what the features' common offset adds to
 /// each row.
-fn add_slopes(slopes: &[f32], offset: f32, bias_slopes: &[f32], share: f64, out: &mut [f64]) {
-    let rows = out.chunks_exact_mut(bias_slopes.len());
-    for (out, slopes) in rows.zip(slopes.chunks_exact(bias_slopes.len())) {
-        for ((out, &slope), &bias) in out.iter_mut().zip(slopes).zip(bias_slopes) {
-            *out += share * f64::from(slope + offset * bias);
+fn add_grads(grads: &[f32], offset: f32, bias_grads: &[f32], share: f64, out: &mut [f64]) {
+    let rows = out.chunks_exact_mut(bias_grads.len());
+    for (out, grads) in rows.zip(grads.chunks_exact(bias_grads.len())) {
+        for ((out, &grad), &bias) in out.iter_mut().zip(grads).zip(bias_grads) {
+            *out += share * f64::from(grad + offset * bias);
         }
     }
 }

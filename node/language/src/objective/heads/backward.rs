@@ -6,10 +6,10 @@ use candle_core::{Result, Tensor};
 
 use super::{PROTOTYPE_SCALE, Passes, Rows, Targets, write_logits};
 use crate::gradient::TensorGradients;
-use crate::kernel;
 use crate::model::Table;
-use crate::op::{self, backward::change};
+use crate::op::backward::change;
 use crate::weights::backward::Parts;
+use crate::{kernel, op};
 
 /// Maximum number of logits that a backward pass holds: 128 MB.
 pub(in super::super) const LOGITS_MAX: usize = 1 << 25;
@@ -44,21 +44,21 @@ impl<'a> Passes<'a> {
             (pass, own)
         });
         let given = self.spread(passes.collect(), |(pass, by_vector)| {
-            let mut slopes = vec![0.0; pass.x.elem_count()];
+            let mut grads = vec![0.0; pass.x.elem_count()];
             op::with(&model.finish(&pass.x)?, |x| {
                 let texts = self.pooled(&pass.batch).into_iter().zip(by_vector.chunks_exact(width));
                 for (pooled, dv) in texts {
                     let values = pooled.start * width..pooled.end * width;
-                    kernel::backward::pool(&x[values.clone()], dv, &mut slopes[values]);
+                    kernel::backward::pool(&x[values.clone()], dv, &mut grads[values]);
                 }
             })?;
-            let slopes = Tensor::from_vec(slopes, pass.x.shape(), pass.x.device())?;
+            let grads = Tensor::from_vec(grads, pass.x.shape(), pass.x.device())?;
             let mut parts = Parts::default();
-            Ok((model.finish_back(&pass.x, slopes, &mut parts)?, parts))
+            Ok((model.finish_back(&pass.x, grads, &mut parts)?, parts))
         })?;
-        let (slopes, parts): (Vec<_>, Vec<_>) = given.into_iter().unzip();
+        let (grads, parts): (Vec<_>, Vec<_>) = given.into_iter().unzip();
         gradient.add(&parts)?;
-        self.back(&rows, run, slopes, gradient)?;
+        self.back(&rows, run, grads, gradient)?;
         Ok(loss)
     }
 
@@ -93,21 +93,21 @@ impl<'a> Passes<'a> {
             if let Some([weight, _]) = &classifier {
                 add(&mut by_bias, 1.0, &logits);
                 let rows = weight.chunks_exact(width).zip(by_weight.chunks_exact_mut(width));
-                for (slope, (row, by_row)) in logits.iter().zip(rows) {
-                    add(dv, *slope, row);
-                    add(by_row, *slope, vector);
+                for (grad, (row, by_row)) in logits.iter().zip(rows) {
+                    add(dv, *grad, row);
+                    add(by_row, *grad, vector);
                 }
             }
             let prototypes = prototypes.iter().zip(by_prototype.chunks_exact_mut(width));
-            for (slope, (prototype, dp)) in logits.iter().zip(prototypes) {
-                add(dv, scale * slope, prototype);
-                add(dp, scale * slope, vector);
+            for (grad, (prototype, dp)) in logits.iter().zip(prototypes) {
+                add(dv, scale * grad, prototype);
+                add(dp, scale * grad, vector);
             }
         }
         let mut parts = Parts::default();
-        for (name, slopes) in [("classifier.weight", by_weight), ("classifier.bias", by_bias)] {
+        for (name, grads) in [("classifier.weight", by_weight), ("classifier.bias", by_bias)] {
             let tensor = self.core.trained.iter().position(|trained| trained == name);
-            parts.vectors.extend(tensor.map(|tensor| (tensor, slopes)));
+            parts.vectors.extend(tensor.map(|tensor| (tensor, grads)));
         }
         gradient.add(&[parts])?;
         Ok((loss / labels.len() as f64, by_vector))
@@ -147,17 +147,17 @@ impl<'a> Passes<'a> {
             let by_last = model.finish_back(&x, logits.matmul(&words)?, &mut parts)?;
             Ok((loss, spread_out(&by_last, &last, &pass.x)?, parts, by_words))
         })?;
-        let (mut loss, mut slopes, mut parts) = (0.0, Vec::new(), Vec::new());
+        let (mut loss, mut grads, mut parts) = (0.0, Vec::new(), Vec::new());
         for (own, by_x, own_parts, by_words) in given {
             loss += own;
-            slopes.push(by_x);
+            grads.push(by_x);
             parts.push(own_parts);
             if let Some(tensor) = model.output().trained() {
                 op::with(&by_words, |rows| gradient.add_rows(tensor, answers, rows))?;
             }
         }
         gradient.add(&parts)?;
-        self.back(rows, run, slopes, gradient)?;
+        self.back(rows, run, grads, gradient)?;
         Ok(loss / labels.len() as f64)
     }
 
@@ -175,10 +175,10 @@ impl<'a> Passes<'a> {
         let weights = targets.iter().flat_map(|targets| &targets.weights);
         let divisor =
             rows.divisor.unwrap_or_else(|| weights.map(|weight| f64::from(*weight)).sum());
-        let (mut loss, mut slopes) = (0.0, Vec::with_capacity(run.passes.len()));
+        let (mut loss, mut grads) = (0.0, Vec::with_capacity(run.passes.len()));
         for (pass, Targets { places, tokens, weights }) in run.passes.iter().zip(targets) {
             if places.is_empty() {
-                slopes.push(pass.x.zeros_like()?);
+                grads.push(pass.x.zeros_like()?);
                 continue;
             }
             let x = pass.select(&places)?;
@@ -196,10 +196,10 @@ impl<'a> Passes<'a> {
             let by_normal = Tensor::from_vec(by_normal, normal.shape(), normal.device())?;
             let mut parts = Parts::default();
             let by_x = model.finish_back(&x, by_normal, &mut parts)?;
-            slopes.push(spread_out(&by_x, &places, &pass.x)?);
+            grads.push(spread_out(&by_x, &places, &pass.x)?);
             gradient.add(&[parts])?;
         }
-        self.back(rows, run, slopes, gradient)?;
+        self.back(rows, run, grads, gradient)?;
         Ok(loss)
     }
 }
@@ -207,13 +207,13 @@ impl<'a> Passes<'a> {
 /// The slopes of all tokens of a pass, of which only those at `places` have any.
 fn spread_out(by_some: &Tensor, places: &[u32], x: &Tensor) -> Result<Tensor> {
     let width = x.dim(1)?;
-    let mut slopes = vec![0.0; x.elem_count()];
+    let mut grads = vec![0.0; x.elem_count()];
     op::with(by_some, |by_some| {
         for (place, row) in places.iter().zip(by_some.chunks_exact(width)) {
-            slopes[*place as usize * width..][..width].copy_from_slice(row);
+            grads[*place as usize * width..][..width].copy_from_slice(row);
         }
     })?;
-    Tensor::from_vec(slopes, x.shape(), x.device())
+    Tensor::from_vec(grads, x.shape(), x.device())
 }
 
 /// The logits of some tokens for all words. Each thread computes a block of words.

@@ -10,7 +10,7 @@ use crate::cli::train::local::args::{Cast, config, shares_of};
 use crate::cli::train::running::run_together;
 use crate::config::prepared::Prepared;
 use crate::config::run_file::RunFile;
-use crate::daemon::report::summary::NodeLine;
+use crate::daemon::report::summary::NodeSummary;
 use crate::storage::checkpoint::write_base;
 use crate::storage::identity::Identity;
 
@@ -32,7 +32,7 @@ pub(crate) fn run(
     cast: &Cast<'_>,
     identities: &[Identity],
     prepared: &Prepared,
-) -> Result<Vec<NodeLine>> {
+) -> Result<Vec<NodeSummary>> {
     let mut builder = tempfile::Builder::new();
     #[cfg(unix)]
     builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
@@ -48,7 +48,7 @@ fn spawn(
     identities: &[Identity],
     prepared: &Prepared,
     folder: &std::path::Path,
-) -> Result<Vec<NodeLine>> {
+) -> Result<Vec<NodeSummary>> {
     let &Cast { args, topology, shares, gradients, faults } = cast;
     let mut node = args.run.node_settings();
     if prepared.manifest.continues.is_some() {
@@ -149,7 +149,7 @@ fn spawn(
 }
 
 /// Waits for the last line of each child.
-fn results(mut children: Children) -> Result<Vec<NodeLine>> {
+fn results(mut children: Children) -> Result<Vec<NodeSummary>> {
     let mut lines = Vec::new();
     for (index, child) in children.0.iter_mut().enumerate() {
         let mut text = String::new();

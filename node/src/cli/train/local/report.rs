@@ -6,7 +6,7 @@ use rumormill_topology::Topology;
 use serde::Serialize;
 
 use crate::cli::train::local::args::LocalArgs;
-use crate::daemon::report::summary::{NodeLine, Passes};
+use crate::daemon::report::summary::{NodeSummary, Passes};
 use crate::daemon::report::view::Measure;
 use crate::daemon::setup::RunLength;
 
@@ -152,13 +152,13 @@ pub(crate) struct Summary {
     /// The names of the nodes in the graph.
     pub names: Vec<String>,
     /// One entry per node.
-    pub per_node: Vec<NodeLine>,
+    pub per_node: Vec<NodeSummary>,
     /// One entry per edge.
     pub edges: Vec<EdgeLine>,
 }
 
 /// Both ends of each edge together. An end that saw its neighbor leave first is missing.
-fn edge_lines(nodes: &[NodeLine]) -> Vec<EdgeLine> {
+fn edge_lines(nodes: &[NodeSummary]) -> Vec<EdgeLine> {
     let mut edges = std::collections::BTreeMap::new();
     for node in nodes {
         for end in &node.edges {
@@ -176,8 +176,8 @@ fn edge_lines(nodes: &[NodeLine]) -> Vec<EdgeLine> {
 }
 
 /// How the honest nodes treated the faulty ones. The roster is in the order of the nodes.
-fn faulty_lines(nodes: &[NodeLine]) -> Vec<FaultyLine> {
-    let honest: Vec<&NodeLine> = nodes.iter().filter(|node| !node.faulty).collect();
+fn faulty_lines(nodes: &[NodeSummary]) -> Vec<FaultyLine> {
+    let honest: Vec<&NodeSummary> = nodes.iter().filter(|node| !node.faulty).collect();
     let count = honest.len().max(1) as f64;
     let weight = |index: usize| {
         honest.iter().filter_map(|node| node.weights.get(index)).sum::<f64>() / count
@@ -188,7 +188,7 @@ fn faulty_lines(nodes: &[NodeLine]) -> Vec<FaultyLine> {
         (!seen.is_empty()).then(|| seen.iter().sum::<f64>() / seen.len() as f64)
     };
     let usual = honest.iter().map(|node| weight(node.index)).sum::<f64>() / count;
-    let line = |node: &NodeLine| {
+    let line = |node: &NodeSummary| {
         let Fault { kind, factor } = node.fault?;
         let share = if usual > 0.0 { weight(node.index) / usual } else { 0.0 };
         let index = node.index;
@@ -208,8 +208,8 @@ fn faulty_lines(nodes: &[NodeLine]) -> Vec<FaultyLine> {
     nodes.iter().filter_map(line).collect()
 }
 
-fn excluded_fraction(nodes: &[NodeLine]) -> f64 {
-    let honest: Vec<&NodeLine> = nodes.iter().filter(|node| !node.faulty).collect();
+fn excluded_fraction(nodes: &[NodeSummary]) -> f64 {
+    let honest: Vec<&NodeSummary> = nodes.iter().filter(|node| !node.faulty).collect();
     let Some(first) = honest.first() else { return 0.0 };
     let excluded = honest
         .iter()
@@ -234,18 +234,18 @@ impl Summary {
         args: &LocalArgs,
         topology: &Topology,
         seconds: f64,
-        per_node: Vec<NodeLine>,
+        per_node: Vec<NodeSummary>,
     ) -> Summary {
-        let honest: Vec<&NodeLine> = per_node.iter().filter(|node| !node.faulty).collect();
-        let total = |count: fn(&NodeLine) -> u64| per_node.iter().map(count).sum::<u64>();
-        let mean = |value: fn(&NodeLine) -> f64| {
+        let honest: Vec<&NodeSummary> = per_node.iter().filter(|node| !node.faulty).collect();
+        let total = |count: fn(&NodeSummary) -> u64| per_node.iter().map(count).sum::<u64>();
+        let mean = |value: fn(&NodeSummary) -> f64| {
             honest.iter().map(|node| value(node)).sum::<f64>() / honest.len() as f64
         };
         let first = honest.first().expect("a run has an honest node");
         let RunLength { rounds, stopped_early, best_round } = first.length.unwrap_or_default();
         let (digest, state_hash) = (first.digest.clone(), first.state_hash.clone());
         let is_record_set = args.algorithm.is_record_set();
-        let agrees = |node: &&NodeLine| {
+        let agrees = |node: &&NodeSummary| {
             node.certified == Some(true) && node.digest == digest && node.state_hash == state_hash
         };
         let identical = is_record_set.then(|| honest.iter().all(agrees));
@@ -255,7 +255,7 @@ impl Summary {
         // Nodes that were stopped may have different models. That of the first one is kept.
         let is_stopped = is_record_set && honest.iter().any(|node| node.stopped);
         let kept =
-            |value: fn(&NodeLine) -> f64| if is_stopped { value(first) } else { mean(value) };
+            |value: fn(&NodeSummary) -> f64| if is_stopped { value(first) } else { mean(value) };
         let accuracies = || honest.iter().map(|node| node.accuracy);
         Summary {
             algorithm: args.algorithm.name().into(),

@@ -47,7 +47,7 @@ fn slow_loss(model: &TableModel, params: &[f64], batch: &[u32]) -> f64 {
 }
 
 #[test]
-fn gradient_is_the_slope_of_the_loss() {
+fn gradient_is_the_grad_of_the_loss() {
     let mut scratch = Scratch::default();
     for bytes in [true, false] {
         let model = named("linear:0.3", five_rows(bytes));
@@ -56,7 +56,7 @@ fn gradient_is_the_slope_of_the_loss() {
             let mut gradient = [f64::NAN; 12];
             let loss = model.gradient(&params, batch, &mut gradient, &mut scratch);
             assert!((loss - slow_loss(&model, &params, batch)).abs() < 1e-14);
-            for (place, slope) in gradient.iter().enumerate() {
+            for (place, grad) in gradient.iter().enumerate() {
                 let loss_at = |by: f64| {
                     let mut params = params.clone();
                     params[place] += by;
@@ -64,7 +64,7 @@ fn gradient_is_the_slope_of_the_loss() {
                 };
                 // Exact for a quadratic loss, except for rounding.
                 let difference = loss_at(0.5) - loss_at(-0.5);
-                assert!((slope - difference).abs() < 1e-13, "{slope} {difference}");
+                assert!((grad - difference).abs() < 1e-13, "{grad} {difference}");
             }
         }
     }

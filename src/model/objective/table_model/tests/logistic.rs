@@ -61,7 +61,7 @@ fn slow_loss(model: &TableModel, params: &[f64], batch: &[u32]) -> f64 {
 }
 
 #[test]
-fn gradient_is_the_slope_of_the_loss() {
+fn gradient_is_the_grad_of_the_loss() {
     let mut scratch = Scratch::default();
     for dataset in [three_rows(), three_rows_of_bytes()] {
         for name in ["logistic:0.3", "logistic:0.3:no-bias"] {
@@ -71,7 +71,7 @@ fn gradient_is_the_slope_of_the_loss() {
                 let mut gradient = vec![f64::NAN; params.len()];
                 let loss = model.gradient(params, batch, &mut gradient, &mut scratch);
                 assert!((loss - slow_loss(&model, params, batch)).abs() < 1e-15);
-                for (index, slope) in gradient.iter().enumerate() {
+                for (index, grad) in gradient.iter().enumerate() {
                     let loss_at = |by: f64| {
                         let mut params = params.to_vec();
                         params[index] += by;
@@ -81,7 +81,7 @@ fn gradient_is_the_slope_of_the_loss() {
                     let near = (loss_at(1e-3) - loss_at(-1e-3)) / 2e-3;
                     let far = (loss_at(2e-3) - loss_at(-2e-3)) / 4e-3;
                     let difference = near + (near - far) / 3.0;
-                    assert!((slope - difference).abs() < 1e-11, "{slope} {difference}");
+                    assert!((grad - difference).abs() < 1e-11, "{grad} {difference}");
                 }
             }
         }
@@ -124,12 +124,12 @@ fn accelerated_descent_reaches_the_optimum_of_a9a() {
     // Nesterov's method for strongly convex functions.
     let ratio = (convexity / smoothness).sqrt();
     let momentum = (1.0 - ratio) / (1.0 + ratio);
-    let (mut params, mut ahead, mut slopes) = ([0.0; 123], [0.0; 123], [0.0; 123]);
+    let (mut params, mut ahead, mut grads) = ([0.0; 123], [0.0; 123], [0.0; 123]);
     let mut loss = f64::NAN;
     for _ in 0..140 {
-        loss = model.gradient(&ahead, &rows, &mut slopes, &mut scratch);
-        for ((param, ahead), slope) in params.iter_mut().zip(&mut ahead).zip(&slopes) {
-            let stepped = *ahead - slope / smoothness;
+        loss = model.gradient(&ahead, &rows, &mut grads, &mut scratch);
+        for ((param, ahead), grad) in params.iter_mut().zip(&mut ahead).zip(&grads) {
+            let stepped = *ahead - grad / smoothness;
             *ahead = stepped + momentum * (stepped - *param);
             *param = stepped;
         }

@@ -81,7 +81,7 @@ fn slow_loss(network: &TableModel, params: &[f64], batch: &[u32]) -> f64 {
 }
 
 #[test]
-fn gradient_is_the_slope_of_the_loss() {
+fn gradient_is_the_grad_of_the_loss() {
     let dataset = some_digits();
     for dataset in [as_floats(&dataset), dataset] {
         for hidden in [&[][..], &[12], &[7, 45, 3]] {
@@ -107,10 +107,10 @@ fn gradient_is_the_slope_of_the_loss() {
                         slow_loss(&network, &params, &batch)
                     };
                     let difference = (loss_at(1e-6) - loss_at(-1e-6)) / 2e-6;
-                    let slope = gradient[place];
+                    let grad = gradient[place];
                     assert!(
-                        (slope - difference).abs() < 2e-6 * (1.0 + difference.abs()),
-                        "{hidden:?} {place}: {slope} {difference}"
+                        (grad - difference).abs() < 2e-6 * (1.0 + difference.abs()),
+                        "{hidden:?} {place}: {grad} {difference}"
                     );
                 }
             }
@@ -190,9 +190,9 @@ fn add_gradient(network: &TableModel, params: &[f32], row: usize, gradient: &mut
     delta.iter_mut().for_each(|logit| *logit = (*logit - largest).exp() / sum);
     delta[usize::from(table.labels[row])] -= 1.0;
     for (layer, inputs) in network.layers.iter().zip(&activations).rev() {
-        let slopes = &mut gradient[layer.offset..];
-        for (input, slopes) in inputs.iter().chain([&1.0]).zip(slopes.chunks_mut(layer.outputs)) {
-            slopes.iter_mut().zip(&delta).for_each(|(slope, delta)| *slope += input * delta);
+        let grads = &mut gradient[layer.offset..];
+        for (input, grads) in inputs.iter().chain([&1.0]).zip(grads.chunks_mut(layer.outputs)) {
+            grads.iter_mut().zip(&delta).for_each(|(grad, delta)| *grad += input * delta);
         }
         let weights = layer.weights(params).chunks(layer.outputs);
         let back = inputs.iter().zip(weights).map(|(&input, weights)| {

@@ -27,12 +27,12 @@ fn numbers_are_predicted() {
     let raw = crate::data::csv::parse(rows.as_bytes(), false, &Default::default()).unwrap();
     let dataset = Arc::new(Dataset::with_targets("line", raw, None).unwrap());
     let model = TableModel::new(&"regression".parse().unwrap(), Arc::clone(&dataset)).unwrap();
-    let (mut params, mut slopes) = (vec![0.0; 2], vec![0.0; 2]);
+    let (mut params, mut grads) = (vec![0.0; 2], vec![0.0; 2]);
     let rows: Vec<u32> = (0..dataset.train.rows() as u32).collect();
     let mut scratch = Scratch::default();
     for _ in 0..100 {
-        model.gradient(&params, &rows, &mut slopes, &mut scratch);
-        params.iter_mut().zip(&slopes).for_each(|(param, slope)| *param -= 0.3 * slope);
+        model.gradient(&params, &rows, &mut grads, &mut scratch);
+        params.iter_mut().zip(&grads).for_each(|(param, grad)| *param -= 0.3 * grad);
     }
     let params: Vec<f32> = params.iter().map(|&param| param as f32).collect();
     let Evaluation { loss, accuracy, .. } = model.evaluate(&params, Split::Test, &mut scratch);

@@ -11,11 +11,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use indicatif::{ProgressBar, ProgressStyle};
-use plan::VectorPlan;
 use rumormill::baselines::model::narrow;
 use rumormill::baselines::peer::{FRAME_LEN_MAX, Peer};
-use rumormill::model::objective::TableModel;
-use rumormill::model::objective::{Objective, Scratch, Split};
+use rumormill::model::objective::{Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
 use rumormill_topology::Topology;
 use tokio::sync::watch;
@@ -25,11 +23,12 @@ use crate::cli::train::local::report::Summary;
 use crate::cli::train::running::{AbortOnDrop, run_together};
 use crate::config::prepared::cores;
 use crate::daemon::compute::baselines::{NodeLoss, VectorDaemon, VectorEnd, VectorProgress};
-use crate::daemon::report::summary::NodeLine;
+use crate::daemon::report::summary::NodeSummary;
 use crate::net::NetworkConfig;
 use crate::storage::export;
 use crate::storage::file::write_atomically;
 use crate::storage::identity::Identity;
+use plan::VectorPlan;
 
 /// Approximate number of samples in a trace.
 const TRACE_SAMPLES: f64 = 60.0;
@@ -50,7 +49,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
     let line = |index: usize| {
         let test = plan.objective.evaluate(&narrow(x[index]), Split::Test, &mut Scratch::default());
         let (accuracy, loss, train_loss) = (test.accuracy, test.loss, Some(losses[index]));
-        NodeLine { index, accuracy, loss, train_loss, ..outcomes[index].line.clone() }
+        NodeSummary { index, accuracy, loss, train_loss, ..outcomes[index].line.clone() }
     };
     let summary = Summary {
         rounds: plan.duration as u64,

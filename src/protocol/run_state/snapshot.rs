@@ -12,28 +12,28 @@ use super::RunState;
 use crate::base::codec::{self, DecodeError};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, NodeId};
-use crate::consensus::block::CertifiedHeight;
+use crate::consensus::block::CertifiedBlock;
 use crate::consensus::genesis::Founding;
 
 /// The longest foundation, in bytes. There is room for a window of the longest heights.
-pub const FOUNDATION_LEN_MAX: usize = 256 << 20;
+pub const SNAPSHOT_LEN_MAX: usize = 256 << 20;
 
 /// What later heights follow from, after some certified heights.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct Foundation {
+pub struct Snapshot {
     pub(in crate::protocol) state: RunState,
     /// The last heights before the foundation, as far as later ones look back.
-    pub(in crate::protocol) heights: Vec<CertifiedHeight>,
+    pub(in crate::protocol) heights: Vec<CertifiedBlock>,
 }
 
-impl Foundation {
+impl Snapshot {
     /// The foundation after the heights of `state`. `heights` must be the last [`Rules::looked_back`] of them, in order.
     /// Returns `None` if they are not.
     pub(in crate::protocol) fn new(
         rules: &Rules,
         state: &RunState,
-        mut heights: Vec<CertifiedHeight>,
-    ) -> Option<Foundation> {
+        mut heights: Vec<CertifiedBlock>,
+    ) -> Option<Snapshot> {
         let base = state.certified;
         let first = base.saturating_sub(rules.looked_back());
         if !heights.iter().map(|height| height.height).eq(first..base) {
@@ -43,7 +43,7 @@ impl Foundation {
             // Each node has other signatures of the voters, so they cannot be a part of it.
             (height.view, height.finals) = (0, Vec::new());
         }
-        Some(Foundation { state: state.clone(), heights })
+        Some(Snapshot { state: state.clone(), heights })
     }
 
     /// Checks what follows from no signature.
@@ -90,9 +90,9 @@ impl Foundation {
     /// Decodes a foundation from a neighbor's bytes. The caller has checked that voters have signed them.
     ///
     /// # Errors
-    /// Not a foundation, or longer than [`FOUNDATION_LEN_MAX`].
-    pub fn decode(bytes: &[u8]) -> Result<Foundation, DecodeError> {
-        codec::decode::<Foundation, FOUNDATION_LEN_MAX>(bytes)
+    /// Not a foundation, or longer than [`SNAPSHOT_LEN_MAX`].
+    pub fn decode(bytes: &[u8]) -> Result<Snapshot, DecodeError> {
+        codec::decode::<Snapshot, SNAPSHOT_LEN_MAX>(bytes)
     }
 
     /// Number of certified heights.
@@ -101,7 +101,7 @@ impl Foundation {
     }
 
     /// The last heights before the foundation, as far as later ones look back. They contain no signatures.
-    pub fn heights(&self) -> &[CertifiedHeight] {
+    pub fn heights(&self) -> &[CertifiedBlock] {
         &self.heights
     }
 

@@ -2,7 +2,7 @@
 //! before it.
 //!
 //! The node follows [headers](crate::consensus::header) from the voters it knows. Then the caller fetches the model and its
-//! [foundation](super::super::Foundation) from a neighbor, and compares both with what the voters have signed. It goes on with
+//! [foundation](super::super::Snapshot) from a neighbor, and compares both with what the voters have signed. It goes on with
 //! a new [`Protocol`](super::super::Protocol) that was restored from that foundation.
 
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ const HEADERS_BYTES: usize = 1 << 20;
 
 /// What this node tells neighbors that skip ahead, and where it skips to itself.
 #[derive(Debug, Default)]
-pub(super) struct Skips {
+pub(super) struct StateSync {
     /// The headers of all heights since the start that changed the voters.
     handovers: Vec<Header>,
     /// The header of the newest height in which voters named a model.
@@ -77,22 +77,22 @@ pub(in crate::protocol) enum Followed {
     Nothing,
 }
 
-impl Skips {
+impl StateSync {
     /// The state after a log that begins with a foundation.
-    pub(super) fn after(handovers: Vec<Header>) -> Skips {
-        Skips { handovers, ..Skips::default() }
+    pub(super) fn after(handovers: Vec<Header>) -> StateSync {
+        StateSync { handovers, ..StateSync::default() }
     }
 }
 
 impl Deciding {
     /// Whether the caller is fetching a model with which this node begins anew.
     pub(in crate::protocol) fn is_fetching(&self) -> bool {
-        self.skips.is_fetching
+        self.state_sync.is_fetching
     }
 
     /// Notes that the model could not be fetched.
     pub(in crate::protocol) fn end_fetching(&mut self) {
-        self.skips.is_fetching = false;
+        self.state_sync.is_fetching = false;
     }
 
     /// Notes the [digest](crate::consensus::block::model_digest) of the model after `certified` heights with this chain. This node's
@@ -105,7 +105,7 @@ impl Deciding {
         digest: ModelDigest,
     ) {
         let oldest = self.oldest();
-        let models = &mut self.skips.models;
+        let models = &mut self.state_sync.models;
         models.insert(certified.0, (chain, digest));
         *models = models.split_off(&oldest);
     }
@@ -113,7 +113,7 @@ impl Deciding {
     /// The digest of the model that this node's *final* on the lowest open height names.
     pub(super) fn model_of_final(&self) -> Option<ModelDigest> {
         let certified = self.certified().checked_sub(1)?;
-        let (chain, digest) = self.skips.models.get(&certified)?;
+        let (chain, digest) = self.state_sync.models.get(&certified)?;
         let counts =
             certified % MODEL_EVERY == 0 && self.chain_after(Height(certified)) == Some(*chain);
         counts.then_some(*digest)
@@ -126,7 +126,7 @@ impl Deciding {
             && height % MODEL_EVERY == 1
             && run.config.model_wait > Time::ZERO
             && self.state.voters().voting().iter().copied().map(Some).eq([self.origin(&run.me)])
-            && !self.skips.models.contains_key(&(height - 1));
+            && !self.state_sync.models.contains_key(&(height - 1));
         let complete_at = self.heights.get(&height).filter(|_| is_awaited)?.complete_at?;
         Some(complete_at + run.config.model_wait)
     }
@@ -156,17 +156,17 @@ impl Deciding {
             finals: Decision::finals(decision).map(|(origin, seal)| (origin.0, seal)).collect(),
         };
         if names_model {
-            self.skips.milestone = Some(header.clone());
+            self.state_sync.milestone = Some(header.clone());
         }
         if is_handover {
-            self.skips.handovers.push(header);
+            self.state_sync.handovers.push(header);
         }
     }
 
     /// The headers of heights from this one on that changed the voters. The last header is that of the newest height in
     /// which voters named a model. There are as many headers as fit an answer, and none if no model was named since.
     pub fn headers(&self, from: Height) -> Vec<Header> {
-        let Skips { handovers, milestone, .. } = &self.skips;
+        let StateSync { handovers, milestone, .. } = &self.state_sync;
         let Some(milestone) = milestone.as_ref().filter(|header| header.height >= from.0) else {
             return Vec::new();
         };
@@ -186,7 +186,7 @@ impl Deciding {
 
     /// The headers of all heights before this one that changed the voters, for the log that begins there.
     pub fn handovers(&self, before: Height) -> Vec<Header> {
-        let handovers = &self.skips.handovers;
+        let handovers = &self.state_sync.handovers;
         handovers[..handovers.partition_point(|header| header.height < before.0)].to_vec()
     }
 
@@ -215,7 +215,8 @@ impl Deciding {
         out: &mut Vec<Output>,
     ) -> (Followed, Result<(), Offence>) {
         let (own_height, rules) = (self.certified(), &run.rules);
-        let route = self.skips.route.take().filter(|route| route.trust.height().0 >= own_height);
+        let route =
+            self.state_sync.route.take().filter(|route| route.trust.height().0 >= own_height);
         let mut route = route.unwrap_or_else(|| {
             let trust = KnownVoters::new(Height(own_height), self.state.voting());
             Route { trust, headers: Vec::new(), model: None }
@@ -227,7 +228,12 @@ impl Deciding {
             if header.height < next || header.height >= rules.manifest.heights() {
                 continue;
             }
-            match route.trust.follow(&header, &rules.era, rules.manifest.faulty, rules.scheme) {
+            match route.trust.follow(
+                &header,
+                &rules.genesis_id,
+                rules.manifest.faulty,
+                rules.scheme,
+            ) {
                 Ok(named) => {
                     has_more = named.is_none();
                     let model =
@@ -247,12 +253,12 @@ impl Deciding {
         let model = route.model.filter(|(certified, _)| !has_more && is_useful(*certified));
         if let Some((certified, model)) = model {
             let beyond = route.headers.iter().filter(|header| header.height < certified).cloned();
-            let handovers = self.skips.handovers.iter().cloned().chain(beyond).collect();
-            self.skips.is_fetching = true;
+            let handovers = self.state_sync.handovers.iter().cloned().chain(beyond).collect();
+            self.state_sync.is_fetching = true;
             out.push(Output::Skip { from, certified: Height(certified), model, handovers });
         }
         let next = route.trust.height().0;
-        self.skips.route = Some(route);
+        self.state_sync.route = Some(route);
         let followed = match model {
             _ if has_more => Followed::More(next),
             Some(_) => Followed::Model,

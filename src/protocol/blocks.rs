@@ -6,25 +6,25 @@ use super::deciding::Situation;
 use super::{Entry, Event, Offence, Output, Protocol};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
-use crate::consensus::block::{CertifiedHeight, RecordSet};
+use crate::consensus::block::{CertifiedBlock, Proposal};
 use crate::protocol::message::Response;
 
 impl Protocol {
     /// Goes on with the decision on the lowest open height, and with everything that follows from it.
     pub(super) fn agree(&mut self, now: Time, out: &mut Vec<Output>) {
         self.complete_heights(now, out);
-        while !self.is_resting() && (self.speak(now, out) | self.certify(now, out)) {
+        while !self.is_resting() && (self.cast_votes(now, out) | self.certify(now, out)) {
             self.complete_heights(now, out);
         }
     }
 
-    fn speak(&mut self, now: Time, out: &mut Vec<Output>) -> bool {
+    fn cast_votes(&mut self, now: Time, out: &mut Vec<Output>) -> bool {
         let situation = self.situation();
-        let spoke = self.deciding.speak(&self.run, situation, now, out);
-        if spoke {
+        let has_voted = self.deciding.cast_votes(&self.run, situation, now, out);
+        if has_voted {
             self.neighbors.note_spoken();
         }
-        spoke
+        has_voted
     }
 
     /// What the other parts say to the decision under way.
@@ -81,7 +81,7 @@ impl Protocol {
     /// Each step needs the one before: the ledger keeps exactly the records of this set, so the rounds end with their final
     /// coefficients. These change the model, and the run's next state follows from both. Only then can older heights be
     /// forgotten.
-    fn complete(&mut self, set: &Arc<RecordSet>, now: Time, out: &mut Vec<Output>) {
+    fn complete(&mut self, set: &Arc<Proposal>, now: Time, out: &mut Vec<Output>) {
         let (run, height) = (&self.run, self.certified());
         let own = self.deciding.origin(&run.me).and_then(|me| set.lens.get(me.index()));
         self.training.note_certified(height, own.map_or(0, |&len| len as usize));
@@ -105,7 +105,7 @@ impl Protocol {
     /// Adopts the next certified height from history. Any other height has no effect.
     pub(super) fn adopt(
         &mut self,
-        certified: &CertifiedHeight,
+        certified: &CertifiedBlock,
         now: Time,
         out: &mut Vec<Output>,
     ) -> Result<(), Offence> {

@@ -10,10 +10,10 @@ use super::{Neighbors, own_origin};
 use crate::base::codec::encoded_len;
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
-use crate::consensus::block::RecordSet;
+use crate::consensus::block::Proposal;
 use crate::consensus::ledger::{Evidence, SegmentRef};
-use crate::consensus::simplex::{Decision, Said};
-use crate::consensus::tally::{Teller, Wish};
+use crate::consensus::simplex::{Broadcast, Decision};
+use crate::consensus::tally::{Teller, VoteRequest};
 use crate::protocol::message::{Ballots, Exchange, Frame, Have, Stage, Sums};
 
 /// Approximate maximum number of segment bytes in one frame. The rest waits for the next exchange.
@@ -67,7 +67,7 @@ impl Neighbors {
             link.frames.send_full = false;
         }
         let me = own_origin(run, deciding);
-        let asks_another = is_dense && link.news.heard.wish == Wish::Nothing;
+        let asks_another = is_dense && link.news.heard.wish == VoteRequest::Nothing;
         let withholds = stage != Stage::Open && link.withholds(asks_another || run.follows);
         let fetches_history =
             link.history.certified.saturating_add(OPEN_HEIGHTS) < deciding.certified();
@@ -252,9 +252,9 @@ fn add_ballots(deciding: &Deciding, peer: NodeId, link: &mut Link, exchange: &mu
     let to = deciding.origin(&peer);
     let heard = &mut link.news.heard;
     let mut tally = match &mut heard.wish {
-        Wish::Nothing => return,
-        Wish::Rest(tally) => decision.first_proposal().map(|proposed| (tally, proposed)),
-        Wish::Everything => {
+        VoteRequest::Nothing => return,
+        VoteRequest::Rest(tally) => decision.first_proposal().map(|proposed| (tally, proposed)),
+        VoteRequest::Everything => {
             if std::mem::take(&mut heard.is_thinned) {
                 heard.next = 0;
             }
@@ -291,20 +291,20 @@ fn wish(
     link: &Link,
     usual_s: f64,
     now: Time,
-) -> Wish {
+) -> VoteRequest {
     let decision = deciding.decision(deciding.certified());
     if std::mem::replace(height, deciding.certified()) != deciding.certified() {
         *teller = Teller::default();
     }
     let Some(tally) = decision.and_then(|decision| teller.count(decision)) else {
-        return Wish::Everything;
+        return VoteRequest::Everything;
     };
     if asked.is_some_and(|(_, until)| now < until) {
-        return Wish::Nothing;
+        return VoteRequest::Nothing;
     }
     let round_trip_s = link.exchanges.round_trip_s.unwrap_or(0.0).min(usual_s);
     *asked = Some((peer, now + Time::from_secs_f64(2.0 * round_trip_s)));
-    Wish::Rest(tally.clone())
+    VoteRequest::Rest(tally.clone())
 }
 
 /// Adds what this node itself said in the decision, and the sets that it proposed.
@@ -315,9 +315,9 @@ fn add_own_words(
     exchange: &mut Exchange,
 ) {
     let Some((height, decision)) = told_decision(deciding, link) else { return };
-    let is_own = |said: &Said| match said {
-        Said::Ballot(origin, _) => Some(*origin) == me,
-        Said::Value(digest) => me.is_some_and(|me| decision.has_proposed(me, digest)),
+    let is_own = |said: &Broadcast| match said {
+        Broadcast::Ballot(origin, _) => Some(*origin) == me,
+        Broadcast::Value(digest) => me.is_some_and(|me| decision.has_proposed(me, digest)),
     };
     let places = decision.said().iter().enumerate().skip(link.news.heard.next);
     for (place, said) in places.filter(|(_, said)| is_own(said) && decision.is_needed(said)) {
@@ -331,7 +331,7 @@ fn add_own_words(
 fn told_decision<'a>(
     deciding: &'a Deciding,
     link: &mut Link,
-) -> Option<(u64, &'a Decision<Arc<RecordSet>>)> {
+) -> Option<(u64, &'a Decision<Arc<Proposal>>)> {
     let height = link.history.certified;
     link.news.heard.about(height);
     let decision = deciding.decision(height)?;
@@ -373,18 +373,23 @@ fn sums(deciding: &Deciding) -> Option<Sums> {
 }
 
 /// Adds something that was said in a decision.
-fn tell(height: u64, decision: &Decision<Arc<RecordSet>>, said: &Said, exchange: &mut Exchange) {
+fn tell(
+    height: u64,
+    decision: &Decision<Arc<Proposal>>,
+    said: &Broadcast,
+    exchange: &mut Exchange,
+) {
     match said {
-        Said::Value(digest) => {
+        Broadcast::Value(digest) => {
             let set = decision.value(digest).map(|set| (height, Arc::clone(set)));
             exchange.sets.extend(set);
         }
-        Said::Ballot(origin, ballot) => {
-            let (view, word, seal) = (ballot.view, ballot.word, (origin.0, ballot.seal));
-            let same = |group: &&mut Ballots| (group.view, group.word) == (view, word);
+        Broadcast::Ballot(origin, ballot) => {
+            let (view, kind, seal) = (ballot.view, ballot.kind, (origin.0, ballot.seal));
+            let same = |group: &&mut Ballots| (group.view, group.kind) == (view, kind);
             match exchange.ballots.iter_mut().find(same) {
                 Some(group) => group.seals.push(seal),
-                None => exchange.ballots.push(Ballots { height, view, word, seals: vec![seal] }),
+                None => exchange.ballots.push(Ballots { height, view, kind, seals: vec![seal] }),
             }
         }
     }

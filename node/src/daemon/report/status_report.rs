@@ -7,17 +7,17 @@ use crate::daemon::Daemon;
 use crate::daemon::report::api::{Cause, MemberLine, Status};
 use crate::daemon::report::defense::Defense;
 use crate::daemon::report::status::name_of;
-use crate::daemon::report::summary::{NodeLine, Passes};
+use crate::daemon::report::summary::{NodeSummary, Passes};
 use crate::daemon::report::view::RunView;
 
 /// A run, as a node sees it at one moment. Each part has the keys of one `--json` output or route. They agree, because the later parts
 /// are made from the earlier ones.
 #[derive(Clone, Debug)]
-pub struct Snapshot {
+pub struct StatusReport {
     /// `rumormill status`.
     pub status: Status,
     /// The last line. What only the end can say is still missing.
-    pub line: NodeLine,
+    pub line: NodeSummary,
     /// `rumormill peers`.
     pub members: Vec<MemberLine>,
     /// The page and the terminal.
@@ -29,14 +29,14 @@ pub struct Snapshot {
 }
 
 impl Daemon {
-    pub(crate) fn snapshot(&self) -> Snapshot {
+    pub(crate) fn status_report(&self) -> StatusReport {
         let status = self.status();
         let line = self.line(&status);
         let members = self.member_lines(&line);
         let view = self.view(&status, &members);
         let gathering = self.protocol.deciding().gathering(self.now());
         let other_runs = self.peers.other_runs.len();
-        Snapshot { status, line, members, view, gathering, other_runs }
+        StatusReport { status, line, members, view, gathering, other_runs }
     }
 
     pub(crate) fn status(&self) -> Status {
@@ -61,15 +61,15 @@ impl Daemon {
             addresses: self.tracker.addresses.iter().map(Multiaddr::to_string).collect(),
             stalled: self.waits_for(),
             neighbors: links.filter_map(|peer| self.network.link(*peer)).collect(),
-            bytes_sent_this_month: self.allowance.sent(),
-            follows_until: self.allowance.follows_until(),
+            bytes_sent_this_month: self.throttle.sent(),
+            follows_until: self.throttle.follows_until(),
             resting: self.protocol.is_resting(),
             excluded: state.excluded().keys().filter_map(name).collect(),
             fault: self.faults.fault,
         }
     }
 
-    fn line(&self, status: &Status) -> NodeLine {
+    fn line(&self, status: &Status) -> NodeSummary {
         let Status { round, probes, counts, fault, .. } = *status;
         let (forward, backward, audits) = (counts.forward, counts.backward, counts.audit_passes);
         let running_s = counts.running.as_secs_f64();
@@ -80,7 +80,7 @@ impl Daemon {
         let excluded =
             excluded.map(|(origin, height)| (origin.index(), height.saturating_mul(per_height)));
         let scores = self.protocol.deciding().audit_scores().into_iter();
-        NodeLine {
+        NodeSummary {
             peer_id: status.node.clone(),
             faulty: fault.is_some(),
             fault,
@@ -104,12 +104,13 @@ impl Daemon {
             dropped: counts.dropped,
             running_s,
             edges: self.protocol.neighbors().edges().map(Into::into).collect(),
-            ..NodeLine::default()
+            ..NodeSummary::default()
         }
     }
 
-    fn member_lines(&self, line: &NodeLine) -> Vec<MemberLine> {
-        let (state, NodeLine { weights, trust, audit_scores, .. }) = (self.protocol.state(), line);
+    fn member_lines(&self, line: &NodeSummary) -> Vec<MemberLine> {
+        let (state, NodeSummary { weights, trust, audit_scores, .. }) =
+            (self.protocol.state(), line);
         let (failed, suspected) = (state.failed_audits(), state.suspected());
         let usual = weights.iter().sum::<f64>() / weights.len().max(1) as f64;
         let member = |(origin, id): (Origin, &NodeId)| {
