@@ -20,7 +20,7 @@
 //! - `formats`: files and metrics, compared with what Python packages read and write.
 //! - `python`: the Python package, and `--program`.
 //! - `decoders`: damaged bytes for everything that reads input of others.
-//! - `device`: a graphics card's kernels, run on the processor.
+//! - `device`: a GPU's kernels, run on the CPU.
 
 mod cli;
 mod compatibility;

@@ -1,4 +1,4 @@
-//! Starts the binary, waits for its output, and makes small data sets.
+//! Starts the binary, waits for its output, and makes small datasets.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};

@@ -161,7 +161,7 @@ fn parameters(dim: usize) {
             Box::new(|| state.write(Some(end), black_box(&mut plus))),
         ),
         (
-            "slopes along 4,096 slots from a gradient",
+            "projected gradients along 4,096 slots from a gradient",
             per,
             Box::new(|| drop(black_box(page.grads(black_box(&base))))),
         ),
@@ -327,12 +327,12 @@ fn gradient(title: &str, objective: &dyn Objective, rows: usize) {
             }),
         ),
         (
-            "slopes of eight slots by probes, 64 rows",
+            "projected gradients of eight slots by probes, 64 rows",
             1e3,
             Box::new(|| measure(&slots[..8], Gradient::Probe, quarter, &mut second)),
         ),
         (
-            "slopes of all slots by a backward pass, 256 rows",
+            "projected gradients of all slots by a backward pass, 256 rows",
             1e3,
             Box::new(|| measure(&slots, Gradient::Backprop, &batch, &mut third)),
         ),

@@ -78,7 +78,7 @@ enum LabCommand {
     },
     /// Simulate a network described by a scenario file. Exits with 1 if a seed does not end as it should.
     Sim(scenario::SimArgs),
-    /// Run a scenario with several numbers of nodes and several step sizes; prints a table.
+    /// Run a scenario with several numbers of nodes and several learning rates; prints a table.
     Sweep(sweep::SweepArgs),
     /// Draw the figures of a trace, or of a soak.
     Plot {
@@ -88,7 +88,7 @@ enum LabCommand {
         #[arg(long, value_name = "FOLDER")]
         out: PathBuf,
     },
-    /// Compare attacks, selection rules and shares of faulty nodes: the accuracy that honest nodes lose, as a table and
+    /// Compare attacks, aggregation rules and shares of faulty nodes: the accuracy that honest nodes lose, as a table and
     /// a heat map. Exits with 1 unless all honest nodes end with the same model.
     AttackTable(Box<AttackTable>),
     /// Run every algorithm on one problem. Prints bytes sent, gradients or probes, and the result reached.

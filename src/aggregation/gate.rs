@@ -1,7 +1,7 @@
 //! The magnitude gate: it drops origins whose values are much larger or smaller than those of the others.
 //!
 //! There are two tests. [`gate()`] compares sizes by a fixed factor, [`put_out_sizes`] by how much sizes differ anyway.
-//! The second test finds members that train on wrong labels. Early in training, their slopes are like those of the
+//! The second test finds members that train on wrong labels. Early in training, their projected gradients are like those of the
 //! others. Later their losses are much larger. Where shards differ (Dirichlet), only the size shows this.
 //!
 //! Zeros and half means are inside the honest ball, where no distance finds them. Huge values decide every mean. Both

@@ -1,7 +1,7 @@
 //! Selection: which origins' records count, and how much, when a round is closed.
 //!
 //! MoNNA (Farhadkhani et al. 2023) averages each node's half step with those of its nearest neighbors. With one common
-//! model, the distance between two half steps is the step size times the distance between the two momenta. Along shared
+//! model, the distance between two half steps is the learning rate times the distance between the two momenta. Along shared
 //! directions, a momentum is a short vector of decoded bytes: an origin's row of [`Momenta`]. So a node finds nearest
 //! neighbors without the model, from a few bytes per origin, and all nodes find the same ones.
 //!
@@ -43,7 +43,7 @@ use crate::base::id::Origin;
 pub use reputation::Reputation;
 pub use sums::{RoundRecords, RoundValues};
 
-/// The selection rules, by name.
+/// The aggregation rules, by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rule {
@@ -97,7 +97,7 @@ impl Rule {
     }
 }
 
-crate::base::named!(Rule, "selection rule");
+crate::base::named!(Rule, "aggregation rule");
 
 /// The last `W` rounds of records: every origin's momentum in coefficient space, before the
 /// factors `β^age`.
@@ -313,7 +313,7 @@ mod tests {
                 (selection.combine(slot, &weights, limits).unwrap() - honest).abs()
             });
             let off = off.fold(0.0, f64::max);
-            // The geometric median leaves liars the weight that they give each other.
+            // The geometric median leaves Byzantine members the weight that they give each other.
             let bound = match rule {
                 Rule::Mean => f64::INFINITY,
                 Rule::GeometricMedian => 10.0,

@@ -9,10 +9,10 @@
 //! ```
 //!
 //! Cosines make the distance independent of a momentum's length. Otherwise, zeros would be nearer to every honest member than
-//! these are to each other. The `f − 1` nearest neighbors may be accomplices, and the `f` farthest may be liars. So MoNNA's count
+//! these are to each other. The `f − 1` nearest neighbors may be accomplices, and the `f` farthest may be Byzantine members. So MoNNA's count
 //! (`nna`) and that of nearest-neighbor mixing (`nnm`) are the same here.
 //!
-//! Up to `f` members with less than half of the median score get no weight. All others have the same. So without liars, the rule
+//! Up to `f` members with less than half of the median score get no weight. All others have the same. So without Byzantine members, the rule
 //! is nearly the mean. Late in training, honest gradients are mostly noise, and a window of rounds tells little. So the
 //! [`Reputation`](super::Reputation) from all earlier scores is asked first.
 

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Where shards differ (Dirichlet), honest origins agree early, when all gradients point the same way, and hardly
-//! later. Then a window of rounds cannot tell liars from honest origins. So all rounds count, each weighted by how much
+//! later. Then a window of rounds cannot tell Byzantine members from honest origins. So all rounds count, each weighted by how much
 //! the origins agreed in it, `ρ_t`. This is the matched filter for a signal of strength `ρ_t` in equal noise.
 //!
 //! The reputation is 1 for an origin that agrees as much as the median one, 0 for random values, and −1 for opposite

@@ -239,7 +239,7 @@ impl Window {
         }
     }
 
-    /// The same of clipped values, in typical magnitudes.
+    /// The mean squared difference of two origins' clipped values, in typical magnitudes.
     pub(super) fn clipped_distance(&self, a: usize, b: usize) -> f64 {
         let (cell, mirrored) = (a * self.origins + b, b * self.origins + a);
         match () {
@@ -265,7 +265,7 @@ impl Window {
 /// common with others. If there are fewer such slots, all rounds are compared.
 ///
 /// The signal is what two origins have in common along the same direction (mean product). The noise is the rest of the
-/// mean square: the variance between nodes. Liars can only make the signal look weaker and the window longer.
+/// mean square: the variance between nodes. Byzantine members can only make the signal look weaker and the window longer.
 pub(super) fn rounds_needed(rounds: &[&RoundRecords]) -> usize {
     let (mut common, mut all) = (0.0, 0.0);
     for pair in rounds.iter().flat_map(|round| &round.sums().pairs) {

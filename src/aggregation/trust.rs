@@ -6,7 +6,7 @@
 //!
 //! An origin is never compared with itself. The median is over *pairs*: it covers all origins that share slots with
 //! this one in the window, and holds while fewer than half of them lie. The median of the other values at one slot
-//! would be weaker: with few probes per direction, it is one or two values, and a liar may have sent one of them. Liars
+//! would be weaker: with few probes per direction, it is one or two values, and a Byzantine member may have sent one of them. Byzantine members
 //! that agree among themselves gain nothing from a median. A mean of correlations would help them.
 //!
 //! Up to `f` of the least trusted origins are dropped, if their trust is below `max(0, min(median − 3 MAD, median/2))`.
@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(scores(&window, &[0, 1, 3]), [1.0, 1.0, -1.0, 0.0]);
     }
 
-    /// The rule's choice among 11 honest origins and 4 liars, at a signal-to-noise ratio of 1. `lie` makes the liars'
+    /// The rule's choice among 11 honest origins and 4 Byzantine members, at a signal-to-noise ratio of 1. `lie` makes the Byzantine members'
     /// value from the slot's honest values.
     fn choice(seed: u64, lie: impl Fn(&[f64]) -> f64) -> Choice {
         let mut values = gradient(11, 1.0, seed);
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn liars_that_agree_among_themselves_gain_no_trust() {
-        // Each liar reports the opposite sign of the mean. Of its 14 partners, 3 agree fully and 11 oppose.
+        // Each Byzantine member reports the opposite sign of the mean. Of its 14 partners, 3 agree fully and 11 oppose.
         for seed in 0..10 {
             let choice = choice(seed, |honest| -honest.iter().sum::<f64>().signum());
             assert!(choice.trust[11..].iter().all(|&trust| trust < 0.0), "seed {seed}");

@@ -1,13 +1,13 @@
-//! Digests of record sets, models and histories.
+//! Digests of proposals, models and histories.
 
 use bincode::{Decode, Encode};
 
 use crate::id::RunId;
 
-/// BLAKE3 of a record set.
+/// BLAKE3 of a proposal.
 pub type SetDigest = [u8; 32];
 
-/// BLAKE3 of the model after some certified heights, and of its foundation.
+/// BLAKE3 of the model after some certified heights, and of its snapshot.
 pub type ModelDigest = [u8; 32];
 
 /// The digest chain: `D_h = BLAKE3(D_{h−1} ‖ certified set ‖ coefficients)`.

@@ -47,7 +47,7 @@ pub fn report(part: &'static str, done: usize, total: usize) {
     });
 }
 
-/// The same items. Taking them reports the progress.
+/// Wraps an iterator, so that taking its items reports the progress.
 pub fn through<I: ExactSizeIterator>(
     part: &'static str,
     items: I,

@@ -28,7 +28,7 @@ impl KeyedRng {
         KeyedRng::from_parts(context, std::iter::once(&run.0[..]).chain(parts.iter().copied()))
     }
 
-    /// The generator of `context` for something outside any run, such as a data set's seed.
+    /// The generator of `context` for something outside any run, such as a dataset's seed.
     ///
     /// The key is `blake3::derive_key(context, seed as u64 LE ‖ index as u64 LE)`.
     pub fn from_seed(context: &str, seed: u64, index: u64) -> KeyedRng {

@@ -23,7 +23,7 @@ pub use rumormill_base::digest::{ChainDigest, ModelDigest, SetDigest};
 pub const MODEL_EVERY: u64 = 16;
 
 /// The digest by which voters name a model after some certified heights. `snapshot` is the encoded
-/// foundation after the same heights.
+/// snapshot after the same heights.
 pub fn model_digest(snapshot: &[u8], state_hash: &[u8; 32]) -> ModelDigest {
     let mut hasher = blake3::Hasher::new_derive_key("rumormill v4 model");
     hasher.update(blake3::hash(snapshot).as_bytes()).update(state_hash);
@@ -42,14 +42,14 @@ pub enum Control {
         id: NodeId,
         /// The node's invitation, if it has one.
         invitation: Option<Invitation>,
-        /// The node's signature over run, height and its wish.
+        /// The node's signature over run, height and its request.
         signature: Signature,
     },
     /// A member leaves, and gives up its vote.
     Leave {
         /// The node.
         id: NodeId,
-        /// The node's signature over run, height and its wish.
+        /// The node's signature over run, height and its request.
         signature: Signature,
     },
     /// A member leaves, and hands its vote to another one. Runs of version 15 have no such records.
@@ -58,7 +58,7 @@ pub enum Control {
         id: NodeId,
         /// The member that gets the vote.
         to: NodeId,
-        /// The node's signature over run, height and its wish.
+        /// The node's signature over run, height and its request.
         signature: Signature,
     },
 }
@@ -73,7 +73,7 @@ pub enum ControlKey {
 }
 
 impl Control {
-    /// A signed wish to join.
+    /// A signed request to join.
     pub fn join(
         run: &RunId,
         height: Height,
@@ -84,7 +84,7 @@ impl Control {
         Control::Join { id: keys.id(), invitation, signature }
     }
 
-    /// A signed wish to leave, and to hand the vote to another member if one is named.
+    /// A signed request to leave, and to hand the vote to another member if one is named.
     pub fn leave(run: &RunId, height: Height, keys: &Keys, to: Option<NodeId>) -> Control {
         let id = keys.id();
         match to {
@@ -172,7 +172,7 @@ pub fn voters_digest(voters: &[(u16, NodeId)]) -> [u8; 32] {
     *hasher.finalize().as_bytes()
 }
 
-/// The digest of a record set, from [`Proposal::body`] and its voters.
+/// The digest of a proposal, from [`Proposal::body`] and its voters.
 pub fn set_digest(body: &[u8; 32], voters: &[u8; 32]) -> SetDigest {
     let mut hasher = blake3::Hasher::new_derive_key("rumormill v4 record set");
     hasher.update(body).update(voters);

@@ -1,6 +1,6 @@
 //! Headers: certified heights without their records.
 //!
-//! A record set names the voters of the next height, and the voters of its own height sign it. So a node that knows the
+//! A proposal names the voters of the next height, and the voters of its own height sign it. So a node that knows the
 //! voters of one height can follow headers to the newest model that voters have named. It needs none of the history
 //! between. Light clients of blockchains work in the same way.
 
@@ -22,7 +22,7 @@ pub struct Header {
     pub height: u64,
     /// The history before it.
     pub chain: ChainDigest,
-    /// The digest of the record set without its voters ([`Proposal::body`](crate::block::Proposal::body)).
+    /// The digest of the proposal without its voters ([`Proposal::body`](crate::block::Proposal::body)).
     pub body: [u8; 32],
     /// The voters of the next height, by seniority.
     pub voters: Vec<(u16, NodeId)>,

@@ -1,6 +1,6 @@
 //! The ledger: which member measured which byte along which shared direction.
 //!
-//! An origin's records of one height are a [`Segment`]: its bytes in the order of its walk, the byte count of each
+//! An origin's records of one height are a [`Segment`]: its bytes in the order of its assignment, the byte count of each
 //! round, and one Ed25519 signature over the whole prefix. The position of a byte gives its round and slot, so a record
 //! takes one byte on the wire.
 //!

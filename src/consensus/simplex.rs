@@ -40,21 +40,21 @@ pub enum VoteKind {
     Final(SetDigest),
 }
 
-/// What a voter adds to a word.
+/// What a voter adds to a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct VoteSignature {
     /// The voter's model, which some finals name ([`crate::block::MODEL_EVERY`]).
     pub model: Option<ModelDigest>,
-    /// The voter's signature over the question, the view, the word and the model.
+    /// The voter's signature over the question, the view, the vote and the model.
     pub signature: Signature,
 }
 
-/// A word with its view and its voter's seal.
+/// A vote with its view and its voter's seal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Ballot {
     /// The view.
     pub view: View,
-    /// The word.
+    /// The vote.
     pub kind: VoteKind,
     /// The voter's seal.
     pub seal: VoteSignature,
@@ -87,7 +87,7 @@ impl Question<'_> {
         *hasher.finalize().as_bytes()
     }
 
-    /// Signs a word.
+    /// Signs a vote.
     pub fn sign(
         &self,
         keys: &Keys,
@@ -217,7 +217,7 @@ impl<V> Decision<V> {
         if is_founder { Some(voter.index()) } else { self.voters.binary_search(&voter).ok() }
     }
 
-    /// Number of equal words that make a quorum.
+    /// Number of equal votes that make a quorum.
     pub fn quorum(&self) -> usize {
         self.quorum
     }
@@ -325,7 +325,7 @@ impl<V> Decision<V> {
         self.values.len()
     }
 
-    /// The place of a voter's word in [`Decision::said`], if it is there.
+    /// The place of a voter's vote in [`Decision::said`], if it is there.
     pub fn find(&self, voter: Origin, ballot: &Ballot) -> Option<usize> {
         let position = self.position(voter)?;
         let known = self.views.get(&ballot.view)?.voters.get(position)?;
@@ -465,7 +465,7 @@ impl<V> Decision<V> {
         Some(false)
     }
 
-    /// Remembers a word that this node has said, now or before a restart.
+    /// Remembers a vote that this node has said, now or before a restart.
     pub fn remember(&mut self, view: View, kind: &VoteKind) {
         let own = self.own.entry(view).or_default();
         match kind {
@@ -475,7 +475,7 @@ impl<V> Decision<V> {
         }
     }
 
-    /// Whether this node remembers a word of the same kind in the same view.
+    /// Whether this node remembers a vote of the same kind in the same view.
     pub fn remembers(&self, ballot: &Ballot) -> bool {
         let own = self.own.get(&ballot.view).copied().unwrap_or_default();
         match ballot.kind {

@@ -22,7 +22,7 @@ pub enum VoteRequest {
 }
 
 impl VoteRequest {
-    /// The same wish with room for this number of members. A neighbor may send any number of bits.
+    /// The same request with room for this number of members. A neighbor may send any number of bits.
     pub fn within(&self, members: usize) -> VoteRequest {
         let within = |heard: &[u8]| heard[..heard.len().min(members.div_ceil(8))].to_vec();
         match self {
@@ -49,11 +49,11 @@ pub struct Tally {
     finals: Vec<u8>,
 }
 
-/// A node's own tally. It reads each word of a decision once.
+/// A node's own tally. It reads each vote of a decision once.
 #[derive(Clone, Debug, Default)]
 pub struct Teller {
     tally: Tally,
-    /// Number of words that were read.
+    /// Number of votes that were read.
     read: usize,
 }
 
@@ -87,7 +87,7 @@ fn ones(bytes: &[u8]) -> usize {
 
 impl Tally {
     /// Notes that a node with this tally is told something. Returns `false` if the node does not need it: it knows it,
-    /// or a quorum that says the same. `to` is the node's place in the roster. Words that the node said itself are always
+    /// or a quorum that says the same. `to` is the node's place in the roster. Votes that the node said itself are always
     /// needed, because it may have lost them.
     pub fn add<V>(
         &mut self,

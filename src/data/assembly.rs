@@ -1,4 +1,4 @@
-//! How parsed files become a data set: held-out rows, classes or targets, and numbers of a common size.
+//! How parsed files become a dataset: held-out rows, classes or targets, and numbers of a common size.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::cells::canonical;
 use super::{CLASSES_MAX, Dataset, Features, Raw, Scaling, Table, Values, holdout};
 
-/// Why tables cannot form a data set.
+/// Why tables cannot form a dataset.
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum AssembleError {
     /// A table without rows.
@@ -87,7 +87,7 @@ pub enum AssembleError {
 }
 
 impl Dataset {
-    /// A data set for classification. Without a test table, a fifth of the rows is held out.
+    /// A dataset for classification. Without a test table, a fifth of the rows is held out.
     ///
     /// Classes are numbered in the order of their labels: by value where all are numbers, as text
     /// otherwise. A test table of fewer columns than the training table is filled with zeros where
@@ -125,7 +125,7 @@ impl Dataset {
         Ok(parts.into_dataset(name.into(), class_names, train, test))
     }
 
-    /// A data set for regression: the labels are numeric targets. They are scaled to mean 0 and standard deviation 1.
+    /// A dataset for regression: the labels are numeric targets. They are scaled to mean 0 and standard deviation 1.
     ///
     /// # Errors
     /// As for [`Dataset::assemble`], or if a label is no number.

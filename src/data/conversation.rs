@@ -11,7 +11,7 @@
 //! Everything else that a message has, such as `tool_calls` or `reasoning_content`, reaches the chat template. The model does not
 //! learn messages with a `weight` of 0.
 //!
-//! The first line of the table that fits counts. All other keys are columns, which a reward can read. In the data set, a
+//! The first line of the table that fits counts. All other keys are columns, which a reward can read. In the dataset, a
 //! row is the [`Example`] as JSON.
 
 use std::collections::BTreeMap;
@@ -161,7 +161,7 @@ impl Example {
         self.messages.iter().rfind(|message| message.is_answer()).map(|message| &*message.content)
     }
 
-    /// Reads a row of a data set.
+    /// Reads a row of a dataset.
     ///
     /// # Errors
     /// If the row is no [`Example`].
@@ -169,7 +169,7 @@ impl Example {
         serde_json::from_str(row).map_err(|error| format!("a row is no conversation: {error}"))
     }
 
-    /// The text of the row in a data set.
+    /// The text of the row in a dataset.
     pub fn to_row(&self) -> String {
         serde_json::to_string(self).expect("texts and JSON values can be written")
     }

@@ -39,7 +39,7 @@ impl<'a> Cells<'a> {
         Cells::from_text(Cow::Borrowed(text), is_tsv)
     }
 
-    /// The same for a table of numbers. Blanks can separate its cells, too.
+    /// The cells of a table of numbers. Blanks can separate its cells, too.
     pub(super) fn of_numbers(text: Cow<'a, str>, is_tsv: bool) -> Cells<'a> {
         let cells = Cells::from_text(text, is_tsv);
         if cells.fit(cells.separator) > 0.5 {

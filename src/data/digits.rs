@@ -16,13 +16,13 @@ use crate::base::sample::KeyedRng;
 /// Width and height of an image, in pixels.
 pub const SIDE: usize = 16;
 
-/// Training rows of the built-in data set.
+/// Training rows of the built-in dataset.
 pub const TRAIN_ROWS: usize = 12_000;
 
-/// Held-out rows of the built-in data set.
+/// Held-out rows of the built-in dataset.
 pub const TEST_ROWS: usize = 10_000;
 
-/// The built-in data set of a seed: [`TRAIN_ROWS`] images for training and [`TEST_ROWS`] others for testing.
+/// The built-in dataset of a seed: [`TRAIN_ROWS`] images for training and [`TEST_ROWS`] others for testing.
 pub fn dataset(seed: u64) -> super::Dataset {
     let (train, test) = (table(seed, 0, TRAIN_ROWS), table(seed, 1, TEST_ROWS));
     super::Dataset::assemble("digits", train, Some(test)).expect("digits are a data set")

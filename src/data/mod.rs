@@ -1,8 +1,8 @@
-//! Data sets: parsers, the built-in digits, shards.
+//! Datasets: parsers, the built-in digits, shards.
 //!
-//! A parser turns the bytes of one file into a [`Raw`] table. [`Dataset::assemble`] makes a data set of one or two
+//! A parser turns the bytes of one file into a [`Raw`] table. [`Dataset::assemble`] makes a dataset of one or two
 //! tables. Labels become class numbers, or numbers to predict. Without a test table, rows are held out by their hash.
-//! Features are scaled by statistics of the training rows alone. [`source`] knows which files belong to a data set; the
+//! Features are scaled by statistics of the training rows alone. [`source`] knows which files belong to a dataset; the
 //! caller reads them.
 
 use ndarray::{Array2, ArrayView1, Axis, Slice};
@@ -187,7 +187,7 @@ impl Dataset {
         flipped
     }
 
-    /// The same data set with only the first row of each table.
+    /// The same dataset with only the first row of each table.
     pub fn first_rows(&self) -> Dataset {
         let first = |table: &Table| Table {
             features: table.features.first_row(),
@@ -247,7 +247,7 @@ impl Dataset {
         rows
     }
 
-    /// The hash of everything except names, notes and former scales. Data sets with equal hashes give the same training.
+    /// The hash of everything except names, notes and former scales. Datasets with equal hashes give the same training.
     ///
     /// BLAKE3 under the context `rumormill v1 data set`, all numbers little-endian.
     pub fn hash(&self) -> [u8; 32] {

@@ -1,4 +1,4 @@
-//! Data sets by name: finds their files, unpacks gzip and chooses the parser.
+//! Datasets by name: finds their files, unpacks gzip and chooses the parser.
 //!
 //! This module opens no files itself. The caller passes a function that looks at a path.
 
@@ -25,7 +25,7 @@ pub const DIGITS: &str = "digits";
 /// The largest file, unpacked: 4 GiB.
 const FILE_LEN_MAX: u64 = 4 << 30;
 
-/// File formats of data sets.
+/// File formats of datasets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DataFormat {
@@ -82,7 +82,7 @@ fn read_piece(reader: &mut impl Read, bytes: &mut Vec<u8>) -> io::Result<bool> {
 /// A function that looks at a path, as `std::fs` would.
 pub type Look<'a> = &'a dyn Fn(&Path) -> io::Result<Found>;
 
-/// Where a data set comes from.
+/// Where a dataset comes from.
 #[derive(Clone, Debug)]
 pub struct DataSource {
     /// [`DIGITS`], a folder or a file.
@@ -97,7 +97,7 @@ pub struct DataSource {
     pub columns: Columns,
 }
 
-/// What the rows of a data set are for.
+/// What the rows of a dataset are for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Content {
     /// Numbers, each row with a class.
@@ -120,7 +120,7 @@ impl Content {
     }
 }
 
-/// Why a data set could not be loaded.
+/// Why a dataset could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum DataError {
     /// The system could not read the file.
@@ -162,7 +162,7 @@ pub enum DataError {
         /// The place and the problem.
         problem: String,
     },
-    /// The parts do not make a data set.
+    /// The parts do not make a dataset.
     #[error("{}: {source}", path.display())]
     Assemble {
         /// The file or folder.
@@ -173,7 +173,7 @@ pub enum DataError {
 }
 
 impl DataSource {
-    /// Reads the data set.
+    /// Reads the dataset.
     ///
     /// # Errors
     /// See [`DataError`]; each names the file.

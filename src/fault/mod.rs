@@ -5,7 +5,7 @@
 //! - [`wire`] rewrites the frames of a node that breaks the protocol.
 //!
 //! The protocol value itself stays honest and knows nothing of faults. The caller puts the lie between the protocol and
-//! the evaluator, or between the protocol and the links. Faults that need their own sockets ([`FaultKind::SlowReader`],
+//! the trainer, or between the protocol and the links. Faults that need their own sockets ([`FaultKind::SlowReader`],
 //! [`FaultKind::ConnectionFlood`], [`FaultKind::Sybil`]) are implemented in the daemon.
 
 pub mod value;

@@ -26,7 +26,7 @@ pub struct Lie {
     place: usize,
 }
 
-/// Length of a sleeper's turn in rounds. A guess: about the window of the selection rules.
+/// Length of a sleeper's turn in rounds. A guess: about the window of the aggregation rules.
 const TURN_ROUNDS: u64 = 16;
 
 /// Number of values that a free rider measures before it starts to repeat them. A guess.
@@ -152,12 +152,12 @@ pub struct Attacker {
 }
 
 impl Attacker {
-    /// A liar that has sent nothing yet.
+    /// A Byzantine member that has sent nothing yet.
     pub fn new(lie: Lie, rng: KeyedRng) -> Attacker {
         Attacker { lie, earlier: Vec::new(), next: 0, rng }
     }
 
-    /// The value that is sent instead of a slope; see [`Lie::tell`].
+    /// The value that is sent instead of a projected gradient; see [`Lie::tell`].
     pub fn tell(&mut self, own: f64, crowd: &HonestValues, moment: Moment) -> f64 {
         let own = if self.lie.kind == FaultKind::Stale { self.replay(own) } else { own };
         let lie = self.lie.tell(own, crowd, moment, &mut self.rng);

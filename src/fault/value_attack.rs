@@ -1,4 +1,4 @@
-//! A lying node: which honest values it simulates, and which slopes it sends.
+//! A lying node: which honest values it simulates, and which projected gradients it sends.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,21 +9,21 @@ use crate::model::objective::Objective;
 use crate::subspace::job::{Assignment, SimulatedMember};
 use crate::subspace::learner::Learner;
 
-/// Maximum number of honest minibatches that a liar measures. Each one costs a walk. With more of them, the liar
+/// Maximum number of honest minibatches that a Byzantine member measures. Each one costs an assignment. With more of them, the Byzantine member
 /// would be so slow that its lies count for little.
 pub const SIMULATED_MAX: usize = 8;
 
-/// Maximum number of directions for which a liar remembers the honest values. Colluding nodes meet at the same directions.
+/// Maximum number of directions for which a Byzantine member remembers the honest values. Colluding nodes meet at the same directions.
 const REMEMBERED_MAX: usize = 1 << 14;
 
 /// What the faulty nodes of one process have measured together.
 pub type Crowds = Arc<Mutex<BTreeMap<(Round, Slot), HonestValues>>>;
 
-/// A lie about slopes, with all that it needs to know.
+/// A lie about projected gradients, with all that it needs to know.
 pub struct ValueAttack {
     /// How it lies.
     pub attacker: Attacker,
-    /// The honest nodes that the liar simulates, at most [`SIMULATED_MAX`].
+    /// The honest nodes that the Byzantine member simulates, at most [`SIMULATED_MAX`].
     pub simulated: Vec<SimulatedMember>,
     /// Number of honest nodes in the run.
     pub honest: usize,
@@ -38,7 +38,7 @@ pub struct ValueAttack {
 }
 
 impl ValueAttack {
-    /// The slopes that the node sends instead of those that it measures.
+    /// The projected gradients that the node sends instead of those that it measures.
     pub fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64> {
         let flipped = self.flipped.clone();
         self.grads(assignment, |simulated| {
@@ -47,7 +47,7 @@ impl ValueAttack {
         })
     }
 
-    /// The same for any source of slopes. `measure` returns the true slopes on the node's own minibatch (`None`) or on
+    /// The false projected gradients of an assignment. `measure` returns the true ones on the node's own minibatch (`None`) or on
     /// that of a simulated member.
     fn grads(
         &mut self,
@@ -64,7 +64,7 @@ impl ValueAttack {
         crowds.iter().map(|crowd| self.attacker.tell(0.0, crowd, moment)).collect()
     }
 
-    /// What the honest nodes would measure along each slot of a walk. Colluding nodes that meet at a slot use the same
+    /// What the honest nodes would measure along each slot of an assignment. Colluding nodes that meet at a slot use the same
     /// values.
     fn crowds(
         &self,
@@ -130,7 +130,7 @@ mod tests {
                 vec![first, 10.0 * first]
             })
         };
-        // The simulated' slopes are 1 and 2 along the first slot.
+        // The simulated' projected gradients are 1 and 2 along the first slot.
         assert_eq!(tell(&mut value_attack(FaultKind::Foe)), [-0.75, -7.5]);
         assert_eq!(tell(&mut value_attack(FaultKind::Mimic)), [1.0, 10.0]);
         assert_eq!(tell(&mut value_attack(FaultKind::SignFlip)), [-5.0, -50.0]);

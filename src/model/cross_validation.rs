@@ -1,7 +1,7 @@
 //! Chooses the model of a table and its penalty, before a run.
 //!
 //! The candidates are a linear model and one with a hidden layer. Each is trained here by Adam (Kingma and Ba 2015), and
-//! judged by its loss on training rows that it has not seen. Each class counts equally there, so that a candidate which
+//! evaluated by its loss on training rows that it has not seen. Each class counts equally there, so that a candidate which
 //! ignores a rare class loses. The held-out rows take no part in the choice.
 
 use std::sync::Arc;
@@ -88,7 +88,7 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
     let parameters: usize = model.dim();
     let folds = if rows < SMALL_TABLE { FOLDS } else { 1 };
     let work = parameters * rows.min(BATCH) * (STEPS[0] + STEPS[1] * (PENALTIES.len() - 1));
-    // All candidates must be judged on the same rows.
+    // All candidates must be evaluated on the same rows.
     if work * folds > WORK_MAX || rows < 4 * FOLDS {
         return None;
     }

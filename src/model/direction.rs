@@ -1,4 +1,4 @@
-//! Directions: the sign vectors along which slopes are measured, regenerated from shared seeds.
+//! Directions: the sign vectors along which projected gradients are measured, regenerated from shared seeds.
 //!
 //! The slots of a round lie on *pages* of [`PAGE_SLOTS`]. A page has one random sign for each parameter. The directions
 //! of its slots are these signs times the rows of a Walsh matrix, repeated over the parameters. Page and rows together
@@ -14,7 +14,7 @@
 //! ```
 //!
 //! Directions of one page are orthogonal over whole periods of 4,096 parameters. Work on all of them together costs one
-//! pass over the parameters. This holds for adding any combination ([`crate::model::params`]), and for the slopes of a
+//! pass over the parameters. This holds for adding any combination ([`crate::model::params`]), and for the projected gradients of a
 //! gradient along all of them ([`Page::grads`]). How signs are drawn is part of the wire protocol and changes only
 //! with its version.
 //!
@@ -156,10 +156,10 @@ impl Page {
         input
     }
 
-    /// The slopes of a loss along all directions of the page, by slot, from its gradient by all parameters:
+    /// The projected gradients of a loss along all directions of the page, by slot, from its gradient by all parameters:
     /// `Σ_i direction_w[i] · gradient[i]`.
     ///
-    /// One pass over the gradient folds it into one period, and a Walsh transform gives the slopes.
+    /// One pass over the gradient folds it into one period, and a Walsh transform gives the projected gradients.
     pub fn grads(&self, gradient: &[f32]) -> Vec<f32> {
         let mut folded = vec![0.0; PAGE_SLOTS];
         let periods = (0..).zip(gradient.chunks(PAGE_SLOTS));

@@ -1,7 +1,7 @@
 //! The Walsh–Hadamard transform, unnormalized: `out[b] = Σ_w (−1)^popcount(w AND b) · in[w]`.
 //!
 //! It turns the coefficients of a page's directions into the page's changes of 4,096 neighboring parameters. It also
-//! turns a folded gradient into its slopes along all directions of the page. It is its own inverse up to the factor
+//! turns a folded gradient into its projected gradients along all directions of the page. It is its own inverse up to the factor
 //! `len`. The integer transform is exact as long as the sum of magnitudes fits.
 
 use std::ops::{Add, Sub};

@@ -279,7 +279,7 @@ impl State {
     /// Sets the length of directions' entries in each tensor: `2^digit`, with one decimal digit per tensor. An empty
     /// text changes nothing.
     ///
-    /// Slopes along such directions are larger by this factor, and so are the steps taken along them.
+    /// Projected gradients along such directions are larger by this factor, and so are the steps taken along them.
     ///
     /// # Errors
     /// If the text is not empty and does not have one digit per tensor.
@@ -322,7 +322,7 @@ impl State {
         self.apply_in_threads(1, updates);
     }
 
-    /// The same in up to `threads` threads. Small updates use fewer, so that each thread is worth its start.
+    /// Applies updates in up to `threads` threads. Small updates use fewer, so that each thread is worth its start.
     pub fn apply_in_threads(&mut self, threads: usize, updates: &[Update]) {
         self.mark = Mark::default();
         let units = units_of(&self.layout);

@@ -12,7 +12,7 @@ use crate::run::manifest::Method;
 use crate::subspace::projected_gradient::Gradient;
 use smart_default::SmartDefault;
 
-/// When gradient events happen. A gradient event is the measurement of one walk, or of a part of it.
+/// When gradient events happen. A gradient event is the measurement of one assignment, or of a part of it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum GradientClock {
     /// As fast as compute allows.
@@ -49,7 +49,7 @@ pub enum EdgeRate {
 /// Minimum automatic rate of an edge, in exchanges per second.
 pub const EDGE_RATE_MIN: f64 = 0.2;
 
-/// Maximum automatic rate of an edge, in exchanges per second. An exchange takes about 0.2 ms of processor time, so
+/// Maximum automatic rate of an edge, in exchanges per second. An exchange takes about 0.2 ms of CPU time, so
 /// this is 8 % of a core per edge.
 pub const EDGE_RATE_MAX: f64 = 400.0;
 
@@ -94,7 +94,7 @@ pub struct Config {
     pub model_wait: Time,
     /// Number of parameters of the model. [`CatchUp::Auto`] needs it for its estimate.
     pub parameters: u64,
-    /// How this node measures slopes.
+    /// How this node measures projected gradients.
     #[default(Gradient::Probe)]
     pub gradient: Gradient,
     /// When gradient events happen.

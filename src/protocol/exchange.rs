@@ -177,7 +177,7 @@ impl Protocol {
             if !self.deciding.take_control(&self.run, height, control) {
                 return Err(invalid("control record".into()));
             }
-            // Only wishes that are held here, because any node can invent wishes to join.
+            // Only requests that are held here, because any node can invent requests to join.
             if self.deciding.controls(height).is_some_and(|held| held.contains_key(&key)) {
                 self.neighbors.note_control(from, height, key);
             }

@@ -34,9 +34,9 @@ pub enum Input {
     },
     /// A frame to this neighbor could not be handed to the link.
     NotSent(NodeId),
-    /// The slopes of a walk that was asked for.
+    /// The projected gradients of an assignment that was asked for.
     Gradients {
-        /// The walk.
+        /// The assignment.
         assignment: Assignment,
         /// By slot. A value that is not finite is an abstention.
         grads: Vec<f64>,

@@ -85,7 +85,7 @@ pub struct Exchange {
     pub wish: VoteRequest,
     /// Ballots about the height that the receiver decides on.
     pub ballots: Vec<Ballots>,
-    /// Record sets that ballots name, with their height.
+    /// Proposals that ballots name, with their height.
     pub sets: Vec<(u64, Arc<Proposal>)>,
     /// Control records, with their height.
     pub controls: Vec<(u64, Control)>,
@@ -194,7 +194,7 @@ pub enum Request {
 /// The files with which a node can begin: two for the state after some certified heights, and the training data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Part {
-    /// The [foundation](crate::protocol::Snapshot).
+    /// The [snapshot](crate::protocol::Snapshot).
     Snapshot,
     /// The model, as a safetensors file.
     Model,

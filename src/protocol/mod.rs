@@ -2,7 +2,7 @@
 //!
 //! [`Protocol::handle`] takes an [`Input`] and the time, and appends [`Output`]s. Nothing else makes it act. It
 //! has no sockets, files, clocks or threads, and the daemon and the simulator drive the same value. It does not
-//! evaluate losses itself: it asks for slopes, and is told numbers.
+//! evaluate losses itself: it asks for projected gradients, and is told numbers.
 //!
 //! Three parts own their state, and no part can change that of another:
 //!
@@ -56,7 +56,7 @@ const KEPT_HEIGHTS: u64 = 16;
 /// `h − 2` is certified.
 const OPEN_HEIGHTS: u64 = 2;
 
-/// Number of older certified heights whose states are kept for a foundation. A foundation is made every 16 heights.
+/// Number of older certified heights whose states are kept for a snapshot. A snapshot is made every 16 heights.
 const SPARE_HEIGHTS: u64 = 16;
 
 /// A height is complete once this many rounds after it are closed, even if some members were not seen to go on.
@@ -307,7 +307,7 @@ impl Protocol {
         self.deciding.start(&self.run)
     }
 
-    /// The step size of the oldest open round, or of the last round if all are closed. It does not include the final
+    /// The learning rate of the oldest open round, or of the last round if all are closed. It does not include the final
     /// decay.
     pub fn step_size(&self) -> f64 {
         let (rules, manifest) = (self.rules(), self.manifest());

@@ -48,11 +48,11 @@ pub enum Output {
         /// The request.
         request: Request,
     },
-    /// Measure slopes, with all changes before this output.
+    /// Measure projected gradients, with all changes before this output.
     Measure(Assignment),
     /// Move the *trailing model*: a second model that is two heights behind.
     Trail(Trail),
-    /// Measure slopes with the trailing model. Audits repeat records with the model of their round.
+    /// Measure projected gradients with the trailing model. Audits repeat records with the model of their round.
     Repeat(Assignment),
     /// Measure the distance between the model and the base model ([`crate::subspace::learning_rate`]).
     Distance,
@@ -60,7 +60,7 @@ pub enum Output {
     Validate(Vec<Change>),
     /// Change the coefficients of directions.
     Apply(Vec<Change>),
-    /// Begin anew with the model after some certified heights. The caller fetches this model and its foundation from a
+    /// Begin anew with the model after some certified heights. The caller fetches this model and its snapshot from a
     /// neighbor. Then it [restores](super::Protocol::restore) a new protocol from an [`Entry::Snapshot`]. If this
     /// fails, it reports [`Input::SyncFailed`](super::Input::SyncFailed).
     Skip {
@@ -105,11 +105,11 @@ pub enum Entry {
         /// The signed prefix.
         segment: Segment,
     },
-    /// A record set, before this node votes for it.
+    /// A proposal, before this node votes for it.
     Backed {
         /// The height.
         height: u64,
-        /// The record set.
+        /// The proposal.
         set: Arc<Proposal>,
         /// The segments of other members that the set counts. After a restart, this node must still hold exactly these
         /// records. It may be the only node that has them.
@@ -186,7 +186,7 @@ pub struct Stats {
     pub duplicates: u64,
     /// Bytes of all frames sent.
     pub bytes_sent: u64,
-    /// How many of them were ballots, and the record sets that ballots name.
+    /// How many of them were ballots, and the proposals that ballots name.
     #[serde(skip)]
     pub agreement_bytes: u64,
     /// Bytes of all frames received.
@@ -207,9 +207,9 @@ pub struct Stats {
     pub ballots: u64,
     /// This node's own records that came too late to be certified.
     pub dropped: u64,
-    /// Walks of other members that this node repeated.
+    /// Assignments of other members that this node repeated.
     pub audits: u64,
-    /// Passes for these walks, forward and backward.
+    /// Passes for these assignments, forward and backward.
     #[serde(skip)]
     pub audit_passes: u64,
     /// Signatures of other nodes that were checked.

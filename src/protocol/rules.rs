@@ -38,7 +38,7 @@ impl Rules {
         self.first_round(height)..self.first_round(height + 1)
     }
 
-    /// Number of bytes in a member's report before [`stopping::Report`]: on the step size, and with local steps on the pace.
+    /// Number of bytes in a member's report before [`stopping::Report`]: on the learning rate, and with local steps on the pace.
     pub(super) fn before_stopping(&self) -> usize {
         if self.manifest.has_local_steps() { 1 + pace::REPORT_LEN } else { 1 }
     }
@@ -70,7 +70,7 @@ impl Rules {
         Context { run, height: Height(height), scheme, limits: self.limits() }
     }
 
-    /// Number of heights that later ones look back at. A foundation contains them.
+    /// Number of heights that later ones look back at. A snapshot contains them.
     pub fn looked_back(&self) -> u64 {
         let (window, per_height) =
             (u64::from(self.manifest.window), u64::from(self.manifest.rounds_per_height));
@@ -87,7 +87,7 @@ impl Rules {
         self.looked_back().max(audit::WINDOW) + 2
     }
 
-    /// The longest foundation of this run, in bytes.
+    /// The longest snapshot of this run, in bytes.
     pub fn snapshot_len_max(&self) -> u64 {
         let manifest = &self.manifest;
         let records = u64::from(manifest.slots_per_round)

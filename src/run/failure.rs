@@ -1,4 +1,4 @@
-//! What the final model of a run is compared with, on the held-out rows: the base model, and the maker's trials.
+//! What the final model of a run is compared with, on the held-out rows: the base model, and the creator's trials.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ const RISE_MAX: f64 = 0.05;
 /// Accuracy or R² that a model may lack of the trials', besides chance.
 const SHORTFALL_MAX: f64 = 0.1;
 
-/// What the maker of a run has measured on the held-out rows.
+/// What the creator of a run has measured on the held-out rows.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, Encode, Decode)]
 #[serde(deny_unknown_fields)]
 pub struct Baseline {

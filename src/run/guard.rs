@@ -11,7 +11,7 @@
 //! integers. Height `h + 1` is under way by then, and its records may be of the diverged model. So it adds nothing, and
 //! training goes on in `h + 2`.
 //!
-//! A smaller rise only limits the step size, and never below the first one. The members' rule ([`crate::subspace::learning_rate`]) does not look at
+//! A smaller rise only limits the learning rate, and never below the first one. The members' rule ([`crate::subspace::learning_rate`]) does not look at
 //! the loss, and would go on lengthening steps that are too long already.
 
 use bincode::{Decode, Encode};
@@ -22,17 +22,17 @@ use crate::run::stopping::Validated;
 pub const REACH: u64 = 8;
 
 /// The part of the best loss, or of what the run has gained, by which a loss may rise. A rollback costs several heights.
-/// With a quarter, short runs lost more by that than by the swings, which the decay of the step size mends.
+/// With a quarter, short runs lost more by that than by the swings, which the decay of the learning rate mends.
 const TOLERATED: f32 = 0.5;
 
-/// The least and the most by which a rollback divides the step size. Between them, it is the root of the factor by which
+/// The least and the most by which a rollback divides the learning rate. Between them, it is the root of the factor by which
 /// the loss rose: near an optimum, the loss grows with the square of the step.
 const SHORTENING: [f64; 2] = [2.0, 64.0];
 
-/// The factor by which the limit of the step size rises with each good model. It doubles in about 16 heights.
+/// The factor by which the limit of the learning rate rises with each good model. It doubles in about 16 heights.
 const RECOVERY: f64 = 1.044;
 
-/// If a loss is this part above the one before, the step size is limited to this part of what it was.
+/// If a loss is this part above the one before, the learning rate is limited to this part of what it was.
 const RISE: f32 = 0.01;
 const BACKOFF: f64 = 0.7;
 
@@ -70,7 +70,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// After a certified height. `loss` is the median of its reports, or NaN. `step` is the shortest step size that the
+    /// After a certified height. `loss` is the median of its reports, or NaN. `step` is the shortest learning rate that the
     /// reported model may owe its last updates to, and `first_step` that with which the run began.
     pub fn next(mut self, height: u64, loss: f32, step: f64, first_step: f64) -> Guard {
         self.recent.retain(|model| model.heights + REACH > height);
@@ -140,7 +140,7 @@ impl Guard {
 mod tests {
     use super::*;
 
-    /// The guard after reports on the models after 0, 1, … heights, made with a step size of 1.
+    /// The guard after reports on the models after 0, 1, … heights, made with a learning rate of 1.
     fn after(losses: &[f32]) -> Guard {
         let next = |guard: Guard, (height, loss): (u64, &f32)| {
             let guard = guard.next(height, *loss, 1.0, 0.5);

@@ -22,7 +22,7 @@ use crate::model::direction::{Basis, PAGE_SLOTS, usual_shared_slots};
 use crate::run::continuation::{Continuation, Succession};
 use crate::run::failure::Baseline;
 
-/// The version of protocol and manifest. In its runs, diverging updates are rolled back ([`crate::run::guard`]), selection rules
+/// The version of protocol and manifest. In its runs, diverging updates are rolled back ([`crate::run::guard`]), aggregation rules
 /// compare members in all their slots ([`crate::subspace::round`]), and audits return to doubtful members ([`crate::subspace::audit`]).
 pub const PROTOCOL_VERSION: u16 = 20;
 
@@ -84,7 +84,7 @@ pub enum Method {
 
 crate::base::named!(Method, "method");
 
-/// Before [`PROTOCOL_VERSION`]: number of slots with which all walks begin, if a selection rule compares members that would
+/// Before [`PROTOCOL_VERSION`]: number of slots with which all assignments begin, if an aggregation rule compares members that would
 /// otherwise share none.
 const COMMON_SLOTS: u32 = 128;
 
@@ -134,9 +134,9 @@ pub struct Manifest {
     pub seed: u64,
     /// The model, as on the command line (`softmax`, `logistic`, `mlp:32`).
     pub model: String,
-    /// The data set's name, for people.
+    /// The dataset's name, for people.
     pub data: String,
-    /// BLAKE3 of the data set as parsed (training and held-out part), hexadecimal.
+    /// BLAKE3 of the dataset as parsed (training and held-out part), hexadecimal.
     pub data_hash: String,
     /// BLAKE3 of the base model's integer state, hexadecimal.
     pub base_hash: String,
@@ -154,9 +154,9 @@ pub struct Manifest {
     pub time_limit_ms: u64,
     /// `E`, rounds per height.
     pub rounds_per_height: u32,
-    /// `K`, slots of a round: shared directions along which slopes are measured.
+    /// `K`, slots of a round: shared directions along which projected gradients are measured.
     pub slots_per_round: u32,
-    /// `r`, the number of members that measure each slot if all fill their walks.
+    /// `r`, the number of members that measure each slot if all fill their assignments.
     pub redundancy: u16,
     /// `S`, the number of rounds that a node may measure before the first of them is closed. With 1, each round waits for
     /// nearly all members. Always 1 in runs with local steps.
@@ -170,24 +170,24 @@ pub struct Manifest {
     pub local_steps_max: u16,
     /// Number of rows in the minibatch that a member draws per round. Probes use the first quarter.
     pub batch: u32,
-    /// Step size in units of 2⁻²⁴. With local steps, it is the usual learning rate of SGD. Otherwise, it is how far a
+    /// Learning rate in units of 2⁻²⁴. With local steps, it is that of SGD. Otherwise, it is how far a
     /// round moves the model along the measured gradient, whatever the scale of the loss. If [`Manifest::step_auto`] is
     /// set, it applies to the first two heights only.
     pub step_24: u32,
-    /// Whether the members find the step size themselves ([`crate::subspace::learning_rate`]).
+    /// Whether the members find the learning rate themselves ([`crate::subspace::learning_rate`]).
     pub step_auto: bool,
-    /// Share of the run, in 1/1000, after which the step size falls linearly to zero.
+    /// Share of the run, in 1/1000, after which the learning rate falls linearly to zero.
     pub decay_from_permille: u32,
     /// Scale exponent `e` of the bytes in the first two heights (LB8 with a scale of `2^e`).
     pub scale_exponent: i32,
     /// Length of a direction's entries in each tensor, `2^digit` ([`crate::subspace::calibrate::scales`]). If empty, it is 1
     /// everywhere.
     pub scales: String,
-    /// Selection rule.
+    /// Aggregation rule.
     pub selection: Rule,
     /// `W`, the number of rounds that enter an origin's momentum in coefficient space.
     pub window: u32,
-    /// Momentum factor of the selection window, in 1/1000.
+    /// Momentum factor of the aggregation window, in 1/1000.
     pub beta_permille: u32,
     /// Faulty members tolerated; `None` means the largest `f` with `3f + 1 ≤ R`.
     pub faulty: Option<u16>,
@@ -203,7 +203,7 @@ pub struct Manifest {
     pub lapse_s: u32,
     /// Whether faults may be injected at run time.
     pub lab: bool,
-    /// Number of other members' walks that a node repeats per thousand of its own. Zero turns audits off.
+    /// Number of other members' assignments that a node repeats per thousand of its own. Zero turns audits off.
     pub audit_permille: u16,
     /// The run whose model this run continues from, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -307,7 +307,7 @@ impl_borrow_decode!(Manifest);
 /// Fields that the first release did not have: validation rows, time limit, and those of [`PROTOCOL_VERSION`].
 type Later = (u32, u64, (Method, bool, Option<Baseline>));
 
-/// Reads [`Manifest::scales_and_later`]. Any other text stays whole, and [`Manifest::check`] judges it.
+/// Reads [`Manifest::scales_and_later`]. Any other text stays whole, and [`Manifest::check`] evaluates it.
 fn split_later(text: String) -> (String, Later) {
     let parts = || {
         let mut words = text.splitn(4, ' ');
@@ -325,7 +325,7 @@ fn split_later(text: String) -> (String, Later) {
 /// From this Dirichlet parameter on, shards are alike enough for local steps.
 const ALIKE_ALPHA: f64 = 1.0;
 
-/// What the maker of a run chooses for [`Manifest::with_local_steps`]. What is `None` has its default.
+/// What the creator of a run chooses for [`Manifest::with_local_steps`]. What is `None` has its default.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LocalSteps {
     /// Maximum number of steps in a round. By default it is up to 20, so that a run has at least 24 rounds, and more if
@@ -372,7 +372,7 @@ pub struct Difference {
 
 /// The default number of rounds per height for this many founders.
 ///
-/// The signatures of a decision grow with the number of voters, so large runs decide less often. Audits name a liar
+/// The signatures of a decision grow with the number of voters, so large runs decide less often. Audits name a Byzantine member
 /// after some heights, so audited runs decide twice as often.
 pub fn usual_rounds_per_height(founders: usize, has_audits: bool) -> u32 {
     let rounds = if founders > 32 { 16 } else { 8 };
@@ -491,12 +491,12 @@ impl Manifest {
         self.is_hardened() && self.admission != Admission::Open
     }
 
-    /// The selection rule, as this version has it.
+    /// The aggregation rule, as this version has it.
     pub fn rule(&self) -> &'static dyn Aggregator {
         if self.is_hardened() { self.selection.selection() } else { self.selection.released() }
     }
 
-    /// Whether the slots are dealt so that walks of any length overlap, as a selection rule needs it.
+    /// Whether the slots are dealt so that assignments of any length overlap, as an aggregation rule needs it.
     pub fn interleaves_assignments(&self) -> bool {
         self.is_hardened() && self.selection != Rule::Mean && self.redundancy > 1
     }
@@ -508,14 +508,16 @@ impl Manifest {
         if self.interleaves_assignments() { most.min(self.redundancy.into()) } else { 1 }
     }
 
-    /// Why the selection rule cannot tell liars from honest members in a run of this many, with the remedy. `None` if it can, and
+    /// Why the aggregation rule cannot tell Byzantine members from honest members in a run of this many, with the remedy. `None` if it can, and
     /// for the mean, which does not try.
     pub fn cannot_compare(&self, members: usize) -> Option<String> {
         // Rules that look at one slot at a time need a majority there.
         let least = if self.rule().uses_window() { 2 } else { 3 };
         let problem = match () {
             () if self.selection == Rule::Mean => return None,
-            () if members < 4 => format!("{members} are too few to outvote a liar; it takes four"),
+            () if members < 4 => {
+                format!("{members} are too few to outvote a Byzantine member; it takes four")
+            }
             () if self.faulty == Some(0) => {
                 "the run tolerates no faulty ones; leave --tolerate out".into()
             }
@@ -526,7 +528,7 @@ impl Manifest {
             }
             () => return None,
         };
-        Some(format!("the selection rule {} cannot compare members: {problem}", self.selection))
+        Some(format!("the aggregation rule {} cannot compare members: {problem}", self.selection))
     }
 
     fn scales_and_later(&self) -> String {
@@ -584,7 +586,7 @@ impl Manifest {
         crate::consensus::voters::faulty_of(roster_len, self.faulty)
     }
 
-    /// Number of slots with which all walks of a round begin. Only older runs have any.
+    /// Number of slots with which all assignments of a round begin. Only older runs have any.
     pub fn common_slots(&self) -> u32 {
         let compares = !self.is_hardened() && self.rule().uses_window();
         if compares && self.redundancy < 3 { COMMON_SLOTS } else { 0 }

@@ -6,7 +6,7 @@
 //! In height `h`, each member reports the validation loss of the certified model after `h − 1` heights, and how long the run
 //! has lasted. The medians count. They set the [`Schedule`] of height `h + 2`. So all members stop at the same round.
 //!
-//! A run does not stop abruptly: its step size first falls to zero, which often lowers the loss once more. If an earlier model
+//! A run does not stop abruptly: its learning rate first falls to zero, which often lowers the loss once more. If an earlier model
 //! is still better then, all nodes take the later rounds back. That is exact, because updates are additions of integers.
 
 use bincode::{Decode, Encode};
@@ -21,7 +21,7 @@ const PROGRESS: f32 = 0.003;
 /// The fewest and the most heights that a run waits for a lower loss. Between them, it waits half as long as it has learned.
 const PATIENCE: [u64; 2] = [5, 14];
 
-/// The fewest and the most heights in which the step size then falls to zero.
+/// The fewest and the most heights in which the learning rate then falls to zero.
 const DECAY: [u64; 2] = [4, 15];
 
 /// Heights between a model and the first schedule that knows its loss.
@@ -33,16 +33,16 @@ pub const REACH: u64 = PATIENCE[1] + LAG + DECAY[1];
 /// An earlier model counts if the last loss is this part higher. Smaller differences are noise of the validation rows.
 const WORSE: f32 = 0.02;
 
-/// The same within a few heights after the best model. Long steps make the loss jump this much, and the last, short ones mend it.
+/// Within a few heights after the best model, the last loss must be this part higher. Long steps make the loss jump this much, and the last, short ones mend it.
 const RECENTLY_WORSE: f32 = 0.25;
 const RECENT: u64 = 3;
 
-/// The rounds of a run, and how their step size falls at the end.
+/// The rounds of a run, and how their learning rate falls at the end.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Schedule {
     /// Number of rounds, in whole heights.
     pub rounds: u64,
-    /// The round from which on the step size falls.
+    /// The round from which on the learning rate falls.
     decay_from: f64,
 }
 
@@ -54,7 +54,7 @@ impl Schedule {
         Schedule { rounds, decay_from }
     }
 
-    /// The part of the height's step size that a round uses: all of it at first, and then falling linearly to zero.
+    /// The part of the height's learning rate that a round uses: all of it at first, and then falling linearly to zero.
     pub fn factor(&self, round: Round) -> f64 {
         let (round, end) = (round.0 as f64, self.rounds as f64);
         if round < self.decay_from {
@@ -141,7 +141,7 @@ pub struct Stopping {
     /// Number of heights of the run. It never falls below the heights that are open.
     heights: u64,
     losses: Option<Losses>,
-    /// The height from which on the step size falls, because the loss no longer did.
+    /// The height from which on the learning rate falls, because the loss no longer did.
     flat_from: Option<u64>,
     elapsed_s: f32,
     /// Mean time of a height, divided by the local steps of its rounds.

@@ -1,12 +1,12 @@
 //! Audits: with public data, members measure each other's records again and find lies.
 //!
-//! When a height is certified, every member derives a few walks from its own signature on the certified digest. No
-//! other member can foresee them. It repeats these walks with the same minibatch and with the models that the walk's member
+//! When a height is certified, every member derives a few assignments from its own signature on the certified digest. No
+//! other member can foresee them. It repeats these assignments with the same minibatch and with the models that the assignment's member
 //! may have had. It reports the repetition that fits best. It appends the seed and the repeated bytes to its own segment of the
 //! height after next. So audits are signed, relayed, agreed on and checked for equivocation like any other record.
 //!
 //! One backward pass yields [`REPEATED`] bytes, at positions drawn from the seed. An auditor that only probes repeats
-//! [`PROBED`]. The bytes of one walk share a minibatch and any difference between the models. So a walk counts for
+//! [`PROBED`]. The bytes of one assignment share a minibatch and any difference between the models. So an assignment counts for
 //! little more than one measurement ([`ASSIGNMENT_WORTH`]).
 //!
 //! Auditors may lie, too. An origin that most of its auditors find honest is a reference for all auditors. An auditor
@@ -21,7 +21,7 @@
 //! Before that it may be *suspected* ([`AuditScores::suspected`]). All of this is a function of certified records, so the
 //! verdict is the same at every node.
 //!
-//! A member measures on its tentative model, which may lack late records. Auditors have only the certified one, so some walks of
+//! A member measures on its tentative model, which may lack late records. Auditors have only the certified one, so some assignments of
 //! an honest member fit badly. A verdict thus needs many repetitions, unless they oppose the records
 //! ([`Score::is_beyond_doubt`]). Additional audits bring them soon ([`Watch`]).
 
@@ -42,25 +42,25 @@ pub const SEED_LEN: usize = 64;
 /// Maximum number of heights that a score covers.
 pub const WINDOW: u64 = 32;
 
-/// Records of a walk that are repeated by a backward pass.
+/// Records of an assignment that are repeated by a backward pass.
 pub const REPEATED: usize = 16;
 
-/// Records of a walk that are repeated by probes, each at both ends.
+/// Records of an assignment that are repeated by probes, each at both ends.
 pub const PROBED: usize = 2;
 
-/// Maximum number of independent measurements that a repeated walk counts as.
+/// Maximum number of independent measurements that a repeated assignment counts as.
 const ASSIGNMENT_WORTH: u32 = 5;
 
 /// Minimum worth of an origin's repetitions for a verdict ([`Pooled::worth`]).
 const WORTH_MIN: u32 = 10;
 
-/// Minimum number of repetitions in the middle for a verdict ([`Pooled::kept`]). With 6, liars stayed for longer.
+/// Minimum number of repetitions in the middle for a verdict ([`Pooled::kept`]). With 6, Byzantine members stayed for longer.
 const KEPT_MIN: u32 = 2;
 
 /// A verdict needs a score below this part of the usual one.
 ///
 /// Measured: most honest origins score 0.99 of the usual. But on a busy machine, records are late, and the model of a record
-/// lacks some of them. Then honest origins score 0.7 now and then. Most liars score below 0.4. Members that repeat what another
+/// lacks some of them. Then honest origins score 0.7 now and then. Most Byzantine members score below 0.4. Members that repeat what another
 /// one measured score 0.46 to 0.91, and do no harm.
 const LOW: f64 = 0.5;
 
@@ -103,10 +103,10 @@ const DOUBT_DEVIATIONS: f64 = 2.0;
 /// hide many small lies.
 const CLIP: f64 = 3.0;
 
-/// Heights at the start of a run that members audit more thoroughly, to exclude early liars soon.
+/// Heights at the start of a run that members audit more thoroughly, to exclude early Byzantine members soon.
 const THOROUGH: u64 = 2;
 
-/// Maximum number of additional walks that each member repeats for each of these first heights.
+/// Maximum number of additional assignments that each member repeats for each of these first heights.
 const THOROUGH_ASSIGNMENTS: u64 = 20;
 
 /// The number of auditors that may lie, of this many members. It is a third. Fewer than nine members would have too few
@@ -116,13 +116,13 @@ pub fn faulty_auditors(members: usize) -> usize {
     third.max(1)
 }
 
-/// Additional walks that each of this many members repeats for each of the first heights. Together they are one walk of
+/// Additional assignments that each of this many members repeats for each of the first heights. Together they are one assignment of
 /// each other member.
 fn thorough_assignments(members: usize) -> u64 {
     THOROUGH_ASSIGNMENTS.min(members as u64 / 2)
 }
 
-/// The number of walks that a member has repeated before it audits a height. Members start at different phases, so the
+/// The number of assignments that a member has repeated before it audits a height. Members start at different phases, so the
 /// audits of a height are spread over all members.
 fn before(manifest: &Manifest, height: u64, auditor: Origin, members: usize) -> u64 {
     let phase = u64::from(auditor.0) * 617 % 1000;
@@ -164,14 +164,14 @@ pub fn is_seed_of(
     scheme.verify(auditor, &statement(run, height, digest), seed)
 }
 
-/// A walk that an auditor repeats.
+/// An assignment that an auditor repeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The member that measured the walk.
+    /// The member that measured the assignment.
     pub origin: Origin,
     /// Its round within the height.
     pub within: usize,
-    /// Positions in the walk of the records to repeat. An auditor that probes repeats the first [`PROBED`] of them.
+    /// Positions in the assignment of the records to repeat. An auditor that probes repeats the first [`PROBED`] of them.
     pub positions: Vec<usize>,
 }
 
@@ -186,7 +186,7 @@ pub struct Auditor<'a> {
     pub watch: &'a Watch,
 }
 
-/// The walks of a certified height that an auditor repeats. `counts` gives the number of an origin's records in each
+/// The assignments of a certified height that an auditor repeats. `counts` gives the number of an origin's records in each
 /// round of that height. It is empty for an origin without records to audit.
 ///
 /// The audited member rotates, so that many auditors see each origin. The records to repeat follow from the seed.
@@ -262,7 +262,7 @@ impl Sample {
         Sample { auditor, origin, product: 0.0, record: 0.0, repeated: 0.0, count: 0 }
     }
 
-    /// Adds a repeated walk: its records and their repetitions, as bytes of one scale. Abstentions are skipped.
+    /// Adds a repeated assignment: its records and their repetitions, as bytes of one scale. Abstentions are skipped.
     pub fn add(&mut self, records: &[u8], repetitions: &[u8]) {
         let value = |byte: &u8| Some(f64::from(lb8::decode(*byte, 0)?).clamp(-CLIP, CLIP));
         let mut count = 0;
@@ -300,7 +300,7 @@ impl Sample {
 pub struct Score {
     /// Correlation of its bytes with their repetitions, in [−1, 1].
     pub correlation: f64,
-    /// The same with no auditor left out.
+    /// The correlation with no auditor left out.
     pub overall: f64,
     /// Auditors that were heard.
     pub auditors: usize,
@@ -317,11 +317,11 @@ const OPPOSED: f64 = -0.3;
 /// paths from slightly different models part, and an honest member has scored 0.38.
 const UNRELATED: f64 = 0.2;
 
-/// Repetitions that a verdict needs if they do not oppose the records: eight walks by backward passes, or twenty by probes.
+/// Repetitions that a verdict needs if they do not oppose the records: eight assignments by backward passes, or twenty by probes.
 const CONFIRMED: u32 = 40;
 
 impl Score {
-    /// Whether a few walks on tentative models cannot explain this score.
+    /// Whether a few assignments on tentative models cannot explain this score.
     pub fn is_beyond_doubt(&self) -> bool {
         // The auditors in the middle may have repeated two records only, and these can oppose by chance.
         let is_opposed = self.correlation < OPPOSED && self.overall < 0.0;
@@ -363,11 +363,11 @@ fn median(values: &mut [f64]) -> Option<f64> {
 ///
 /// A majority of honest auditors is enough to find the auditors that lie about many origins. An origin is *found
 /// honest* if its records fit the repetitions of most of its auditors. This is a median, so fewer than half of the
-/// auditors cannot move it beyond what honest ones found. An auditor is a liar if it reports that these origins, taken
+/// auditors cannot move it beyond what honest ones found. An auditor is a Byzantine member if it reports that these origins, taken
 /// together, lie.
 ///
 /// An auditor with fewer than [`BELIEF_MIN`] repetitions of such origins is not heard yet. While most auditors do not
-/// fit, none is heard. Each liar found in this way reduces `faulty`, the number of auditors that are left out on either
+/// fit, none is heard. Each Byzantine member found in this way reduces `faulty`, the number of auditors that are left out on either
 /// side of a score.
 ///
 /// How well honest repetitions fit depends on the run. They fit less where the model changes quickly between a record
@@ -495,7 +495,7 @@ impl<'a> AuditScores<'a> {
         self.newest_of(origin, self.heights.len())
     }
 
-    /// The same for the newest `heights` heights.
+    /// What the auditors found about an origin in the newest `heights` heights.
     fn newest_of(&self, origin: Origin, heights: usize) -> Option<Pooled> {
         let found = self.heights[..heights].iter().flat_map(|height| self.heard(height, origin));
         pooled(origin, found, 0)
@@ -505,8 +505,8 @@ impl<'a> AuditScores<'a> {
     /// The usual score of honest origins: the highest one after as many as `third` are left out. Only origins that
     /// count and have enough repetitions take part. It is −1 while they are too few, and no score is below that.
     ///
-    /// The median would not do: nearly half of the origins may be liars, and then it is the worst honest score. The
-    /// highest scores are left out, because liars might fit better than honest members on purpose.
+    /// The median would not do: nearly half of the origins may be Byzantine members, and then it is the worst honest score. The
+    /// highest scores are left out, because Byzantine members might fit better than honest members on purpose.
     fn usual<'b>(&self, found: impl Iterator<Item = (Origin, &'b Pooled)>) -> f64 {
         let counts = |(origin, pooled): &(Origin, &Pooled)| {
             self.out.binary_search(origin).is_err() && pooled.worth >= WORTH_MIN / 2
@@ -706,7 +706,7 @@ mod tests {
                 seen.insert(origin);
             }
         }
-        assert_eq!(assignments, 24 + 14, "6 % of 400 walks, and one of each other member");
+        assert_eq!(assignments, 24 + 14, "6 % of 400 assignments, and one of each other member");
         assert_eq!(seen.len(), 13);
         assert!((0..50).any(|height| target_of(height, 1) != target_of(height, 2)));
         assert_eq!(len_max(&manifest), SEED_LEN + REPEATED * 21);
@@ -753,7 +753,7 @@ mod tests {
         assert!(heard(&unrelated, &copy).fails);
     }
 
-    /// What 15 members find about each other in a height; the last five are liars. About an origin, a liar reports what
+    /// What 15 members find about each other in a height; the last five are Byzantine members. About an origin, a Byzantine member reports what
     /// `sign` returns: 1 for records that fit, −1 for the opposite.
     fn found(sign: impl Fn(u16) -> f64) -> Vec<Sample> {
         let pairs = (0..15).flat_map(|origin| (0..15).map(move |auditor| (origin, auditor)));
@@ -814,7 +814,7 @@ mod tests {
         let found: Vec<Sample> = found.collect();
         let heights = [&found[..]; 3];
         assert_eq!(failed(&heights, 5), [8, 9, 10, 11, 12, 13, 14]);
-        // Members that do not count are no reference for the others. Two honest members and seven liars are left here.
+        // Members that do not count are no reference for the others. Two honest members and seven Byzantine members are left here.
         let left = |origin: Origin| origin >= Origin(6);
         let audit_scores = AuditScores::new(Height(64), heights.iter().copied(), 3, left);
         assert!(audit_scores.scores(15)[7].is_some_and(|score| !score.fails));
@@ -856,7 +856,7 @@ mod tests {
 
     #[test]
     fn where_nobody_is_found_honest_there_are_no_verdicts() {
-        // Only liars were audited, so there is no honest reference.
+        // Only Byzantine members were audited, so there is no honest reference.
         let few = found(|_| -1.0).into_iter().filter(|sample| sample.origin >= Origin(10));
         let few: Vec<Sample> = few.collect();
         assert_eq!(audit_scores(&[&few[..]; 8], 4).scores(15), vec![None; 15]);

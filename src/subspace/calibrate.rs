@@ -1,4 +1,4 @@
-//! What is measured on the base model before a run: the scales of its tensors and of its slopes, and a first step size.
+//! What is measured on the base model before a run: the scales of its tensors and of its projected gradients, and a first learning rate.
 
 use std::sync::Arc;
 
@@ -17,35 +17,35 @@ use crate::subspace::round::{MemberUpdates, OuterStep, SlotOrder, mean_update};
 /// The largest number of rounds in [`RangeTest::step`].
 pub const TRIALS: u64 = 24;
 
-/// The step size of its first round.
+/// The learning rate of its first round.
 const FIRST_TRIED: f64 = 0.01;
 
-/// The same with local steps.
+/// The learning rate of the first trial in runs with local steps.
 const LOCAL_FIRST_TRIED: f64 = 0.001;
 
-/// The factor from each round's step size to the next.
+/// The factor from each round's learning rate to the next.
 const GROWTH: f64 = 1.35;
 
-/// The step size with the lowest loss is divided by this. The value was chosen by measurements on several tasks.
+/// The learning rate with the lowest loss is divided by this. The value was chosen by measurements on several tasks.
 const MARGIN: f64 = 2.5;
 
-/// The same if steps are divided by the sizes of the slopes. They do not become shorter near an optimum by themselves.
+/// With RMSProp, the best learning rate of the trials is divided by this. Its steps do not become shorter near an optimum by themselves.
 const RMSPROP_MARGIN: f64 = 5.0;
 
 /// Without trials: the length of the first update, which the members then adjust. A guess.
 const USUAL_LENGTH: f64 = 0.05;
 
-/// The same if steps are divided by the sizes of the slopes: how far a step moves a parameter. See
+/// With RMSProp and without trials: how far a step moves a parameter. See
 /// `experiments/results/2026-12-24-pytorch`.
 const RMSPROP_RATE: f64 = 0.004;
 
 /// Part of the smoothed loss that each trial keeps.
 const KEPT: f64 = 0.5;
 
-/// The smallest minibatch for the trials. With 32 rows, a good step size could raise the loss by chance.
+/// The smallest minibatch for the trials. With 32 rows, a good learning rate could raise the loss by chance.
 const ROWS_MIN: u32 = 128;
 
-/// Number of minibatches that judge the trials of a table's model. Its passes are cheap, and its rows may have outliers.
+/// Number of minibatches that evaluate the trials of a table's model. Its passes are cheap, and its rows may have outliers.
 const TABLE_BATCHES: usize = 4;
 
 /// The most parameters of a last tensor whose gradient may be small by chance.
@@ -55,7 +55,7 @@ const BIAS_MAX: usize = 64;
 const SCALE_LOG2_MAX: f64 = 6.0;
 
 /// The magnitude that replaces zeros in tensors that hold nothing else, while scales are measured. Otherwise a new head
-/// of zeros would hide the slopes of all tensors before it.
+/// of zeros would hide the projected gradients of all tensors before it.
 const FILLED: f64 = 0.05;
 
 /// The length of directions' entries in each tensor, as [`State::set_scales`] takes it: `2^digit`.
@@ -118,7 +118,7 @@ fn rows(manifest: &Manifest) -> u32 {
     }
 }
 
-/// Trial rounds of a single member, from the base model on.
+/// A learning-rate range test: trial rounds of a single member, from the base model on.
 pub struct RangeTest<'a> {
     objective: &'a dyn Objective,
     base: &'a State,
@@ -131,13 +131,13 @@ pub struct RangeTest<'a> {
     /// Number of minibatches on which a trial's loss is measured.
     evaluation_batches: usize,
     has_local_steps: bool,
-    /// The usual sizes of the slopes, if local steps are divided by them.
+    /// The usual second moment of the gradients, if local steps are divided by them.
     sizes: Option<SecondMoment>,
     scratch: Scratch,
 }
 
 impl<'a> RangeTest<'a> {
-    /// A member that measures slopes in this way, on a training table of `population` rows.
+    /// A member that measures projected gradients in this way, on a training table of `population` rows.
     pub fn new(
         manifest: &Manifest,
         objective: &'a dyn Objective,
@@ -190,13 +190,13 @@ impl<'a> RangeTest<'a> {
         minibatch(&self.frames.draws, &NodeId([0; 32]), round, self.population, &mut self.rows);
     }
 
-    /// The scale exponent that suits the slopes on the rows of a round.
+    /// The scale exponent that suits the projected gradients on the rows of a round.
     pub fn scale_exponent(&mut self, round: Round) -> i32 {
         let mut found = self.grads_on_base(round);
         lb8::scale_exponent(&mut found).unwrap_or(0).clamp(-60, 60)
     }
 
-    /// Slopes on the rows of a round. There are none if the model has nothing to learn from.
+    /// Projected gradients on the rows of a round. There are none if the model has nothing to learn from.
     fn grads_on_base(&mut self, round: Round) -> Vec<f64> {
         self.draw(round);
         let drawn = self.gradient.rows(&self.rows).to_vec();
@@ -207,7 +207,7 @@ impl<'a> RangeTest<'a> {
         self.grads(objective, self.base, Round(0), &rows)
     }
 
-    /// Slopes along the walk of a round, as a member's first local step or its only step has them.
+    /// Projected gradients along the assignment of a round, as a member's first local step or its only step has them.
     fn grads(
         &mut self,
         objective: &dyn Objective,
@@ -223,16 +223,16 @@ impl<'a> RangeTest<'a> {
         }
     }
 
-    /// The first step size, found in rounds of ever longer steps: the one at which the loss is lowest, divided by
+    /// The first learning rate, found in rounds of ever longer steps: the one at which the loss is lowest, divided by
     /// `MARGIN`. Longer steps undo what the model has learned (Smith 2017, *Cyclical learning rates*, section 3.3).
     ///
-    /// Minibatches that the model writes itself are too different for this. With them, the step size is that of the first
+    /// Minibatches that the model writes itself are too different for this. With them, the learning rate is that of the first
     /// trial, and the members adjust it.
     pub fn step(&mut self) -> f64 {
         self.step_with(|_| true)
     }
 
-    /// The same. `goes_on` gets the number of each trial, and can end the search before it.
+    /// Like [`RangeTest::step`], but `goes_on` gets the number of each trial, and can end the search before it.
     pub fn step_with(&mut self, mut goes_on: impl FnMut(u64) -> bool) -> f64 {
         if !matches!(
             self.objective.minibatch(self.base, &self.rows[..1], 0, &mut self.scratch),
@@ -240,13 +240,13 @@ impl<'a> RangeTest<'a> {
         ) {
             return FIRST_TRIED;
         }
-        // With local steps, the step size is a learning rate. This one makes the first update as long as a step of 1 is.
+        // With local steps, the trials are of SGD. This learning rate makes the first update as long as a step of 1 is.
         let unit = self.has_local_steps.then(|| 1.0 / self.gradient_rms().max(f64::MIN_POSITIVE));
         let mut state = self.base.clone();
         let first_tried = if unit.is_some() { LOCAL_FIRST_TRIED } else { FIRST_TRIED };
         let (mut step, mut smoothed, mut weight) = (first_tried, 0.0, 0.0);
         let (mut first, mut best) = (f64::NAN, (f64::INFINITY, first_tried));
-        // The same rows judge all trials. On fresh ones, an outlier would look like a step that is too long.
+        // The same rows evaluate all trials. On fresh ones, an outlier would look like a step that is too long.
         let mut evaluation = vec![0; self.evaluation_batches * self.rows.len()];
         minibatch(&self.frames.draws, &NodeId([0; 32]), Round(0), self.population, &mut evaluation);
         for round in (1..=TRIALS).take_while(|trial| goes_on(*trial)).map(Round) {
@@ -276,7 +276,7 @@ impl<'a> RangeTest<'a> {
         best.1 * unit.unwrap_or(1.0) / margin
     }
 
-    /// A first step size without trials.
+    /// A first learning rate without trials.
     pub fn usual_step(&mut self) -> f64 {
         match (&self.sizes, self.has_local_steps) {
             // A step moves each parameter by the rate times the root of the parameters per slot.
@@ -291,7 +291,7 @@ impl<'a> RangeTest<'a> {
         }
     }
 
-    /// The root mean square of the slopes on the base model.
+    /// The root mean square of the projected gradients on the base model.
     fn gradient_rms(&mut self) -> f64 {
         let found = self.grads_on_base(Round(0));
         let finite = found.iter().filter(|grad| grad.is_finite());

@@ -7,7 +7,7 @@ use crate::model::direction::Basis;
 use crate::model::params::Update;
 use crate::subspace::projected_gradient::Gradient;
 
-/// Slopes to measure with one minibatch, at one state of the model.
+/// Projected gradients to measure with one minibatch, at one state of the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     /// The round. It determines the directions and the minibatch.
@@ -18,9 +18,9 @@ pub struct Assignment {
     pub owner: NodeId,
     /// How that member measures its records. This determines which part of the minibatch is used.
     pub rows: Gradient,
-    /// How this node measures the slopes.
+    /// How this node measures the projected gradients.
     pub gradient: Gradient,
-    /// The local steps along which slopes are measured. `None` if all of them are measured at one state.
+    /// The local steps along which projected gradients are measured. `None` if all of them are measured at one state.
     pub path: Option<LocalPath>,
 }
 
@@ -80,7 +80,7 @@ pub struct Trail {
     pub changes: Vec<Change>,
 }
 
-/// An honest node that a liar simulates.
+/// An honest node that a Byzantine member simulates.
 pub struct SimulatedMember {
     /// The node.
     pub id: NodeId,

@@ -55,13 +55,13 @@ pub struct Learner {
     state: State,
     /// The base model, if the distance from it is needed.
     base: Option<State>,
-    /// The model of two heights ago, on which the walks of others are repeated. Only a member that audits has one.
+    /// The model of two heights ago, on which the assignments of others are repeated. Only a member that audits has one.
     trailing: Option<State>,
     scratch: Scratch,
     batch: Vec<u32>,
-    /// The last minibatch that the model has written itself. All pieces of a walk are measured on the same one.
+    /// The last minibatch that the model has written itself. All pieces of an assignment are measured on the same one.
     written: Option<(Written, Minibatch)>,
-    /// The mean square of probed slopes, if they are divided by their size as those of local steps are.
+    /// The mean square of probed projected gradients, if they are divided by their size as those of local steps are.
     probed: Option<f64>,
     /// The loss of the base model, in runs with local steps.
     base_loss: f64,
@@ -69,7 +69,7 @@ pub struct Learner {
     shortened: f64,
 }
 
-/// The usual size of a mean slope along a path, if each step's slopes are divided by their sizes.
+/// The usual size of a mean projected gradient along a path, with RMSProp.
 const MEAN_GRAD: f64 = 0.3;
 
 /// What a written minibatch depends on: the model, the member, the round, and how it measures.
@@ -77,7 +77,7 @@ type Written = (Mark, NodeId, Round, Gradient);
 
 impl Learner {
     /// A member of a run, at the base model. The base model is moved, not copied, because it may nearly fill the
-    /// memory. A copy is kept only if the members find the step size.
+    /// memory. A copy is kept only if the members find the learning rate.
     pub fn new(task: Task, manifest: &Manifest) -> Learner {
         let Task { objective, rows, population, base, threads } = task;
         let mut validation = Validation::new(manifest, population);
@@ -227,12 +227,12 @@ impl Learner {
         done
     }
 
-    /// The slopes of a walk, by slot.
+    /// The projected gradients of an assignment, by slot.
     pub fn measure(&mut self, assignment: &Assignment) -> Vec<f64> {
         self.grads(assignment, None, None)
     }
 
-    /// The same at the trailing model.
+    /// The projected gradients of an assignment at the trailing model, for an audit.
     pub fn repeat(&mut self, assignment: &Assignment) -> Vec<f64> {
         // Where steps of earlier rounds led says nothing of the present ones.
         let shortened = self.shortened;
@@ -241,7 +241,7 @@ impl Learner {
         grads
     }
 
-    /// Slopes on the minibatch of the member that the walk names, or of a member that a liar simulates. The liar may use another
+    /// Projected gradients on the minibatch of the member that the assignment names, or of a member that a Byzantine member simulates. The Byzantine member may use another
     /// objective.
     pub(crate) fn grads(
         &mut self,
@@ -294,7 +294,7 @@ impl Learner {
         found
     }
 
-    /// Gives probed slopes the size that those of local steps have, where these are divided by their sizes.
+    /// Gives probed projected gradients the size that those of local steps have, where these are divided by their sizes.
     fn size_probed(&mut self, grads: &mut [f64]) {
         let Some(mean) = &mut self.probed else { return };
         for grad in grads.iter().filter(|grad| grad.is_finite()) {
@@ -347,9 +347,9 @@ pub struct Directions<'a> {
     pub slots: &'a [Slot],
 }
 
-/// Slopes of the mean loss over `rows` along slots of a round, in their order. See [`crate::subspace::projected_gradient`] for how.
+/// Projected gradients of the mean loss over `rows` along slots of a round, in their order. See [`crate::subspace::projected_gradient`] for how.
 ///
-/// Losses that are not finite give slopes that are not finite.
+/// Losses that are not finite give projected gradients that are not finite.
 ///
 /// # Panics
 /// As [`Objective::losses`] and, with [`Gradient::Backprop`], [`Objective::grads`].
@@ -383,7 +383,7 @@ pub fn projected_gradients(
     losses[1..].iter().map(|loss| (loss - losses[0]) * inverse).collect()
 }
 
-/// Slopes of a backward pass. The gradient is divided by `second_moment`, if there are any.
+/// Projected gradients of a backward pass. The gradient is divided by `second_moment`, if there are any.
 pub fn by_gradient(
     objective: &dyn Objective,
     state: &State,
@@ -490,7 +490,7 @@ mod tests {
         (network, state)
     }
 
-    /// The slopes of a member that takes this number of steps, and the model afterwards.
+    /// The projected gradients of a member that takes this number of steps, and the model afterwards.
     fn along(steps: u16) -> (Vec<f64>, [u8; 32]) {
         let mut learner = learner();
         let gradient = Gradient::Backprop;
@@ -523,7 +523,7 @@ mod tests {
         Learner::new(task, &manifest)
     }
 
-    /// Slopes along a path with this learning rate, and the part of it that steps had.
+    /// Projected gradients along a path with this learning rate, and the part of it that steps had.
     fn stepped(learner: &mut Learner, round: u64, steps: u16, rate: f64) -> (Vec<f64>, f64) {
         let gradient = Gradient::Backprop;
         let path = Some(crate::subspace::job::LocalPath { steps, rate });
@@ -579,11 +579,11 @@ mod tests {
         let two_sided: Vec<f64> =
             slots.chunks(2).flat_map(|pair| grads(Gradient::Probe, pair)).collect();
         let found = [&one_sided, &two_sided].map(|probed| correlation(probed, &exact));
-        println!("correlation of probes with exact slopes: {found:?}");
+        println!("correlation of probes with exact projected gradients: {found:?}");
         assert!(found[0] > 0.99 && found[1] > 0.999, "{found:?}");
     }
 
-    /// 4,096 slopes and one update per round, as in a run of one node.
+    /// 4,096 projected gradients and one update per round, as in a run of one node.
     #[test]
     fn rounds_of_grads_train_the_built_in_task() {
         let (network, mut state) = some();

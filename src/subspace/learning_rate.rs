@@ -1,6 +1,6 @@
-//! The step size, found by the members themselves.
+//! The learning rate, found by the members themselves.
 //!
-//! The step size `η` sets the length of an update, whatever the scale of the losses. It follows from how far the model
+//! The learning rate `η` sets the length of an update, whatever the scale of the losses. It follows from how far the model
 //! has come, so a run needs no other number. The rule is *distance over gradients* (Ivgi, Hinder and Carmon 2023,
 //! equation 1),
 //!
@@ -8,14 +8,14 @@
 //! η_t = |θ_t − θ_0| / √(Σ_i |g_i|²)
 //! ```
 //!
-//! where `|g_i|` is the length of round `i`'s update for a step size of 1. It is nearly the same in all rounds. While
+//! where `|g_i|` is the length of round `i`'s update for a learning rate of 1. It is nearly the same in all rounds. While
 //! updates agree, the distance grows faster than the root of the number of rounds, and the steps become longer. While
 //! they point in random directions, the steps do not become longer.
 //!
-//! Once per height, each member measures the distance. It records, as one byte, by which factor the present step size
-//! should change ([`Path::multiple`]). The median of a certified height's bytes sets the step size of the height after
-//! next ([`next`]). So all members have the same step size. Fewer than half of them cannot move it beyond what the
-//! others found. The first step size comes from trials on the base model ([`crate::subspace::calibrate`]).
+//! Once per height, each member measures the distance. It records, as one byte, by which factor the present learning rate
+//! should change ([`Path::multiple`]). The median of a certified height's bytes sets the learning rate of the height after
+//! next ([`next`]). So all members have the same learning rate. Fewer than half of them cannot move it beyond what the
+//! others found. The first learning rate comes from trials on the base model ([`crate::subspace::calibrate`]).
 //!
 //! A member whose local steps raised the loss ([`crate::subspace::learner`]) records at most the part by which it had to shorten them.
 //! So steps that are too long become shorter, also those that the user chose.
@@ -26,18 +26,18 @@ use crate::model::objective::ModelSpec;
 use crate::run::manifest::LOCAL_STEPS_MAX;
 use crate::subspace::lb8;
 
-/// The part of the equation's step that is used, in runs without local steps. Slopes are measured at models that are up
+/// The part of the equation's step that is used, in runs without local steps. Projected gradients are measured at models that are up
 /// to two rounds old there, and the full step is too long for them.
 pub const SINGLE_STEP_SHARE: f64 = 0.7;
 
-/// The same with local steps.
+/// The part of the equation's step that is used in runs with local steps.
 pub const LOCAL_STEPS_SHARE: f64 = 1.0;
 
-/// With local steps, the step size never exceeds this multiple of the first one. Measured on MNIST with eight nodes, means of
+/// With local steps, the learning rate never exceeds this multiple of the first one. Measured on MNIST with eight nodes, means of
 /// three seeds: `mlp:32` ends at 96.2 % with 3, and at 96.5 % with 5 and 8.
 const FIRST_STEPS_MAX: f64 = 8.0;
 
-/// The same for models without hidden layers. `softmax` ends at 92.3 % with 3, and at 92.0 % with 8.
+/// The largest multiple of the first learning rate for models without hidden layers. `softmax` ends at 92.3 % with 3, and at 92.0 % with 8.
 const SHALLOW_FIRST_STEPS_MAX: f64 = 3.0;
 
 /// The longest step in a run with local steps that began with this one.
@@ -46,7 +46,7 @@ pub fn longest(model: &str, first: f64) -> f64 {
     first * if is_shallow { SHALLOW_FIRST_STEPS_MAX } else { FIRST_STEPS_MAX }
 }
 
-/// The largest factor between the step sizes of successive heights.
+/// The largest factor between the learning rates of successive heights.
 const FACTOR_MAX: f64 = 2.0;
 
 /// How far a model has come from its base model.
@@ -67,7 +67,7 @@ pub struct Distance {
 pub struct Lengths {
     /// The sum of squared lengths.
     pub squares: f64,
-    /// With local steps, the sum of squared lengths, each for a step size of 1.
+    /// With local steps, the sum of squared lengths, each for a learning rate of 1.
     pub unscaled: f64,
 }
 
@@ -77,7 +77,7 @@ impl Lengths {
         [self.squares, self.unscaled].iter().all(|sum| (0.0..=f64::MAX).contains(sum))
     }
 
-    /// With an update of this squared length, which was made with this step size.
+    /// With an update of this squared length, which was made with this learning rate.
     pub fn with(self, square: f64, step: f64) -> Lengths {
         let unscaled = if step > 0.0 { square / (step * step) } else { 0.0 };
         Lengths { squares: self.squares + square, unscaled: self.unscaled + unscaled }
@@ -89,7 +89,7 @@ impl Lengths {
 pub struct Path {
     /// The sum of the updates' squared lengths.
     pub squares: f64,
-    /// The same sum if all updates had had the last step size.
+    /// The sum of squared lengths if all updates had had the last learning rate.
     pub rescaled: f64,
     /// The part of the equation's step that is used.
     pub share: f64,
@@ -98,11 +98,11 @@ pub struct Path {
 }
 
 impl Path {
-    /// The factor by which the last step size should change, given how far the updates have led.
+    /// The factor by which the last learning rate should change, given how far the updates have led.
     ///
     /// `None` if the model has not moved, or if a number is not finite.
     pub fn multiple(&self, distance: Distance) -> Option<f64> {
-        // The part of an update's square that lies along the gradient. The rest is noise, because slopes are known only
+        // The part of an update's square that lies along the gradient. The rest is noise, because projected gradients are known only
         // along some directions.
         let known = (self.slots as f64 / distance.parameters as f64).min(1.0);
         // With this many parameters, the distance from the base model that noise alone causes is known well.
@@ -118,9 +118,9 @@ pub fn encode(multiple: Option<f64>) -> u8 {
     multiple.map_or(lb8::ABSTAIN, |multiple| lb8::encode(multiple, 0))
 }
 
-/// The step size of the height after next: `step`, that of this height, times the median of the members' multiples.
+/// The learning rate of the height after next: `step`, that of this height, times the median of the members' multiples.
 ///
-/// `after` is the step size of the next height. The result differs from it by at most a factor of two. If all bytes
+/// `after` is the learning rate of the next height. The result differs from it by at most a factor of two. If all bytes
 /// abstain, the result is `after`.
 pub fn next(step: f64, after: f64, bytes: impl Iterator<Item = u8>) -> f64 {
     let mut multiples: Vec<f64> =
@@ -134,10 +134,10 @@ pub fn next(step: f64, after: f64, bytes: impl Iterator<Item = u8>) -> f64 {
     }
 }
 
-/// The user's choice of the step size: `auto` or a number.
+/// The user's choice of the learning rate: `auto` or a number.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum StepChoice {
-    /// The members find the step size.
+    /// The members find the learning rate.
     Auto,
     /// This size in all rounds, until it falls at the end.
     Size(f64),

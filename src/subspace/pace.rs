@@ -1,7 +1,7 @@
 //! The pace of a run with local steps: how many steps each member takes alone in a round.
 //!
 //! In a round, a member takes steps of SGD within the subspace that the round's directions span ([`crate::subspace::learner`]).
-//! Then it sends one byte per direction: the mean slope along its path. More steps per round save exchanges. But a long
+//! Then it sends one byte per direction: the mean projected gradient along its path. More steps per round save exchanges. But a long
 //! path leads away from those of the others.
 //!
 //! Once per height, each member reports how long a gradient and an exchange take there. So all members derive the same
@@ -22,7 +22,7 @@ use bincode::{Decode, Encode};
 use crate::run::manifest::Manifest;
 use crate::subspace::projected_gradient::Gradient;
 
-/// Number of steps in the first heights. They are few, because the step size is not known well there, and because all
+/// Number of steps in the first heights. They are few, because the learning rate is not known well there, and because all
 /// members are audited.
 pub(crate) const FIRST: u16 = 4;
 

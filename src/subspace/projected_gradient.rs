@@ -1,6 +1,6 @@
-//! Slopes: what a record contains, and the two ways to measure it.
+//! Projected gradients: what a record contains, and the two ways to measure it.
 //!
-//! A record is the slope of a minibatch's loss `L` along a shared direction `d`, in nats per unit of parameter.
+//! A record is the projected gradient of a minibatch's loss `L` along a shared direction `d`, in nats per unit of parameter.
 //!
 //! ```text
 //! probe      s = (L(θ + ε·d) − L(θ)) / ε             one forward pass per slot, and one for L(θ)
@@ -9,7 +9,7 @@
 //! ```
 //!
 //! All three give the same number, except for rounding and the curvature within ε. So both kinds of nodes work in one
-//! run and can repeat each other's measurements. `L(θ)` belongs to one minibatch and one state, so all slopes
+//! run and can repeat each other's measurements. `L(θ)` belongs to one minibatch and one state, so all projected gradients
 //! that share it are measured at that state.
 
 use bincode::{Decode, Encode};
@@ -17,14 +17,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::consensus::ledger::Tag;
 
-/// Binary logarithm of ε. With `2⁻¹¹`, the correlation of one-sided slopes with exact ones is at least 0.998. With
+/// Binary logarithm of ε. With `2⁻¹¹`, the correlation of one-sided projected gradients with exact ones is at least 0.998. With
 /// `2⁻⁸`, it is 0.97 (measured on MNIST, `mlp:32`).
 pub const EPSILON_LOG2: i32 = -11;
 
 /// Maximum number of slots that are measured at both ends. With more, one loss at the state itself is cheaper.
 pub const TWO_SIDED_MAX: usize = 2;
 
-/// How a node measures slopes. Each signed segment contains it, because it decides how many rows of a minibatch are
+/// How a node measures projected gradients. Each signed segment contains it, because it decides how many rows of a minibatch are
 /// used.
 #[derive(
     Clone,

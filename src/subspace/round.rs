@@ -1,15 +1,15 @@
 //! A round: which member measures which slots, and what their records add to the model.
 //!
-//! # Walks
+//! # Assignments
 //!
 //! A round has `K` slots, each a shared direction. One keyed permutation numbers the `A` active members, and a second
-//! one orders the slots. Member number `i` starts its walk at position `⌊i·K/A⌋` of this order and goes on cyclically.
-//! So walks of equal length cover every slot equally often.
+//! one orders the slots. Member number `i` starts its assignment at position `⌊i·K/A⌋` of this order and goes on cyclically.
+//! So assignments of equal length cover every slot equally often.
 //!
-//! A selection rule can compare members only in slots that they share, and probing members fill only the beginnings of their
-//! walks. So with such a rule, the order is read as a table with a column per member. A member takes `r` cells of each row: its
-//! own, and others that shift from row to row. Then `r` members share each slot, however short their walks are, and a member
-//! meets many others in every round. There is no slot in which a liar could hide.
+//! An aggregation rule can compare members only in slots that they share, and probing members fill only the beginnings of their
+//! assignments. So with such a rule, the order is read as a table with a column per member. A member takes `r` cells of each row: its
+//! own, and others that shift from row to row. Then `r` members share each slot, however short their assignments are, and a member
+//! meets many others in every round. There is no slot in which a Byzantine member could hide.
 //!
 //! # The update
 //!
@@ -18,8 +18,8 @@
 //! c_k   = −s(t) · clip(v_k / rms, ±3) / covered,      rms = median|v| / 0.6745
 //! ```
 //!
-//! `v_ik` is what member `i` measured along slot `k`. Each walk is first scaled down to at most the usual size. So no
-//! member's values count for more than those of the others. `v_k` is the selection rule's combination of a slot's
+//! `v_ik` is what member `i` measured along slot `k`. Each assignment is first scaled down to at most the usual size. So no
+//! member's values count for more than those of the others. `v_k` is the aggregation rule's combination of a slot's
 //! values, and `covered` is the number of slots that have one. So the round moves the model by `s` along the measured
 //! gradient, whatever the scale of the loss. *Just One Byte* divides by the square root of the number of scalars
 //! instead, so its step grows with the number of machines.
@@ -32,7 +32,7 @@
 //! c_k = −η(t) · H · clip(v_k, ±3 rms) / min(K, 4096)
 //! ```
 //!
-//! `v_k` is the mean slope along the paths, and `H` the usual number of steps. The values of a member with `H_i` steps are first
+//! `v_k` is the mean projected gradient along the paths, and `H` the usual number of steps. The values of a member with `H_i` steps are first
 //! multiplied by `H_i / H`. A record that comes late changes little
 //! more than the coefficients of its own slots.
 //!
@@ -54,7 +54,7 @@ use crate::run::manifest::Manifest;
 /// No value counts for more than this many robust deviations of its round.
 const CLIP: f64 = 3.0;
 
-/// Minimum number of values from which a walk's size is judged. In shorter walks, each value is clipped alone.
+/// Minimum number of values from which an assignment's size is judged. In shorter assignments, each value is clipped alone.
 const SIZED_MIN: usize = 8;
 
 /// The order of slots in one round, for every origin.
@@ -67,7 +67,7 @@ pub struct SlotOrder {
     starts: Vec<u32>,
 }
 
-/// How walks lead through the order of slots.
+/// How assignments lead through the order of slots.
 #[derive(Clone, Copy, Debug)]
 enum Deal {
     /// Through this number of common slots, and then cyclically through the others.
@@ -104,7 +104,7 @@ impl SlotOrder {
             starts[usize::from(member)] = (position * places / columns) as u32;
             works[usize::from(member)] = true;
         }
-        // Members that come back after an absence share the walk of another member.
+        // Members that come back after an absence share the assignment of another member.
         let mut absent = 0;
         for (origin, start) in starts.iter_mut().enumerate() {
             if !works[origin] {
@@ -157,7 +157,7 @@ pub struct MemberUpdates {
 }
 
 impl MemberUpdates {
-    /// Room for this number of walks with this length.
+    /// Room for this number of assignments with this length.
     pub fn with_capacity(assignments: usize, len: usize) -> MemberUpdates {
         MemberUpdates {
             members: Vec::with_capacity(assignments),
@@ -165,7 +165,7 @@ impl MemberUpdates {
         }
     }
 
-    /// Adds a member's values, in the order of its walk.
+    /// Adds a member's values, in the order of its assignment.
     #[inline]
     pub fn push(&mut self, origin: Origin, values: impl Iterator<Item = Option<f64>>) {
         let start = self.values.len();
@@ -173,7 +173,7 @@ impl MemberUpdates {
         self.members.push((origin, start..self.values.len()));
     }
 
-    /// Drops the walks of members that `counts` refuses.
+    /// Drops the assignments of members that `counts` refuses.
     pub fn retain(&mut self, counts: impl Fn(Origin) -> bool) {
         let MemberUpdates { members, values } = self;
         members.retain(|(origin, range)| {
@@ -189,7 +189,7 @@ impl MemberUpdates {
         self.values.iter().flatten().copied()
     }
 
-    /// Scales every walk down to the usual size, which is the median of all walks' sizes. Of an even number of walks, it is
+    /// Scales every assignment down to the usual size, which is the median of all assignments' sizes. Of an even number of assignments, it is
     /// the smaller middle one.
     pub fn clip_to_median(&mut self) {
         let mut sizes: Vec<f64> = self
@@ -212,7 +212,7 @@ impl MemberUpdates {
         }
     }
 
-    /// Multiplies each member's walk by a factor.
+    /// Multiplies each member's assignment by a factor.
     pub fn scale(&mut self, factor: impl Fn(Origin) -> f64) {
         for (origin, range) in &self.members {
             let factor = factor(*origin);
@@ -239,7 +239,7 @@ impl MemberUpdates {
     }
 }
 
-/// Root mean square of a walk's values; `None` if the walk is too short.
+/// Root mean square of an assignment's values; `None` if the assignment is too short.
 fn size(assignment: &[Option<f64>]) -> Option<f64> {
     if assignment.len() < SIZED_MIN {
         return None;
@@ -302,13 +302,13 @@ pub fn momentum_factor(age: u64) -> f64 {
 /// How long a round's update is.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum OuterStep {
-    /// It has this length, whatever the slopes.
+    /// It has this length, whatever the projected gradients.
     Length(f64),
     /// It is the path of this number of steps of length one: the learning rate times the number of steps.
     Path(f64),
 }
 
-/// The origins of a round, as a selection rule sees them.
+/// The origins of a round, as an aggregation rule sees them.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidates<'a> {
     /// Members in the roster.
@@ -321,7 +321,7 @@ pub struct Candidates<'a> {
     pub reputation: &'a [Option<f64>],
 }
 
-/// Weighs the origins for the last round of a window. The window has the rounds that the selection rule looks at, from the
+/// Weighs the origins for the last round of a window. The window has the rounds that the aggregation rule looks at, from the
 /// oldest on.
 pub fn choose(manifest: &Manifest, window: &[&RoundRecords], candidates: Candidates<'_>) -> Choice {
     let momenta = Momenta {
@@ -525,7 +525,7 @@ mod tests {
 
     #[test]
     fn updates_are_clipped_as_by_hand() {
-        // The sizes are 1, 2, 4 and 8, and the smaller middle one is 2. The last walk is too short to be judged.
+        // The sizes are 1, 2, 4 and 8, and the smaller middle one is 2. The last assignment is too short to be judged.
         let mut assignments = MemberUpdates::default();
         for origin in 0..4 {
             let size = f64::from(1 << origin);
@@ -590,7 +590,11 @@ mod tests {
             update.pages[0].iter().map(|value| value.signum()).collect()
         };
         assert_eq!(signs(&with), signs(&without));
-        assert_ne!(signs(&with), signs(&update_of(round(5), 9, &[])), "the liars are the majority");
+        assert_ne!(
+            signs(&with),
+            signs(&update_of(round(5), 9, &[])),
+            "the Byzantine members are the majority"
+        );
     }
 
     #[test]

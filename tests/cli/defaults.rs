@@ -59,7 +59,7 @@ fn after_a_killed_run_predict_does_not_take_the_model_before() {
     home.run("local --no-page --nodes 2 --data noisy.csv", 0);
     let running =
         Running::start(&mut home.command("local --no-page --data clean.csv --rounds 10000000"));
-    running.wait_for("slopes/s");
+    running.wait_for("records/s");
     running.signal("KILL");
     running.end();
     assert!(home.run("predict --data clean.csv", 1).stderr.contains("\"clean\", left no model"));

@@ -46,7 +46,7 @@ fn refused(folder: &Path, args: &[&str], code: i32, says: &[&str]) {
     assert_eq!(content(folder), before, "{args:?} left something behind");
 }
 
-/// Runs `local` on a data set that must be refused.
+/// Runs `local` on a dataset that must be refused.
 fn refused_data(folder: &Path, data: &Path, extra: &[&str], says: &[&str]) {
     let args = ["local", "--json", "--rounds", "16", "--nodes", "2", "--data", text(data)];
     refused(folder, &[&args[..], extra].concat(), 1, says);
@@ -194,7 +194,7 @@ fn bad_cells_are_named_by_file_line_and_column() {
     refused_data(folder.path(), &good, &["--test", text(&other)], &["3 columns", "6"]);
     let unknown = file("unknown.csv", "1,2,3,4,5,6,third\n");
     refused_data(folder.path(), &good, &["--test", text(&unknown)], &["\"third\"", "row 0"]);
-    let own = ["built-in data set has held-out rows of its own", "unknown.csv"];
+    let own = ["built-in dataset has held-out rows of its own", "unknown.csv"];
     refused_data(folder.path(), Path::new("digits"), &["--test", text(&unknown)], &own);
 }
 

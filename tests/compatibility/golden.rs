@@ -133,7 +133,7 @@ fn an_exchange_is_its_fields_in_order() {
         "00",       //   it lacks the proposed value,
         "0000",     //   and has heard no votes and no finals
         "00",       // no ballots
-        "00",       // no record sets
+        "00",       // no proposals
         "00",       // no control records
         "00",       // no evidence
         "01",       // one segment wanted whole:
@@ -242,7 +242,7 @@ fn frames() -> Vec<Frame> {
     ]
 }
 
-/// A record set, and a voter's ballot on it.
+/// A proposal, and a voter's ballot on it.
 fn set() -> (Proposal, Ballot) {
     let mut ledger = Ledger::new(2);
     ledger.set_certified(rumormill::base::id::Origin(1), Some(segment()));
@@ -446,7 +446,7 @@ impl Pair {
                     self.inbox[node].push_back((due, Parcel::Gradients(assignment)));
                 }
                 Output::Distance | Output::Validate(_) => {
-                    unreachable!("step size and length are fixed")
+                    unreachable!("learning rate and length are fixed")
                 }
                 Output::Skip { from, .. } => self.handle(node, Input::SyncFailed { from }),
                 Output::Record(Entry::Certified(height)) => {

@@ -136,7 +136,7 @@ fn drive(node: &mut Protocol, mut now: Time) -> Time {
     now
 }
 
-/// The evaluator's answer to a request.
+/// The trainer's answer to a request.
 fn measured(output: Output) -> Option<Input> {
     match output {
         Output::Measure(assignment) | Output::Repeat(assignment) => {

@@ -1,9 +1,9 @@
-//! Runs a graphics card's kernels on the processor.
+//! Runs a GPU's kernels on the CPU.
 //!
-//! The tests compile the same files as for a card, with a few of CUDA's names defined in `device/host.cpp`. Kernels
+//! The tests compile the same files as for a GPU, with a few of CUDA's names defined in `device/host.cpp`. Kernels
 //! that make weights and updates must give exactly the library's bits. Kernels of a forward pass must match their
-//! definitions, computed in 64 bits. So their arithmetic is tested on machines without a card. Tests next to the
-//! launches check that kernels are launched correctly; they need a card.
+//! definitions, computed in 64 bits. So their arithmetic is tested on machines without a GPU. Tests next to the
+//! launches check that kernels are launched correctly; they need a GPU.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ use tempfile::TempDir;
 /// Threads per block, in all kernels except attention.
 const THREADS: usize = 256;
 
-/// The kernels, compiled as a program for the processor.
+/// The kernels, compiled as a program for the CPU.
 struct Host {
     program: PathBuf,
     _folder: TempDir,
@@ -76,7 +76,7 @@ impl Host {
         let writer = std::thread::spawn(move || input.write_all(&bytes));
         let output = child.wait_with_output().expect("a program that ends");
         writer.join().unwrap().expect("a program that reads all");
-        assert!(output.status.success(), "the kernels on the processor: {}", output.status);
+        assert!(output.status.success(), "the kernels on the CPU: {}", output.status);
         let mut words =
             output.stdout.as_chunks::<4>().0.iter().map(|word| u32::from_ne_bytes(*word));
         let results: Vec<Vec<u32>> = requests

@@ -278,7 +278,7 @@ fn mistakes_with_language_models_are_named() {
     }
 }
 
-/// Needs a card. One node computes on the card and one on the processor, and each repeats some walks of the other.
+/// Needs a GPU. One node computes on the GPU and one on the CPU, and each repeats some assignments of the other.
 #[cfg(feature = "cuda")]
 #[test]
 fn a_gpu_and_a_processor_end_one_run_alike() {
@@ -296,7 +296,7 @@ fn a_gpu_and_a_processor_end_one_run_alike() {
     alone.extend(["--labels", "0:bad,1:good"]);
     let ended = run(&alone);
     if ended.stderr.contains("cannot be used") {
-        println!("not tested: the graphics card: {}", ended.stderr);
+        println!("not tested: the GPU: {}", ended.stderr);
         return;
     }
     assert_eq!(ended.code, 0, "{ended:#?}");

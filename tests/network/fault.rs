@@ -67,7 +67,7 @@ fn processes_of_their_own_misbehave_as_tasks_do() {
 
 #[test]
 fn the_baseline_says_what_a_lie_costs() {
-    // Audits are off, because they would exclude the liar during the run.
+    // Audits are off, because they would exclude the Byzantine member during the run.
     let args = ["--nodes", "4", "--faulty", "@1:scaled-sign-flip", "--baseline", "--rounds", "64"];
     let args = [&args[..], &["--audits", "0"]].concat();
     let args: Vec<&str> =
@@ -108,7 +108,7 @@ fn casts_that_cannot_be_are_usage_errors_with_the_reason() {
         (&["--faulty", "2:silent"], "R ≥ 3f + 1"),
         (&["--faulty", "@9:zero"], "no such node"),
         (&["--faulty", "@1:zero,@3:zero", "--family", "ring"], "not connected"),
-        (&["--faulty", "1:zero", "--algorithm", "monna"], "record sets"),
+        (&["--faulty", "1:zero", "--algorithm", "monna"], "--algorithm rumormill"),
         (&["--baseline"], "--faulty"),
     ] {
         let ended = run(&[&["local", "--nodes", "4", "--rounds", "8"], args].concat());

@@ -111,7 +111,7 @@ fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other()
     );
     let ticket = creator.first_line().trim().strip_prefix("rumormill join ").unwrap().to_owned();
     creator.wait_for("nodes without the ticket learn nothing");
-    assert!(creator.said("withstands no liar"), "{}", creator.log());
+    assert!(creator.said("withstands no Byzantine member"), "{}", creator.log());
 
     let peer = address(&creator);
     let refused = start("join", &path("stranger"), &[&peer]).end();
@@ -127,7 +127,7 @@ fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other()
 
     let friends =
         ["b", "c", "d"].map(|name| start("join", &path(name), &[&[&*ticket], &PACED[..]].concat()));
-    creator.wait_for("1 liar in its updates, by MoNNA and audits");
+    creator.wait_for("1 Byzantine member in its updates, by MoNNA and audits");
     let status = |name: &str| run(&["status", "--json", "--data-dir", text(&path(name))]).json();
     friends[2].wait_for("this node is a member");
     crate::support::wait_until("the friends to meet", || {
@@ -138,7 +138,7 @@ fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other()
     }
 }
 
-/// Friend `b` goes off, the maker is backed up and goes on with `c`. Then the backup is put back. Returns the maker's flags.
+/// Friend `b` goes off, the creator is backed up and goes on with `c`. Then the backup is put back. Returns the creator's flags.
 fn restore_an_old_backup(folder: &Path) -> Vec<String> {
     let size = ["--rounds", "800", "--slots-per-round", "64", "--rounds-per-height", "4"];
     let run_file = init(folder, 2, &size);

@@ -18,7 +18,7 @@ use super::{BaselineMethod, Seat, Trip, add, ask};
 /// Inner steps H. The paper has 500 in runs of 88,000 steps; runs here have some hundred.
 const INNER: u32 = 20;
 
-/// The outer step size η and momentum μ of the paper's section 3.
+/// The outer learning rate η and momentum μ of the paper's section 3.
 const OUTER: (f64, f64) = (0.7, 0.9);
 
 /// A node.

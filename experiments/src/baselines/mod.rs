@@ -7,7 +7,7 @@
 //! - [`fedavg`], [`fedbuff`], [`fedfix`], [`decomfl`]: the first node is also the server.
 //! - [`lt_admm`], [`seedflood`]: nodes talk to their neighbors in the graph.
 //!
-//! Vectors cross links in `f32`. No method here has a defence against liars.
+//! Vectors cross links in `f32`. No method here has a defence against Byzantine members.
 
 pub mod all_reduce;
 pub mod data_parallel;
@@ -139,7 +139,7 @@ fn direction(origin: usize, number: u64, out: &mut [f64]) {
     onebyte::direction(RunId([0; 32]), stream, number, out);
 }
 
-/// The slope along a direction: the limit of a difference of two losses.
+/// The gradient along a direction: the limit of a difference of two losses.
 fn grad(gradient: &[f64], direction: &[f64]) -> f64 {
     gradient.iter().zip(direction).map(|(g, u)| g * u).sum()
 }
@@ -147,7 +147,7 @@ fn grad(gradient: &[f64], direction: &[f64]) -> f64 {
 /// SGD steps that a node takes alone, between two exchanges.
 #[derive(Clone, Debug)]
 pub struct LocalSgd {
-    /// Step size.
+    /// Learning rate.
     pub step: f64,
     /// Number of steps.
     pub count: u32,

@@ -1,13 +1,13 @@
-//! SeedFlood: each slope floods the graph together with the seed of its direction.
+//! SeedFlood: each gradient floods the graph together with the seed of its direction.
 //!
 //! Kim and Lee 2026 (arXiv 2602.18181). Every node measures along its own random directions. It applies each
-//! slope once, its own or another node's, and passes it on:
+//! gradient once, its own or another node's, and passes it on:
 //!
 //! ```text
-//! x ← x − step/n · slope · u(seed)
+//! x ← x − step/n · gradient · u(seed)
 //! ```
 //!
-//! A node does not wait for slopes that are under way. The paper's directions lie in a subspace, which saves time for
+//! A node does not wait for gradients that are under way. The paper's directions lie in a subspace, which saves time for
 //! large models; here they are dense.
 
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use rumormill::baselines::peer::{PeerInput, PeerOutput};
 
 use super::{BaselineMethod, LOSS_PASSES, Seat, add, ask, direction, grad, read};
 
-/// Slopes of a node that are remembered, so that none is applied twice. More are never under way.
+/// Gradients of a node that are remembered, so that none is applied twice. More are never under way.
 const REMEMBERED: u64 = 1024;
 
 /// A node.
@@ -26,9 +26,9 @@ pub struct SeedFlood {
     seat: Seat,
     x: Vec<f64>,
     step: f64,
-    /// Number of slopes that this node has measured.
+    /// Number of gradients that this node has measured.
     measured: u64,
-    /// The slopes that were applied lately, by node and number.
+    /// The gradients that were applied lately, by node and number.
     seen: BTreeSet<(usize, u64)>,
     direction: Vec<f64>,
 }
@@ -40,7 +40,7 @@ impl SeedFlood {
         SeedFlood { seat, x, step, measured: 0, seen: BTreeSet::new(), direction }
     }
 
-    /// Applies a slope. Returns `false` if it was known.
+    /// Applies a gradient. Returns `false` if it was known.
     fn apply(&mut self, origin: usize, number: u64, grad: f64) -> bool {
         if !self.seen.insert((origin, number)) {
             return false;

@@ -7,7 +7,7 @@ use crate::baselines::driver::Driver;
 use crate::simulator::link::LinkModel;
 use crate::simulator::network::Action;
 
-/// Makes a node of a method from its place, its start and its step size.
+/// Makes a node of a method from its place, its start and its learning rate.
 type Make = fn(Seat, Vec<f64>, f64) -> Box<dyn BaselineMethod>;
 
 const METHODS: [(&str, Make, f64); 8] = [

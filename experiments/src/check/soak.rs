@@ -55,9 +55,9 @@ const LIMIT: Time = Time::from_millis(4 * 3_600_000);
 pub enum Trouble {
     /// Loss, partitions, crashes and late starts.
     Calm,
-    /// The same, with nodes that are not founders and join.
+    /// Loss, partitions and crashes, with nodes that are not founders and join.
     Joins,
-    /// The same, with audits and a node that lies about its values.
+    /// Loss, partitions and crashes, with audits and a node that lies about its values.
     Audits,
     /// Nodes that are away in turn, for a moment or for much of a long run.
     Away,
@@ -65,9 +65,9 @@ pub enum Trouble {
     Faults,
     /// All founders stop in the evening, and enough of them return.
     Evenings,
-    /// Friends join the maker of a run, earn votes, and go.
+    /// Friends join the creator of a run, earn votes, and go.
     Friends,
-    /// The maker's disk is set back to an older state.
+    /// The creator's disk is set back to an older state.
     Restored,
     /// A machine and its copy are used in turn.
     Copies,
@@ -122,7 +122,7 @@ pub fn joined(seed: u64) -> Result<(), String> {
 
 /// As [`scenario`], with public data and audits. The last node reports the opposite of what it measures.
 ///
-/// Returns whether the liar was excluded. Short runs may end before that.
+/// Returns whether the Byzantine member was excluded. Short runs may end before that.
 ///
 /// # Errors
 /// A description of the problem, if the run does not end as it should or an honest node was excluded.
@@ -469,7 +469,7 @@ mod tests {
         let ended: Vec<Result<bool, String>> = soak_seeds(15).map(audited).collect();
         let failed: Vec<&String> = ended.iter().filter_map(|end| end.as_ref().err()).collect();
         assert_eq!(failed, Vec::<&String>::new());
-        assert!(ended.contains(&Ok(true)), "no liar was ever found out");
+        assert!(ended.contains(&Ok(true)), "no Byzantine member was ever found out");
     }
 
     #[test]

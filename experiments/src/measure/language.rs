@@ -26,7 +26,7 @@ pub struct TimingArgs {
     /// Model folder, .gguf file, or a .bin file of llama2.c.
     #[arg(long)]
     weights: PathBuf,
-    /// Device: cpu; cuda or cuda:N for an NVIDIA card, in a build with the feature `cuda`.
+    /// Device: cpu; cuda or cuda:N for an NVIDIA GPU, in a build with the feature `cuda`.
     #[arg(long, default_value_t)]
     device: Device,
     /// Task as in a manifest: `language:classify;…` or `language:causal;…`.
@@ -58,7 +58,7 @@ pub fn run(args: &TimingArgs) -> Result<bool> {
     let model = model(&args.weights, &args.model, args.device, &dataset)?;
     model.notes().iter().for_each(|note| eprintln!("{note}"));
     let mut state = State::from_base(model.tensors(), model.base(1))?;
-    // Runs in a thread of the pool, as an evaluator does. From outside the pool, every parallel loop would first wait
+    // Runs in a thread of the pool, as a trainer does. From outside the pool, every parallel loop would first wait
     // for a thread to wake up.
     let rows = model.training_rows().unwrap_or(dataset.train.rows());
     rayon::scope(|_| time(args, &model, &mut state, rows));
@@ -85,7 +85,7 @@ pub fn model(
 
 /// The parts of a round.
 const PARTS: [&str; 3] = [
-    "slopes of all slots by a backward pass",
+    "projected gradients of all slots by a backward pass",
     "forward pass of a quarter of the minibatch",
     "update of the model",
 ];

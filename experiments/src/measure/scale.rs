@@ -135,7 +135,7 @@ impl Scale {
         );
         println!("gradients        {}", total(|stats| stats.backward));
         println!("model time       {:.2} s", network.now.as_secs_f64());
-        println!("wall, processor  {wall_s:.1} s, {:.1} s", cpu_s().unwrap_or(f64::NAN));
+        println!("wall, CPU  {wall_s:.1} s, {:.1} s", cpu_s().unwrap_or(f64::NAN));
         println!("peak memory      {:.0} MB", peak_mb().unwrap_or(f64::NAN));
         println!("exchanges        {}", total(|stats| stats.exchanges));
         println!("accepted         {}", total(|stats| stats.accepted));
@@ -168,7 +168,7 @@ fn identical(network: &Simulation<ModelTrainer>) -> bool {
     })
 }
 
-/// Processor time of this process so far, in seconds; `None` if the system does not report it.
+/// CPU time of this process so far, in seconds; `None` if the system does not report it.
 fn cpu_s() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();

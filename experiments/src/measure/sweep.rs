@@ -1,4 +1,4 @@
-//! `rumormill-lab sweep`: runs one scenario with several numbers of nodes and step sizes, and compares them.
+//! `rumormill-lab sweep`: runs one scenario with several numbers of nodes and learning rates, and compares them.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub struct SweepArgs {
     /// Numbers of nodes (default: the scenario's)
     #[arg(long, value_delimiter = ',')]
     nodes: Vec<usize>,
-    /// Step sizes: auto, or numbers (default: the scenario's)
+    /// Learning rates: auto, or numbers (default: the scenario's)
     #[arg(long, value_delimiter = ',')]
     steps: Vec<StepChoice>,
     /// One run for each seed from A to B, both included (default: the file's)
@@ -33,7 +33,7 @@ pub struct SweepArgs {
     out: Option<PathBuf>,
 }
 
-/// The scenario with one number of nodes and one step size.
+/// The scenario with one number of nodes and one learning rate.
 struct Variant {
     name: String,
     outcomes: Vec<SeedRun>,

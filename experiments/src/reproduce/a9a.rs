@@ -1,4 +1,4 @@
-//! Compares DADAO with its rivals on a9a.
+//! Compares DADAO with its baselines on a9a.
 //!
 //! The task is logistic regression without bias and with penalty 0.01. The rows are dealt evenly to a ring of 16 nodes.
 //! Each node's gradient is exact over its rows, and all nodes start from zero.
@@ -192,7 +192,7 @@ fn entries(
 
 const ONE_BYTE: &str = "one-byte DADAO";
 
-/// The step size: `1/L` at first, then `2/(μ t)`. A fixed step would leave an error proportional to the step. With the
+/// The learning rate: `1/L` at first, then `2/(μ t)`. A fixed step would leave an error proportional to the step. With the
 /// falling step, strongly convex SGD approaches the optimum.
 fn falling_step(mu: f64, smoothness: f64, time: f64) -> f64 {
     1.0 / smoothness.max(mu * time / 2.0)

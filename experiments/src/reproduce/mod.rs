@@ -61,7 +61,7 @@ pub enum What {
         /// Number of steps: a multiple of 50, at least 150.
         #[arg(long, default_value_t = 600)]
         steps: usize,
-        /// Compare rival rules instead, on a smaller network for 100 steps.
+        /// Compare baseline rules instead, on a smaller network for 100 steps.
         #[arg(long, conflicts_with = "steps")]
         rules: bool,
         /// Folder for the CSV files; created if missing.

@@ -1,4 +1,4 @@
-//! Compares MoNNA with its reference program, and with the combined protocol's selection and rival rules.
+//! Compares MoNNA with its reference program, and with the combined protocol's selection and baseline rules.
 //!
 //! There are 26 nodes, 5 of them faulty. They train a 784-100-10 perceptron on MNIST, split by Dirichlet(1) over
 //! labels. The batch is 25, the momentum 0.99 and the step 0.75/(1 + ⌊t/50⌋). All rules face the same attacks.
@@ -203,7 +203,7 @@ fn claims(row: &Matchup, outcomes: &[ArenaResult], fault_free: f64, report: &mut
             match row.fault {
                 FOE => "85.12 at 100, 82.44 at 150 (MoNNA)",
                 ALIE => "86.04 at 100 (MoNNA)",
-                _ => "none: searched against the selection itself",
+                _ => "none: searched against the aggregation itself",
             },
             end >= accuracy(outcomes, 1) && lowest >= accuracy(outcomes, 1) - 0.5,
             "the attack still pulls",
@@ -218,10 +218,10 @@ fn claims(row: &Matchup, outcomes: &[ArenaResult], fault_free: f64, report: &mut
     }
 }
 
-/// The smaller network on which rival rules are compared.
+/// The smaller network on which baseline rules are compared.
 const RULES: Arena = Arena { hidden: &[32], ..SETUP };
 
-/// Steps of a run with a rival rule.
+/// Steps of a run with a baseline rule.
 const RULES_STEPS: usize = 100;
 
 /// Neighbors per node in the sparse graph.
@@ -263,7 +263,7 @@ pub fn rules(data: &Path, seeds: Range<u64>) -> Result<Claims> {
     report.notes.push(format!(
         "784-32-10 perceptron, step {RULES_STEPS}, worst honest node, mean of seeds {seeds:?}; the \
          sparse graph is random regular of degree {DEGREE}, an honest node has at most {local} \
-         faulty neighbors there; FOE is searched against NNA (against the selection, for it)"
+         faulty neighbors there; FOE is searched against NNA (against the aggregation, for it)"
     ));
     report.notes.push("rule, graph: sign flip, ALIE 1.5, searched FOE".into());
     let mut csv = vec!["rule,graph,fault,seed,step,node_0,worst_honest".to_string()];

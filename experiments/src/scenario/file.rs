@@ -40,10 +40,10 @@ pub struct Scenario {
     /// base model, shards, speeds, clocks and links.
     #[default(vec![1])]
     pub seeds: Vec<u64>,
-    /// Model seconds after which a run ends. Default: record sets run until every round is certified, vector algorithms
+    /// Model seconds after which a run ends. Default: rumormill runs until every round is certified, vector algorithms
     /// for 100 gradient intervals (`vector.unit_ms`).
     pub time_s: Option<f64>,
-    /// Model seconds between two samples of the trace. Default: one second for record sets, a hundredth of the run for
+    /// Model seconds between two samples of the trace. Default: one second for rumormill, a hundredth of the run for
     /// vector algorithms.
     pub sample_s: Option<f64>,
     /// The graph of neighbors.
@@ -72,7 +72,7 @@ pub struct Scenario {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Algorithm {
-    /// The record set of one-byte projected gradients: the daemon's own protocol value.
+    /// One-byte projected gradients: the daemon's own protocol value.
     Rumormill,
     /// DADAO on exact gradients.
     Dadao,
@@ -94,9 +94,9 @@ pub enum Algorithm {
     Fedfix,
     /// LT-ADMM: ADMM on the graph, with local steps.
     LtAdmm,
-    /// DeComFL: a server and slopes along shared random directions.
+    /// DeComFL: a server and projected gradients along shared random directions.
     Decomfl,
-    /// SeedFlood: slopes and seeds that flood the graph.
+    /// SeedFlood: projected gradients and seeds that flood the graph.
     Seedflood,
 }
 
@@ -278,14 +278,14 @@ pub struct TaskKeys {
     #[serde(deserialize_with = "text")]
     #[default(Shards::Public)]
     pub shards: Shards,
-    /// Rows per minibatch, which a node draws once per round (for record sets; see `vector.batch`).
+    /// Rows per minibatch, which a node draws once per round (for rumormill; see `vector.batch`).
     #[default(256)]
     pub batch: u32,
     /// A key of older scenarios, which is ignored.
     pub epsilon_log2: Option<i64>,
 }
 
-/// Settings of the record-set algorithm.
+/// Settings of the rumormill algorithm.
 #[derive(Clone, Debug, SmartDefault, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RunKeys {
@@ -295,7 +295,7 @@ pub struct RunKeys {
     /// Maximum number of steps that a node takes in a round. Default: 1, or chosen by the nodes if `step` is `auto` and the
     /// model is no language model.
     pub local_steps: Option<u16>,
-    /// Step size: `auto`, or the distance that a round moves the model along the gradient, divided by the gradient's
+    /// Learning rate: `auto`, or the distance that a round moves the model along the gradient, divided by the gradient's
     /// length. With `local_steps`, it is the learning rate.
     #[serde(deserialize_with = "step")]
     #[default(StepChoice::Size(0.2))]
@@ -303,26 +303,26 @@ pub struct RunKeys {
     /// `spsa`: forward passes only, Poisson clocks for gradients, DADAO's rates for the edges, and MoNNA. Default: `subspace`.
     #[serde(deserialize_with = "text")]
     pub method: Method,
-    /// Selection rule: mean, median, nna, nnm, …. Default: mean; nna for `spsa`.
+    /// Aggregation rule: mean, median, nna, nnm, …. Default: mean; nna for `spsa`.
     #[serde(deserialize_with = "some_text")]
     pub selection: Option<Rule>,
     /// Whether updates that make the loss far worse are rolled back, as in the daemon's runs.
     #[default(true)]
     pub guard: bool,
-    /// Audits: walks of other nodes that a node repeats for every thousand of its own. Needs public data.
+    /// Audits: assignments of other nodes that a node repeats for every thousand of its own. Needs public data.
     pub audit_permille: u16,
     /// How faulty nodes audit.
     #[default(Auditors::Honest)]
     pub auditors: Auditors,
-    /// Number of past rounds that the selection uses.
+    /// Number of past rounds that the aggregation uses.
     #[default(20)]
     pub window: u32,
-    /// How nodes measure slopes: `backprop`, `probe`, or `mixed` (both, in turn by node number).
+    /// How nodes measure projected gradients: `backprop`, `probe`, or `mixed` (both, in turn by node number).
     #[default(Gradients::Backprop)]
     pub gradient: Gradients,
     /// K, the number of slots per round. Default: 4096, fewer for models with fewer parameters, 16384 for large models.
     pub slots_per_round: Option<u32>,
-    /// r, the number of nodes that measure each slot. Default: 1; 3 with every selection rule except mean.
+    /// r, the number of nodes that measure each slot. Default: 1; 3 with every aggregation rule except mean.
     pub redundancy: Option<u16>,
     /// E, the number of rounds that are certified together. Default: 8, with audits 4, with more than 32
     /// founders twice as many.
@@ -345,12 +345,12 @@ pub struct RunKeys {
 }
 
 impl RunKeys {
-    /// The selection rule.
+    /// The aggregation rule.
     pub(crate) fn selection(&self) -> Rule {
         self.selection.unwrap_or(if self.method == Method::Spsa { Rule::Nna } else { Rule::Mean })
     }
 
-    /// How nodes measure slopes.
+    /// How nodes measure projected gradients.
     pub(crate) fn gradient(&self) -> Gradients {
         if self.method == Method::Spsa { Gradients::Probe } else { self.gradient }
     }
@@ -389,7 +389,7 @@ pub struct VectorKeys {
     /// Exchanges of an average node per unit of time. Default: 1; for `dadao` the lowest rate that its theory allows on
     /// the graph.
     pub rate: Option<f64>,
-    /// Step size of all but `dadao`.
+    /// Learning rate of all but `dadao`.
     #[default(0.1)]
     pub step: f64,
     /// Momentum of `acid` and `gossip`: the step goes along v ← momentum · v + gradient.
@@ -400,7 +400,7 @@ pub struct VectorKeys {
     /// Margin of `dadao`, at least 1. Edge rates may be lower by this factor.
     #[default(1.0)]
     pub margin: f64,
-    /// Last part of the run in which gradients shrink linearly to zero, as step sizes usually do. 0 turns it off.
+    /// Last part of the run in which gradients shrink linearly to zero, as learning rates usually do. 0 turns it off.
     pub decay: f64,
     /// Adds mu/2 · |x|² to every node's loss. This makes the loss strongly convex, as `dadao` needs it.
     pub mu: f64,
@@ -425,7 +425,7 @@ pub struct FaultKeys {
     pub factor: Option<f64>,
 }
 
-/// How the nodes of a run measure slopes.
+/// How the nodes of a run measure projected gradients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Gradients {
@@ -438,7 +438,7 @@ pub enum Gradients {
 }
 
 impl Gradients {
-    /// How a given node measures slopes.
+    /// How a given node measures projected gradients.
     pub fn for_node(self, node: usize) -> Gradient {
         match self {
             Gradients::Probe => Gradient::Probe,

@@ -464,9 +464,7 @@ fn lies(scenario: &Scenario, nodes: usize) -> Result<Vec<Option<Lie>>, String> {
         let is_vector = scenario.algorithm != Algorithm::Rumormill;
         if is_vector && !kind.is_value() && kind != FaultKind::Silent {
             let algorithm = scenario.algorithm;
-            return Err(format!(
-                "fault.kind: {kind} is a fault of record sets, not of {algorithm}"
-            ));
+            return Err(format!("fault.kind: {kind} is a fault of rumormill, not of {algorithm}"));
         }
         match (fault.nodes.is_empty(), fault.count) {
             (true, None) => return Err("fault: say nodes = [..] or count = N".into()),

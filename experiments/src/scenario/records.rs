@@ -1,4 +1,4 @@
-//! A run of the record-set algorithm: the daemon's own protocol values on the simulated network.
+//! A run of the rumormill algorithm: the daemon's own protocol values on the simulated network.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,7 +74,7 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
     manifest = run.paced(manifest, &task.model, base.layout().dim());
     manifest.check().map_err(|error| wrong(error.to_string()))?;
     let gradient = run.gradient().for_node(0);
-    // Uneven slopes are divided by their sizes along a path of local steps.
+    // Uneven projected gradients are divided by their sizes along a path of local steps.
     let is_sized = manifest.has_local_steps() && plan.objective.needs_preconditioner();
     if gradient == Gradient::Backprop && !is_sized {
         manifest.scales =

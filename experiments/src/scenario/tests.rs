@@ -8,7 +8,7 @@ use rumormill::fault::FaultKind;
 
 use super::*;
 
-/// A folder with `data.csv`: a small data set of two classes, divided by a slanted line.
+/// A folder with `data.csv`: a small dataset of two classes, divided by a slanted line.
 fn folder() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let rows: String = (0..80)
@@ -31,7 +31,7 @@ fn prepared(folder: &Path, text: &str) -> Result<(Plan, Vec<u64>), Usage> {
     prepare(&args(&path))
 }
 
-/// Runs a scenario on the small data set. `text` begins with top-level keys.
+/// Runs a scenario on the small dataset. `text` begins with top-level keys.
 fn ran(text: &str, task: &str) -> (Plan, Vec<SeedRun>) {
     let folder = folder();
     let text = format!("{text}\n[task]\ndata = \"data.csv\"\nbatch = 8\n{task}\n");
@@ -248,7 +248,7 @@ fn wrong_input_is_refused_with_file_key_and_remedy() {
         ("[[fault]]\nkind = \"zero\"", "nodes = [..] or count"),
         ("[[fault]]\ncount = 1\nkind = \"lies\"", "sign-flip"),
         ("[[fault]]\ncount = 1\nkind = \"sybil\"", "needs sockets"),
-        ("algorithm = \"monna\"\n[[fault]]\ncount = 1\nkind = \"forge\"", "of record sets"),
+        ("algorithm = \"monna\"\n[[fault]]\ncount = 1\nkind = \"forge\"", "of rumormill"),
         ("algorithm = \"monna\"\n[vector]\nfaulty = 4", "at least 9 nodes"),
         ("algorithm = \"acid\"\n[link]\nloss = 0.1", "set link.packet_loss instead"),
         (

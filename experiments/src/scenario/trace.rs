@@ -28,7 +28,7 @@ pub struct Sample {
     pub consensus: f64,
     /// Certified (for `monna`: finished) rounds at the slowest node; `None` for algorithms without rounds.
     pub rounds: Option<u64>,
-    /// Bytes sent to agree on records, per accepted slope; `None` for algorithms that do not agree.
+    /// Bytes sent to agree on records, per accepted projected gradient; `None` for algorithms that do not agree.
     pub agreement: Option<f64>,
     /// Number of honest nodes that are up.
     pub up: usize,

@@ -124,7 +124,7 @@ impl<'a> Oracle<'a> {
         let faulty = self.plan.nodes - self.honest.len();
         let mut others = Vec::new();
         if lie.kind == FaultKind::ScaledSignFlip {
-            // The liar's own gradient stands for the honest mean, which would cost a gradient per honest node.
+            // The Byzantine member's own gradient stands for the honest mean, which would cost a gradient per honest node.
             others.push(own.to_vec());
         } else if lie.needs_crowd() {
             for other in self.honest.iter().copied().take(SIMULATED_MAX).collect::<Vec<_>>() {

@@ -1,7 +1,7 @@
 //! A deterministic discrete-event network that drives the daemon's own [`Protocol`] values.
 //!
 //! There is only model time, one queue ordered by (time, sequence), and one seeded generator for every random choice.
-//! The same seed gives the same trace, byte for byte. A [`Trainer`] holds the models and measures slopes.
+//! The same seed gives the same trace, byte for byte. A [`Trainer`] holds the models and measures projected gradients.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::simulator::link::{Agenda, LinkModel, Links};
 pub trait Trainer {
     /// Applies changes of coefficients to a node's model.
     fn apply(&mut self, node: usize, changes: &[Change]);
-    /// Measures the slopes of a walk, by slot, at the node's present model.
+    /// Measures the projected gradients of an assignment, by slot, at the node's present model.
     fn measure(&mut self, node: usize, assignment: &Assignment) -> Vec<f64>;
     /// The distance between the node's model and the base model ([`rumormill::subspace::learner::Learner::distance`]).
     fn distance(&mut self, node: usize) -> Distance;
@@ -37,7 +37,7 @@ pub trait Trainer {
     fn trail(&mut self, node: usize, trail: &Trail) {
         let _ = (node, trail);
     }
-    /// Measures the slopes of a walk, by slot, at the node's trailing model.
+    /// Measures the projected gradients of an assignment, by slot, at the node's trailing model.
     fn repeat(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
         self.measure(node, assignment)
     }
@@ -108,7 +108,7 @@ struct Skip {
 const STATE_HASH: [u8; 32] = [0; 32];
 
 /// The largest network whose voters name models. In larger networks it would cost too much, because each voter builds
-/// the same foundation.
+/// the same snapshot.
 const NAMING_MAX: usize = 64;
 
 /// A frame under way.
@@ -175,7 +175,7 @@ pub struct Simulation<T: Trainer> {
     pub keeps_logs: bool,
     /// Certified heights of the run, each as the first node recorded it.
     history: BTreeMap<u64, CertifiedBlock>,
-    /// Encoded foundations by height, each as the first node made it. A node can begin with one instead of the history.
+    /// Encoded snapshots by height, each as the first node made it. A node can begin with one instead of the history.
     snapshots: BTreeMap<u64, Vec<u8>>,
     /// Number of recent heights that a node can send to others; `None` means all.
     pub retained: Option<u64>,
@@ -299,7 +299,7 @@ impl<T: Trainer> Simulation<T> {
         protocol.tell_model(certified, chain, model_digest(&bytes, &STATE_HASH));
         if let Some(first) = self.snapshots.get(&certified.0) {
             if *first != bytes {
-                host.complaints.push(format!("the foundation of height {} differs", certified.0));
+                host.complaints.push(format!("the snapshot of height {} differs", certified.0));
             }
             return;
         }
@@ -330,7 +330,7 @@ impl<T: Trainer> Simulation<T> {
         }
     }
 
-    /// Fetches the foundation with which a node restarts.
+    /// Fetches the snapshot with which a node restarts.
     fn snapshot_of(
         &mut self,
         node: usize,
@@ -491,7 +491,7 @@ impl<T: Trainer> Simulation<T> {
         }
     }
 
-    /// Schedules a result for the time when the node's processor has finished it.
+    /// Schedules a result for the time when the node's CPU has finished it.
     fn compute(&mut self, node: usize, passes: u64, result: Input) {
         let host = &mut self.nodes[node];
         host.busy_until = host.busy_until.max(self.now) + Time(host.pass_time.0 * passes);
@@ -692,7 +692,7 @@ impl<T: Trainer> Simulation<T> {
     }
 }
 
-/// The time of a walk in forward passes of a quarter of a minibatch. A backward pass takes as long as two forward
+/// The time of an assignment in forward passes of a quarter of a minibatch. A backward pass takes as long as two forward
 /// passes.
 fn passes(assignment: &Assignment, manifest: &Manifest) -> u64 {
     let [forward, backward] = assignment.passes();
@@ -704,12 +704,12 @@ fn passes(assignment: &Assignment, manifest: &Manifest) -> u64 {
 
 /// A trainer without models, for tests of agreement.
 ///
-/// Its slopes depend only on node, round and slot. It records all coefficients, so that nodes can be compared.
+/// Its projected gradients depend only on node, round and slot. It records all coefficients, so that nodes can be compared.
 #[derive(Clone, Debug, Default)]
 pub struct Bookkeeper {
     /// By node: the sum of coefficients of every direction.
     pub models: Vec<BTreeMap<(Round, Slot), i64>>,
-    /// The same sums for the trailing models.
+    /// By node: the sum of coefficients of every direction in its trailing model.
     pub trailing: Vec<BTreeMap<(Round, Slot), i64>>,
     /// The sums with which each node started.
     pub bases: Vec<BTreeMap<(Round, Slot), i64>>,
@@ -1226,7 +1226,7 @@ mod tests {
         assert!(network.nodes[4].protocol.as_ref().unwrap().stats().slots > 0);
     }
 
-    /// Some visitors return with their logs after they were retired. The late ones begin with a foundation.
+    /// Some visitors return with their logs after they were retired. The late ones begin with a snapshot.
     #[test]
     fn visitors_take_the_places_of_those_that_left() {
         const NODES: usize = 64;

@@ -18,7 +18,7 @@ use serde::Deserialize;
 
 use crate::simulator::network::Trainer;
 
-/// Number of walks whose slopes are kept for auditors that do not measure.
+/// Number of assignments whose projected gradients are kept for auditors that do not measure.
 const ASSIGNMENTS_MAX: usize = 1 << 12;
 
 /// A model for every node.
@@ -35,7 +35,7 @@ pub struct ModelTrainer {
     /// Values reported lately, for auditors that do not measure.
     reported: BTreeMap<(Round, NodeId), BTreeMap<Slot, f64>>,
     seed: u64,
-    /// Gradient events of all nodes: measurements of a whole walk or a part of it.
+    /// Gradient events of all nodes: measurements of a whole assignment or a part of it.
     pub gradients: u64,
 }
 
@@ -199,7 +199,7 @@ impl Trainer for ModelTrainer {
     }
 }
 
-/// How faulty nodes audit, that is, repeat the walks of other nodes.
+/// How faulty nodes audit, that is, repeat the assignments of other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Auditors {

@@ -1,4 +1,4 @@
-//! Data sets from disk, and results to it.
+//! Datasets from disk, and results to it.
 
 use std::path::Path;
 use std::{fs, io};

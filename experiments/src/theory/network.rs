@@ -91,7 +91,7 @@ impl Agent for dadao::Node {
     }
 }
 
-/// A node of A2CiD2 or of plain pairwise averaging, and its step size at each time.
+/// A node of A2CiD2 or of plain pairwise averaging, and its learning rate at each time.
 pub struct Gossiper<'a>(pub acid::Node, pub &'a dyn Fn(f64) -> f64);
 
 impl Agent for Gossiper<'_> {

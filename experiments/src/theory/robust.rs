@@ -1,6 +1,6 @@
 //! Training with faulty nodes in rounds.
 //!
-//! MoNNA, the selection of the combined protocol, and rival rules run on one problem and under the same attacks. Faulty
+//! MoNNA, the aggregation of the combined protocol, and baseline rules run on one problem and under the same attacks. Faulty
 //! nodes see every honest node and send the same vector to all nodes. There are three schemes:
 //!
 //! - *MoNNA*: each honest node holds its own half step, those of `n − 2f − 1` random other honest nodes, and those of
@@ -37,9 +37,9 @@ pub struct Arena {
     pub batch: usize,
     /// Momentum factor.
     pub beta: f64,
-    /// Step size of the first span of rounds. In the k-th span the step size is this divided by k.
+    /// Learning rate of the first span of rounds. In the k-th span the learning rate is this divided by k.
     pub step: f64,
-    /// Rounds between two evaluations, and between two changes of the step size.
+    /// Rounds between two evaluations, and between two changes of the learning rate.
     pub span: usize,
     /// Sizes of hidden layers.
     pub hidden: &'static [usize],
@@ -103,7 +103,7 @@ pub struct ImageTask {
 }
 
 impl ImageTask {
-    /// The task of training a perceptron on a data set.
+    /// The task of training a perceptron on a dataset.
     pub fn new(dataset: Dataset, hidden: &'static [usize]) -> ImageTask {
         let mut flipped = dataset.clone();
         let last = (dataset.classes - 1) as u16;

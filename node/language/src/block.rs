@@ -154,8 +154,8 @@ impl Block {
         }
     }
 
-    /// The backward pass, from the inputs `x`, their trace, and the slopes `dy` of the outputs. Adds the gradient of the trained
-    /// tensors to `parts`. Returns the slopes of `x` if something below is trained (`deeper`).
+    /// The backward pass, from the inputs `x`, their trace, and the gradients `dy` of the outputs. Adds the gradient of the trained
+    /// tensors to `parts`. Returns the gradients of `x` if something below is trained (`deeper`).
     pub(super) fn back(
         &self,
         x: &Tensor,
@@ -227,7 +227,7 @@ impl Attention {
         Ok((attended?, vec![q, k, v]))
     }
 
-    /// The slopes of queries, keys and values, before their rotation.
+    /// The gradients of queries, keys and values, before their rotation.
     fn back(&self, read: &[Tensor], dy: &Tensor, batch: &Batch) -> Result<Vec<Tensor>> {
         let read = [&read[0], &read[1], &read[2]];
         let [dq, dk, dv] = attention_back(read, dy, batch, self.head, self.reach)?;

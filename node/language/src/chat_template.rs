@@ -121,7 +121,7 @@ impl ChatTemplate {
         self.render_with(None, messages, add_generation_prompt)
     }
 
-    /// The same for a model that may call these tools.
+    /// The text that a model reads if it may call these tools.
     ///
     /// # Errors
     /// As for [`ChatTemplate::render`].

@@ -60,7 +60,7 @@ pub enum Kind {
     ModernBert {
         /// Base and stretch of the rotary angles in layers where a token attends to all others.
         global: (f64, Stretch),
-        /// The same for the other layers.
+        /// Base and stretch of the rotary angles in layers with a sliding window.
         local: (f64, Stretch),
         /// In the other layers, a token attends to this many tokens before it, and to as many after it.
         side: usize,

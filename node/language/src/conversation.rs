@@ -51,7 +51,7 @@ impl Conversations {
         Ok(Conversations { template, tokenizer, end, tokens })
     }
 
-    /// The rows of a data set as tokens. Only the tokens of answers count.
+    /// The rows of a dataset as tokens. Only the tokens of answers count.
     ///
     /// # Errors
     /// If a row is no [`Example`], or if template or tokenizer refuse it. The error names the row.
@@ -192,7 +192,7 @@ pub fn plain_template(folder: &Folder) -> Result<Option<String>, LanguageError> 
     )))
 }
 
-/// The tools of a row, which some data sets hold as text.
+/// The tools of a row, which some datasets hold as text.
 fn tools(example: &Example) -> Option<serde_json::Value> {
     let tools = example.columns.get("tools").filter(|tools| !tools.is_null())?;
     Some(tools.as_str().and_then(|text| serde_json::from_str(text).ok()).unwrap_or(tools.clone()))

@@ -115,7 +115,7 @@ fn encode(texts: &[String], tokenizer: &Tokenizer, core: &Core) -> Result<Encode
 pub(super) struct Texts {
     pub(super) train: Tokens,
     pub(super) test: Tokens,
-    /// Whether the training rows are not those of the data set: blocks of running text, or answers of the model.
+    /// Whether the training rows are not those of the dataset: blocks of running text, or answers of the model.
     pub(super) has_own_rows: bool,
     pub(super) cache: HiddenCache,
 }
@@ -142,7 +142,7 @@ impl Texts {
         Ok(Texts { train, test, has_own_rows, cache })
     }
 
-    /// Training rows that are not those of a data set.
+    /// Training rows that are not those of a dataset.
     pub(super) fn from_tokens(train: Tokens) -> Texts {
         let test = Tokens::default();
         let cache = HiddenCache::new(&train, &test, 1);

@@ -30,7 +30,7 @@ pub(crate) fn refuses(device: Device, error: &candle_core::Error) -> crate::Lang
     crate::LanguageError::Setting {
         setting: "--device",
         problem: format!(
-            "{device}: cannot be used ({first}); `nvidia-smi -L` lists the cards, counted from 0, and --device cpu \
+            "{device}: cannot be used ({first}); `nvidia-smi -L` lists the GPUs, counted from 0, and --device cpu \
              needs none"
         ),
     }

@@ -1,4 +1,4 @@
-//! A model folder: configuration, weights, tokenizer. The caller reads the files, as for data sets.
+//! A model folder: configuration, weights, tokenizer. The caller reads the files, as for datasets.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

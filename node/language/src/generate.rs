@@ -4,7 +4,7 @@
 //! token costs one pass with one row. The texts of a batch share their passes, and their lengths may differ.
 //!
 //! A completion depends on the prompt, the settings, and its index in the batch, which selects its random numbers. It
-//! does not depend on the other texts. The same seed gives the same tokens on the same kind of processor.
+//! does not depend on the other texts. The same seed gives the same tokens on the same kind of CPU.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

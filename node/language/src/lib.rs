@@ -1,6 +1,6 @@
 //! Pretrained transformers as objectives: fine-tuning with one byte per gradient.
 //!
-//! [`Folder`] reads a model. [`LanguageModel`] joins it with a data set of texts. There are three choices of what is
+//! [`Folder`] reads a model. [`LanguageModel`] joins it with a dataset of texts. There are three choices of what is
 //! trained: all tensors of the model, the tensors whose names match an expression, or low-rank adapters. These and the
 //! head are the parameters of the [`State`]. All other tensors stay as they were read, and all nodes of a process share
 //! them.
@@ -12,20 +12,20 @@
 //! positions, it writes only the rows that its batch reads. A decoder that predicts every token needs its whole output
 //! matrix at both ends.
 //!
-//! **Packed weights.** A GGUF file has a few bits per weight. Its frozen matrices stay like that in main memory
+//! **Packed weights.** A GGUF file has a few bits per weight. Its frozen matrices stay like that in host memory
 //! (`packed`). Those of half a layer are widened when the half runs, one copy for both ends. Of the embedding, only the
 //! rows that a batch reads are widened, and the output matrix is widened in blocks of words.
 //!
 //! **One pass per thread.** The two ends and their texts are distributed over the threads of the caller's pool.
 //! Sequences are packed, not padded. candle computes the matrix products; [`kernel`] contains the rest.
 //!
-//! **Gradients.** On the processor, every operation has a backward pass. So
+//! **Gradients.** On the CPU, every operation has a backward pass. So
 //! [`Objective::grads`](rumormill::model::objective::Objective::grads) gives the gradient of all trained parameters. The forward
 //! pass keeps the inputs of the trained halves. The backward pass then goes from the last half down to the lowest
-//! trained one. There are no backward passes on a card.
+//! trained one. There are no backward passes on a GPU.
 //!
-//! **Devices.** With the feature `cuda`, all this can run on an NVIDIA card ([`device`]). A card holds all weights of
-//! one end. It makes the directions from keys, bit for bit as the processor does. The kernels in `cuda` compute what
+//! **Devices.** With the feature `cuda`, all this can run on an NVIDIA GPU ([`device`]). A GPU holds all weights of
+//! one end. It makes the directions from keys, bit for bit as the CPU does. The kernels in `cuda` compute what
 //! lies between the matrix products.
 //!
 //! **Frozen layers are computed once.** If the lowest layers are not trained, their output for a row is the same in

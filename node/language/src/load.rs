@@ -77,7 +77,7 @@ pub(super) struct Core {
 
     /// The frozen tensors, except for those in `packed`.
     pub(super) fixed: BTreeMap<String, Tensor>,
-    /// Frozen matrices that have fewer than 32 bits per value in their file. They stay like that in main memory.
+    /// Frozen matrices that have fewer than 32 bits per value in their file. They stay like that in host memory.
     pub(super) packed: BTreeMap<String, Arc<Packed>>,
     /// The values of the trained tensors as read, until [`Objective::base`](rumormill::model::objective::Objective::base) takes
     /// them.

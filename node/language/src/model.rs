@@ -97,7 +97,7 @@ impl<M> Model<M> {
         self.types.iter().try_fold(x, |x, types| op::add_bias(x, &types.get(0)?))
     }
 
-    /// The backward pass of the embedding. `dy` holds the slopes of the first layer's inputs. Returns the slopes of the
+    /// The backward pass of the embedding. `dy` holds the gradients of the first layer's inputs. Returns the gradients of the
     /// rows that every token reads, which are the same for all tables. Only an encoder needs `rows`.
     pub(super) fn embed_back(
         &self,
@@ -127,7 +127,7 @@ impl<M> Model<M> {
         self.last_norm.as_ref().map_or(Ok(x.clone()), |norm| norm.normalized(x))
     }
 
-    /// The backward pass of [`Model::finish`]: turns the slopes of its outputs into those of its inputs `x`.
+    /// The backward pass of [`Model::finish`]: turns the gradients of its outputs into those of its inputs `x`.
     pub(super) fn finish_back(&self, x: &Tensor, dy: Tensor, parts: &mut Parts) -> Result<Tensor> {
         self.last_norm.iter().try_fold(dy, |dy, norm| norm.back(x, dy, parts))
     }

@@ -27,7 +27,7 @@ mod heads;
 pub(super) mod inspect;
 mod passes;
 
-/// Number of tokens in a forward pass of an evaluation: on the processor, and on a device.
+/// Number of tokens in a forward pass of an evaluation: on the CPU, and on a device.
 const EVALUATION_TOKENS: [usize; 2] = [1 << 11, 1 << 14];
 
 /// Maximum number of held-out texts that are evaluated while the model trains. All of them may take a minute.
@@ -76,7 +76,7 @@ impl Sum {
 }
 
 impl LanguageModel {
-    /// Joins a model with a data set of texts.
+    /// Joins a model with a dataset of texts.
     ///
     /// # Errors
     /// If folder, settings and data do not fit together. Each error says what would fit.
@@ -305,7 +305,7 @@ impl Objective for LanguageModel {
     }
 
     fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
-        assert!(self.core.device.is_cpu(), "gradients are computed on the processor");
+        assert!(self.core.device.is_cpu(), "gradients are computed on the CPU");
         let batch = self.within_budget(batch);
         self.with_passes(Source::new(state), scratch, |passes| passes.differentiate(batch, out))
     }
@@ -351,7 +351,7 @@ impl Objective for LanguageModel {
         self.texts.has_own_rows.then_some(self.texts.train.sequences.len())
     }
 
-    /// True on the processor. There are no backward passes for a card.
+    /// True on the CPU. There are no backward passes for a GPU.
     fn is_differentiable(&self) -> bool {
         self.core.device.is_cpu()
     }

@@ -1,8 +1,8 @@
-//! The operations between the matrix products of a forward pass, as candle operations. In main memory they use the
+//! The operations between the matrix products of a forward pass, as candle operations. In host memory they use the
 //! kernels of [`kernel`], on a device those of [`cuda::pass`](super::cuda::pass). They work in place on tensors that
 //! are not shared.
 //!
-//! A device's results differ from the processor's in the last bits, as those of two processors do. This is allowed,
+//! A device's results differ from the CPU's in the last bits, as those of two CPUs do. This is allowed,
 //! because nodes do not have to agree on what they measure.
 
 use std::ops::Range;
@@ -50,7 +50,7 @@ fn slice<'a>(storage: &'a CpuStorage, layout: &Layout) -> Result<&'a [f32]> {
     }
 }
 
-/// The same for changes.
+/// The values of a tensor in memory order, for writing.
 pub(super) fn slice_mut<'a>(storage: &'a mut CpuStorage, layout: &Layout) -> Result<&'a mut [f32]> {
     match (storage, layout.contiguous_offsets()) {
         (CpuStorage::F32(values), Some((from, to))) => Ok(&mut values[from..to]),
@@ -71,7 +71,7 @@ pub(super) fn with<T>(tensor: &Tensor, read: impl FnOnce(&[f32]) -> T) -> Result
             let values = storage.as_cuda_slice::<f32>()?.slice(from..to);
             Ok(read(&storage.device().clone_dtoh(&values)?))
         }
-        _ => bail!("a tensor in main memory or on a card was expected"),
+        _ => bail!("a tensor in host memory or on a GPU was expected"),
     }
 }
 
@@ -204,7 +204,7 @@ impl CustomOp2 for RmsNorm {
 pub(super) struct Angles {
     cos: Vec<f32>,
     sin: Vec<f32>,
-    /// The same values on a device.
+    /// The cosines and sines on a device.
     #[cfg(feature = "cuda")]
     tables: Option<[Tensor; 2]>,
 }

@@ -127,6 +127,6 @@ impl Packed {
 fn wide(values: CandleResult<CpuStorage>) -> Vec<f32> {
     match values {
         Ok(CpuStorage::F32(values)) => values,
-        _ => unreachable!("whole blocks in main memory become 32-bit numbers"),
+        _ => unreachable!("whole blocks in host memory become 32-bit numbers"),
     }
 }

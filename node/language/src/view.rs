@@ -97,7 +97,7 @@ pub(super) struct Place {
 /// Number of parameters that one thread writes at a time: some periods of signs.
 const WRITE_CHUNK: usize = 4 * PAGE_SLOTS;
 
-/// Writes tensors of a source into a room in main memory. The room's first dimension is the ends.
+/// Writes tensors of a source into a room in host memory. The room's first dimension is the ends.
 pub(super) struct Write<'a> {
     pub(super) source: &'a Source<'a>,
     /// The place of each tensor, in the order of the room.
@@ -190,7 +190,7 @@ pub(super) fn places_in_view(lengths: impl Iterator<Item = usize>) -> (Vec<(usiz
 
 #[cfg(test)]
 thread_local! {
-    /// Makes main memory hold all weights of one end, as a device does.
+    /// Makes host memory hold all weights of one end, as a device does.
     pub(super) static WHOLE: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 

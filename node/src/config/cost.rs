@@ -57,7 +57,7 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
     };
     let (records, steps) = (run.sent_per_round(members), f64::from(manifest.local_steps));
     let model = 4.0 * run.task.base.layout().dim() as f64 / MODEL_EVERY as f64;
-    // Records are written when they are voted for, when they are certified, and into foundations.
+    // Records are written when they are voted for, when they are certified, and into snapshots.
     let written = 4.0 * records + (model + WRITTEN_BESIDES) / f64::from(manifest.rounds_per_height);
     let (sent, work_s) = (records + SENT_BESIDES, steps * round_s(&run.spec, run.measuring_s, 1));
     let rested_s = limits.written_per_day.map_or(0.0, |limit| written / limit * DAY_S);
@@ -66,7 +66,7 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
         .min(manifest.time_limit_s().unwrap_or(f64::INFINITY));
     let rounds = whole_s.min(MONTH_S) / pace_s;
     let mut text = format!(
-        "{} costs this machine roughly {} of traffic in each direction, {} of writes to its disk, and {} of processor time",
+        "{} costs this machine roughly {} of traffic in each direction, {} of writes to its disk, and {} of CPU time",
         if whole_s < MONTH_S { "this whole run" } else { "a month of this run" },
         Bytes(rounds * sent),
         Bytes(rounds * written),

@@ -74,7 +74,7 @@ pub fn pack(inputs: &Inputs) -> Result<Option<Vec<u8>>> {
     pack_files(inputs, is_folder, files, test).map(Some)
 }
 
-/// The same without the files: how friends who have them read them. Returns `None` if there is nothing to say.
+/// Packs how the data files are read, for friends who have the files. Returns `None` if there is nothing to say.
 ///
 /// # Errors
 /// The settings cannot be written.

@@ -1,4 +1,4 @@
-//! How a node measures slopes: what the user asks for, and what the model and the machine allow.
+//! How a node measures projected gradients: what the user asks for, and what the model and the machine allow.
 
 use anyhow::{Result, bail};
 use rumormill::model::objective::Objective;

@@ -32,7 +32,7 @@ rumormill::base::named!(YesOrNo, "answer");
 #[command(next_help_heading = "Data")]
 #[serde(default, deny_unknown_fields)]
 pub struct Inputs {
-    /// Data set: `digits` (built in), a folder of MNIST-style idx files, a .csv or a .libsvm file
+    /// Dataset: `digits` (built in), a folder of MNIST-style idx files, a .csv or a .libsvm file
     #[arg(long, env = "RUMORMILL_DATA")]
     #[default(DIGITS.into())]
     pub data: String,
@@ -54,7 +54,7 @@ pub struct Inputs {
     #[arg(long, hide = true)]
     #[serde(with = "text", skip_serializing_if = "Option::is_none")]
     pub base: Option<String>,
-    /// Device that runs the model: cpu, or in a build with the feature `cuda` an NVIDIA card, cuda or cuda:N
+    /// Device that runs the model: cpu, or in a build with the feature `cuda` an NVIDIA GPU, cuda or cuda:N
     #[arg(long, value_name = "DEVICE", help_heading = LANGUAGE)]
     #[serde(with = "text", skip_serializing_if = "Option::is_none")]
     pub device: Option<Device>,

@@ -31,7 +31,7 @@ use crate::config::run_args::RunArgs;
 use crate::storage::exported::Exported;
 use crate::storage::warm;
 
-/// The part of a time limit that the search for a step size may take.
+/// The part of a time limit that the search for a learning rate may take.
 const SEARCH_SHARE: f64 = 0.15;
 
 /// Time for starting the nodes, their last decision, and writing the model. Measured with eight nodes on two busy cores.
@@ -103,14 +103,14 @@ impl RunArgs {
         // A trial has a forward pass more than a step.
         let trial_s = 1.4 * round_s(&run.spec, run.measuring_s, 1) * range_test.rows() as f64
             / f64::from(run.manifest.batch);
-        // Trials on a network with random weights are mostly noise: they gave a ResNet a tenth of a good step size.
+        // Trials on a network with random weights are mostly noise: they gave a ResNet a tenth of a good learning rate.
         let is_noisy = self.inputs.program.is_some() && run.manifest.has_local_steps();
         let searches = !is_noisy && TRIALS as f64 * trial_s < search_s;
         if !searches {
             range_test = range_test.with_rows(run.manifest.batch);
         }
         let started = Instant::now();
-        let (exponent, step) = busy("searching a step size", || {
+        let (exponent, step) = busy("searching a learning rate", || {
             let exponent =
                 run.manifest.has_local_steps().then(|| range_test.scale_exponent(Round(0)));
             let step = match self.step {
@@ -229,7 +229,7 @@ impl RunArgs {
         })
     }
 
-    /// Measures the scales of tensors and slopes on the base model, and how long that takes.
+    /// Measures the scales of tensors and projected gradients on the base model, and how long that takes.
     fn measure(&self, run: &mut Prepared, gradient: Gradient) -> Result<()> {
         let (batch, Task { objective, base, population, .. }) = (run.manifest.batch, &mut run.task);
         let done = |passes| progress::report("the passes", passes, 3);
@@ -305,7 +305,7 @@ fn take_local_steps(run: &mut Prepared, paced: &LocalSteps, fitting: u64) -> Res
         Manifest { rounds: gradients.min(fitting), ..manifest.clone() }.with_local_steps(paced);
     manifest.rounds = gradients.div_ceil(manifest.local_steps.into());
     if manifest.has_local_steps() && task.objective.needs_preconditioner() {
-        // Local steps are divided by the size of each parameter's slopes. So tensors need no scales, and the step size that the
+        // Local steps are divided by the size of each parameter's gradients. So tensors need no scales, and the learning rate that the
         // trials find stays right.
         manifest.step_auto = false;
         let even = "0".repeat(std::mem::take(&mut manifest.scales).len());

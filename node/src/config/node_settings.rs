@@ -29,7 +29,7 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
-    /// The same, with this file of the base model.
+    /// These settings with this file of the base model.
     pub fn with_base(self, path: &Path) -> NodeSettings {
         let base = Some(path.to_string_lossy().into_owned());
         NodeSettings { inputs: Inputs { base, ..self.inputs }, ..self }
@@ -72,7 +72,7 @@ pub struct Participation {
     #[arg(long, hide = true)]
     #[default(8)]
     pub neighbors: usize,
-    /// How this node measures slopes: backprop, probe (it only runs the model forwards), auto (backprop if the model and the
+    /// How this node measures projected gradients: backprop, probe (it only runs the model forwards), auto (backprop if the model and the
     /// memory allow it)
     #[arg(long)]
     #[default(GradientChoice::Auto)]

@@ -21,7 +21,7 @@ use crate::config::inputs::Inputs;
 pub struct Prepared {
     /// The manifest, on which all nodes agree.
     pub manifest: Manifest,
-    /// The data set.
+    /// The dataset.
     pub dataset: Arc<Dataset>,
     /// The model.
     pub spec: ModelSpec,
@@ -31,9 +31,9 @@ pub struct Prepared {
     pub shards: Shards,
     /// Seconds that one core of this machine needs for one member's part of a round.
     pub measuring_s: f64,
-    /// Seconds that this machine needs to judge a model on all held-out rows, if a time limit had to allow for that.
+    /// Seconds that this machine needs to evaluate a model on all held-out rows, if a time limit had to allow for that.
     pub evaluation_s: Option<f64>,
-    /// Accuracy or R² that a new run should reach, by the trials of its maker.
+    /// Accuracy or R² that a new run should reach, by the trials of its creator.
     pub trial_score: Option<f64>,
 }
 
@@ -81,7 +81,7 @@ impl Prepared {
         gradients as f64 * round_s(&self.spec, self.measuring_s, nodes)
     }
 
-    /// The same within the time limit.
+    /// About how long the run takes, within its time limit.
     pub fn expected_s(&self, nodes: usize) -> f64 {
         self.seconds(nodes).min(self.manifest.time_limit_s().unwrap_or(f64::INFINITY))
     }
@@ -98,10 +98,12 @@ impl Prepared {
             (1000.0 * (limit_s - other_s).max(0.1 * limit_s)).ceil() as u64;
     }
 
-    /// Judges the base model on held-out rows.
+    /// Evaluates the base model on held-out rows.
     pub fn evaluate_base(&self, split: Split) -> Evaluation {
         let Task { objective, base, .. } = &self.task;
-        busy("judging the base model", || objective.quality(base, split, &mut Scratch::default()))
+        busy("evaluating the base model", || {
+            objective.quality(base, split, &mut Scratch::default())
+        })
     }
 
     /// Lets a new run compare its final model with a base model of this quality, and with the trials.
@@ -117,7 +119,7 @@ impl Prepared {
         started.elapsed().as_secs_f64() * rows as f64 / judged.max(1) as f64
     }
 
-    /// About how many bytes a node sends per round: each slope once, and a signed record from each member.
+    /// About how many bytes a node sends per round: each projected gradient once, and a signed record from each member.
     pub fn sent_per_round(&self, members: usize) -> f64 {
         const RECORD: usize = 90;
         let times = usize::from(self.manifest.redundancy).min(members);
@@ -136,7 +138,7 @@ impl Prepared {
     }
 }
 
-/// With a time limit, judging the final model takes at most this part of the training's time.
+/// With a time limit, evaluating the final model takes at most this part of the training's time.
 pub(crate) const EVALUATION_SHARE: f64 = 0.2;
 
 /// The most seconds of one core that a member's exchanges take in a round.

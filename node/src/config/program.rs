@@ -64,7 +64,7 @@ pub(super) fn load_new(args: &RunArgs, session: &Arc<Session>) -> Result<Loaded>
     })
 }
 
-/// The model and the data of an existing run. If this node has a program, it must be like that of the run's maker.
+/// The model and the data of an existing run. If this node has a program, it must be like that of the run's creator.
 pub(super) fn load(file: &RunFile, shards: Shards) -> Result<Loaded> {
     let RunFile { run, node, .. } = file;
     let path = Path::new(

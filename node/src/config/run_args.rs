@@ -53,11 +53,11 @@ pub struct RunArgs {
     /// --staleness, --rounds-per-height or --slots-per-round]
     #[arg(long, value_name = "N|auto")]
     pub local_steps: Option<LocalStepsChoice>,
-    /// Step size. auto: the members adjust it to what lowers the loss. A number: how far a round moves the model along
-    /// its gradient, or with --local-steps the learning rate
-    #[arg(long, default_value = "auto")]
+    /// Learning rate. auto: the members adjust it to what lowers the loss. A number: how far a round moves the model along
+    /// its gradient, or with --local-steps the learning rate of SGD
+    #[arg(long, visible_alias = "lr", default_value = "auto")]
     pub step: StepChoice,
-    /// Percentage of the rounds after which the step size starts to fall to zero [default: 70]. Use 0 if millions of
+    /// Percentage of the rounds after which the learning rate starts to fall to zero [default: 70]. Use 0 if millions of
     /// parameters are trained
     #[arg(long, value_name = "PERCENT")]
     pub decay_from: Option<f64>,
@@ -65,12 +65,12 @@ pub struct RunArgs {
     /// language models 16, and 64 with --rounds]
     #[arg(long)]
     pub batch: Option<u32>,
-    /// Shared directions per round. Members measure the slope along each one and send it as one byte [default: 4096 to
+    /// Shared directions per round. Members measure the projected gradient along each one and send it as one byte [default: 4096 to
     /// 16384, fewer for models with fewer than 4096 parameters]
     #[arg(long, value_name = "SLOTS")]
     pub slots_per_round: Option<u32>,
     /// Members that measure each slot. More members per slot teach the model more per round, and cost more bytes
-    /// [default: 1; 3 with every selection rule except mean; 4 for language models with up to 65536 trained parameters]
+    /// [default: 1; 3 with every aggregation rule except mean; 4 for language models with up to 65536 trained parameters]
     #[arg(long)]
     pub redundancy: Option<u16>,
     /// Rounds per height. The voters certify whole heights [default: 2; with one step per round 8, with audits 4, with
@@ -80,15 +80,15 @@ pub struct RunArgs {
     /// Rounds that a node may run ahead of the last one that it has closed, if it takes one step per round [default: 2]
     #[arg(long)]
     pub staleness: Option<u32>,
-    /// Selection rule: mean, median, trimmed-mean, krum, nna (MoNNA), nnm, geometric-median, trust, stack [default: nna, and stack for
-    /// --shards dirichlet; mean in a `local` run of the subspace method without liars, unless four or more nodes have different --shards]
-    #[arg(long)]
+    /// Aggregation rule: mean, median, trimmed-mean, krum, nna (MoNNA), nnm, geometric-median, trust, stack [default: nna, and stack for
+    /// --shards dirichlet; mean in a `local` run of the subspace method without Byzantine members, unless four or more nodes have different --shards]
+    #[arg(long, visible_alias = "aggregation")]
     pub selection: Option<Rule>,
-    /// Number of rounds that the selection rule looks at
+    /// Number of rounds that the aggregation rule looks at
     #[arg(long, default_value_t = 20)]
     pub window: u32,
-    /// Audits: walks of other members that a node repeats, per 1000 walks of its own. They expose false values, and
-    /// need public data and four members (default: 50; 0 in a `local` run without liars, or with --method spsa)
+    /// Audits: assignments of other members that a node repeats, per 1000 assignments of its own. They expose false values, and
+    /// need public data and four members (default: 50; 0 in a `local` run without Byzantine members, or with --method spsa)
     #[arg(long, value_name = "PERMILLE", value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub audits: Option<u16>,
     /// Faulty members to tolerate (default: the maximum, F of 3F + 1 members)
@@ -131,11 +131,11 @@ impl std::str::FromStr for TaskName {
     }
 }
 
-/// Default rate of audits: walks of other members that a node repeats, per 1000 of its own.
+/// Default rate of audits: assignments of other members that a node repeats, per 1000 of its own.
 const AUDITS: u16 = 50;
 
 impl RunArgs {
-    /// These settings for a run whose members may lie: with a robust selection rule, and with audits if the data are public. Both
+    /// These settings for a run whose members may lie: with a robust aggregation rule, and with audits if the data are public. Both
     /// take effect whenever the run has four members. What the user has chosen stays.
     pub fn defended(mut self) -> RunArgs {
         self.selection = self.selection.or(self.robust_rule());
@@ -143,7 +143,7 @@ impl RunArgs {
         self
     }
 
-    /// The selection rule that suits the shards, if members share enough slots for one. Where shards differ, sizes of gradients
+    /// The aggregation rule that suits the shards, if members share enough slots for one. Where shards differ, sizes of gradients
     /// tell more than their directions.
     pub(super) fn robust_rule(&self) -> Option<Rule> {
         let is_monna = self.method == Method::Spsa || !matches!(self.shards, Shards::Dirichlet(_));
@@ -152,7 +152,7 @@ impl RunArgs {
         (is_shared || self.method == Method::Spsa).then_some(rule)
     }
 
-    /// Loads the data set.
+    /// Loads the dataset.
     ///
     /// # Errors
     /// It cannot be read; the error names the file.

@@ -41,10 +41,10 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ("name", "Name of the run, for display."),
     ("seed", "Seed of the base model and of the shards."),
     ("model", "softmax, linear[:L2], logistic[:L2[:no-bias]], mlp:H[,H2…], cnn or language:…"),
-    ("data", "Name of the data set, for display. [node] says where each node has its copy."),
+    ("data", "Name of the dataset, for display. [node] says where each node has its copy."),
     (
         "data_hash",
-        "BLAKE3 hash of the parsed data set. For a program: what the programs of all members must find.",
+        "BLAKE3 hash of the parsed dataset. For a program: what the programs of all members must find.",
     ),
     ("base_hash", "BLAKE3 hash of the base model."),
     ("data_mode", "public: every node has all rows. private: every node has its own shard."),
@@ -58,7 +58,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ("rounds_per_height", "E, rounds per height. The voters certify whole heights."),
     (
         "slots_per_round",
-        "K, shared directions per round. Members measure the slope along each one.",
+        "K, shared directions per round. Members measure the projected gradient along each one.",
     ),
     ("redundancy", "Members that measure each slot."),
     (
@@ -73,21 +73,21 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ("batch", "Rows of a member's minibatch in a round; probes use a quarter of them."),
     (
         "step_24",
-        "Step size in units of 2^-24. If step_auto is true, it is that of the first two heights.",
+        "Learning rate in units of 2^-24. If step_auto is true, it is that of the first two heights.",
     ),
-    ("step_auto", "Whether the members adjust the step size to what lowers the loss."),
+    ("step_auto", "Whether the members adjust the learning rate to what lowers the loss."),
     (
         "decay_from_permille",
-        "Part of the run, in 1/1000, after which the step size starts to fall to zero.",
+        "Part of the run, in 1/1000, after which the learning rate starts to fall to zero.",
     ),
     ("scale_exponent", "Scale of the bytes in the first heights, measured on the base model."),
     ("scales", "Length of directions in each tensor, 2^digit; measured on the base model."),
     (
         "selection",
-        "Selection rule: mean, median, trimmed-mean, krum, nna, nnm, geometric-median, trust or \
+        "Aggregation rule: mean, median, trimmed-mean, krum, nna, nnm, geometric-median, trust or \
          stack.",
     ),
-    ("window", "Number of rounds that the selection rule looks at."),
+    ("window", "Number of rounds that the aggregation rule looks at."),
     ("beta_permille", "Momentum factor of the selection window, in 1/1000."),
     ("faulty", "Faulty members to tolerate. Default: the maximum, f of 3f + 1 members."),
     (
@@ -110,7 +110,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ("lab", "Whether faults may be injected."),
     (
         "audit_permille",
-        "Audits: walks of other members that a node repeats, per 1000 of its own; needs public \
+        "Audits: assignments of other members that a node repeats, per 1000 of its own; needs public \
          data.",
     ),
     ("continues", "The run that this one continues. Zeros: the base model comes from a file."),
@@ -118,7 +118,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ("guard", "Whether updates that make the loss far worse are rolled back."),
     (
         "baseline",
-        "The base model on held-out rows, and the score of the maker's trials. A run that ends far below them has failed.",
+        "The base model on held-out rows, and the score of the creator's trials. A run that ends far below them has failed.",
     ),
 ];
 
@@ -172,7 +172,7 @@ impl RunFile {
         Ok(file)
     }
 
-    /// The run's model on a data set, and its base model.
+    /// The run's model on a dataset, and its base model.
     ///
     /// # Errors
     /// They do not fit each other.
@@ -213,7 +213,7 @@ impl RunFile {
         Ok(source.load(&look)?)
     }
 
-    /// Loads the data set.
+    /// Loads the dataset.
     fn load(&self) -> Result<Dataset> {
         let source = self.source()?;
         let loaded = source.load(&look);
@@ -230,7 +230,7 @@ impl RunFile {
         let found = hex::encode(busy("hashing the data", || dataset.hash()));
         if found != self.run.data_hash {
             bail!(
-                "data set {} has hash {found}, the run was made with {} (run.data_hash): use the \
+                "dataset {} has hash {found}, the run was made with {} (run.data_hash): use the \
                  same files; if they are the same, the program that made the run has misread them: make a new run",
                 self.node.inputs.data,
                 self.run.data_hash

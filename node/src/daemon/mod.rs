@@ -1,6 +1,6 @@
 //! A node: one loop around a [`Protocol`] value.
 //!
-//! The loop has one arm per source of events: network, evaluator, disk, time and commands.
+//! The loop has one arm per source of events: network, trainer, disk, time and commands.
 //! One function carries out the protocol's outputs.
 
 use std::path::PathBuf;
@@ -94,7 +94,7 @@ pub struct Daemon {
     life: Life,
 }
 
-/// The evaluator, and how this node measures.
+/// The trainer, and how this node measures.
 pub(super) struct Computing {
     trainer: Trainer,
     measured: mpsc::Receiver<Measured>,
@@ -124,9 +124,9 @@ pub(super) struct Life {
 pub(super) enum DiskResult {
     /// The answer to a peer's request.
     Answer { peer: PeerId, token: ResponseToken, response: Response },
-    /// The earlier heights that belong to a foundation after `certified` heights.
+    /// The earlier heights that belong to a snapshot after `certified` heights.
     Past { certified: Height, heights: Vec<CertifiedBlock> },
-    /// A model and its foundation from a neighbor, or why they cannot be used.
+    /// A model and its snapshot from a neighbor, or why they cannot be used.
     Fetched { from: NodeId, result: Result<VerifiedCheckpoint, FetchError> },
     /// The log could not be begun anew.
     Failed(StoreError),
@@ -650,7 +650,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Warns of a member. Of several nodes in one process, only the one that follows the course does.
+    /// Warns of a member. Of several nodes in one process, only the one that follows the metrics history does.
     fn tell_once(&self, text: &str) {
         match self.history.is_some() {
             true => warn!("{text}"),

@@ -56,7 +56,7 @@ pub struct FinalModel<'a> {
     pub failure: Option<Failure>,
 }
 
-/// Gets the final model, in the evaluator's thread.
+/// Gets the final model, in the trainer's thread.
 pub type OnModel = Box<dyn FnOnce(FinalModel<'_>) + Send>;
 
 /// How long a run is, as far as it is known.
@@ -102,7 +102,7 @@ pub struct Setup {
     pub neighbors: Peering,
     /// What to train on.
     pub task: Task,
-    /// The data set, for the names of its classes and the unit of its targets.
+    /// The dataset, for the names of its classes and the unit of its targets.
     pub dataset: Arc<Dataset>,
     /// What gets the model as soon as the run is finished, or when the node ends before.
     pub on_model: Option<OnModel>,
@@ -217,10 +217,10 @@ pub enum DaemonError {
     /// The training rows cannot be cut into private shards.
     #[error("cannot cut the training rows into shards: {0}")]
     Shards(String),
-    /// The evaluator's thread has ended. For example, a graphics card has run out of memory or has failed.
+    /// The trainer's thread has ended. For example, a GPU has run out of memory or has failed.
     #[error(
         "the model can no longer be evaluated: {0}; start the node again, and it continues from \
-         the last certified height (with --device cpu, if the card has too little memory)"
+         the last certified height (with --device cpu, if the GPU has too little memory)"
     )]
     Compute(String),
     /// Another machine works with this node's key.

@@ -114,7 +114,7 @@ impl Throttle {
         self.time_for(20 * bytes)
     }
 
-    /// About the longest rest of voters with this node's limit. It follows the writing of a model and its foundation.
+    /// About the longest rest of voters with this node's limit. It follows the writing of a model and its snapshot.
     pub(super) fn usual_rest(&self, model_bytes: usize) -> Duration {
         self.time_for(model_bytes + (1 << 20))
     }

@@ -6,7 +6,7 @@ use rumormill::model::params::{State, TensorSpec};
 
 use super::ProgramObjective;
 
-/// Two losses of the same question may differ by this part. Graphics cards add in any order.
+/// Two losses of the same question may differ by this part. GPUs add in any order.
 const REPEATED_TOLERANCE: f64 = 1e-4;
 
 /// Asks a program each kind of question on a minibatch of these training rows. Returns whether it scores held-out rows.

@@ -42,7 +42,7 @@ impl Fingerprint {
         Ok(Fingerprint { rows: description.rows, frozen, losses })
     }
 
-    /// The same for a run with another base model.
+    /// This fingerprint for a run with another base model.
     pub fn without_losses(self) -> Fingerprint {
         Fingerprint { losses: Vec::new(), ..self }
     }

@@ -138,7 +138,7 @@ mod tests {
             ("true", "true, \"labels\": [1]", "1 labels for 3"),
             ("\"rows", "\"lines", "missing field `rows`"),
             ("{", "epoch 1 {", "instead of a line of JSON"),
-            ("{", "{\"error\": \"no card\", ", "has failed: no card"),
+            ("{", "{\"error\": \"no GPU\", ", "has failed: no GPU"),
         ] {
             let problem = Description::parse(&LINE.replace(right, wrong)).unwrap_err();
             assert!(problem.contains(says), "{problem}");

@@ -68,7 +68,7 @@ impl ProgramObjective {
         mean
     }
 
-    /// The same at a state. Other nodes wait for the result, and do not ask for it, too.
+    /// The mean loss and accuracy of some rows at a state. Other nodes wait for the result, and do not ask for it, too.
     pub(super) fn mean_at(&self, state: &State, rows: &[u32]) -> Reply {
         let key = blake3::keyed_hash(&state.hash(), bytemuck::cast_slice(rows));
         let mut known = self.known.lock();
@@ -100,7 +100,7 @@ impl Objective for ProgramObjective {
         self.tensors.clone()
     }
 
-    /// The program's own parameters. They differ between members, so those of the run's maker are sent to all.
+    /// The program's own parameters. They differ between members, so those of the run's creator are sent to all.
     fn base(&self, _: u64) -> Vec<f32> {
         self.session.as_ref().map(|session| session.first_parameters()).unwrap_or_default()
     }
@@ -148,7 +148,7 @@ impl Objective for ProgramObjective {
     }
 
     fn failure(&self) -> Option<String> {
-        const ABSENT: &str = "this run trains the model of a program, which each member starts itself: ask the run's maker for it, \
+        const ABSENT: &str = "this run trains the model of a program, which each member starts itself: ask the run's creator for it, \
      read it, and name it with --program 'COMMAND', or use rumormill.join in Python";
         self.session.as_ref().map_or(Some(ABSENT.into()), |session| session.failure())
     }

@@ -138,9 +138,9 @@ pub struct Store {
     first: u64,
     /// Offset and length of each certified height, from `first` on.
     index: Vec<(u64, usize)>,
-    /// Offset and length of the foundation, if the log begins with one.
+    /// Offset and length of the snapshot, if the log begins with one.
     snapshot: Option<(u64, usize)>,
-    /// End of the part before all heights: the header, and everything up to the founders or the foundation.
+    /// End of the part before all heights: the header, and everything up to the founders or the snapshot.
     prelude: u64,
     len: u64,
     /// The length after the last compaction. After opening, that of the entries that a compaction would keep in any case.
@@ -304,7 +304,7 @@ impl Store {
         heights.map(height).collect()
     }
 
-    /// Starts the log anew with a foundation. Everything else is dropped.
+    /// Starts the log anew with a snapshot. Everything else is dropped.
     ///
     /// # Errors
     /// The system refused. The log is unchanged.
@@ -333,7 +333,7 @@ impl Store {
 
     /// Drops entries that are no longer needed. The file is replaced as a whole.
     ///
-    /// These are the node's own records and votes of heights before `settled`. With a foundation, everything before it
+    /// These are the node's own records and votes of heights before `settled`. With a snapshot, everything before it
     /// is dropped, too.
     ///
     /// # Errors
@@ -479,7 +479,7 @@ impl Store {
 
     /// Reads a certified height from its place in the log.
     ///
-    /// If the disk has changed the data, they are not served. Otherwise peers would take this node for a liar.
+    /// If the disk has changed the data, they are not served. Otherwise peers would take this node for a Byzantine member.
     fn certified_at(&mut self, offset: u64, len: usize) -> Result<CertifiedBlock, String> {
         match self.read_back(offset, len)? {
             Entry::Certified(height) => Ok(height),

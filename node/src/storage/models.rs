@@ -30,7 +30,7 @@ const ABOUT: &str = "about.json";
 /// What a run has made.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct About {
-    /// The data set's name.
+    /// The dataset's name.
     pub data: String,
     /// The kind of model.
     pub model: String,

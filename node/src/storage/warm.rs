@@ -1,6 +1,6 @@
 //! Begins a run with an earlier model, on the same or on other rows.
 //!
-//! A model reads scaled features, and each data set has scales of its own. So the first layer is changed, and for numbers the last
+//! A model reads scaled features, and each dataset has scales of its own. So the first layer is changed, and for numbers the last
 //! one. On the same row, the new model says the same as the earlier one. New words and classes begin without weight.
 
 use anyhow::{Result, bail, ensure};
@@ -15,7 +15,7 @@ use super::exported::{Exported, Layer};
 /// The parameters of this layout, so that the model says what `earlier` says.
 ///
 /// # Errors
-/// The data set has other columns than the model, or the model is of another kind.
+/// The dataset has other columns than the model, or the model is of another kind.
 pub fn parameters(earlier: &Exported, dataset: &Dataset, layout: &Layout) -> Result<Vec<f32>> {
     let mut layers = earlier.layers.clone();
     let last = layers.len() - 1;
@@ -76,7 +76,7 @@ fn kind(head: &TableHead, column: usize) -> &Kind {
     head.kinds.get(column).unwrap_or(&Kind::Number)
 }
 
-/// How a feature of the earlier model follows from those of the data set, both before they are scaled.
+/// How a feature of the earlier model follows from those of the dataset, both before they are scaled.
 #[derive(Clone, Copy)]
 enum InputColumn {
     Same(usize),
@@ -126,7 +126,7 @@ fn inputs(earlier: &Exported, dataset: &Dataset) -> Result<Vec<InputColumn>> {
     Ok(inputs)
 }
 
-/// The first layer for the features of this data set.
+/// The first layer for the features of this dataset.
 fn first_layer(
     earlier: &Exported,
     dataset: &Dataset,
@@ -151,7 +151,7 @@ fn first_layer(
             Features::U8 { scale, offset, .. } => (scale.into(), offset.into()),
             _ => dataset.columns.get(place).copied().unwrap_or((1.0, 0.0)),
         };
-        // If all rows have the same value, the data set reads it as 0, the mean of the earlier rows.
+        // If all rows have the same value, the dataset reads it as 0, the mean of the earlier rows.
         if to_scale != 0.0 {
             let ratio = scale / to_scale;
             new_bias.scaled_add((offset - ratio * to_offset) as f32, &column);
@@ -161,7 +161,7 @@ fn first_layer(
     (new_weight.into_dyn(), new_bias)
 }
 
-/// The last layer for the targets or classes of this data set.
+/// The last layer for the targets or classes of this dataset.
 fn last_layer(
     earlier: &Exported,
     dataset: &Dataset,

@@ -26,17 +26,17 @@ use crate::base::time::Time;
 use crate::protocol::EdgeCount;
 use crate::run::manifest::PROTOCOL_VERSION;
 
-/// How the step size changes over a run.
+/// How the learning rate changes over a run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum StepSchedule {
     /// Constant for 70 % of the run, then linear to zero.
     Linear {
-        /// The first step size.
+        /// The first learning rate.
         step: f64,
     },
     /// `step / (1 + ⌊t / span⌋)`, as in MoNNA's experiments.
     Hyperbolic {
-        /// The first step size.
+        /// The first learning rate.
         step: f64,
         /// Number of gradients between two changes.
         span: f64,
@@ -44,7 +44,7 @@ pub enum StepSchedule {
 }
 
 impl StepSchedule {
-    /// The step size after `time` units of `duration`.
+    /// The learning rate after `time` units of `duration`.
     pub fn step(self, time: f64, duration: f64) -> f64 {
         match self {
             StepSchedule::Linear { step } => step * ((1.0 - time / duration) / 0.3).clamp(0.0, 1.0),
@@ -65,7 +65,7 @@ pub enum Algorithm {
     Acid {
         /// The constants of mixing and exchange.
         constants: acid::Constants,
-        /// Step size.
+        /// Learning rate.
         schedule: StepSchedule,
         /// Momentum factor of the gradient, in [0, 1).
         momentum: f64,
@@ -74,7 +74,7 @@ pub enum Algorithm {
     Monna {
         /// Number of nodes, faulty nodes and momentum.
         config: monna::Config,
-        /// Step size.
+        /// Learning rate.
         schedule: StepSchedule,
     },
 }

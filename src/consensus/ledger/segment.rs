@@ -77,7 +77,7 @@ pub struct Context<'a> {
     pub limits: SegmentLimits,
 }
 
-/// BLAKE3 of a segment's records, from which a record set's digest is made. If there are no records, `tag` makes
+/// BLAKE3 of a segment's records, from which a proposal's digest is made. If there are no records, `tag` makes
 /// no difference.
 pub fn segment_hash(tag: Tag, counts: &[u16], bytes: &[u8]) -> [u8; 32] {
     let tag = if bytes.is_empty() { Tag::default() } else { tag };

@@ -8,16 +8,16 @@ use thiserror::Error;
 /// A device, as users name it: `cpu`, `cuda` or `cuda:N`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Device {
-    /// The processor and its memory.
+    /// The CPU and its memory.
     #[default]
     Cpu,
-    /// An NVIDIA card, counted from 0. Needs the feature `cuda`.
+    /// An NVIDIA GPU, counted from 0. Needs the feature `cuda`.
     Cuda(usize),
 }
 
 /// The error for a text that names no device.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0:?} is no device; say cpu, cuda (the first card) or cuda:N (counted from 0)")]
+#[error("{0:?} is no device; say cpu, cuda (the first GPU) or cuda:N (counted from 0)")]
 pub struct DeviceNameError(String);
 
 impl FromStr for Device {

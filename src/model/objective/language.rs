@@ -90,7 +90,7 @@ pub const ANSWER: u32 = 64;
 /// Default for the maximum number of tokens that are read of a text.
 pub const TOKENS: u32 = 128;
 
-/// The same for a conversation.
+/// Default for the maximum number of tokens that are read of a conversation.
 pub const CHAT_TOKENS: u32 = 512;
 
 /// The largest rank of an adapter.

@@ -1,7 +1,7 @@
 //! Objectives: what a probe measures.
 //!
 //! An [`Objective`] holds the data and computes a loss from parameters. The protocol never calls it. The protocol asks
-//! for slopes and gets numbers. These need not agree between machines to the last bit, because they depend on the
+//! for gradients and gets numbers. These need not agree between machines to the last bit, because they depend on the
 //! platform's `exp` and matrix product. The base model must agree. So [`Objective::base`] uses no mathematical function
 //! except `sqrt`.
 //!
@@ -35,7 +35,7 @@ pub use table_model::{BuildError, Sparse, TableModel};
 /// Maximum number of parameters: 1 GiB as `f32`.
 pub const PARAMETERS_MAX: usize = 1 << 28;
 
-/// A model on a data set: the losses of a minibatch, and the quality over a whole table.
+/// A model on a dataset: the losses of a minibatch, and the quality over a whole table.
 pub trait Objective: Any + Send + Sync {
     /// The tensors of the model, in the order of the flat parameters.
     fn tensors(&self) -> Vec<TensorSpec>;
@@ -104,7 +104,7 @@ pub trait Objective: Any + Send + Sync {
     }
 
     /// Number of rows of the training table, if the objective cuts the data into rows of its own. Running text becomes
-    /// blocks of tokens. `None`: the rows are those of the data set.
+    /// blocks of tokens. `None`: the rows are those of the dataset.
     fn training_rows(&self) -> Option<usize> {
         None
     }
@@ -127,7 +127,7 @@ pub trait Objective: Any + Send + Sync {
         Minibatch::Drawn
     }
 
-    /// Whether the slopes of its parameters differ by orders of magnitude. Local steps are divided by their sizes then.
+    /// Whether the gradients of its parameters differ by orders of magnitude. Local steps are divided by their sizes then.
     fn needs_preconditioner(&self) -> bool {
         false
     }
@@ -176,7 +176,7 @@ pub enum Minibatch {
 }
 
 impl Minibatch {
-    /// The objective and the rows on which slopes are measured: the given ones, if they were drawn. `None` if there is
+    /// The objective and the rows on which gradients are measured: the given ones, if they were drawn. `None` if there is
     /// nothing to measure.
     pub fn or<'a>(
         &'a self,
@@ -194,7 +194,7 @@ impl Minibatch {
     }
 }
 
-/// Which table of the data set.
+/// Which table of the dataset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Split {
     /// The training rows.
@@ -263,7 +263,7 @@ impl fmt::Debug for Workspace {
 /// Buffers that measurements reuse; one per thread.
 #[derive(Clone, Debug, Default)]
 pub struct Scratch {
-    /// The gradient of a walk.
+    /// The gradient of an assignment.
     pub(crate) gradient: Vec<f32>,
     /// What an objective of another package keeps between probes.
     pub room: Workspace,

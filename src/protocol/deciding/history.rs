@@ -264,7 +264,7 @@ impl Deciding {
         Ok(Some(set))
     }
 
-    /// Begins with the last heights before a foundation.
+    /// Begins with the last heights before a snapshot.
     pub(super) fn take_past(
         &mut self,
         rules: &Rules,

@@ -1,4 +1,4 @@
-//! How this node joins, and the wishes of others that it passes on.
+//! How this node joins, and the requests of others that it passes on.
 
 use super::super::run::Run;
 use super::Deciding;
@@ -6,7 +6,7 @@ use crate::base::id::{Height, NodeId};
 use crate::consensus::block::{CONTROLS_MAX, Control, ControlKey};
 use crate::run::manifest::Admission;
 
-/// Maximum number of strangers' wishes that a neighbor can pass on in a height, besides its own.
+/// Maximum number of strangers' requests that a neighbor can pass on in a height, besides its own.
 pub(in crate::protocol) const STRANGERS_PASSED: usize = 2;
 
 /// What this node itself has asked for.
@@ -52,7 +52,7 @@ impl Deciding {
         if is_known || !has_room || !says_something || state.certified.is_some() {
             return true;
         }
-        // Signatures of the wish, of the ticket, and of the ticket's use.
+        // Signatures of the request, of the ticket, and of the ticket's use.
         self.stats.signatures += 3;
         if !run.rules.is_wish(height, &control) {
             return false;
@@ -73,7 +73,7 @@ impl Deciding {
         self.wishes.leaves.is_some() || wishes.any(|(key, _)| matches!(key, ControlKey::Leave(_)))
     }
 
-    /// Whether a node wishes to join, or is a member only from a later height on.
+    /// Whether a node requests to join, or is a member only from a later height on.
     pub(in crate::protocol) fn has_newcomer(&self) -> bool {
         let mut wishes = self.open().filter_map(|height| self.controls(height)).flatten();
         let (roster, now) = (self.state.roster(), Some(Height(self.certified())));

@@ -2,7 +2,7 @@
 //!
 //! This part has the records of the open heights and of the last certified ones. `founding` names the first members.
 //! `voting` decides on one height after another, and `history` makes each decision final. `joining` and `leaving` have this
-//! node's own wishes, and `skip` leads a node that is far behind to the newest model.
+//! node's own requests, and `skip` leads a node that is far behind to the newest model.
 
 mod founding;
 mod history;
@@ -44,11 +44,11 @@ pub struct Deciding {
     gathering: Option<Gathering>,
     /// The state of the run after all certified heights.
     state: Arc<RunState>,
-    /// The states before it, for foundations and for neighbors that are a little behind.
+    /// The states before it, for snapshots and for neighbors that are a little behind.
     earlier: BTreeMap<u64, Arc<RunState>>,
     /// The open heights, and the last certified ones.
     heights: BTreeMap<u64, HeightState>,
-    /// Number of heights before the foundation, if the log began with one.
+    /// Number of heights before the snapshot, if the log began with one.
     built_on: u64,
     /// Mean time of the views in which heights were decided, in seconds.
     view_s: f64,
@@ -270,7 +270,7 @@ impl Deciding {
         found.or_else(|| known().chain_after(certified.0)).filter(|_| certified.0 >= oldest)
     }
 
-    /// The foundation after `certified` heights. `heights` must be the last [`Rules::looked_back`] of them, in order.
+    /// The snapshot after `certified` heights. `heights` must be the last [`Rules::looked_back`] of them, in order.
     /// Returns `None` if they are not, or if `certified` is too early or too late.
     pub fn snapshot(
         &self,
@@ -285,7 +285,7 @@ impl Deciding {
         Snapshot::new(rules, state, heights)
     }
 
-    /// Number of heights before the foundation with which the log began. It is zero without a foundation.
+    /// Number of heights before the snapshot with which the log began. It is zero without a snapshot.
     pub fn built_on(&self) -> Height {
         Height(self.built_on)
     }

@@ -16,14 +16,14 @@ use crate::consensus::simplex::Ballot;
 use crate::protocol::deciding::state_sync::StateSync;
 
 impl Deciding {
-    /// Begins with a foundation, before anything else is restored.
+    /// Begins with a snapshot, before anything else is restored.
     pub(in crate::protocol) fn build_on(
         &mut self,
         rules: &mut Rules,
         snapshot: Snapshot,
         handovers: Vec<Header>,
     ) -> Result<(), Offence> {
-        let refused = |problem: &str| Offence::FalseHistory(format!("a foundation: {problem}"));
+        let refused = |problem: &str| Offence::FalseHistory(format!("a snapshot: {problem}"));
         if self.certified() > 0 {
             return Err(refused("it is not at the beginning"));
         }
@@ -42,7 +42,7 @@ impl Deciding {
         Ok(())
     }
 
-    /// Remembers a record set that this node voted for.
+    /// Remembers a proposal that this node voted for.
     pub(in crate::protocol) fn restore_backed(
         &mut self,
         height: u64,

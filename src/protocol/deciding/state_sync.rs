@@ -2,8 +2,8 @@
 //! before it.
 //!
 //! The node follows [headers](crate::consensus::header) from the voters it knows. Then the caller fetches the model and its
-//! [foundation](super::super::Snapshot) from a neighbor, and compares both with what the voters have signed. It goes on with
-//! a new [`Protocol`](super::super::Protocol) that was restored from that foundation.
+//! [snapshot](super::super::Snapshot) from a neighbor, and compares both with what the voters have signed. It goes on with
+//! a new [`Protocol`](super::super::Protocol) that was restored from that snapshot.
 
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ pub(in crate::protocol) enum Followed {
 }
 
 impl StateSync {
-    /// The state after a log that begins with a foundation.
+    /// The state after a log that begins with a snapshot.
     pub(super) fn after(handovers: Vec<Header>) -> StateSync {
         StateSync { handovers, ..StateSync::default() }
     }

@@ -13,13 +13,13 @@ use crate::consensus::block::{Proposal, SetDigest};
 use crate::consensus::simplex::{Ballot, Broadcast, Duty, Heard, Question, View, VoteKind};
 use crate::protocol::message::Ballots;
 
-/// Maximum number of record sets that are kept before a vote for them is known.
+/// Maximum number of proposals that are kept before a vote for them is known.
 const UNNAMED_MAX: usize = 8;
 
 /// The time for a view doubles with each view, up to this number of times. Then a view may take most of a day.
 const VIEW_GROWTH_MAX: u32 = 16;
 
-/// What this node's words depend on besides the decision.
+/// What this node's votes depend on besides the decision.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::protocol) struct Situation {
     /// Whether this node may have forgotten what it said before a restart.
@@ -102,7 +102,7 @@ impl Deciding {
         }
     }
 
-    /// Signs a word, and counts it like the words of other voters.
+    /// Signs a vote, and counts it like the votes of other voters.
     fn cast(&mut self, run: &Run, me: Origin, view: View, kind: VoteKind, out: &mut Vec<Output>) {
         let height = self.certified();
         let model = match kind {
@@ -130,7 +130,7 @@ impl Deciding {
         decision.hear(me, ballot);
     }
 
-    /// Makes a record set of everything that this node holds. As the leader of a view, the node votes for it.
+    /// Makes a proposal of everything that this node holds. As the leader of a view, the node votes for it.
     fn propose(
         &mut self,
         run: &Run,
@@ -300,7 +300,7 @@ impl Deciding {
         true
     }
 
-    /// Takes a record set that ballots may name. Returns its place in the decision, if it is kept.
+    /// Takes a proposal that ballots may name. Returns its place in the decision, if it is kept.
     pub(in crate::protocol) fn take_set(
         &mut self,
         height: u64,
@@ -326,7 +326,7 @@ impl Deciding {
         agreement.decision.as_ref()?.value(&digest).map(Arc::as_ref)
     }
 
-    /// Why the run does not go on, in words. `closed` is the number of rounds that are closed here.
+    /// Why the run does not go on, in votes. `closed` is the number of rounds that are closed here.
     pub(in crate::protocol) fn missing(&self, closed: u64) -> String {
         let height = self.certified();
         let Some(decision) = self.decision(height) else { return format!("height {height}") };

@@ -11,7 +11,8 @@ const EDGE_RATE_WAITING: f64 = 20.0;
 /// After news in a decision, the next exchange begins within the usual time divided by this number.
 pub(super) const HURRY: u64 = 4;
 
-/// The same after records that end a round of local steps. Rounds are long then, and so is the usual time.
+/// After records that end a round of local steps, the next exchange begins within the usual time divided by this number.
+/// Rounds are long then, and so is the usual time.
 pub(super) const HURRY_RECORDS: u64 = 1024;
 
 /// Number of frames sent without news after which the rate of an edge is halved.
@@ -52,7 +53,7 @@ impl Neighbors {
         self.round_trip_without(None)
     }
 
-    /// The same over all links but one.
+    /// The median round trip time of all links but one, in seconds.
     pub(super) fn round_trip_without(&self, left_out: Option<&NodeId>) -> f64 {
         let others = self.all.iter().filter(|(peer, _)| Some(*peer) != left_out);
         let mut all: Vec<f64> =

@@ -83,7 +83,7 @@ pub(super) struct LinkNews {
     /// What the neighbor has heard of the decision on its lowest open height.
     pub(super) heard: HeardFrom,
     pub(super) controls: BTreeSet<(u64, ControlKey)>,
-    /// Wishes of strangers that the neighbor has passed on.
+    /// Requests of strangers that the neighbor has passed on.
     pub(super) passed_on: BTreeSet<(u64, ControlKey)>,
     pub(super) evidence: BTreeSet<(u64, Origin)>,
     /// The number of certified heights that this node last told the neighbor.

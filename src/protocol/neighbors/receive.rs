@@ -159,13 +159,13 @@ impl Neighbors {
         self.link_mut(from).news.evidence.insert((height, origin));
     }
 
-    /// Notes a wish to join or leave that the neighbor knows.
+    /// Notes a request to join or leave that the neighbor knows.
     pub(in crate::protocol) fn note_control(&mut self, from: NodeId, height: u64, key: ControlKey) {
         self.link_mut(from).news.controls.insert((height, key));
     }
 
-    /// Whether a neighbor may pass on one more wish of a stranger. There is a limit, because the neighbor could invent
-    /// such wishes.
+    /// Whether a neighbor may pass on one more request of a stranger. There is a limit, because the neighbor could invent
+    /// such requests.
     pub(in crate::protocol) fn passes_on(
         &mut self,
         from: NodeId,
@@ -202,7 +202,7 @@ impl Neighbors {
         }
     }
 
-    /// Notes a record set that the neighbor knows.
+    /// Notes a proposal that the neighbor knows.
     pub(in crate::protocol) fn note_set(&mut self, from: NodeId, height: u64, place: usize) {
         self.link_mut(from).note_said(height, place);
     }

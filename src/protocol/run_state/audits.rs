@@ -10,7 +10,7 @@ use crate::subspace::audit::{
 };
 use crate::subspace::projected_gradient::Gradient;
 
-/// Number of records of a walk that a member repeats, by how it measures.
+/// Number of records of an assignment that a member repeats, by how it measures.
 pub(in crate::protocol) fn repeated(gradient: Gradient) -> usize {
     match gradient {
         Gradient::Backprop => REPEATED,
@@ -23,7 +23,7 @@ impl RunState {
     pub(super) fn samples(&self, rules: &Rules, certified: &Certified<'_>) -> Vec<Sample> {
         let Some((digest, audited)) = &certified.audited else { return Vec::new() };
         let (settings, audited_settings) = (certified.records.settings, audited.settings.height);
-        // Nobody can repeat a walk on a model that diverges.
+        // Nobody can repeat an assignment on a model that diverges.
         if self
             .rollbacks()
             .iter()

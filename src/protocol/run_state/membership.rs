@@ -20,7 +20,7 @@ const KEPT_MEMBERS: usize = 32;
 const KEPT_EXCLUDED: usize = ROSTER_LEN_MAX / 4;
 
 impl Rules {
-    /// Whether a wish is signed by its node, and fits the run's admission. This does not check whether the ticket is
+    /// Whether a request is signed by its node, and fits the run's admission. This does not check whether the ticket is
     /// used up, or whether the node is a member already.
     pub(in crate::protocol) fn is_wish(&self, height: u64, control: &Control) -> bool {
         control.is_signed(&self.genesis_id, Height(height), self.scheme)
@@ -87,7 +87,7 @@ impl RunState {
         self.roster.ids().map(|(origin, _)| origin).filter(has_left).collect()
     }
 
-    /// The wishes that the next height can grant, sorted by key.
+    /// The requests that the next height can grant, sorted by key.
     pub(in crate::protocol) fn admissible(
         &self,
         rules: &Rules,
@@ -142,7 +142,7 @@ impl RunState {
             && self.voters_digest_after(rules, set) == set.voters
     }
 
-    /// The digest of the voters after a record set.
+    /// The digest of the voters after a proposal.
     pub(in crate::protocol) fn voters_digest_after(
         &self,
         rules: &Rules,

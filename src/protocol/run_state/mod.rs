@@ -75,7 +75,7 @@ pub(super) struct Certified<'a> {
 }
 
 impl Certified<'_> {
-    /// Whether the selection rule has given a member any weight in this height. Older runs do not ask.
+    /// Whether the aggregation rule has given a member any weight in this height. Older runs do not ask.
     fn has_weight(&self, rules: &Rules, origin: Origin) -> bool {
         let weights = self.updates.iter().map(|(_, update)| &update.weights);
         let is_chosen =
@@ -155,7 +155,7 @@ impl RunState {
         next
     }
 
-    /// Drops what neither later heights nor a foundation need.
+    /// Drops what neither later heights nor a snapshot need.
     fn forget(&mut self, rules: &Rules) {
         let back = rules.looked_back() as usize;
         while self.chains.len() > back + 1 {

@@ -20,7 +20,7 @@ use crate::subspace::learning_rate::{self, Lengths};
 use crate::subspace::pace::{self, Pace};
 use crate::subspace::round::RoundUpdate;
 
-/// Bounds of the step size, as in the manifest.
+/// Bounds of the learning rate, as in the manifest.
 const STEP_MIN: f64 = 1.0 / (1 << 24) as f64;
 const STEP_MAX: f64 = 256.0;
 
@@ -32,7 +32,7 @@ pub(super) struct HeightOutcome {
     /// height.
     pub(super) quotas: Vec<u32>,
     pub(super) exponent_next: i32,
-    /// The step size of the height after next.
+    /// The learning rate of the height after next.
     pub(super) step_next: f64,
     /// The lengths of all updates up to this height. They tell how far the updates would lead by chance.
     pub(super) lengths: Lengths,
@@ -48,7 +48,7 @@ pub(super) struct HeightOutcome {
     pub(super) suspected: Vec<Origin>,
     /// The additional audits of the height after next.
     pub(super) watch: Watch,
-    /// How members agreed with each other in all rounds up to this height, if the selection rule compares them.
+    /// How members agreed with each other in all rounds up to this height, if the aggregation rule compares them.
     pub(super) reputation: Reputation,
 }
 
@@ -144,7 +144,7 @@ fn quota(mut counts: Vec<u32>) -> u32 {
     median.max(counts.last().map_or(0, |&most| most.min(1)))
 }
 
-/// Adds the length of a round's update. `step` is the step size of this round.
+/// Adds the length of a round's update. `step` is the learning rate of this round.
 pub(in crate::protocol) fn with_update(
     sum: Lengths,
     rules: &Rules,
@@ -171,7 +171,7 @@ fn next_pace(rules: &Rules, ledger: &Ledger) -> Pace {
     Pace::next(&rules.manifest, &reports)
 }
 
-/// The step size of the height after next.
+/// The learning rate of the height after next.
 fn next_step(state: &RunState, rules: &Rules, settings: &HeightSettings, reports: &[&[u8]]) -> f64 {
     let manifest = &rules.manifest;
     let after = state.step_of(manifest, settings.height + 1);
@@ -213,10 +213,10 @@ fn reputation(
 /// Stands before what only runs with local steps have. Other runs have a sum of squares there, which is not negative.
 const LOCAL_STEPS: f64 = -1.0;
 
-/// The same for runs that can end early.
+/// Stands before the fields of runs that can end early.
 const STOPPING: f64 = -2.0;
 
-/// The same for runs with a guard, or with additional audits.
+/// Stands before the fields of runs with a guard, or with additional audits.
 const HARDENED: f64 = -3.0;
 
 impl Encode for HeightOutcome {

@@ -29,7 +29,7 @@ pub(in crate::protocol) struct OwnRecords<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// The bytes of one member in a round of the height, at most a walk's length.
+    /// The bytes of one member in a round of the height, at most an assignment's length.
     #[inline]
     pub(in crate::protocol) fn part(&self, within: usize, origin: Origin) -> &'a [u8] {
         let own = self.own.filter(|own| own.origin == origin).map(|own| (own.counts, own.bytes));
@@ -89,7 +89,7 @@ impl<'a> Records<'a> {
         assignments
     }
 
-    /// The records of a member at these positions of its walk.
+    /// The records of a member at these positions of its assignment.
     pub(in crate::protocol) fn select(
         &self,
         origin: Origin,
@@ -101,15 +101,15 @@ impl<'a> Records<'a> {
         Some(positions.iter().map(|&position| part[position]).collect())
     }
 
-    /// Whether an auditor that measures in this way can repeat a member's walks. Probes see only the start of a path, and its
-    /// slopes say little about the mean along a long one.
+    /// Whether an auditor that measures in this way can repeat a member's assignments. Probes see only the start of a path, and its
+    /// projected gradients say little about the mean along a long one.
     pub(in crate::protocol) fn is_repeatable(&self, origin: Origin, gradient: Gradient) -> bool {
         gradient == Gradient::Backprop
             || self.gradient(origin) != Some(Gradient::Backprop)
             || self.settings.pace.steps(origin.index()) <= pace::FIRST
     }
 
-    /// The walks of this certified height that an auditor repeats.
+    /// The assignments of this certified height that an auditor repeats.
     pub(in crate::protocol) fn targets(
         &self,
         rules: &Rules,

@@ -1,4 +1,4 @@
-//! The settings of a height: its active members, their quotas, the scale of its bytes and the step size.
+//! The settings of a height: its active members, their quotas, the scale of its bytes and the learning rate.
 //!
 //! They follow from the height before last and all heights before it. By then, these are certified at every node.
 
@@ -12,11 +12,11 @@ use crate::run::stopping::{Schedule, Stopping};
 use crate::subspace::audit::Watch;
 use crate::subspace::pace::Pace;
 
-/// Minimum length of a walk in runs with local steps. Rounds are long, so these bytes cost nothing, and the sizes of short
-/// walks could not be compared.
+/// Minimum length of an assignment in runs with local steps. Rounds are long, so these bytes cost nothing, and the sizes of short
+/// assignments could not be compared.
 const ASSIGNMENT_MIN: usize = 256;
 
-/// Other runs have that minimum, too, while all walks together have at most this number of bytes. So all members measure all
+/// Other runs have that minimum, too, while all assignments together have at most this number of bytes. So all members measure all
 /// slots of a tiny model.
 const FREE_BYTES: usize = 2048;
 
@@ -29,7 +29,7 @@ pub(in crate::protocol) struct HeightSettings {
     pub(in crate::protocol) active: Vec<Origin>,
     /// Records that are expected of each origin in a round.
     pub(in crate::protocol) quotas: Vec<u32>,
-    /// The step size, before the schedule.
+    /// The learning rate, before the schedule.
     pub(in crate::protocol) step: f64,
     pub(in crate::protocol) schedule: Schedule,
     /// The numbers of local steps.
@@ -41,12 +41,12 @@ pub(in crate::protocol) struct HeightSettings {
     pub(in crate::protocol) suspected: Vec<Origin>,
     /// The additional audits that are made in this height.
     pub(in crate::protocol) watch: Watch,
-    /// How much each member agreed with the others in earlier rounds, if the selection rule compares them.
+    /// How much each member agreed with the others in earlier rounds, if the aggregation rule compares them.
     pub(in crate::protocol) reputation: Vec<Option<f64>>,
 }
 
 impl HeightSettings {
-    /// The step size of one of its rounds.
+    /// The learning rate of one of its rounds.
     pub(in crate::protocol) fn step_in(&self, round: u64) -> f64 {
         self.step * self.schedule.factor(Round(round))
     }
@@ -191,7 +191,7 @@ impl RunState {
         Some(best.heights * u64::from(manifest.rounds_per_height))
     }
 
-    /// The step size of a height, before the schedule.
+    /// The learning rate of a height, before the schedule.
     pub(in crate::protocol) fn step_of(&self, manifest: &Manifest, height: u64) -> f64 {
         let before = height.checked_sub(2).and_then(|before| self.outcome(before));
         before.map_or(f64::from(manifest.step_24) / f64::from(1 << 24), |outcome| outcome.step_next)

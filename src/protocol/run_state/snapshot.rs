@@ -1,8 +1,8 @@
 //! What a node must know in order to go on from a certified height without the history before it: the state of the run,
 //! and the last heights that later ones look back at.
 //!
-//! All this follows from certified records, so it is the same at every node. With a foundation, a log needs no older
-//! history. Voters sign the bytes of a foundation together with the model, so that other nodes can begin with it
+//! All this follows from certified records, so it is the same at every node. With a snapshot, a log needs no older
+//! history. Voters sign the bytes of a snapshot together with the model, so that other nodes can begin with it
 //! ([`crate::consensus::header`]).
 
 use bincode::{Decode, Encode};
@@ -15,19 +15,19 @@ use crate::base::id::{Height, NodeId};
 use crate::consensus::block::CertifiedBlock;
 use crate::consensus::genesis::Founding;
 
-/// The longest foundation, in bytes. There is room for a window of the longest heights.
+/// The longest snapshot, in bytes. There is room for a window of the longest heights.
 pub const SNAPSHOT_LEN_MAX: usize = 256 << 20;
 
 /// What later heights follow from, after some certified heights.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Snapshot {
     pub(in crate::protocol) state: RunState,
-    /// The last heights before the foundation, as far as later ones look back.
+    /// The last heights before the snapshot, as far as later ones look back.
     pub(in crate::protocol) heights: Vec<CertifiedBlock>,
 }
 
 impl Snapshot {
-    /// The foundation after the heights of `state`. `heights` must be the last [`Rules::looked_back`] of them, in order.
+    /// The snapshot after the heights of `state`. `heights` must be the last [`Rules::looked_back`] of them, in order.
     /// Returns `None` if they are not.
     pub(in crate::protocol) fn new(
         rules: &Rules,
@@ -87,10 +87,10 @@ impl Snapshot {
         codec::encode(self)
     }
 
-    /// Decodes a foundation from a neighbor's bytes. The caller has checked that voters have signed them.
+    /// Decodes a snapshot from a neighbor's bytes. The caller has checked that voters have signed them.
     ///
     /// # Errors
-    /// Not a foundation, or longer than [`SNAPSHOT_LEN_MAX`].
+    /// Not a snapshot, or longer than [`SNAPSHOT_LEN_MAX`].
     pub fn decode(bytes: &[u8]) -> Result<Snapshot, DecodeError> {
         codec::decode::<Snapshot, SNAPSHOT_LEN_MAX>(bytes)
     }
@@ -100,7 +100,7 @@ impl Snapshot {
         self.state.certified
     }
 
-    /// The last heights before the foundation, as far as later ones look back. They contain no signatures.
+    /// The last heights before the snapshot, as far as later ones look back. They contain no signatures.
     pub fn heights(&self) -> &[CertifiedBlock] {
         &self.heights
     }
@@ -115,7 +115,7 @@ impl Snapshot {
         self.state.roster.ids().map(|(_, id)| *id)
     }
 
-    /// The digest chain after the last height before the foundation.
+    /// The digest chain after the last height before the snapshot.
     pub fn chain(&self) -> ChainDigest {
         self.state.chain()
     }

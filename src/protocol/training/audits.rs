@@ -1,7 +1,7 @@
-//! Audits: repeats walks of other members ([`crate::subspace::audit`]).
+//! Audits: repeats assignments of other members ([`crate::subspace::audit`]).
 //!
 //! A member's own audits are in the *report* that follows its records of a height. The report begins with one byte on
-//! the step size ([`crate::subspace::learning_rate`]), and with local steps two bytes on the pace ([`crate::subspace::pace`]). A run that can end
+//! the learning rate ([`crate::subspace::learning_rate`]), and with local steps two bytes on the pace ([`crate::subspace::pace`]). A run that can end
 //! early has eight bytes on that ([`crate::run::stopping`]). Then come the seed of the audits and the bytes that they found.
 
 use super::super::deciding::{AUDIT_LAG, Deciding};
@@ -24,13 +24,13 @@ pub(super) struct Forgotten;
 /// round older, honest bytes correlate less.
 const FITS: f64 = 0.995;
 
-/// A walk that is to be repeated.
+/// An assignment that is to be repeated.
 #[derive(Clone, Debug)]
 struct Repetition {
     /// Where its bytes begin in the report.
     start: usize,
     assignment: Assignment,
-    /// The walk is repeated with the model that includes the rounds before this one.
+    /// The assignment is repeated with the model that includes the rounds before this one.
     to: u64,
     /// The audited records.
     records: Vec<u8>,
@@ -39,7 +39,7 @@ struct Repetition {
 /// This node's own audits of one height, made in the height after next.
 #[derive(Clone, Debug)]
 pub(super) struct AuditPlan {
-    /// The digest of the audited record set.
+    /// The digest of the audited proposal.
     digest: SetDigest,
     seed: Signature,
     /// Sorted by the rounds of their models, because the trailing model only goes forward.
@@ -53,13 +53,13 @@ pub(super) struct AuditPlan {
 }
 
 impl AuditPlan {
-    /// Whether the other model of this walk was tried, and was the right one.
+    /// Whether the other model of this assignment was tried, and was the right one.
     fn fits(&self, next: &Repetition) -> bool {
         let repeated = &self.bytes[next.start..][..next.records.len()];
         audit::fit(&next.records, repeated) > FITS
     }
 
-    /// The seed and the results, if there are any for the record set with this digest.
+    /// The seed and the results, if there are any for the proposal with this digest.
     pub(super) fn report(&self, digest: SetDigest) -> Option<Vec<u8>> {
         let counts = self.measured && self.digest == digest;
         counts.then(|| [&self.seed.0[..], &self.bytes].concat())
@@ -180,7 +180,7 @@ impl Training {
         Ok(Some(trail))
     }
 
-    /// Takes the slopes of an audit.
+    /// Takes the projected gradients of an audit.
     pub(super) fn on_repetition(
         &mut self,
         run: &Run,

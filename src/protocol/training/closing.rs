@@ -22,7 +22,7 @@ use crate::subspace::lb8;
 /// The part of the quotas with which a round closes, in 1/16.
 const ENOUGH_16: u64 = 8;
 
-/// The same if nodes may not run ahead. Then each round ends with a barrier.
+/// The part of the quotas with which a round closes if nodes may not run ahead, in 1/16.
 const BARRIER_16: u64 = 15;
 
 /// The grace time, as a part of the time between the ends of rounds.

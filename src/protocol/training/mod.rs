@@ -1,7 +1,7 @@
 //! Training: what this node measures, and what closed rounds add to the model.
 //!
-//! `worker` chooses the next walk, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
-//! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the walks of others.
+//! `worker` chooses the next assignment, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
+//! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the assignments of others.
 //! `ending` has this node's part in an early end.
 
 mod audits;

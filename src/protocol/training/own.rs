@@ -51,7 +51,7 @@ impl Own {
 pub(super) struct Survey {
     /// Whether the distance was asked for at this height.
     pub(super) surveyed: bool,
-    /// What the distance says of the step size.
+    /// What the distance says of the learning rate.
     pub(super) outer_step: Option<u8>,
     /// The validation loss, once it was asked for. It is NaN while it is not known.
     pub(super) loss: Option<f32>,
@@ -183,7 +183,7 @@ impl Training {
         }
         let (first, end) = (rounds.start, rounds.end);
         self.rounds.dirty.extend(first..end.min(self.rounds.closed).max(first));
-        // Go on after the last round that has records: its walk may have been cut short.
+        // Go on after the last round that has records: its assignment may have been cut short.
         let signed = segment.counts.len().min(run.rules.limits().rounds) as u64;
         if self.worker.round < end {
             self.worker.enter(self.worker.round.max(first + signed));

@@ -84,7 +84,7 @@ impl Rounds {
         })
     }
 
-    /// Drops rounds before this height. The selection rule and the end of the run look further back.
+    /// Drops rounds before this height. The aggregation rule and the end of the run look further back.
     pub(super) fn forget(&mut self, rules: &Rules, height: u64) {
         let (round, window) = (rules.first_round(height), rules.manifest.window.into());
         self.slot_orders = self.slot_orders.split_off(&round);
@@ -174,7 +174,7 @@ fn outer_step(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -
     OuterStep::Path(path / part)
 }
 
-/// The decoded records of a round, with all walks scaled down to the usual size. A path with fewer steps than usual counts
+/// The decoded records of a round, with all assignments scaled down to the usual size. A path with fewer steps than usual counts
 /// only as far as it led. Drawn out to the usual length, it would overshoot wherever the loss is curved.
 fn clipped_updates(
     rules: &Rules,
@@ -329,7 +329,7 @@ impl Training {
         }
         let excluded = deciding.state().weightless(settings);
         // Among the remaining members, as many may lie as a roster of their number tolerates. Suspected members are not
-        // among them. If a suspicion is wrong, there may be one liar more than that while it lasts.
+        // among them. If a suspicion is wrong, there may be one Byzantine member more than that while it lasts.
         let faulty = manifest.faulty_of(settings.roster_len.saturating_sub(excluded.len()));
         let candidates = Candidates {
             origins: settings.roster_len,
@@ -342,7 +342,7 @@ impl Training {
         let has_weight = |origin: Origin| choice.weights[origin.index()] > 0.0;
         let mut senders = values.values().slots.iter().flatten().map(|(origin, _)| *origin);
         if manifest.is_hardened() && !senders.all(has_weight) {
-            // Members without weight must not even shift the usual size of the walks.
+            // Members without weight must not even shift the usual size of the assignments.
             let values = self.values_of(run, deciding, round, has_weight)?;
             return Some(round_update(manifest, outer_step, &values, choice, faulty));
         }
@@ -453,7 +453,7 @@ impl Training {
         }
     }
 
-    /// Goes on after the last heights of a foundation.
+    /// Goes on after the last heights of a snapshot.
     pub(in crate::protocol) fn begin_after(&mut self, run: &Run, deciding: &Deciding) {
         let rules = &run.rules;
         let base = deciding.certified();

@@ -1,6 +1,6 @@
-//! Measuring: which walk comes next, and what becomes of its slopes.
+//! Measuring: which assignment comes next, and what becomes of its projected gradients.
 //!
-//! In each round, a node measures slots of its walk in order. With a backward pass, it fills the whole walk from one
+//! In each round, a node measures slots of its assignment in order. With a backward pass, it fills the whole assignment from one
 //! minibatch, or from a path of local steps. With probes, it fills the first [`PROBES`] slots, [`PIECE`] at a time,
 //! and then goes to the newest round. While others take local steps, it fills more. A node may run `S` rounds ahead of
 //! those it has closed.
@@ -37,7 +37,7 @@ pub(super) enum Job {
 
 /// What this node measures.
 pub(super) struct Worker {
-    /// The round in which it measures next, and its position in the walk.
+    /// The round in which it measures next, and its position in the assignment.
     pub(super) round: u64,
     pub(super) position: usize,
     /// What is under way, since when, and the height that it belongs to.
@@ -210,7 +210,7 @@ impl Training {
                 return Err(Some(format!("height {certified} is not certified: {missing}")));
             };
             let Some(origin) = deciding.origin_at(&run.me, settings) else {
-                let waits = "this node is no member yet: its wish to join is not certified";
+                let waits = "this node is no member yet: its request to join is not certified";
                 return Err(Some(waits.into()));
             };
             if !run.follows && self.claim_distance(run, deciding, height) {
@@ -278,14 +278,14 @@ impl Training {
             && self.closing.pace_s.is_some_and(|pace_s| passed < STEPPING * pace_s)
     }
 
-    /// Whether the distance that sets the step size is still to be measured in a height. Then it counts as measured.
+    /// Whether the distance that sets the learning rate is still to be measured in a height. Then it counts as measured.
     fn claim_distance(&mut self, run: &Run, deciding: &Deciding, height: u64) -> bool {
         let manifest = &run.rules.manifest;
         let changes = manifest.step_auto || manifest.has_local_steps();
         let Some(last) = self.rounds.closed.checked_sub(1).filter(|_| changes) else {
             return false;
         };
-        // The step size is not corrected while the schedule lets it fall.
+        // The learning rate is not corrected while the schedule lets it fall.
         let schedule = deciding.state().stopping(manifest).schedule(manifest);
         if schedule.factor(Round(last)) < 1.0 || !self.rounds.applied.contains_key(&last) {
             return false;
@@ -308,7 +308,7 @@ impl Training {
         self.worker.due = Some(now + self.worker.clock.wait(rate));
     }
 
-    /// Adds the bytes of measured slopes to this node's own records, or to its own audits. Returns whether a path of local
+    /// Adds the bytes of measured projected gradients to this node's own records, or to its own audits. Returns whether a path of local
     /// steps has ended.
     pub(in crate::protocol) fn on_gradients(
         &mut self,
@@ -404,7 +404,7 @@ impl Training {
                 share: learning_rate::LOCAL_STEPS_SHARE,
                 slots,
             },
-            // All updates have nearly the same length for one step size.
+            // All updates have nearly the same length for one learning rate.
             false => Path {
                 squares: lengths.squares,
                 rescaled: length * self.rounds.closed as f64,

@@ -1,4 +1,4 @@
-//! Additional audits, where the usual ones would take long to find a liar.
+//! Additional audits, where the usual ones would take long to find a Byzantine member.
 //!
 //! The usual audits reach a member about once in ten heights. A newcomer, or a member whose first audits were lost, could lie for
 //! that long. So auditors return to members that were never audited, or that fit badly, until these are cleared or excluded.
@@ -24,7 +24,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// The members that an auditor repeats besides its usual ones. `is_open` says whose walks it can repeat.
+    /// The members that an auditor repeats besides its usual ones. `is_open` says whose assignments it can repeat.
     pub(super) fn origins(
         &self,
         height: Height,

@@ -2,24 +2,24 @@
 //!
 //! ```text
 //! u = 0
-//! H times:  s ← slopes of the next minibatch's loss at θ + S·u, along all slots
+//! H times:  s ← projected gradients of the next minibatch's loss at θ + S·u, along all slots
 //!           u ← u − η · s / min(K, 4096)
 //! record:   the mean of all s
 //! ```
 //!
 //! `S·u` adds `u` times the directions to the parameters. Other members can rebuild where the steps led, because the
-//! displacement lies in the subspace. With one step, the record is an ordinary slope.
+//! displacement lies in the subspace. With one step, the record is an ordinary projected gradient.
 //!
-//! The slopes of a language model differ by orders of magnitude. So each step's gradient is first divided by the usual size
-//! of each parameter's slopes along the path ([`SecondMoment`]).
+//! The projected gradients of a language model differ by orders of magnitude. So each step's gradient is first divided by the usual size
+//! of each parameter's gradients along the path ([`SecondMoment`]).
 //!
 //! If the loss exceeds twice that of the base model and twice that at the start of the path, the steps are too long. Then the
-//! member begins its path anew with steps of a quarter of the length. Its record is a quarter of the mean slope, so the
+//! member begins its path anew with steps of a quarter of the length. Its record is a quarter of the mean projected gradient, so the
 //! round still leads to where the path led. The next path begins with the agreed steps again, because auditors know only
 //! these. If half of the members had to shorten their steps, the agreed ones become shorter ([`crate::subspace::learning_rate`]).
 //!
 //! The steps are made on the member's model itself, and taken back at the end. Both are exact additions of integers. So
-//! no second model is held, and each auditor comes to the same slopes.
+//! no second model is held, and each auditor comes to the same projected gradients.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ const SHORTENING: f64 = 4.0;
 /// The smallest part of the agreed steps.
 const SHORTENED_MIN: f64 = 1e-6;
 
-/// Where the steps of a page have led, and the sums of its slopes.
+/// Where the steps of a page have led, and the sums of its projected gradients.
 struct PagePath {
     page: Page,
     displacement: Arc<[i64]>,
@@ -46,7 +46,7 @@ struct PagePath {
 }
 
 impl Learner {
-    /// The mean slopes along a member's path, by slot of the walk. They are NaN if there is nothing to measure.
+    /// The mean projected gradients along a member's path, by slot of the assignment. They are NaN if there is nothing to measure.
     pub(super) fn along_path(
         &mut self,
         assignment: &Assignment,
@@ -130,7 +130,7 @@ impl Learner {
         self.update(&back);
     }
 
-    /// Adds the slopes at the present model. Returns the loss, or `None` if there is nothing to measure. Losses on rows that
+    /// Adds the projected gradients at the present model. Returns the loss, or `None` if there is nothing to measure. Losses on rows that
     /// the model writes itself cannot be compared, so they count as zero.
     fn add_grads(
         &mut self,
@@ -153,7 +153,7 @@ impl Learner {
         Some(if is_drawn { loss } else { 0.0 })
     }
 
-    /// Moves the model to where the slopes so far lead.
+    /// Moves the model to where the projected gradients so far lead.
     fn go(&mut self, pages: &mut [PagePath], rate: f64) {
         let unit = rate / self.slots.min(PAGE_SLOTS) as f64;
         let updates: Vec<Update> = pages

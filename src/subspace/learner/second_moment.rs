@@ -1,6 +1,6 @@
-//! The usual size of each parameter's slopes, by which the steps of some models are divided (RMSProp, Hinton 2012).
+//! The usual size of each parameter's gradients, by which the steps of some models are divided (RMSProp, Hinton 2012).
 //!
-//! The slopes of a language model differ by orders of magnitude from tensor to tensor, and within tensors. So no single
+//! The gradients of a language model differ by orders of magnitude from tensor to tensor, and within tensors. So no single
 //! learning rate suits them. Divided by their sizes, all parameters take steps of about the learning rate.
 
 use multiversion::multiversion;
@@ -8,7 +8,7 @@ use multiversion::multiversion;
 /// The part of the mean squares that each step keeps.
 const KEPT: f32 = 0.99;
 
-/// Mean squares of slopes, by parameter.
+/// Mean squares of gradients, by parameter.
 #[derive(Default)]
 pub struct SecondMoment {
     squares: Vec<f32>,
@@ -30,7 +30,7 @@ fn divide(gradient: &mut [f32], squares: &mut [f32], weight: f32) {
     for (grad, square) in gradient.iter_mut().zip(squares) {
         *square = KEPT * *square + (1.0 - KEPT) * *grad * *grad;
         let size = (*square / weight).sqrt();
-        // The square of a tiny slope is zero.
+        // The square of a tiny gradient is zero.
         *grad = if size > 0.0 { *grad / size } else { 0.0 };
     }
 }

@@ -1,4 +1,4 @@
-// Runs the kernels of node/language/src/cuda/*.cu on the processor.
+// Runs the kernels of node/language/src/cuda/*.cu on the CPU.
 //
 // Standard input is a number of requests, the machine's own bytes: a `Request`, and then as many arrays, each a u64
 // number of bytes and these. Standard output is what a request leaves of its first array.

@@ -1,4 +1,4 @@
-//! What a seed draws: a table, nodes, their speeds and links, and liars. It runs in the simulator, or over real sockets.
+//! What a seed draws: a table, nodes, their speeds and links, and Byzantine members. It runs in the simulator, or over real sockets.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

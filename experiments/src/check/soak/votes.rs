@@ -73,7 +73,7 @@ pub(super) fn evenings(seed: u64) -> Result<(), String> {
     verdict(&network, 0, seed)
 }
 
-/// Friends with tickets join the maker of a run, earn votes, and go. Up to two of them may go for good, because the maker
+/// Friends with tickets join the creator of a run, earn votes, and go. Up to two of them may go for good, because the creator
 /// decides alone. Of three or more, one may.
 ///
 /// # Errors
@@ -101,7 +101,7 @@ pub(super) fn friends(seed: u64) -> Result<(), String> {
     verdict(&network, 0, seed)
 }
 
-/// The disk of a maker that decides alone is set back to an older state, again and again. Its friend comes and goes.
+/// The disk of a creator that decides alone is set back to an older state, again and again. Its friend comes and goes.
 ///
 /// # Errors
 /// A description of the problem, if the run does not end as it should.
@@ -120,7 +120,7 @@ pub(super) fn restored(seed: u64) -> Result<(), String> {
         network.plan(now, Action::Crash { node: second, lost_tail: lost(second) });
         now = now + ms(&mut rng, 4_000);
         network.plan(now, Action::Start(0));
-        // The maker has waited for much longer than a node waits for neighbors.
+        // The creator has waited for much longer than a node waits for neighbors.
         now = now + ms(&mut rng, 60_000);
         network.plan(now, Action::Start(1));
         now = now + ms(&mut rng, 6_000);

@@ -1,4 +1,4 @@
-//! The byte of a slope.
+//! The byte of a projected gradient.
 
 use anyhow::{Context, Result};
 use rumormill::subspace::lb8;

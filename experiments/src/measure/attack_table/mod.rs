@@ -1,4 +1,4 @@
-//! Attacks × selection rules × shares of faulty nodes × seeds: the accuracy that honest nodes reach.
+//! Attacks × aggregation rules × shares of faulty nodes × seeds: the accuracy that honest nodes reach.
 //!
 //! Each result is compared with a fault-free run, in which the honest nodes train alone with the same rounds and the
 //! same seed.
@@ -39,7 +39,7 @@ pub struct AttackTable {
         default_value = "sign-flip,scaled-sign-flip,zero,random,largest-opposing,foe,alie,label-flip,mimic"
     )]
     attacks: Vec<String>,
-    /// Names of selection rules.
+    /// Names of aggregation rules.
     #[arg(long, value_delimiter = ',', default_value = "mean")]
     rules: Vec<Rule>,
     /// Shares of faulty nodes in percent of --nodes, rounded to the nearest number of nodes.
@@ -54,7 +54,7 @@ pub struct AttackTable {
     /// Length of a run, in gradients per node.
     #[arg(long, default_value_t = 152)]
     rounds: u64,
-    /// How nodes measure slopes.
+    /// How nodes measure projected gradients.
     #[arg(long, value_enum, default_value_t = Gradients::Backprop)]
     gradient: Gradients,
     /// Number of nodes that measure each slot (default: 1; 3 with every rule except mean).
@@ -63,13 +63,13 @@ pub struct AttackTable {
     /// Number of rounds that are certified together (default: that of `rumormill local`).
     #[arg(long)]
     rounds_per_height: Option<u32>,
-    /// Number of past rounds that the selection uses.
+    /// Number of past rounds that the aggregation uses.
     #[arg(long, default_value_t = 20)]
     window: u32,
-    /// Step size: auto, or a number.
+    /// Learning rate: auto, or a number.
     #[arg(long, default_value = "auto")]
     step: String,
-    /// Audits: walks of other nodes that a node repeats for every thousand of its own; 0 turns audits off.
+    /// Audits: assignments of other nodes that a node repeats for every thousand of its own; 0 turns audits off.
     #[arg(long, default_value_t = 0)]
     audits: u16,
     /// How faulty nodes audit.

@@ -1,4 +1,4 @@
-//! One run of the comparison: a method with a step size, under one condition.
+//! One run of the comparison: a method with a learning rate, under one condition.
 
 use std::fmt;
 use std::path::Path;
@@ -114,7 +114,7 @@ impl Method {
         self.entry().1
     }
 
-    /// The color in the figure: rumormill, other methods that send slopes, and methods that send vectors.
+    /// The color in the figure: rumormill, other methods that send projected gradients, and methods that send vectors.
     pub(crate) fn tone(self) -> Tone {
         use Method::{Backprop, Decomfl, JustOneByte, Mixed, Probe, Seedflood};
         match self {
@@ -124,7 +124,7 @@ impl Method {
         }
     }
 
-    /// Number of step sizes to try. The curvature gives DADAO's.
+    /// Number of learning rates to try. The curvature gives DADAO's.
     pub fn steps(self) -> u16 {
         match self.algorithm() {
             Algorithm::Rumormill | Algorithm::Dadao => 1,
@@ -132,7 +132,7 @@ impl Method {
         }
     }
 
-    /// The middle one of the step sizes, for a model of `dim` parameters. The others are a third and three times as
+    /// The middle one of the learning rates, for a model of `dim` parameters. The others are a third and three times as
     /// large. The values come from short runs on MNIST, a9a and SST-2.
     fn step(self, dim: usize, model: &ModelSpec) -> f64 {
         let usual = match model {
@@ -168,7 +168,7 @@ fn is_language(model: &ModelSpec) -> bool {
 /// Members that measure each slot of a language model, as `rumormill local` has it for few trained parameters.
 const LANGUAGE_REDUNDANCY: u16 = 4;
 
-/// Audits per thousand walks, as in runs of `rumormill share`.
+/// Audits per thousand assignments, as in runs of `rumormill share`.
 const AUDITS: u16 = 50;
 
 /// Number of samples per run: for tables, and for texts. A sample of a language model takes several seconds.
@@ -189,13 +189,13 @@ const PILOT_TEST_ROWS: usize = 4;
 /// A run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cell {
-    /// Name of the data set.
+    /// Name of the dataset.
     pub data: String,
     /// The model.
     pub model: ModelSpec,
     /// The links.
     pub links: LinkName,
-    /// Percentage of liars.
+    /// Percentage of Byzantine members.
     pub liars: u16,
     /// How many times slower one node is.
     pub straggler: u16,
@@ -209,14 +209,14 @@ pub struct Cell {
     pub seed: u64,
     /// The method.
     pub method: Method,
-    /// Which of the method's step sizes it has.
+    /// Which of the method's learning rates it has.
     pub part: u16,
 }
 
 impl fmt::Display for Cell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Cell { data, links, liars, straggler, part, .. } = self;
-        write!(f, "{data}, {links:?}, {liars} % liars, straggler {straggler}, ")?;
+        write!(f, "{data}, {links:?}, {liars} % Byzantine members, straggler {straggler}, ")?;
         write!(f, "{}, step {part}", self.method.title())
     }
 }

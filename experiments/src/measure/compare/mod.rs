@@ -1,9 +1,9 @@
 //! `rumormill-lab compare`: what would I reach with the other methods, for how many bytes, and in what time?
 //!
-//! - [`cell`] is one run: a method with a step size, under one condition.
+//! - [`cell`] is one run: a method with a learning rate, under one condition.
 //! - [`table`] holds the finished cells, and makes the table of them.
 //!
-//! All methods have the same data, model, links and machines, and the same model time. Each has three step sizes, and the
+//! All methods have the same data, model, links and machines, and the same model time. Each has three learning rates, and the
 //! best accuracy counts. rumormill finds its step itself.
 
 pub mod cell;
@@ -36,7 +36,7 @@ use crate::support::data::load;
 /// Arguments of `compare`.
 #[derive(Args, Clone, Debug)]
 pub struct CompareArgs {
-    /// Data set: `digits` (built in), a folder of MNIST-style idx files, a .csv or a .libsvm file
+    /// Dataset: `digits` (built in), a folder of MNIST-style idx files, a .csv or a .libsvm file
     #[arg(long, default_value = "digits")]
     pub data: String,
     /// File of held-out rows, for .csv and .libsvm
@@ -86,7 +86,7 @@ pub struct CompareArgs {
 /// Held-out rows that a measurement uses. More would take longer than training.
 const TEST_ROWS_MAX: usize = 2000;
 
-/// The same for texts.
+/// Held-out texts that a measurement uses.
 const TEST_TEXTS_MAX: usize = 300;
 
 /// Runs all cells and prints the table.

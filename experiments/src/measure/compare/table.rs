@@ -1,4 +1,4 @@
-//! Finished cells: a line each in a CSV file, a table and a figure of the best step sizes.
+//! Finished cells: a line each in a CSV file, a table and a figure of the best learning rates.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -15,7 +15,7 @@ use crate::support::figure::{self, Condition, Curve};
 pub struct Finished {
     /// The cell.
     pub cell: Cell,
-    /// Its step size; `None` if the method finds it.
+    /// Its learning rate; `None` if the method finds it.
     pub step: Option<f64>,
     /// Seconds that the simulation took.
     pub wall_s: f64,
@@ -147,8 +147,8 @@ fn title(cell: &Cell) -> String {
         LinkName::Lan => "LAN",
     };
     let liars = match cell.liars {
-        0 => "no liars".to_owned(),
-        liars => format!("{liars} % liars"),
+        0 => "no Byzantine members".to_owned(),
+        liars => format!("{liars} % Byzantine members"),
     };
     let straggler = match cell.straggler {
         1 => String::new(),

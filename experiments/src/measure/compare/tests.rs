@@ -28,7 +28,7 @@ fn a_second_start_skips_what_the_table_has() {
     let out = folder.path().join("out");
     run(&args(Some(out.clone()), false)).unwrap();
     let csv = fs::read_to_string(out.join("table.csv")).unwrap();
-    // Three step sizes of FedAvg, and rumormill, which finds its own.
+    // Three learning rates of FedAvg, and rumormill, which finds its own.
     let finished = table::parse(&csv).unwrap();
     assert_eq!(finished.len(), 4);
     assert!(finished.iter().any(|result| result.end()[2] > 0.6), "{csv}");

@@ -4,9 +4,9 @@
 // block: 32 parameters that are 16 apart. So 16 neighboring threads read and write neighboring values. Each of the 16
 // threads computes the whole block. This takes a dozen integer operations per parameter, which is less time than the
 // memory needs, and no thread waits for another. So the file is also plain C++ once a few names are defined, and
-// tests/models/device.rs runs it on the processor.
+// tests/models/device.rs runs it on the CPU.
 //
-// The file is compiled at run time for the card in use. Each intrinsic with _rn rounds once. For a * b + c, the
+// The file is compiled at run time for the GPU in use. Each intrinsic with _rn rounds once. For a * b + c, the
 // compiler could round only once for both operations.
 
 typedef unsigned int u32;

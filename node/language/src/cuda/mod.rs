@@ -18,7 +18,7 @@ use launch;
 pub(super) mod pass;
 pub(super) mod state;
 
-/// Opens a card for one model.
+/// Opens a GPU for one model.
 ///
 /// All work of a model goes through one stream, whatever thread it comes from. By default, candle uses one stream per
 /// thread. Then weights that one thread has sent may not have arrived when another thread uses them.
@@ -33,7 +33,7 @@ pub(super) fn open(gpu: usize) -> Result<candle_core::Device> {
 }
 
 /// Makes the driver keep freed memory, so the process keeps the most memory that it ever used. By default, the driver
-/// unmaps freed memory whenever the processor waits for the card, which is twice per probe.
+/// unmaps freed memory whenever the CPU waits for the GPU, which is twice per probe.
 fn keep_memory(device: &CudaDevice) -> Result<()> {
     let stream = device.cuda_stream();
     let context = stream.context();
@@ -64,7 +64,7 @@ struct Unit {
 
 impl Unit {
     /// The compiled file. The toolkit's compiler (NVRTC), which candle links anyway, compiles it once per process. So
-    /// the card, of any model, runs the same source text that tests run on the processor.
+    /// the GPU, of any model, runs the same source text that tests run on the CPU.
     fn compiled(&self) -> Result<&str> {
         let compile = || {
             let options = self.constants.iter().map(|constant| format!("-D{constant}")).collect();
@@ -89,7 +89,7 @@ impl Unit {
     }
 }
 
-/// Compiles and loads all kernels for a model. So problems with the card's software, or with this model on a card, show
+/// Compiles and loads all kernels for a model. So problems with the GPU's software, or with this model on a GPU, show
 /// at the start.
 pub(super) fn prepare(device: &candle_core::Device, head: usize, heads: usize) -> Result<()> {
     let candle_core::Device::Cuda(device) = device else { return Ok(()) };
@@ -126,12 +126,12 @@ macro_rules! launch {
 pub(super) mod tests {
     use super::*;
 
-    /// The first card, if there is one.
+    /// The first GPU, if there is one.
     pub(crate) fn gpu() -> Option<candle_core::Device> {
         match crate::device::open(rumormill::model::objective::device::Device::Cuda(0)) {
             Ok(device) => Some(device),
             Err(error) => {
-                println!("not tested: the graphics card: {error}");
+                println!("not tested: the GPU: {error}");
                 None
             }
         }

@@ -1,9 +1,9 @@
 // The operations between the matrix products of a forward pass on a CUDA device. They do what node/language/src/kernel.rs
-// does in main memory, but with the library's exponential and error function.
+// does in host memory, but with the library's exponential and error function.
 //
 // Matrices are stored row by row. If the values of a row depend on each other, a warp of 32 threads shares the row and
 // adds up with shuffles. The threads of a block never wait for each other. So the file is also plain C++ once a few
-// names are defined, and tests/models/device.rs runs it on the processor.
+// names are defined, and tests/models/device.rs runs it on the CPU.
 
 typedef unsigned int u32;
 typedef unsigned long long u64;

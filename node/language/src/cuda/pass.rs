@@ -41,7 +41,7 @@ pub(super) fn attention_unit(head: usize, heads: usize) -> Result<Arc<Unit>> {
     let lanes = lanes(head);
     if head / lanes > PART_LIMIT || heads > usize::from(u16::MAX) {
         bail!(
-            "attention of {heads} heads of {head} values is not made for a card: at most {} heads, and {PART_LIMIT} \
+            "attention of {heads} heads of {head} values is not made for a GPU: at most {} heads, and {PART_LIMIT} \
              values, or that times a power of two up to {WARP}",
             u16::MAX
         )
@@ -422,7 +422,7 @@ mod tests {
         random(seed, 1, width, device).get(0).unwrap()
     }
 
-    /// Does the same work in main memory and on the card, and compares the results.
+    /// Does the same work in host memory and on the GPU, and compares the results.
     fn compare(gpu: &Device, what: &str, work: impl Fn(&Device) -> Result<Tensor>) {
         let [here, there] = [&Device::Cpu, gpu].map(|device| {
             work(device).and_then(|tensor| tensor.flatten_all()?.to_vec1::<f32>()).unwrap()

@@ -1,6 +1,6 @@
 //! The copy of a state on a device, and the weights that are made from it there.
 //!
-//! The state in main memory is the valid one. A device has a [`StateCopy`] of it, which knows the mark of its state. If
+//! The state in host memory is the valid one. A device has a [`StateCopy`] of it, which knows the mark of its state. If
 //! the state has another mark, the copy is made again. Otherwise the copy follows the state's updates with the same
 //! additions. So during a run, only keys and tables of 4,096 changes go to the device.
 
@@ -25,7 +25,7 @@ const THREADS: u32 = 256;
 /// Number of threads that share a ChaCha block.
 const BLOCK_THREADS: usize = 16;
 
-/// The kernels of directions. They must round exactly as the processor does. Every rounding is explicit in their code.
+/// The kernels of directions. They must round exactly as the CPU does. Every rounding is explicit in their code.
 /// As a second safeguard, the compiler may not join products and sums.
 pub(super) static UNIT: LazyLock<Unit> = LazyLock::new(|| Unit {
     name: "rumormill-direction".into(),

@@ -27,7 +27,7 @@ pub(super) struct Matrix {
     words: Vec<u32>,
 }
 
-/// The largest number of values in a register of any processor.
+/// The largest number of values in a register of any CPU.
 const LANES: usize = 16;
 
 /// Number of outputs whose sums are computed side by side.
@@ -149,7 +149,7 @@ impl Matrix {
     }
 }
 
-/// Runs an operation with the instructions of this processor. Longer registers than AVX2's would not help, because memory
+/// Runs an operation with the instructions of this CPU. Longer registers than AVX2's would not help, because memory
 /// is slower than the sums.
 fn dispatch<Op: WithSimd>(operation: Op) -> Op::Output {
     #[cfg(target_arch = "x86_64")]

@@ -1,7 +1,7 @@
 //! Backward passes of the kernels.
 //!
-//! A *slope* is the derivative of the loss with respect to a value; `dx` stands for the slopes of `x`. Each function
-//! takes the slopes of a forward kernel's outputs and computes those of its inputs. Sums over rows are added to the
+//! A *gradient* is the derivative of the loss with respect to a value; `dx` stands for the gradients of `x`. Each function
+//! takes the gradients of a forward kernel's outputs and computes those of its inputs. Sums over rows are added to the
 //! existing values, from the first row to the last.
 
 use multiversion::multiversion;
@@ -103,7 +103,7 @@ pub(crate) fn add_columns(values: &[f32], sum: &mut [f32]) {
 }
 
 /// Layer normalization `y = w · n + b` with `n = (x − mean) / deviation`. Overwrites `x` with `dx`, and adds to the
-/// slopes of `w` and `b`.
+/// gradients of `w` and `b`.
 ///
 /// `dx = (g − mean(g) − n · mean(g · n)) / deviation` with `g = w · dy`. The means are over a row.
 #[multiversion(targets("x86_64+avx512f+avx512dq+avx512vl", "x86_64+avx2+fma", "aarch64+neon"))]
@@ -154,7 +154,7 @@ fn weighted_sums(normal: &[f32], dy: &[f32], weight: &[f32]) -> (f32, f32) {
     (sum.iter().sum(), product.iter().sum())
 }
 
-/// Root-mean-square normalization `y = w · n` with `n = x / size`. Overwrites `dy` with `dx`, and adds to the slopes of
+/// Root-mean-square normalization `y = w · n` with `n = x / size`. Overwrites `dy` with `dx`, and adds to the gradients of
 /// `w`.
 ///
 /// `dx = (g − n · mean(g · n)) / size` with `g = w · dy`. The mean is over a row.
@@ -188,7 +188,7 @@ pub(crate) fn softmax(p: &[f32], dp: &mut [f32], width: usize, scale: f32) {
     }
 }
 
-/// The negative logarithm of a target's probability. Replaces the logits by their slopes times `share`: `share · p`,
+/// The negative logarithm of a target's probability. Replaces the logits by their gradients times `share`: `share · p`,
 /// minus `share` at the target.
 #[multiversion(targets("x86_64+avx2+fma", "aarch64+neon"))]
 pub(crate) fn cross_entropy(logits: &mut [f32], target: usize, share: f32) -> f64 {
@@ -209,13 +209,13 @@ pub(crate) fn exponentials_of_rows(logits: &mut [f32], width: usize) -> Vec<[f32
 #[inline(always)]
 fn exponentials_of_row(row: &mut [f32]) -> [f32; 2] {
     let top = largest(row);
-    // A logit that is not finite makes the sum NaN, and so the loss and all slopes.
+    // A logit that is not finite makes the sum NaN, and so the loss and all gradients.
     let is_finite = row.iter().all(|value| value.is_finite());
     let sum = exponentials(row, 1.0);
     [top, if is_finite { sum } else { f32::NAN }]
 }
 
-/// Pooling `v = √width · m / |m|`, where `m` is the sum of the rows. The slopes of all rows are equal; writes them to
+/// Pooling `v = √width · m / |m|`, where `m` is the sum of the rows. The gradients of all rows are equal; writes them to
 /// `out`.
 ///
 /// `dm = √width / |m| · (dv − v · mean(v · dv))`.
@@ -244,7 +244,7 @@ mod tests {
         (0..count).map(number).map(|x| x + 0.1f32.copysign(x)).collect()
     }
 
-    /// Compares slopes with finite differences of `Σ dy · f(x)` in 64 bits.
+    /// Compares gradients with finite differences of `Σ dy · f(x)` in 64 bits.
     fn check(what: &str, x: &[f32], dx: &[f32], dy: &[f32], f: impl Fn(&[f64]) -> Vec<f64>) {
         let x: Vec<f64> = x.iter().map(|x| f64::from(*x)).collect();
         let loss =

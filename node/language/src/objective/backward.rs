@@ -29,7 +29,7 @@ const TRACES_MAX: usize = 1 << 27;
 
 #[cfg(test)]
 thread_local! {
-    /// The same limit for gradients that are computed in this thread.
+    /// Maximum number of trace values for gradients that are computed in this thread.
     pub(crate) static TRACES: std::cell::Cell<usize> = const { std::cell::Cell::new(TRACES_MAX) };
 }
 
@@ -77,7 +77,7 @@ impl LanguageModel {
             tokens = tokens.min((spec.budget as usize).max(longest));
         }
         tokens += prototypes.iter().map(|sequence| sequence.len()).sum::<usize>();
-        // The inputs of the halves with their traces, and the slopes on their way down.
+        // The inputs of the halves with their traces, and the gradients on their way down.
         let lowest = match lowest(&self.core) {
             Lowest::Embedding => 0,
             Lowest::Half(place) => place,
@@ -158,7 +158,7 @@ impl Passes<'_> {
         Ok(TracedPasses { passes, halves })
     }
 
-    /// The backward pass through all trained layers. `grads` holds the slopes of the last layer's outputs, one tensor
+    /// The backward pass through all trained layers. `grads` holds the gradients of the last layer's outputs, one tensor
     /// per pass.
     pub(super) fn back(
         &self,
@@ -197,7 +197,7 @@ impl Passes<'_> {
         }
     }
 
-    /// The backward pass of the embedding. Each pass comes with the slopes of the first layer's inputs.
+    /// The backward pass of the embedding. Each pass comes with the gradients of the first layer's inputs.
     fn embed_back<'b>(
         &self,
         rows: &Rows<'_>,

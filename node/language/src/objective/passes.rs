@@ -100,7 +100,7 @@ pub(super) struct Passes<'a> {
 }
 
 impl<'a> Passes<'a> {
-    /// The same at the first end only, for values that are equal at all ends.
+    /// The passes at the first perturbation only, for values that are equal at all ends.
     pub(super) fn first_end(&self) -> Passes<'a> {
         Passes { source: Source { ends: &self.source.ends[..1], ..self.source }, ..*self }
     }

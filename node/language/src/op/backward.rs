@@ -1,6 +1,6 @@
-//! Backward passes of the operations, in main memory.
+//! Backward passes of the operations, in host memory.
 //!
-//! `dx` stands for the slopes of `x`: the derivatives of the loss with respect to its values.
+//! `dx` stands for the gradients of `x`: the derivatives of the loss with respect to its values.
 
 use std::cell::Cell;
 
@@ -13,7 +13,7 @@ use super::{Angles, kernel, slice, slice_mut};
 use crate::batch::Batch;
 use crate::kernel::{Activation, Reach};
 
-/// Reads the values of several tensors in main memory.
+/// Reads the values of several tensors in host memory.
 pub(crate) fn with_all<const N: usize, T>(
     tensors: [&Tensor; N],
     read: impl FnOnce([&[f32]; N]) -> T,
@@ -22,14 +22,14 @@ pub(crate) fn with_all<const N: usize, T>(
     let mut values = [&[][..]; N];
     for (values, (storage, layout)) in values.iter_mut().zip(&held) {
         let Storage::Cpu(storage) = &**storage else {
-            bail!("a tensor in main memory was expected")
+            bail!("a tensor in host memory was expected")
         };
         *values = slice(storage, layout)?;
     }
     Ok(read(values))
 }
 
-/// Changes the values of a tensor in main memory, using those of other tensors. The changed tensor must not be shared.
+/// Changes the values of a tensor in host memory, using those of other tensors. The changed tensor must not be shared.
 pub(crate) fn change<const N: usize, T>(
     x: &Tensor,
     others: [&Tensor; N],
@@ -98,7 +98,7 @@ fn gated(
     Ok([Tensor::from_vec(out, gate.shape(), gate.device())?, gate, up])
 }
 
-/// The backward pass of [`super::rotate`]: rotates the slopes back.
+/// The backward pass of [`super::rotate`]: rotates the gradients back.
 pub(crate) fn rotate_back(
     dy: Tensor,
     head: usize,
@@ -111,10 +111,10 @@ pub(crate) fn rotate_back(
     Ok(dy)
 }
 
-/// The backward pass of [`super::attention`]: turns the slopes of its outputs into those of queries, keys and values.
+/// The backward pass of [`super::attention`]: turns the gradients of its outputs into those of queries, keys and values.
 ///
 /// With `P = softmax(q kᵀ / √head)` for every head: `dv = Pᵀ dy`, `dS = P · (dy vᵀ − Σ P · dy vᵀ) / √head`, `dq = dS k`
-/// and `dk = dSᵀ q`. If several query heads share one head of keys and values, the slopes of keys and values are sums.
+/// and `dk = dSᵀ q`. If several query heads share one head of keys and values, the gradients of keys and values are sums.
 pub(crate) fn attention_back(
     [q, k, v]: [&Tensor; 3],
     dy: &Tensor,
@@ -152,7 +152,7 @@ pub(crate) fn attention_back(
     Ok([tensor(dq, width)?, tensor(dk, narrow)?, tensor(dv, narrow)?])
 }
 
-/// One sequence of [`attention_back`]. The slopes must be zero at the start.
+/// One sequence of [`attention_back`]. The gradients must be zero at the start.
 fn sequence_back(
     [q, k, v, dy]: [ArrayView2<f32>; 4],
     [mut dq, mut dk, mut dv]: [ArrayViewMut2<f32>; 3],

@@ -68,7 +68,7 @@ fn a_model_without_a_template_gets_the_one_of_its_training() {
     assert_eq!(asked, "Is 4 even?\n");
 }
 
-/// A data set of conversations, which are also the held-out ones.
+/// A dataset of conversations, which are also the held-out ones.
 fn talks(json: &str) -> Dataset {
     let raw = text::conversations(json.as_bytes(), true).unwrap();
     Dataset::assemble("talks", raw.clone(), Some(raw)).unwrap()

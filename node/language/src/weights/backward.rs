@@ -1,6 +1,6 @@
 //! Backward passes of linear layers, and the values that all backward passes share.
 //!
-//! A *slope* is the derivative of the loss with respect to a value; `dx` stands for the slopes of `x`.
+//! A *gradient* is the derivative of the loss with respect to a value; `dx` stands for the gradients of `x`.
 
 use candle_core::{Result, Tensor};
 
@@ -52,7 +52,7 @@ impl Linear {
         [&self.weight].into_iter().chain(&self.bias).chain(adapter).any(|w| w.trained.is_some())
     }
 
-    /// Computes the gradient of the trained tensors, from the inputs `x` and the slopes `dy` of the outputs.
+    /// Computes the gradient of the trained tensors, from the inputs `x` and the gradients `dy` of the outputs.
     ///
     /// `dW = dyᵀ x` and `db = Σ dy`. For an adapter that adds `s x Aᵀ Bᵀ`: `dB = dyᵀ (s x Aᵀ)` and `dA = (s dy B)ᵀ x`.
     pub(crate) fn give(&self, x: &Tensor, dy: &Tensor, parts: &mut Parts) -> Result<()> {
@@ -83,7 +83,7 @@ impl Linear {
         bias_activation_and_grad(self.product(x)?, bias, activation)
     }
 
-    /// The slopes of the inputs: `dx = dy W`. An adapter adds `s dy B A`.
+    /// The gradients of the inputs: `dx = dy W`. An adapter adds `s dy B A`.
     pub(crate) fn grads(&self, dy: &Tensor) -> Result<Tensor> {
         let dx = dy.matmul(&self.weight.t()?)?;
         match &self.adapter {
@@ -92,14 +92,14 @@ impl Linear {
         }
     }
 
-    /// The slopes of the values between an adapter's two matrices, times the adapter's scale.
+    /// The gradients of the values between an adapter's two matrices, times the adapter's scale.
     fn low_grads(&self, dy: &Tensor, up: &Weight) -> Result<Tensor> {
         dy.matmul(&up.t()?)? * ADAPTER_SCALE
     }
 }
 
 /// The backward pass of linear layers with the same inputs `x`. `grads` holds those of each layer's outputs. Adds the
-/// gradient of the trained tensors to `parts`. Returns the slopes of `x` if something below is trained (`deeper`).
+/// gradient of the trained tensors to `parts`. Returns the gradients of `x` if something below is trained (`deeper`).
 pub(crate) fn inputs_back(
     layers: &[Linear],
     x: &Tensor,

@@ -20,7 +20,7 @@ use crate::storage::running;
 /// Time between two looks at a node that starts or stops.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
 
-/// Maximum time for the ticket of a running node, and for a node to judge and write its model when it stops.
+/// Maximum time for the ticket of a running node, and for a node to evaluate and write its model when it stops.
 const TICKET_WAIT: Duration = Duration::from_secs(30);
 
 /// Run a node in the background. Its log is node.log in its data directory

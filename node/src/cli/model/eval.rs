@@ -59,7 +59,7 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
     }
     prepared.works()?;
     let judge = |objective: &dyn Objective| {
-        busy("judging the model", || {
+        busy("evaluating the model", || {
             objective.quality(&state, Split::Test, &mut Scratch::default())
         })
     };
@@ -115,7 +115,7 @@ fn kept_model(args: &EvalArgs) -> Result<Option<KeptModel>> {
     Ok(last.filter(|kept| changed(kept.path.join(MODEL)) > node))
 }
 
-/// The quality of a model of this kind on some rows of a data set, which have this name.
+/// The quality of a model of this kind on some rows of a dataset, which have this name.
 pub(crate) fn describe(
     name: &str,
     dataset: &Dataset,

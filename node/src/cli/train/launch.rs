@@ -337,7 +337,7 @@ fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
     } else if outcome.ending == Ending::Certified {
         crate::console::print(&format!(
             "certified: {} rounds, {} members, digest {}\nmodel {}, held-out {}, \
-             {} slopes measured here\n",
+             {} projected gradients measured here\n",
             status.round,
             status.members,
             line.digest.as_deref().unwrap_or_default(),

@@ -62,7 +62,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     if !args.algorithm.is_record_set() {
         if !args.faulty.is_empty() {
             return Err(usage(
-                "--faulty is for record sets; see `rumormill-lab sim` for faults of \
+                "--faulty is for --algorithm rumormill and justonebyte; see `rumormill-lab sim` for faults of \
                                the vector algorithms",
             ));
         }
@@ -338,7 +338,7 @@ async fn tasks(
     }
     let honest = faults.iter().zip(&handles).filter(|(fault, _)| fault.is_none());
     let honest: Vec<Handle> = honest.map(|(_, handle)| handle.clone()).collect();
-    // The first one measures the course.
+    // The first one measures the metrics history.
     let others = handles.iter().filter(|handle| !handle.progress.same_channel(&honest[0].progress));
     let all: Vec<Handle> = honest[..1].iter().chain(others).cloned().collect();
     let page = args.show.listen().await?;
@@ -392,7 +392,7 @@ async fn watch(handles: Vec<Handle>) {
         let quality = view.quality().map(|quality| quality + ", ").unwrap_or_default();
         let left =
             view.seconds_left.map(|left| format!(", {} left", span(left))).unwrap_or_default();
-        let message = format!("{}  {quality}{rate:.0} slopes/s{left}", view.progress());
+        let message = format!("{}  {quality}{rate:.0} records/s{left}", view.progress());
         bar.set_message(message.clone());
         if !terminal && printed_at.elapsed() > Duration::from_secs(2) {
             printed_at = Instant::now();

@@ -197,7 +197,7 @@ fn exposure(run: &Manifest, with_data: bool) -> String {
     )
 }
 
-/// Who decides which records count, for the maker of a run.
+/// Who decides which records count, for the creator of a run.
 fn decides(status: &Status, founders: Option<usize>) -> String {
     if let Some(founders @ 3..) = founders {
         return format!("The first {founders} nodes will decide together which records count.");

@@ -1,4 +1,4 @@
-//! Judges a run's final model on the held-out rows: once per process, and within the run's time limit.
+//! Evaluates a run's final model on the held-out rows: once per process, and within the run's time limit.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -11,7 +11,7 @@ use rumormill::subspace::learner::Learner;
 
 use crate::config::busy::busy;
 
-/// The last judgment of this process. The nodes of a local run end with one model.
+/// The last evaluation of this process. The nodes of a local run end with one model.
 static LAST: Mutex<Option<EvaluationResult>> = Mutex::new(None);
 
 struct EvaluationResult {
@@ -20,7 +20,7 @@ struct EvaluationResult {
     evaluation: Evaluation,
 }
 
-/// What a node needs to judge its final model.
+/// What a node needs to evaluate its final model.
 pub(crate) struct FinalEvaluation {
     /// The learner's objective.
     pub(crate) objective: Weak<dyn Objective>,
@@ -45,7 +45,7 @@ impl FinalEvaluation {
             .filter(|rows| self.limit.is_some() && *rows > evaluation.count)
         {
             eprintln!(
-                "the time limit left room to judge {} of the {rows} held-out rows; `rumormill predict` judges all rows of a file",
+                "the time limit left room to evaluate {} of the {rows} held-out rows; `rumormill predict` evaluates all rows of a file",
                 evaluation.count
             );
         }
@@ -56,11 +56,11 @@ impl FinalEvaluation {
     fn measure(&self, learner: &mut Learner) -> Evaluation {
         let (hurry, (working, ended)) = (Arc::new(AtomicBool::new(false)), channel::<()>());
         let signal = self.limit.map(|_| Arc::clone(&hurry));
-        // Training is over, so another thread leaves the evaluator's pool and uses all cores.
+        // Training is over, so another thread leaves the trainer's pool and uses all cores.
         let measured = std::thread::scope(|scope| {
             let thread = scope.spawn(move || {
                 let _working = working;
-                busy("judging the model on the held-out rows", || learner.final_quality(signal))
+                busy("evaluating the model on the held-out rows", || learner.final_quality(signal))
             });
             let is_late = |limit| ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout);
             hurry.store(self.limit.is_some_and(is_late), Ordering::Relaxed);

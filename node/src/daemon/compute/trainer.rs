@@ -1,6 +1,6 @@
-//! The evaluator: a thread that holds the model and measures slopes.
+//! The trainer: a thread that holds the model and measures projected gradients.
 //!
-//! It executes commands in order. So a walk is measured with exactly the changes that were applied before it. Computing
+//! It executes commands in order. So an assignment is measured with exactly the changes that were applied before it. Computing
 //! never blocks the network, because results come back through a channel.
 
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -33,7 +33,7 @@ const CHANGES_MAX: usize = 64;
 /// The result of a measurement.
 #[derive(Clone, Debug)]
 pub enum Measured {
-    /// The slopes of a walk.
+    /// The projected gradients of an assignment.
     Gradients(Assignment, Vec<f64>),
     /// The model's distance from the base model ([`Learner::distance`]).
     Distance(Distance),
@@ -82,7 +82,7 @@ enum TrainerJob {
     Show(Vec<Change>, Box<dyn FnOnce(&State) + Send>),
 }
 
-/// A handle to the evaluator's thread. Dropping it ends the thread.
+/// A handle to the trainer's thread. Dropping it ends the thread.
 pub struct Trainer {
     commands: Option<SyncSender<TrainerJob>>,
     thread: Option<JoinHandle<()>>,
@@ -120,7 +120,7 @@ impl Trainer {
         self.send(TrainerJob::Apply(changes));
     }
 
-    /// Asks for the slopes of a walk.
+    /// Asks for the projected gradients of an assignment.
     pub fn measure(&self, assignment: Assignment) {
         self.send(TrainerJob::Measure(assignment));
     }
@@ -130,7 +130,7 @@ impl Trainer {
         self.send(TrainerJob::Trail(trail));
     }
 
-    /// Asks for the slopes of a walk at the trailing model. They are true even if the node lies.
+    /// Asks for the projected gradients of an assignment at the trailing model. They are true even if the node lies.
     pub fn repeat(&self, assignment: Assignment) {
         self.send(TrainerJob::Repeat(assignment));
     }
@@ -150,7 +150,7 @@ impl Trainer {
         self.send(TrainerJob::Rows(rows));
     }
 
-    /// From now on, lies about the node's own slopes. With `None`, tells the truth again.
+    /// From now on, lies about the node's own projected gradients. With `None`, tells the truth again.
     pub fn deceive(&self, value_attack: Option<ValueAttack>) {
         self.send(TrainerJob::Deceive(value_attack.map(Box::new)));
     }
@@ -220,16 +220,16 @@ impl Drop for Trainer {
     }
 }
 
-/// Runs the evaluator with this number of threads for parallel loops, including its own.
+/// Runs the trainer with this number of threads for parallel loops, including its own.
 ///
-/// Otherwise the matrix products of a language model use all cores in every evaluator of a process. Eight evaluators
+/// Otherwise the matrix products of a language model use all cores in every trainer of a process. Eight evaluators
 /// then slow each other down.
 #[cfg(feature = "language")]
 fn within(threads: usize, work: impl FnOnce() + Send) {
     match rayon::ThreadPoolBuilder::new().num_threads(threads.max(1)).build() {
         Ok(pool) => pool.install(work),
         Err(error) => {
-            tracing::warn!(%error, "cannot start a pool of threads for the evaluator");
+            tracing::warn!(%error, "cannot start a pool of threads for the trainer");
             work();
         }
     }
@@ -243,9 +243,9 @@ fn within(_: usize, work: impl FnOnce()) {
 struct TrainerThread {
     learner: Learner,
     judge: FinalEvaluation,
-    /// How the node lies about its slopes, if it does.
+    /// How the node lies about its projected gradients, if it does.
     value_attack: Option<Box<ValueAttack>>,
-    /// Whether the members find the step size, instead of the user.
+    /// Whether the members find the learning rate, instead of the user.
     finds_step: bool,
 }
 

@@ -17,7 +17,7 @@ pub struct ProgressUpdate {
     /// Rounds closed.
     pub round: u64,
 
-    /// Slopes measured.
+    /// Projected gradients measured.
     pub slots: u64,
     /// The addresses at which others reach it, the best first.
     pub addresses: Vec<Multiaddr>,
@@ -130,7 +130,7 @@ pub struct MemberLine {
     pub connected: bool,
     /// Mean weight of its records in the rounds closed here, relative to the mean over all members.
     pub weight: Option<f64>,
-    /// Mean trust in the same rounds, in [−1, 1]; `None` if the selection rule does not compare members.
+    /// Mean trust in the same rounds, in [−1, 1]; `None` if the aggregation rule does not compare members.
     pub trust: Option<f64>,
     /// Correlation of its bytes with their repetitions by auditors; `None` while there are too few.
     pub audit_score: Option<f64>,
@@ -171,7 +171,7 @@ pub struct Status {
     pub certified: u64,
     /// Heights of the run.
     pub heights: u64,
-    /// Slopes measured here.
+    /// Projected gradients measured here.
     pub probes: u64,
     /// What was counted since the node was started.
     pub counts: rumormill::protocol::Stats,
@@ -181,7 +181,7 @@ pub struct Status {
     pub voters: Vec<String>,
     /// Maximum number of these voters that may be faulty.
     pub tolerated: usize,
-    /// The liars that the run withstands now.
+    /// The Byzantine members that the run withstands now.
     pub defense: Defense,
     /// The number of voters that can leave before the run waits for one of them. `None` if it waits already.
     pub spare_voters: Option<usize>,
@@ -264,7 +264,7 @@ impl Status {
         for voter in &self.voters {
             text += &format!("          {voter}\n");
         }
-        text += &format!("liars     the run {}\n", self.defense);
+        text += &format!("defense   the run {}\n", self.defense);
         for node in &self.differing {
             text += &format!("DIFFERS   {node} has another history of this run\n");
         }

@@ -1,4 +1,4 @@
-//! The course of training as a picture.
+//! The training history as a picture.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use plotters::prelude::*;
 use crate::daemon::report::history::Point;
 use crate::daemon::report::view::Measure;
 
-/// Draws the course over time into an SVG file.
+/// Draws the metrics history over time into an SVG file.
 ///
 /// # Errors
 /// The file cannot be written.

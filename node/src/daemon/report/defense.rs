@@ -1,4 +1,4 @@
-//! How many liars a run withstands with its present members.
+//! How many Byzantine members a run withstands with its present members.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use rumormill::run::manifest::Manifest;
 use rumormill::subspace::audit::DOUBTERS_MIN;
 use serde::{Deserialize, Serialize};
 
-/// The liars that a run withstands now.
+/// The Byzantine members that a run withstands now.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Defense {
     /// Among the voters.
@@ -46,9 +46,9 @@ impl Defense {
 impl fmt::Display for Defense {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let attackers = |count: usize| match count {
-            0 => "no liar".to_owned(),
-            1 => "1 liar".to_owned(),
-            count => format!("{count} liars"),
+            0 => "no Byzantine member".to_owned(),
+            1 => "1 Byzantine member".to_owned(),
+            count => format!("{count} Byzantine members"),
         };
         write!(
             f,
@@ -78,13 +78,16 @@ mod tests {
         };
         let text = |run: &Manifest, voters, working| Defense::new(run, voters, working).to_string();
         assert!(text(&run, 1, 2).ends_with(
-            "no liar in its updates; from four working members on, it uses MoNNA and audits"
+            "no Byzantine member in its updates; from four working members on, it uses MoNNA and audits"
         ));
         assert_eq!(
             text(&run, 4, 7),
-            "withstands 1 liar in its votes and 2 liars in its updates, by MoNNA and audits"
+            "withstands 1 Byzantine member in its votes and 2 Byzantine members in its updates, by MoNNA and audits"
         );
         let blind = Manifest { redundancy: 1, audit_permille: 0, ..run };
-        assert!(text(&blind, 7, 7).ends_with("no liar in its updates, which are a plain mean"));
+        assert!(
+            text(&blind, 7, 7)
+                .ends_with("no Byzantine member in its updates, which are a plain mean")
+        );
     }
 }

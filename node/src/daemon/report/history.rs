@@ -1,4 +1,4 @@
-//! The course of training: loss and accuracy over time. The node measures them now and then while it trains.
+//! The training history: loss and accuracy over time. The node measures them now and then while it trains.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use crate::daemon::report::{curve, tensorboard};
 /// Minimum time between two measurements.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A measurement may take one part in this number of the evaluator's time: at first, and once there are some points.
+/// A measurement may take one part in this number of the trainer's time: at first, and once there are some points.
 const SHARE: [u32; 2] = [12, 50];
 
 /// The pause also grows to one part in this number of the time since the start. So the file grows by the logarithm of the
@@ -128,7 +128,7 @@ impl Daemon {
                     self.note_quality(quality);
                 }
                 Err(oneshot::error::TryRecvError::Empty) => {}
-                // The evaluator has ended, which the loop notices.
+                // The trainer has ended, which the loop notices.
                 Err(oneshot::error::TryRecvError::Closed) => history.asked = None,
             },
             None if Instant::now() >= history.due
@@ -142,7 +142,7 @@ impl Daemon {
         }
     }
 
-    /// Draws the course into `curve.svg`, in the folder of its file.
+    /// Draws the metrics history into `curve.svg`, in the folder of its file.
     pub(crate) fn draw_history(&self) {
         let Some(history) = self.history.as_ref().filter(|history| history.points.len() > 1) else {
             return;
@@ -156,7 +156,7 @@ impl Daemon {
         }
     }
 
-    /// Adds a measurement to the course, and to its file. It is left out if the model's answers could not be scored.
+    /// Adds a measurement to the metrics history, and to its file. It is left out if the model's answers could not be scored.
     pub(crate) fn note_quality(&mut self, quality: Quality) {
         if quality.test.accuracy.is_nan() {
             return;

@@ -14,7 +14,7 @@ use crate::daemon::report::history::Point;
 
 type Labels = Vec<(&'static str, String)>;
 
-/// The same numbers in the older format of Prometheus, 0.0.4. There, a counter's name has its suffix everywhere, and an identity is a
+/// The metrics in the older format of Prometheus, 0.0.4. There, a counter's name has its suffix everywhere, and an identity is a
 /// gauge of 1.
 pub(crate) fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
@@ -67,7 +67,7 @@ pub(crate) fn text(status: &Status, members: &[MemberLine], last: Option<&Point>
     }
     let counts = &status.counts;
     let counters: [(&str, &str, u64); 11] = [
-        ("probes", "Slopes measured", status.probes),
+        ("probes", "Projected gradients measured", status.probes),
         ("records", "Records of others accepted for the first time", counts.accepted),
         ("duplicates", "Records received again", counts.duplicates),
         ("sent_bytes", "Bytes of frames sent", counts.bytes_sent),
@@ -81,7 +81,7 @@ pub(crate) fn text(status: &Status, members: &[MemberLine], last: Option<&Point>
         ("offences", "Frames and statements that broke the protocol", counts.offences),
         ("ballots", "Votes, skips and finals signed", counts.ballots),
         ("dropped", "Records that came too late to be certified", counts.dropped),
-        ("audits", "Walks of other members that were repeated", counts.audits),
+        ("audits", "Assignments of other members that were repeated", counts.audits),
     ];
     for (name, help, value) in counters {
         registry.register(name, help, ConstCounter::new(value));

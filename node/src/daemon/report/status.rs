@@ -48,7 +48,7 @@ impl Daemon {
             self.tracker.moved = Instant::now();
         }
         let done = self.gradients(self.protocol.training().round().0);
-        // The first point of the course holds the training up for long.
+        // The first point of the metrics history holds the training up for long.
         if self.history.as_ref().is_none_or(|history| !history.points.is_empty()) {
             self.life.speed.note(self.protocol.stats().running.as_secs_f64(), done);
         }

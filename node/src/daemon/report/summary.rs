@@ -25,7 +25,7 @@ pub struct NodeSummary {
     /// Mean weight of every node in the rounds that this one closed, by roster position.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub weights: Vec<f64>,
-    /// Mean trust of every node in the same rounds; empty if the selection rule does not compare members.
+    /// Mean trust of every node in the same rounds; empty if the aggregation rule does not compare members.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub trust: Vec<f64>,
     /// Roster positions of the excluded nodes, with the first round in which their records did not count.
@@ -41,30 +41,30 @@ pub struct NodeSummary {
     /// Vector algorithms: mean loss over all training rows, with the model's penalty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub train_loss: Option<f64>,
-    /// Number of measured slopes, or of computed gradients.
+    /// Number of measured projected gradients, or of computed gradients.
     pub probes: u64,
-    /// Record sets: how the node measured slopes.
+    /// Not for baselines: how the node measured projected gradients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gradient: Option<Gradient>,
-    /// Record sets: passes through the model, including audits.
+    /// Not for baselines: passes through the model, including audits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passes: Option<Passes>,
-    /// Record sets: the last step size.
+    /// Not for baselines: the last learning rate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step: Option<f64>,
     /// Rounds closed, or units of time.
     pub round: u64,
-    /// Record sets: how long the run is.
+    /// Not for baselines: how long the run is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub length: Option<RunLength>,
-    /// Record sets: how often the run has returned to an earlier model, because its loss became far worse.
+    /// Not for baselines: how often the run has returned to an earlier model, because its loss became far worse.
     pub rollbacks: u32,
-    /// Record sets: how training has failed, if it has.
+    /// Not for baselines: how training has failed, if it has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
-    /// Record sets: the digest chain.
+    /// Not for baselines: the digest chain.
     pub digest: Option<String>,
-    /// Record sets: BLAKE3 hash of the parameters.
+    /// Not for baselines: BLAKE3 hash of the parameters.
     pub state_hash: Option<String>,
     /// Bytes of frames received.
     pub bytes_in: u64,

@@ -1,4 +1,4 @@
-//! What people look at while a run trains: the course, the members and the links.
+//! What people look at while a run trains: the metrics history, the members and the links.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ pub struct RunView {
     pub links: BTreeSet<(usize, usize)>,
     /// What the node waits for, if it waits.
     pub waits: Option<String>,
-    /// How many liars the run withstands now, in words.
+    /// How many Byzantine members the run withstands now, in words.
     #[serde(default)]
     pub defense: String,
     /// Whether all rounds are certified.
@@ -200,7 +200,7 @@ pub(crate) enum Measure {
     Loss,
 }
 
-/// What a panel of the course shows: its title, and the value of a point.
+/// What a panel of the metrics history shows: its title, and the value of a point.
 pub(crate) type Panel = (&'static str, fn(&Point) -> f64);
 
 impl Measure {
@@ -224,7 +224,7 @@ impl Measure {
         }
     }
 
-    /// What the two panels of the course show.
+    /// What the two panels of the metrics history show.
     pub(crate) fn panels(self) -> [Panel; 2] {
         match self {
             Measure::Reward => [

@@ -52,7 +52,7 @@ pub(crate) struct Models {
     /// The run that this node follows, and the download of its base model.
     pub(crate) following: Option<(Manifest, Fetch)>,
     pub(crate) next: Option<Arc<Next>>,
-    /// Digests of models after certified heights, from the evaluator.
+    /// Digests of models after certified heights, from the trainer.
     pub(crate) digests: mpsc::Receiver<NamedModel>,
     pub(crate) named: mpsc::Sender<NamedModel>,
     /// Certified heights of the last model that was due for a signature.
@@ -279,7 +279,7 @@ impl Daemon {
     }
 }
 
-/// Drops the history before a height from the log. The model and the foundation of this height are still there, as they
+/// Drops the history before a height from the log. The model and the snapshot of this height are still there, as they
 /// are kept for late nodes.
 fn drop_history(
     store: &mut Store,

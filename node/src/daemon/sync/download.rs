@@ -1,6 +1,6 @@
 //! Downloads of models, for nodes that are far behind.
 //!
-//! Such a node fetches the model that the voters have signed, and its foundation, from a neighbor. The files that other
+//! Such a node fetches the model that the voters have signed, and its snapshot, from a neighbor. The files that other
 //! nodes fetch from this one are also handled here.
 
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ const HEADER_MAX: u64 = 1 << 20;
 /// Number of models that are kept for others. A late node may still be fetching the last but one.
 const SERVED: u64 = 2;
 
-/// The download of a model and its foundation.
+/// The download of a model and its snapshot.
 #[derive(Debug)]
 pub struct Fetch {
     /// The neighbor that sends them.
@@ -51,12 +51,12 @@ pub struct Fetch {
     total: Option<u64>,
 }
 
-/// A model and its foundation, after the node has found that the voters signed them.
+/// A model and its snapshot, after the node has found that the voters signed them.
 #[derive(Debug)]
 pub struct VerifiedCheckpoint {
     /// The neighbor that sent them.
     pub from: NodeId,
-    /// The foundation, from which later heights follow.
+    /// The snapshot, from which later heights follow.
     pub snapshot: Box<Snapshot>,
     /// The headers that lead to it.
     pub handovers: Vec<Header>,
@@ -194,7 +194,7 @@ impl Fetch {
         let is_same = snapshot.certified() == self.certified.0;
         ensure!(
             is_same && snapshot.chain() == checkpoint.id.chain,
-            "the model and its foundation are of different heights"
+            "the model and its snapshot are of different heights"
         );
         Ok((snapshot, checkpoint.state))
     }

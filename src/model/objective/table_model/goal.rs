@@ -39,7 +39,7 @@ impl Goal {
         outputs.iter().map(|error| error * error).sum::<f32>().into()
     }
 
-    /// Replaces outputs by the slopes of the loss.
+    /// Replaces outputs by the gradients of the loss.
     pub(super) fn grads(self, outputs: &mut [f32]) {
         match self {
             Goal::Class(class) => layer::softmax_grads(outputs, class),

@@ -59,7 +59,7 @@ impl Sparse {
         for (position, &byte) in (first..).zip(bytes) {
             self.positions[self.len] = position as u32;
             self.values[self.len] = scale * f32::from(byte);
-            // Without a branch, because the processor could not predict it.
+            // Without a branch, because the CPU could not predict it.
             self.len += usize::from(byte != 0);
         }
     }
@@ -143,7 +143,7 @@ pub(super) fn zeros(buffer: &mut Vec<f32>, len: usize) -> &mut [f32] {
     &mut buffer[from..][..len]
 }
 
-/// Adds to `grads` the outer product of the inputs and `deltas`, the slopes by a layer's outputs. It is the transpose
+/// Adds to `grads` the outer product of the inputs and `deltas`, the gradients by a layer's outputs. It is the transpose
 /// of [`add_rows`].
 #[multiversion(targets("x86_64+avx2+bmi2", "aarch64+neon"))]
 pub(super) fn add_outer(inputs: &Sparse, deltas: &[f32], grads: &mut [f32]) {

@@ -55,7 +55,7 @@ impl Layer {
         general_mat_mul(1.0, &inputs, &weights, 1.0, &mut outputs);
     }
 
-    /// Adds the slopes by the weights, given those by the outputs.
+    /// Adds the gradients by the weights, given those by the outputs.
     pub(super) fn add_weight_grads(
         &self,
         inputs: &[f32],
@@ -69,14 +69,14 @@ impl Layer {
         general_mat_mul(1.0, &inputs.t(), &deltas, 1.0, &mut grads);
     }
 
-    /// Adds the slopes by the biases, given those by the outputs.
+    /// Adds the gradients by the biases, given those by the outputs.
     pub(super) fn add_bias_grads(&self, deltas: &[f32], grads: &mut [f32]) {
         for row in deltas.chunks_exact(self.outputs) {
             grads.iter_mut().zip(row).for_each(|(sum, delta)| *sum += delta);
         }
     }
 
-    /// Writes the slopes by the inputs, given those by the outputs.
+    /// Writes the gradients by the inputs, given those by the outputs.
     pub(super) fn backward(&self, params: &[f32], deltas: &[f32], out: &mut Vec<f32>, rows: usize) {
         out.resize(rows * self.inputs, 0.0);
         let deltas = matrix(rows, self.outputs, deltas);
@@ -115,7 +115,7 @@ pub(super) fn rectify(values: &mut [f32]) {
     values.iter_mut().for_each(|h| *h = if *h <= 0.0 { 0.0 } else { *h });
 }
 
-/// Sets the slopes by rectified outputs to zero where the rectifier is flat.
+/// Sets the gradients by rectified outputs to zero where the rectifier is flat.
 pub(super) fn rectify_grads(deltas: &mut [f32], rectified: &[f32]) {
     for (delta, &output) in deltas.iter_mut().zip(rectified) {
         *delta = if output == 0.0 { 0.0 } else { *delta };
@@ -129,7 +129,7 @@ pub(super) fn cross_entropy(logits: &[f32], class: usize) -> f32 {
     sum.ln() + (largest - logits[class])
 }
 
-/// Replaces logits by the slopes of the cross entropy: `exp(logit) / Σ exp(logits) − [class]`.
+/// Replaces logits by the gradients of the cross entropy: `exp(logit) / Σ exp(logits) − [class]`.
 pub(super) fn softmax_grads(logits: &mut [f32], class: usize) {
     let largest = logits.iter().fold(f32::NEG_INFINITY, |largest, &logit| largest.max(logit));
     logits.iter_mut().for_each(|logit| *logit = (*logit - largest).exp());

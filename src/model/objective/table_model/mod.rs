@@ -41,7 +41,7 @@ use crate::model::params::{End, State};
 pub use self::kernel::Sparse;
 pub(super) use self::pass::Buffers;
 
-/// A built-in model on a data set.
+/// A built-in model on a dataset.
 #[derive(Clone, Debug)]
 pub struct TableModel {
     spec: ModelSpec,
@@ -52,7 +52,7 @@ pub struct TableModel {
     l2: f64,
 }
 
-/// Why a model cannot be built for a data set.
+/// Why a model cannot be built for a dataset.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BuildError {
     /// The logistic model needs exactly two classes.

@@ -29,9 +29,9 @@ pub(crate) struct Buffers {
     sparse_rows: Vec<Sparse>,
     /// The inputs of every layer for a block, and the outputs of the last one.
     values: Vec<Vec<f32>>,
-    /// The slopes of a block's loss by a layer's outputs, and by its inputs.
+    /// The gradients of a block's loss by a layer's outputs, and by its inputs.
     deltas: [Vec<f32>; 2],
-    /// The slopes of a block's loss by a layer's parameters.
+    /// The gradients of a block's loss by a layer's parameters.
     grads: Vec<f32>,
     images: Images,
 }
@@ -88,7 +88,7 @@ impl TableModel {
 
     /// The mean squared error over rows of the training table. For classes it is that of their probabilities, the Brier score.
     ///
-    /// It judges unseen rows better than the cross entropy, which rises with a few confident mistakes while the accuracy still
+    /// It evaluates unseen rows better than the cross entropy, which rises with a few confident mistakes while the accuracy still
     /// grows.
     pub fn squared_error(&self, params: &[f32], rows: &[u32], scratch: &mut Scratch) -> f64 {
         self.pass(params, scratch).sum(rows, Goal::squared_error) / rows.len() as f64
@@ -137,7 +137,7 @@ impl TableModel {
         scratch: &mut Scratch,
     ) -> f64 {
         assert!(!batch.is_empty(), "a mean needs rows");
-        assert_eq!([params.len(), out.len()], [self.dim(); 2], "a slope per parameter");
+        assert_eq!([params.len(), out.len()], [self.dim(); 2], "a gradient per parameter");
         out.fill(0.0);
         if self.is_exact() {
             return self.exact_gradient(params, batch, out, &mut scratch.table.inputs);
@@ -221,7 +221,7 @@ impl Pass<'_> {
         rows.iter().zip(outputs).for_each(|(&row, outputs)| each(model.goal(table, row), outputs));
     }
 
-    /// Adds the slopes of the last block's losses, multiplied by `share`. Its outputs must have been replaced by their slopes.
+    /// Adds the gradients of the last block's losses, multiplied by `share`. Its outputs must have been replaced by their gradients.
     fn backward(&mut self, rows: usize, share: f64, out: &mut [f64]) {
         let TableModel { layers, convolutions, .. } = self.model;
         let Buffers { sparse_rows, values, deltas, grads, images, .. } = self.buffers;
@@ -272,7 +272,7 @@ fn forward(layer: &Layer, params: &[f32], inputs: &mut Sparse, outputs: &mut Vec
     kernel::add_rows(inputs, [layer.weights(params)], &mut [outputs]);
 }
 
-/// Adds a block's slopes by the weights, multiplied by `share`. It includes what the features' common offset adds to
+/// Adds a block's gradients by the weights, multiplied by `share`. It includes what the features' common offset adds to
 /// each row.
 fn add_grads(grads: &[f32], offset: f32, bias_grads: &[f32], share: f64, out: &mut [f64]) {
     let rows = out.chunks_exact_mut(bias_grads.len());

@@ -1,4 +1,4 @@
-//! Backward passes of the heads: from the mean loss to the slopes of the last layer's outputs.
+//! Backward passes of the heads: from the mean loss to the gradients of the last layer's outputs.
 
 use std::ops::Range;
 
@@ -62,10 +62,10 @@ impl<'a> Passes<'a> {
         Ok(loss)
     }
 
-    /// The mean loss of texts, and the slopes of all vectors, one after the other. `vectors` holds the sentence vectors
+    /// The mean loss of texts, and the gradients of all vectors, one after the other. `vectors` holds the sentence vectors
     /// of the texts, then those of the labels' words.
     ///
-    /// Let `g` be the slopes of the logits of a text with vector `v`, `s` the prototypes' scale and `p` a prototype.
+    /// Let `g` be the gradients of the logits of a text with vector `v`, `s` the prototypes' scale and `p` a prototype.
     /// Then `dW = Σ g vᵀ`, `db = Σ g`, `dv = Wᵀ g + s Σ g p`, `dp = s Σ g v`.
     fn head_back(
         &self,
@@ -204,7 +204,7 @@ impl<'a> Passes<'a> {
     }
 }
 
-/// The slopes of all tokens of a pass, of which only those at `places` have any.
+/// The gradients of all tokens of a pass, of which only those at `places` have any.
 fn spread_out(by_some: &Tensor, places: &[u32], x: &Tensor) -> Result<Tensor> {
     let width = x.dim(1)?;
     let mut grads = vec![0.0; x.elem_count()];
@@ -280,7 +280,7 @@ impl Logits {
 }
 
 /// The sum of the losses of tokens with these targets, each times its share. `x` holds the inputs of the output matrix.
-/// Adds the gradient of the matrix, and appends the slopes of `x`.
+/// Adds the gradient of the matrix, and appends the gradients of `x`.
 fn output_back(
     output: &Table,
     vocabulary: usize,

@@ -35,7 +35,7 @@ pub(crate) struct LocalArgs {
     pub nodes: Option<usize>,
     #[command(flatten)]
     pub show: ShowArgs,
-    /// Algorithm: rumormill, or a rival to compare it with: justonebyte (its ancestor), or one that averages vectors: dadao,
+    /// Algorithm: rumormill, or a baseline to compare it with: justonebyte (its ancestor), or one that averages vectors: dadao,
     /// one-byte-dadao, acid, gossip, monna. For SPSA with DADAO's clocks and MoNNA together, see --method
     #[arg(long, default_value = "rumormill")]
     pub algorithm: AlgorithmName,
@@ -57,7 +57,7 @@ pub(crate) struct LocalArgs {
     /// Exchanges per second on an average edge (default: adapted to the speed of the measurements)
     #[arg(long)]
     pub edge_rate: Option<f64>,
-    /// How nodes measure slopes: backprop, probe (they only run the model forwards), auto (backprop if the model and
+    /// How nodes measure projected gradients: backprop, probe (they only run the model forwards), auto (backprop if the model and
     /// the memory allow it), mixed (half of the nodes by backprop, the other half by probes) [default: mixed; auto with --program, and where
     /// the default is 2 nodes]
     #[arg(long)]
@@ -127,16 +127,16 @@ impl std::str::FromStr for LocalGradient {
     }
 }
 
-/// Maximum share of the machine's processor time for all probing nodes of a mixed run together.
+/// Maximum share of the machine's CPU time for all probing nodes of a mixed run together.
 pub(crate) const PROBERS_SHARE: f64 = 0.25;
 
 /// The algorithm of a local run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum AlgorithmName {
-    /// The record set: one-byte slopes along shared directions.
+    /// One-byte projected gradients along shared directions.
     Rumormill,
-    /// *Just One Byte*: the record set with probes only, and with a barrier after each round.
+    /// *Just One Byte*: SPSA only, and with a barrier after each round.
     Justonebyte,
     /// DADAO.
     Dadao,
@@ -156,7 +156,7 @@ impl AlgorithmName {
         matches!(self, AlgorithmName::Dadao | AlgorithmName::OneByteDadao)
     }
 
-    /// Whether nodes agree on a record set, and so hold the identical model.
+    /// Whether nodes agree on their records, and so hold the identical model.
     pub(crate) fn is_record_set(self) -> bool {
         matches!(self, AlgorithmName::Rumormill | AlgorithmName::Justonebyte)
     }

@@ -35,7 +35,7 @@ pub(crate) struct Sameness {
 
 /// Bytes on all links together, per gradient.
 ///
-/// For record sets, they are divided by the records that nodes accepted from others for the first time. Abstentions and
+/// Except for baselines, they are divided by the records that nodes accepted from others for the first time. Abstentions and
 /// duplicates do not count. The fields are `None` if there was no such record. For vector algorithms, they are divided
 /// by the gradients of all nodes, and the payload is `None`.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -81,7 +81,7 @@ pub(crate) struct FaultyLine {
     /// Mean weight of its records in closed rounds, relative to that of the honest nodes' records.
     pub selected_fraction: f64,
     /// How far its values agree with the others' (`src/aggregation/trust.rs`), as the honest nodes see it: a correlation,
-    /// mean over rounds. Null if the selection rule does not compare members.
+    /// mean over rounds. Null if the aggregation rule does not compare members.
     pub trust: Option<f64>,
     /// Correlation of its bytes with their repetitions, at the end; null without audits.
     pub audit_score: Option<f64>,
@@ -110,7 +110,7 @@ pub(crate) struct Summary {
     pub failure: Option<Failure>,
     /// Seconds from the first node's start to the last one's end.
     pub seconds: f64,
-    /// Slopes measured by all nodes.
+    /// Projected gradients measured by all nodes.
     pub probes: u64,
     /// Passes through the model by all nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -118,7 +118,7 @@ pub(crate) struct Summary {
     /// Shared directions per round.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots_per_round: Option<u32>,
-    /// The last step size.
+    /// The last learning rate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step: Option<f64>,
     /// Held-out accuracy of the honest nodes.
@@ -375,7 +375,7 @@ impl Summary {
             "gradient",
             self.measure.name(),
             "loss",
-            if self.exchanges.is_some() { "gradients" } else { "slopes" },
+            if self.exchanges.is_some() { "gradients" } else { "records" },
             "bytes in",
             "bytes out",
             "digest"
@@ -398,7 +398,11 @@ impl Summary {
             );
         }
         let rate = self.probes as f64 / self.seconds;
-        let what = if self.exchanges.is_some() { "gradients" } else { "slopes, a byte each," };
+        let what = if self.exchanges.is_some() {
+            "gradients"
+        } else {
+            "projected gradients, a byte each,"
+        };
         text += &format!(
             "\n{} rounds, {} {what} in {:.1} s ({:.0} per second), {:.1} % of the time idle\n",
             self.stopped_at().unwrap_or(self.rounds),
@@ -417,7 +421,7 @@ impl Summary {
                 _ => format!("loss {} before, {} after", finite(before), finite(self.loss.mean)),
             };
             let quality = self.measure.text(self.accuracy.mean);
-            text += &format!("held-out {quality}; {change}; last step size {step:.2e}\n");
+            text += &format!("held-out {quality}; {change}; last learning rate {step:.2e}\n");
         }
         if self.rollbacks > 0 {
             text += &format!("rollbacks after the loss became far worse: {}\n", self.rollbacks);

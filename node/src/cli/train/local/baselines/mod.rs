@@ -1,4 +1,4 @@
-//! `local --algorithm dadao | one-byte-dadao | acid | gossip | monna`: the rivals of the record set.
+//! `local --algorithm dadao | one-byte-dadao | acid | gossip | monna`: baselines that exchange vectors.
 //!
 //! They use exact gradients and the same sockets. [`plan`] computes the constants of an algorithm from the command
 //! line. [`VectorDaemon`] runs one node. This module starts all nodes, watches them and summarizes the results.

@@ -42,7 +42,7 @@ const BATCH: u32 = 64;
 const MONNA_STEP: f64 = 0.75;
 const MONNA_SPAN: f64 = 50.0;
 
-/// Step size of A2CiD2 and gossip on a model that is not convex. On convex models the smoothness L gives it.
+/// Learning rate of A2CiD2 and gossip on a model that is not convex. On convex models the smoothness L gives it.
 const STEP: f64 = 0.05;
 
 /// A run that is ready to start.
@@ -248,8 +248,8 @@ fn check(args: &LocalArgs, topology: &Topology) -> Result<()> {
     }
     for (is_given, purpose) in [
         (args.run.decay_from.is_some(), "--decay-from is for the steps of rounds"),
-        (args.run.selection.is_some(), "--selection is for record sets"),
-        (args.processes, "--processes starts nodes of the record set"),
+        (args.run.selection.is_some(), "--selection is for --algorithm rumormill and justonebyte"),
+        (args.processes, "--processes is for --algorithm rumormill and justonebyte"),
     ] {
         refuse_if(is_given, format!("{purpose}; leave it out with --algorithm {name}"))?;
     }
@@ -299,7 +299,7 @@ fn algorithm(
     let nodes = topology.node_count();
     match args.algorithm {
         AlgorithmName::Rumormill | AlgorithmName::Justonebyte => {
-            unreachable!("record sets have a manifest, not a plan")
+            unreachable!("this algorithm has a manifest, not a plan")
         }
         AlgorithmName::Dadao | AlgorithmName::OneByteDadao => {
             let one_byte = args.algorithm == AlgorithmName::OneByteDadao;
