@@ -4,15 +4,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rumormill::base::time::Time;
-use rumormill::protocol::Input;
+use rumormill::protocol::{Input, Protocol};
 use serde::{Deserialize, Serialize};
 use time::{Date, OffsetDateTime};
 use tracing::{info, warn};
 
 use crate::config::amount::Bytes;
 use crate::config::cost::{DAY_S, Limits};
-use crate::daemon::Daemon;
-use crate::daemon::setup::DaemonError;
+use crate::daemon::sync::DiskResult;
+use crate::net::Network;
+use crate::storage::disk::Disk;
 use crate::storage::file::written;
 
 /// Time between two looks at the traffic.
@@ -75,7 +76,7 @@ struct Consumed {
 }
 
 /// A node's limits, and what it has used.
-pub(super) struct Throttle {
+pub(crate) struct Throttle {
     limits: Limits,
     file: Option<PathBuf>,
     usage: Consumed,
@@ -126,33 +127,44 @@ impl Throttle {
     }
 }
 
-impl Daemon {
-    /// Lets the node follow or rest if it has used too much.
-    pub(super) fn keep_limits(&mut self) -> Result<(), DaemonError> {
-        if self.throttle.checked.is_none_or(|(_, time)| time.elapsed() >= CHECK_EVERY) {
-            self.count_traffic(false);
-            self.follow_if_due()?;
+impl Throttle {
+    /// The inputs that let the node follow or rest, if it has used too much.
+    pub(crate) fn keep_limits(
+        &mut self,
+        protocol: &Protocol,
+        network: &mut Network,
+        disk: &mut Disk<DiskResult>,
+        age: Duration,
+    ) -> Vec<Input> {
+        let mut inputs = Vec::new();
+        if self.checked.is_none_or(|(_, time)| time.elapsed() >= CHECK_EVERY) {
+            self.count_traffic(network, disk, false);
+            inputs.extend(self.follow_if_due(network));
         }
-        let Throttle { limits, usage: Consumed { writes, .. }, certified, .. } = &mut self.throttle;
-        if std::mem::replace(certified, self.protocol.certified()) == self.protocol.certified()
-            || self.protocol.is_finished()
+        let Throttle { limits, usage: Consumed { writes, .. }, certified, .. } = self;
+        if std::mem::replace(certified, protocol.certified()) == protocol.certified()
+            || protocol.is_finished()
         {
-            return Ok(());
+            return inputs;
         }
-        let age_s = self.life.started.elapsed().as_secs_f64();
+        let age_s = age.as_secs_f64();
         let rest_s =
             limits.written_per_day.map_or(0.0, |limit| writes.rest_s(written(), limit, age_s));
         if rest_s > 0.0 {
-            self.feed(Input::Rest(Time::from_secs_f64(rest_s.min(DAY_S))))
-        } else {
-            Ok(())
+            inputs.push(Input::Rest(Time::from_secs_f64(rest_s.min(DAY_S))));
         }
+        inputs
     }
 
     /// Adds what was sent since the last call, and saves the sum now and then.
-    pub(super) fn count_traffic(&mut self, must_save: bool) {
-        let Throttle { limits, file, usage, checked, saved, .. } = &mut self.throttle;
-        let (total, now) = (self.network.counters().transport_bytes_out, Instant::now());
+    pub(crate) fn count_traffic(
+        &mut self,
+        network: &Network,
+        disk: &mut Disk<DiskResult>,
+        must_save: bool,
+    ) {
+        let Throttle { limits, file, usage, checked, saved, .. } = self;
+        let (total, now) = (network.counters().transport_bytes_out, Instant::now());
         let before = checked.replace((total, now)).map_or(0, |(before, _)| before);
         usage.traffic.add(total - before, OffsetDateTime::now_utc().date());
         let [sent, sent_then] = [&*usage, &saved.0].map(|usage| usage.traffic.bytes_sent as f64);
@@ -166,13 +178,13 @@ impl Daemon {
         {
             *saved = (usage.clone(), now);
             let text = serde_json::json!(usage).to_string();
-            self.save(file, text);
+            disk.save(file, text);
         }
     }
 
-    fn follow_if_due(&mut self) -> Result<(), DaemonError> {
-        let Throttle { limits, usage: Consumed { traffic, .. }, follows, .. } = &mut self.throttle;
-        let Some(limit) = limits.sent_per_month else { return Ok(()) };
+    fn follow_if_due(&mut self, network: &mut Network) -> Option<Input> {
+        let Throttle { limits, usage: Consumed { traffic, .. }, follows, .. } = self;
+        let limit = limits.sent_per_month?;
         let is_used_up = traffic.bytes_sent as f64 >= limit;
         match (std::mem::replace(follows, is_used_up), is_used_up) {
             (false, true) => warn!(
@@ -181,10 +193,10 @@ impl Daemon {
                 traffic.until
             ),
             (true, false) => info!("a new month has begun, so this node measures again"),
-            _ => return Ok(()),
+            _ => return None,
         }
-        self.network.allow_relaying(!is_used_up);
-        self.feed(Input::Follow(is_used_up))
+        network.allow_relaying(!is_used_up);
+        Some(Input::Follow(is_used_up))
     }
 }
 

@@ -4,6 +4,7 @@
 //! Tasks that read the log for peers, or shorten it, run on the same thread between two entries.
 
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
@@ -11,7 +12,9 @@ use rumormill::base::id::NodeId;
 use rumormill::protocol::Entry;
 use rumormill::protocol::message::Request;
 use tokio::sync::mpsc;
+use tracing::warn;
 
+use crate::storage::file::write_atomically;
 use crate::storage::log::{Store, StoreError};
 
 /// Maximum number of bytes of frames that wait for the disk. Further frames are dropped, and the protocol is told.
@@ -90,6 +93,16 @@ impl<T: Send + 'static> Disk<T> {
             }
             Runner::There(jobs, _) => drop(jobs.send(DiskJob::Run(Box::new(task)))),
         }
+    }
+
+    /// Saves a small file of the data directory without waiting for the disk. The node can do without it.
+    pub fn save(&mut self, path: PathBuf, text: String) {
+        self.run(move |_| {
+            if let Err(error) = write_atomically(&path, text) {
+                warn!("{error:#}; the node goes on without this file");
+            }
+            None
+        });
     }
 
     /// Waits for the thread's next message.

@@ -7,7 +7,7 @@
 //! The lock keeps two daemons from using one directory. Otherwise they could sign different things with one key. The
 //! operating system holds the lock, and releases it however the process ends.
 
-use std::fmt::{self};
+use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -291,6 +291,20 @@ impl DirectoryLock {
             Err(TryLockError::Error(source)) => Err(failed(source)),
         }
     }
+}
+
+/// The end of a node's libp2p name, which is enough for people and for `rumormill leave --to`.
+pub(crate) fn short_name(node: &NodeId) -> String {
+    let name = name_of(node);
+    format!("…{}", &name[name.len() - SHORT_LEN.min(name.len())..])
+}
+
+/// Number of characters in a short name.
+const SHORT_LEN: usize = 12;
+
+/// A node's libp2p name.
+pub(crate) fn name_of(node: &NodeId) -> String {
+    peer_of(*node).map_or_else(|| node.to_string(), |peer| peer.to_string())
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ fn check(directory: &Path) -> Result<u8> {
             format!(
                 "members have another history: {}. {}",
                 status.differing.join(", "),
-                crate::daemon::TWO_HISTORIES
+                crate::daemon::error::TWO_HISTORIES
             ),
         ),
         _ if status.excluded.contains(&status.node) => {

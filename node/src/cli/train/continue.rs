@@ -10,7 +10,7 @@ use rumormill::run::manifest::{Admission, Founders, Manifest};
 use crate::cli::model::replay::Replayed;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
-use crate::daemon::setup::Next;
+use crate::daemon::sync::Next;
 use crate::storage::file::{NEXT, write_atomically};
 use crate::storage::identity::{FILE_NAME, Identity};
 use crate::storage::{checkpoint, run_key};

@@ -22,9 +22,9 @@ use crate::config::cost::Limits;
 use crate::config::given::Given;
 use crate::config::node_settings::Participation;
 use crate::console::refuse_if;
+use crate::daemon::peers::Peering;
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::page;
-use crate::daemon::setup::Peering;
 use crate::net::{
     NetworkConfig, Reach, allow_oversized, network_limits, peer_of, port_of, reach, usable_here,
 };

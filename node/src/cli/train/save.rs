@@ -15,8 +15,8 @@ use crate::cli::model::export::export_folder;
 use crate::config::busy::busy;
 use crate::config::language::folder_bytes;
 use crate::config::run_file::RunFile;
+use crate::daemon::compute::{FinalModel, OnModel};
 use crate::daemon::report::view::Measure;
-use crate::daemon::setup::{FinalModel, OnModel};
 use crate::storage::file::write_atomically;
 use crate::storage::models::{About, RunFolder};
 

@@ -1,5 +1,113 @@
 //! The threads that hold a model: they compute gradients and evaluate.
 
-pub mod baselines;
+use std::sync::Arc;
+
+use rumormill::base::id::Round;
+use rumormill::data::shard::Shards;
+use rumormill::model::objective::Evaluation;
+use rumormill::model::params::State;
+use rumormill::protocol::Protocol;
+use rumormill::run::failure::Failure;
+use rumormill::run::manifest::Manifest;
+use rumormill::subspace::learner::Task;
+use rumormill::subspace::projected_gradient::Gradient;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::daemon::compute::trainer::{Keep, Measured, ModelReport, Trainer};
+use crate::daemon::error::DaemonError;
 pub(crate) mod evaluation;
 pub mod trainer;
+
+impl Compute {
+    /// Starts the trainer's thread.
+    pub(crate) fn start(
+        task: Task,
+        manifest: &Manifest,
+        gradient: Gradient,
+        shards: Shards,
+        labels: Arc<Vec<u16>>,
+        on_model: Option<OnModel>,
+    ) -> Compute {
+        let (trainer, measured) = Trainer::start(task, manifest);
+        Compute { trainer, measured, gradient, shards, labels, on_model, report: None }
+    }
+
+    /// With private data, takes the shard for this node's position among the members.
+    pub(crate) fn take_shard(&mut self, protocol: &Protocol) -> Result<(), DaemonError> {
+        if self.shards == Shards::Public {
+            return Ok(());
+        }
+        let roster = protocol.state().roster();
+        let Some(origin) = roster.origin(&protocol.id()) else { return Ok(()) };
+        let founders = roster.len_at(rumormill::base::id::Height(0)).max(1);
+        let seed = protocol.manifest().seed;
+        let rows = self
+            .shards
+            .rows(&self.labels, origin.index() % founders, founders, seed)
+            .map_err(|error| DaemonError::Shards(error.to_string()))?;
+        self.trainer.set_rows(Arc::new(rows));
+        Ok(())
+    }
+
+    /// Passes the model on as soon as the run is finished. The node may stay for days after that.
+    pub(crate) fn report_if_finished(&mut self, protocol: &Protocol) {
+        if self.report.is_none() && protocol.is_finished() {
+            self.report = Some(self.final_report(protocol));
+        }
+    }
+
+    /// The report on the final model. The node must not train after this.
+    pub(crate) fn take_report(&mut self, protocol: &Protocol) -> oneshot::Receiver<ModelReport> {
+        self.report.take().unwrap_or_else(|| self.final_report(protocol))
+    }
+
+    /// Asks for the report on the best certified model. The node must not train after this.
+    fn final_report(&mut self, protocol: &Protocol) -> oneshot::Receiver<ModelReport> {
+        let manifest = protocol.manifest();
+        let best = protocol.state().stopping(manifest).earlier_best();
+        let round = best.map_or(protocol.certified(), |best| best.heights)
+            * u64::from(manifest.rounds_per_height);
+        if let Some(changes) = protocol.training().take_back_from(protocol.rules(), Round(round)) {
+            self.trainer.apply(changes);
+        }
+        let is_finished = protocol.is_finished();
+        let keep = self.on_model.take().map(|on_model| -> Keep {
+            let baseline = manifest.baseline.filter(|_| is_finished);
+            Box::new(move |state, test| {
+                let failure = baseline.and_then(|baseline| baseline.failure(test));
+                on_model(FinalModel { state, test, round, is_finished, failure });
+            })
+        });
+        self.trainer.report(keep)
+    }
+}
+
+/// The model that counts at the end of a node's training.
+pub struct FinalModel<'a> {
+    /// Its parameters.
+    pub state: &'a State,
+    /// Its quality on the held-out rows.
+    pub test: &'a Evaluation,
+    /// Number of rounds in it.
+    pub round: u64,
+    /// Whether all rounds of the run are certified.
+    pub is_finished: bool,
+    /// How training has failed, if the run is finished and it has.
+    pub failure: Option<Failure>,
+}
+
+/// Gets the final model, in the trainer's thread.
+pub type OnModel = Box<dyn FnOnce(FinalModel<'_>) + Send>;
+
+/// The trainer, and how this node measures.
+pub(crate) struct Compute {
+    pub(crate) trainer: Trainer,
+    pub(crate) measured: mpsc::Receiver<Measured>,
+    /// How this node measures.
+    pub(crate) gradient: Gradient,
+    pub(crate) shards: Shards,
+    pub(crate) labels: Arc<Vec<u16>>,
+    on_model: Option<OnModel>,
+    /// The report on the final model, once it was asked for.
+    report: Option<oneshot::Receiver<ModelReport>>,
+}

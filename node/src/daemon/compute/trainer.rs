@@ -8,7 +8,6 @@ use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use rumormill::fault::value_attack::ValueAttack;
 use rumormill::model::objective::{Evaluation, Objective, Split};
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
@@ -63,6 +62,9 @@ pub struct Quality {
     pub took: Duration,
 }
 
+/// Replaces [`Learner::measure`]. Injected faults use it.
+pub type Measurement = Box<dyn FnMut(&mut Learner, &Assignment) -> Vec<f64> + Send>;
+
 /// Gets the model of a report, and its quality on the held-out rows.
 pub type Keep = Box<dyn FnOnce(&State, &Evaluation) + Send>;
 
@@ -74,7 +76,7 @@ enum TrainerJob {
     Distance,
     Validate(Vec<Change>),
     Rows(Arc<Vec<u32>>),
-    Deceive(Option<Box<ValueAttack>>),
+    MeasureWith(Option<Measurement>),
     Report(oneshot::Sender<ModelReport>, Option<Keep>),
     Quality(oneshot::Sender<Quality>),
     Add(Box<State>),
@@ -106,8 +108,8 @@ impl Trainer {
                         FinalEvaluation { objective: Arc::downgrade(&task.objective), limit };
                     let learner = Learner::new(task, &manifest);
                     let finds_step = manifest.step_auto;
-                    let value_attack = None;
-                    TrainerThread { learner, judge, value_attack, finds_step }
+                    let measurement = None;
+                    TrainerThread { learner, judge, measurement, finds_step }
                         .work(&inbox, &results);
                 });
             })
@@ -150,9 +152,9 @@ impl Trainer {
         self.send(TrainerJob::Rows(rows));
     }
 
-    /// From now on, lies about the node's own projected gradients. With `None`, tells the truth again.
-    pub fn deceive(&self, value_attack: Option<ValueAttack>) {
-        self.send(TrainerJob::Deceive(value_attack.map(Box::new)));
+    /// From now on, measures the node's own projected gradients in another way, or with `None` in the usual one.
+    pub fn measure_with(&self, measurement: Option<Measurement>) {
+        self.send(TrainerJob::MeasureWith(measurement));
     }
 
     /// Asks for a report on the model, after everything that was sent so far.
@@ -243,8 +245,7 @@ fn within(_: usize, work: impl FnOnce()) {
 struct TrainerThread {
     learner: Learner,
     judge: FinalEvaluation,
-    /// How the node lies about its projected gradients, if it does.
-    value_attack: Option<Box<ValueAttack>>,
+    measurement: Option<Measurement>,
     /// Whether the members find the learning rate, instead of the user.
     finds_step: bool,
 }
@@ -270,9 +271,9 @@ impl TrainerThread {
                     continue;
                 }
                 TrainerJob::Measure(assignment) => {
-                    let grads = match &mut self.value_attack {
+                    let grads = match &mut self.measurement {
                         None => learner.measure(&assignment),
-                        Some(lie) => lie.measure(learner, &assignment),
+                        Some(measure) => measure(learner, &assignment),
                     };
                     if learner.shortened() < 1.0 {
                         SHORTENED.call_once(|| {
@@ -300,8 +301,8 @@ impl TrainerThread {
                     learner.set_rows(rows);
                     continue;
                 }
-                TrainerJob::Deceive(value_attack) => {
-                    self.value_attack = value_attack;
+                TrainerJob::MeasureWith(measurement) => {
+                    self.measurement = measurement;
                     continue;
                 }
                 TrainerJob::Report(reply, keep) => {

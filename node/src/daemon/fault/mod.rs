@@ -7,124 +7,162 @@ use std::time::{Duration, Instant};
 
 use libp2p::Multiaddr;
 use rumormill::base::id::{NodeId, Origin};
+use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
 use rumormill::data::shard::Shards;
 use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{SIMULATED_MAX, ValueAttack};
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::fault::{Fault, FaultKind};
+use rumormill::protocol::Protocol;
+use rumormill::protocol::message::Response;
 use rumormill::subspace::job::SimulatedMember;
 use tracing::warn;
 
 use crate::config::fault::Lab;
-use crate::daemon::Daemon;
+use crate::daemon::compute::Compute;
+use crate::daemon::compute::trainer::Measurement;
 use crate::daemon::fault::socket_attack::SocketAttack;
-use crate::daemon::report::api::Answer;
-use crate::daemon::setup::Peering;
+use crate::daemon::peers::{Peering, Peers};
 
 /// How long a slow reader lets its neighbors wait for the next frame.
 const SLOW_READ: Duration = Duration::from_secs(1);
 
 /// How the node misbehaves now, and the parts that carry it out.
-pub(super) struct Faults {
-    pub(super) lab: Option<Lab>,
+pub(crate) struct Faults {
+    keys: Keys,
+    lab: Option<Lab>,
     pub(super) fault: Option<Fault>,
     pub(super) saboteur: Option<ProtocolAttack>,
-    pub(super) socket_attack: Option<SocketAttack>,
+    socket_attack: Option<SocketAttack>,
     /// When a slow reader read last.
     pub(super) read_at: Instant,
 }
 
-impl Daemon {
-    pub(super) fn set_fault(&mut self, fault: Option<Fault>) -> Answer {
-        let refused = |reason: String| Answer::Refused { reason };
-        if self.faults.lab.is_none() {
-            return refused(
-                "this run does not allow injected faults: its manifest says lab = false".into(),
+impl Faults {
+    pub(super) fn new(lab: Option<Lab>, keys: Keys) -> Faults {
+        let fault = lab.as_ref().and_then(|lab| lab.fault);
+        Faults { keys, lab, fault, saboteur: None, socket_attack: None, read_at: Instant::now() }
+    }
+
+    pub(crate) fn set_fault(
+        &mut self,
+        protocol: &Protocol,
+        compute: &Compute,
+        peers: &Peers,
+        fault: Option<Fault>,
+    ) -> Result<(), String> {
+        if self.lab.is_none() {
+            return Err(
+                "this run does not allow injected faults: its manifest says lab = false".into()
             );
         }
-        let before = std::mem::replace(&mut self.faults.fault, fault);
-        match self.misbehave() {
-            Ok(()) => Answer::Done,
-            Err(reason) => {
-                self.faults.fault = before;
-                refused(reason)
-            }
-        }
+        let before = std::mem::replace(&mut self.fault, fault);
+        self.misbehave(protocol, compute, peers).inspect_err(|_| self.fault = before)
     }
 
     /// Whether the node reads from the network now.
-    pub(super) fn reads(&self) -> bool {
-        let slow = self.faults.fault.is_some_and(|fault| fault.kind == FaultKind::SlowReader);
-        !slow || self.faults.read_at.elapsed() >= SLOW_READ
+    pub(crate) fn reads(&self) -> bool {
+        let slow = self.fault.is_some_and(|fault| fault.kind == FaultKind::SlowReader);
+        !slow || self.read_at.elapsed() >= SLOW_READ
     }
 
     /// The frames that are sent instead of the protocol's own.
-    pub(super) fn frames(&mut self, to: NodeId, bytes: Vec<u8>) -> Vec<Vec<u8>> {
-        let Some(saboteur) = &mut self.faults.saboteur else { return vec![bytes] };
-        let roster = self.protocol.state().roster();
+    pub(crate) fn frames(
+        &mut self,
+        protocol: &Protocol,
+        to: NodeId,
+        bytes: Vec<u8>,
+    ) -> Vec<Vec<u8>> {
+        let Some(saboteur) = &mut self.saboteur else { return vec![bytes] };
+        let roster = protocol.state().roster();
         let to = roster.origin(&to).map_or(0, Origin::index);
-        let (me, chain) = (roster.origin(&self.protocol.id()), self.protocol.digest());
+        let (me, chain) = (roster.origin(&protocol.id()), protocol.digest());
         saboteur.frames(me, to, &chain, bytes)
     }
 
+    /// The answer that is sent instead of the true one.
+    pub(crate) fn falsify(&mut self, response: Response) -> Response {
+        match (&mut self.saboteur, response) {
+            (Some(saboteur), Response::History(heights)) => {
+                Response::History(saboteur.history(heights))
+            }
+            (Some(saboteur), Response::Checkpoint { total, bytes }) => {
+                Response::Checkpoint { total, bytes: saboteur.checkpoint(bytes) }
+            }
+            (_, response) => response,
+        }
+    }
+
     /// Makes the node misbehave as its fault says. Without a fault, the node behaves.
-    pub(super) fn misbehave(&mut self) -> Result<(), String> {
-        let (Some(lab), Some(fault)) = (&self.faults.lab, self.faults.fault) else {
-            self.work.trainer.deceive(None);
-            (self.faults.saboteur, self.faults.socket_attack) = (None, None);
+    pub(crate) fn misbehave(
+        &mut self,
+        protocol: &Protocol,
+        compute: &Compute,
+        peers: &Peers,
+    ) -> Result<(), String> {
+        let (Some(lab), Some(fault)) = (&self.lab, self.fault) else {
+            compute.trainer.measure_with(None);
+            (self.saboteur, self.socket_attack) = (None, None);
             return Ok(());
         };
-        let me = self.protocol.id();
-        let manifest = self.protocol.manifest();
+        let me = protocol.id();
+        let manifest = protocol.manifest();
         let place = lab.colluders.iter().position(|node| *node == me).unwrap_or(0);
         let rng = |context| KeyedRng::from_seed(context, manifest.seed, place as u64);
         let value_attack = match fault.kind.is_value() {
             true => {
                 let attacker =
                     Attacker::new(Lie::for_fault(fault, place), rng("rumormill v1 lies"));
-                Some(self.value_attack(lab, attacker)?)
+                Some(self.value_attack(protocol, compute, lab, attacker)?)
             }
             false => None,
         };
         let saboteur = (!fault.kind.is_value()).then(|| {
             let rng = rng("rumormill v1 saboteur");
-            let run = self.protocol.rules().genesis_id;
+            let run = protocol.rules().genesis_id;
             ProtocolAttack::new(fault.kind, manifest.clone(), run, self.keys.clone(), rng)
         });
-        self.work.trainer.deceive(value_attack);
-        self.faults.saboteur = saboteur;
-        self.besiege();
+        compute.trainer.measure_with(value_attack.map(|mut attack| -> Measurement {
+            Box::new(move |learner, assignment| attack.measure(learner, assignment))
+        }));
+        self.saboteur = saboteur;
+        self.besiege(protocol, peers);
         warn!(%fault, "this node misbehaves on request");
         Ok(())
     }
 
-    pub(super) fn besiege(&mut self) {
-        let targets: Vec<Multiaddr> = match &self.peers.neighbors {
+    pub(crate) fn besiege(&mut self, protocol: &Protocol, peers: &Peers) {
+        let targets: Vec<Multiaddr> = match &peers.neighbors {
             Peering::Only(neighbors) => neighbors.values().flatten().cloned().collect(),
             Peering::Found { addresses, .. } => addresses.clone(),
         };
-        let kind = self.faults.fault.map(|fault| fault.kind);
-        let manifest = self.protocol.manifest();
-        self.faults.socket_attack =
-            kind.and_then(|kind| SocketAttack::start(kind, manifest, &targets));
+        let kind = self.fault.map(|fault| fault.kind);
+        let manifest = protocol.manifest();
+        self.socket_attack = kind.and_then(|kind| SocketAttack::start(kind, manifest, &targets));
     }
 
     /// A lie, together with the honest nodes whose values it uses.
-    fn value_attack(&self, lab: &Lab, attacker: Attacker) -> Result<ValueAttack, String> {
-        let me = self.protocol.id();
-        let roster = self.protocol.state().roster();
+    fn value_attack(
+        &self,
+        protocol: &Protocol,
+        compute: &Compute,
+        lab: &Lab,
+        attacker: Attacker,
+    ) -> Result<ValueAttack, String> {
+        let me = protocol.id();
+        let roster = protocol.state().roster();
         let honest: Vec<(Origin, NodeId)> = roster
             .ids()
             .map(|(origin, id)| (origin, *id))
             .filter(|(_, id)| *id != me && !lab.colluders.contains(id))
             .collect();
         let founders = roster.len_at(rumormill::base::id::Height(0)).max(1);
-        let shards = match (self.work.shards, attacker.lie.needs_crowd()) {
+        let shards = match (compute.shards, attacker.lie.needs_crowd()) {
             (Shards::Public, _) | (_, false) => None,
             (shards, true) => {
-                let seed = self.protocol.manifest().seed;
-                let cut = shards.split(&self.work.labels, founders, seed);
+                let seed = protocol.manifest().seed;
+                let cut = shards.split(&compute.labels, founders, seed);
                 Some(cut.map_err(|error| error.to_string())?)
             }
         };
@@ -143,7 +181,7 @@ impl Daemon {
             simulated: simulated.collect(),
             honest: honest.len(),
             faulty: lab.colluders.len().max(1),
-            rounds: self.protocol.manifest().rounds_total(),
+            rounds: protocol.manifest().rounds_total(),
             flipped,
             crowds: Arc::clone(&lab.crowds),
         })

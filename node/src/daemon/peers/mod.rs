@@ -7,24 +7,23 @@ pub(crate) mod other_runs;
 pub(crate) mod presence;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use libp2p::{Multiaddr, PeerId};
-use rumormill::base::id::{Height, NodeId};
+use rumormill::base::id::NodeId;
 use rumormill::protocol::message::{Request, Response};
-use rumormill::protocol::{CatchUp, Input, Offence};
+use rumormill::protocol::{Offence, Protocol};
 use tracing::{debug, error, info, warn};
 
+use crate::daemon::error::TWO_HISTORIES;
 use crate::daemon::peers::address_book::AddressBook;
+use crate::daemon::peers::admission::Door;
 use crate::daemon::peers::budget::Budget;
-use crate::daemon::report::status::name_of;
-use crate::daemon::setup::{DaemonError, Peering};
-use crate::daemon::sync::download;
-use crate::daemon::{Daemon, DiskResult};
-use crate::net::{DownReason, NetworkEvent, RequestId, ResponseToken, reservation_hint};
-use crate::storage::file::write_atomically;
-use crate::storage::identity::{node_of, peer_of};
+use crate::daemon::sync::DiskResult;
+use crate::net::{DownReason, Network, NetworkEvent, RequestId, ResponseToken, reservation_hint};
+use crate::storage::disk::Disk;
+use crate::storage::identity::{name_of, node_of, peer_of};
 
 /// Number of statements against the protocol that a peer may make before it loses its connection. An honest peer makes
 /// none. A few are tolerated, so that a bug does not end a run.
@@ -42,9 +41,6 @@ const GONE: Duration = Duration::from_secs(10);
 /// Time after which the node looks for lost peers at their last addresses again.
 const SEEK_EVERY: Duration = Duration::from_secs(10);
 
-/// Maximum number of bytes of history in one answer. It is well below the network's limit.
-const HISTORY_BYTES: usize = 1 << 19;
-
 /// Time for which history that is on its way from one neighbor is not asked of another one.
 const HISTORY_WAIT: Duration = Duration::from_secs(60);
 
@@ -56,12 +52,13 @@ pub(super) struct Pending {
 }
 
 /// What the node knows of its peers.
-pub(super) struct Peers {
+pub(crate) struct Peers {
     pub(super) neighbors: Peering,
     /// Requests of the protocol that are not answered yet.
     pub(super) requests: BTreeMap<RequestId, Pending>,
     /// libp2p names of the connected neighbors.
     pub(super) links: BTreeMap<NodeId, PeerId>,
+    door: Door,
     offences: BTreeMap<NodeId, u32>,
     budget: Budget,
     /// Requests of peers that have used up their budget, and when they are answered. One per peer.
@@ -91,13 +88,14 @@ impl Peers {
         })
     }
 
-    pub(super) fn new(neighbors: Peering, directory: Option<&Path>) -> Peers {
+    pub(super) fn new(neighbors: Peering, door: Door, directory: Option<&Path>) -> Peers {
         Peers {
             book: directory.map(AddressBook::read),
             seek_at: Instant::now(),
             unreachable: BTreeSet::new(),
             foreign: BTreeSet::new(),
             neighbors,
+            door,
             requests: BTreeMap::new(),
             links: BTreeMap::new(),
             offences: BTreeMap::new(),
@@ -110,118 +108,86 @@ impl Peers {
     }
 }
 
-impl Daemon {
-    /// Sets the node's neighbors, if their addresses became known only after its start.
-    pub fn set_neighbors(&mut self, neighbors: Peering) {
-        self.peers.neighbors = neighbors;
-        self.seek();
-        self.besiege();
-    }
-
-    pub(super) fn seek(&mut self) {
-        match &self.peers.neighbors {
+impl Peers {
+    pub(crate) fn seek(&mut self, network: &mut Network) {
+        match &self.neighbors {
             Peering::Only(neighbors) => {
                 for (node, addresses) in neighbors {
                     if let Some(peer) = peer_of(*node) {
-                        self.network.want(peer, addresses.clone());
+                        network.want(peer, addresses.clone());
                     }
                 }
             }
             Peering::Found { addresses, .. } => {
                 for address in addresses {
-                    self.network.want_address(address.clone());
+                    network.want_address(address.clone());
                 }
             }
         }
     }
 
-    /// Saves a small file of the data directory without waiting for the disk. The node can do without it.
-    pub(super) fn save(&mut self, path: PathBuf, text: String) {
-        self.disk.run(move |_| {
-            if let Err(error) = write_atomically(&path, text) {
-                warn!("{error:#}; the node goes on without this file");
-            }
-            None
-        });
-    }
-
     /// Saves the addresses of other nodes.
-    pub(super) fn save_peers_if_due(&mut self) {
-        if let Some((path, text)) = self.peers.book.as_mut().and_then(AddressBook::due) {
-            self.save(path, text);
+    pub(crate) fn save_peers_if_due(&mut self, disk: &mut Disk<DiskResult>) {
+        if let Some((path, text)) = self.book.as_mut().and_then(AddressBook::due) {
+            disk.save(path, text);
         }
     }
 
     /// Looks for peers at their last addresses, while the node has too few.
-    pub(super) fn seek_again(&mut self) {
-        let Peering::Found { target, .. } = self.peers.neighbors else { return };
-        if Instant::now() < self.peers.seek_at {
+    pub(crate) fn seek_again(&mut self, protocol: &Protocol, network: &mut Network) {
+        let Peering::Found { target, .. } = self.neighbors else { return };
+        if Instant::now() < self.seek_at {
             return;
         }
-        self.peers.seek_at = Instant::now() + SEEK_EVERY;
-        self.ask_addresses(target);
-        let Some(book) = &self.peers.book else { return };
+        self.seek_at = Instant::now() + SEEK_EVERY;
+        self.ask_addresses(protocol, network, target);
+        let Some(book) = &self.book else { return };
         for (peer, addresses) in book.peers() {
-            if self.peers.sought.len() >= target {
+            if self.sought.len() >= target {
                 break;
             }
-            let is_free = !self.network.is_banned(*peer) && !self.network.is_connected(*peer);
-            if is_free && self.peers.sought.insert(*peer) {
-                self.network.want_again(*peer, addresses.clone());
+            let is_free = !network.is_banned(*peer) && !network.is_connected(*peer);
+            if is_free && self.sought.insert(*peer) {
+                network.want_again(*peer, addresses.clone());
             }
         }
     }
 
     /// Tells the user about a failure, unless that was said before.
     fn warn_once(&mut self, about: String, reason: &str, hint: &str) {
-        if self.peers.unreachable.contains(&(about.clone(), reason.to_owned())) {
+        if self.unreachable.contains(&(about.clone(), reason.to_owned())) {
             debug!("{about}: {reason}");
             return;
         }
         warn!("{about}: {reason} ({hint})");
-        if self.peers.unreachable.len() < OTHERS_MAX {
-            self.peers.unreachable.insert((about, reason.to_owned()));
+        if self.unreachable.len() < OTHERS_MAX {
+            self.unreachable.insert((about, reason.to_owned()));
         }
     }
 
-    pub(super) fn on_network(&mut self, event: NetworkEvent) -> Result<(), DaemonError> {
+    /// Takes a network event that the protocol need not know.
+    pub(crate) fn on_notice(
+        &mut self,
+        protocol: &Protocol,
+        network: &mut Network,
+        age: Duration,
+        event: NetworkEvent,
+    ) {
         match event {
             // The user is told all addresses together.
             NetworkEvent::Listening(address) => debug!(%address, "listener"),
             NetworkEvent::ListenFailed { addresses, reason } => {
                 error!(?addresses, reason, "a listener stopped");
             }
-            NetworkEvent::Connected { peer, address } => {
-                debug!(%peer, %address, "connected");
-                let name = peer.to_string();
-                self.peers.unreachable.retain(|(about, _)| !about.ends_with(&name));
-                if let Some(node) = self.neighbor(peer) {
-                    self.on_connected(node, peer)?;
-                }
-            }
-            NetworkEvent::Disconnected { peer, reason } => {
-                debug!(%peer, %reason, "disconnected");
-                if let Some(node) = node_of(peer) {
-                    if self.peers.links.remove(&node).is_some() {
-                        self.on_absent(node);
-                    }
-                    self.door.forget(&node);
-                    self.peers.offences.remove(&node);
-                    self.peers.postponed.remove(&peer);
-                    self.feed(Input::Disconnected(node))?;
-                }
-                if matches!(reason, DownReason::Finished) {
-                    self.peers.sought.remove(&peer);
-                }
-            }
-            NetworkEvent::Frame { peer, bytes } => self.on_frame(peer, bytes)?,
             NetworkEvent::BadPeer { peer, reason } => {
                 warn!(%peer, ?reason, "a peer sent data that are no frame; connection closed");
-                self.network.ban(peer, BAN);
+                network.ban(peer, BAN);
             }
-            NetworkEvent::Discovered { peer, addresses } => self.on_discovered(peer, addresses),
+            NetworkEvent::Discovered { peer, addresses } => {
+                self.on_discovered(network, peer, addresses)
+            }
             NetworkEvent::Identified { peer, addresses, agent, exchanges } => {
-                self.on_identified(peer, addresses, &agent, exchanges);
+                self.on_identified(protocol, network, peer, addresses, &agent, exchanges);
             }
             NetworkEvent::ReservationFailed { relay, reason } => {
                 self.warn_once(
@@ -231,14 +197,14 @@ impl Daemon {
                 );
             }
             NetworkEvent::DialFailed { peer: Some(peer), reason, retry_in, .. }
-                if self.may_be_away(peer) =>
+                if self.may_be_away(protocol, network, age, peer) =>
             {
                 debug!(%peer, reason, "cannot reach a peer");
-                self.give_up(peer, retry_in);
+                self.give_up(network, peer, retry_in);
             }
             NetworkEvent::DialFailed { peer, address, reason, hint, retry_in } => {
                 if let Some(peer) = peer {
-                    self.give_up(peer, retry_in);
+                    self.give_up(network, peer, retry_in);
                 }
                 let about = match (address, peer) {
                     (Some(address), _) => address.to_string(),
@@ -247,80 +213,73 @@ impl Daemon {
                 };
                 self.warn_once(format!("cannot reach {about}"), &reason, hint);
             }
-            NetworkEvent::Request { peer, bytes, token } => {
-                self.serve_in_turn(peer, bytes, token);
-            }
-            NetworkEvent::Response { id, result, peer, .. } => {
-                let answer = result.as_deref().ok();
-                if self.on_twin(id, answer)? || self.on_addresses(peer, id, answer) {
-                    return Ok(());
-                }
-                let Some(Pending { to: from, .. }) = self.peers.requests.remove(&id) else {
-                    return self.on_chunk(id, result.ok());
-                };
-                let response = match result {
-                    Ok(bytes) => match Response::decode(&bytes) {
-                        Ok(response) => Some(response),
-                        Err(error) => {
-                            self.on_offence(from, &Offence::Undecodable(error.to_string()));
-                            None
-                        }
-                    },
-                    Err(error) => {
-                        debug!(%error, "no answer");
-                        None
-                    }
-                };
-                if let Some(Response::HistoryFrom(first)) = response
-                    && self.config.catch_up == CatchUp::History
-                {
-                    warn!(
-                        "peer {peer} keeps the history from height {first} on only, but this node \
-                         has {} heights; leave out --catch-up history, or connect to a peer with \
-                         retain_heights = 0",
-                        self.protocol.certified()
-                    );
-                }
-                self.feed(Input::Response { from, response })?;
-            }
+            NetworkEvent::Connected { .. }
+            | NetworkEvent::Disconnected { .. }
+            | NetworkEvent::Frame { .. }
+            | NetworkEvent::Request { .. }
+            | NetworkEvent::Response { .. } => {}
         }
-        Ok(())
+    }
+
+    /// Forgets a connection. Returns whether the peer had a link.
+    pub(crate) fn on_disconnected(&mut self, peer: PeerId, reason: &DownReason) -> bool {
+        if matches!(reason, DownReason::Finished) {
+            self.sought.remove(&peer);
+        }
+        let Some(node) = node_of(peer) else { return false };
+        self.door.forget(&node);
+        self.offences.remove(&node);
+        self.postponed.remove(&peer);
+        self.links.remove(&node).is_some()
     }
 
     /// Whether the user need not care that a peer cannot be reached. Members leave a finished run, and fixed neighbors start one
     /// after another. Peers that were found by themselves come and go, which matters only if the node is alone.
-    fn may_be_away(&self, peer: PeerId) -> bool {
-        let is_fixed = matches!(self.peers.neighbors, Peering::Only(_));
-        self.protocol.is_finished()
-            || (is_fixed && self.life.started.elapsed() < GONE)
-            || !(self.network.is_named(peer) || self.peers.links.is_empty())
+    fn may_be_away(
+        &self,
+        protocol: &Protocol,
+        network: &Network,
+        age: Duration,
+        peer: PeerId,
+    ) -> bool {
+        let is_fixed = matches!(self.neighbors, Peering::Only(_));
+        protocol.is_finished()
+            || (is_fixed && age < GONE)
+            || !(network.is_named(peer) || self.links.is_empty())
     }
 
     /// The node of this peer, if this node talks to it.
-    fn neighbor(&self, peer: PeerId) -> Option<NodeId> {
+    pub(crate) fn neighbor(&self, peer: PeerId) -> Option<NodeId> {
         let node = node_of(peer)?;
-        match &self.peers.neighbors {
+        match &self.neighbors {
             Peering::Only(neighbors) => neighbors.contains_key(&node).then_some(node),
             Peering::Found { .. } => Some(node),
         }
     }
 
-    pub(super) fn on_discovered(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
-        let Peering::Found { target, .. } = self.peers.neighbors else { return };
-        let is_other = node_of(peer).is_some_and(|node| self.peers.other_runs.contains(&node));
-        let is_other = is_other || self.peers.foreign.contains(&peer);
-        if is_other || self.network.is_banned(peer) || self.peers.sought.contains(&peer) {
+    pub(crate) fn on_discovered(
+        &mut self,
+        network: &mut Network,
+        peer: PeerId,
+        addresses: Vec<Multiaddr>,
+    ) {
+        let Peering::Found { target, .. } = self.neighbors else { return };
+        let is_other = node_of(peer).is_some_and(|node| self.other_runs.contains(&node));
+        let is_other = is_other || self.foreign.contains(&peer);
+        if is_other || network.is_banned(peer) || self.sought.contains(&peer) {
             return;
         }
-        if self.peers.sought.len() < target {
+        if self.sought.len() < target {
             info!(%peer, "found a peer");
-            self.peers.sought.insert(peer);
-            self.network.want(peer, addresses);
+            self.sought.insert(peer);
+            network.want(peer, addresses);
         }
     }
 
     fn on_identified(
         &mut self,
+        protocol: &Protocol,
+        network: &mut Network,
         peer: PeerId,
         addresses: Vec<Multiaddr>,
         agent: &str,
@@ -328,17 +287,17 @@ impl Daemon {
     ) {
         let Some(node) = node_of(peer) else { return };
         if exchanges {
-            let is_member = self.protocol.state().roster().origin(&node).is_some();
-            if let Some(book) = &mut self.peers.book
-                && !self.peers.other_runs.contains(&node)
+            let is_member = protocol.state().roster().origin(&node).is_some();
+            if let Some(book) = &mut self.book
+                && !self.other_runs.contains(&node)
             {
                 book.note(peer, addresses, is_member);
             }
             return;
         }
         // Local networks have nodes of other programs, and relays take part in no run.
-        self.forget_found(peer);
-        let is_new = self.peers.foreign.len() < OTHERS_MAX && self.peers.foreign.insert(peer);
+        self.forget_found(network, peer);
+        let is_new = self.foreign.len() < OTHERS_MAX && self.foreign.insert(peer);
         if is_new && agent.starts_with("rumormill/") {
             warn!(
                 "{peer} runs {agent}, this is rumormill/{}: they cannot talk to each other; install the \
@@ -348,182 +307,139 @@ impl Daemon {
         }
     }
 
-    pub(super) fn on_offence(&mut self, node: NodeId, offence: &Offence) {
+    pub(crate) fn on_offence(&mut self, network: &mut Network, node: NodeId, offence: &Offence) {
         let Some(peer) = peer_of(node) else { return };
-        let count = self.peers.offences.entry(node).or_insert(0);
+        let count = self.offences.entry(node).or_insert(0);
         *count += 1;
         if *count == 1 {
             warn!(%peer, ?offence, "a peer broke the protocol");
             if matches!(offence, Offence::FalseHistory(_)) {
-                warn!(
-                    "this peer lies, or has another history of this run. {}",
-                    super::TWO_HISTORIES
-                );
+                warn!("this peer lies, or has another history of this run. {}", TWO_HISTORIES);
             }
         }
         if *count > OFFENCES_MAX || matches!(offence, Offence::Undecodable(_)) {
-            self.peers.offences.remove(&node);
+            self.offences.remove(&node);
             warn!(%peer, "connection closed, peer avoided for {} s", BAN.as_secs());
-            self.refuse(node);
+            self.refuse(network, node);
         }
     }
 
     /// Closes the links to nodes of other runs, after these had time to learn the reason.
-    pub(super) fn close_refused(&mut self) {
+    pub(crate) fn close_refused(&mut self, network: &mut Network) {
         let now = Instant::now();
-        let due: Vec<NodeId> = self
-            .peers
-            .refused
-            .iter()
-            .filter(|(_, due)| **due <= now)
-            .map(|(node, _)| *node)
-            .collect();
+        let due: Vec<NodeId> =
+            self.refused.iter().filter(|(_, due)| **due <= now).map(|(node, _)| *node).collect();
         for node in due {
-            self.peers.refused.remove(&node);
+            self.refused.remove(&node);
             let Some(peer) = peer_of(node) else { continue };
-            self.network.disconnect(peer);
-            self.forget_found(peer);
+            network.disconnect(peer);
+            self.forget_found(network, peer);
         }
     }
 
     /// Gives up a peer that was found, after it could not be reached several times. It is found again when it is back.
-    fn give_up(&mut self, peer: PeerId, retry_in: Option<Duration>) {
+    fn give_up(&mut self, network: &mut Network, peer: PeerId, retry_in: Option<Duration>) {
         if retry_in.is_some_and(|pause| pause >= GONE) {
-            self.forget_found(peer);
-            if let Some(book) = &mut self.peers.book {
+            self.forget_found(network, peer);
+            if let Some(book) = &mut self.book {
                 book.put_last(peer);
             }
         }
     }
 
     /// Forgets a peer that was found, so that the node can look for another one.
-    fn forget_found(&mut self, peer: PeerId) {
-        if self.peers.sought.remove(&peer) {
-            self.network.unwant(peer);
+    fn forget_found(&mut self, network: &mut Network, peer: PeerId) {
+        if self.sought.remove(&peer) {
+            network.unwant(peer);
         }
     }
 
-    pub(super) fn refuse(&mut self, node: NodeId) {
+    pub(crate) fn refuse(&mut self, network: &mut Network, node: NodeId) {
         if let Some(peer) = peer_of(node) {
-            self.network.ban(peer, BAN);
-            self.forget_found(peer);
+            network.ban(peer, BAN);
+            self.forget_found(network, peer);
         }
     }
 
     /// Charges the peer's budget with these bytes. If a stranger has spent far too much, disconnects it and returns
     /// `false`.
-    pub(super) fn afford(&mut self, to: NodeId, bytes: usize) -> bool {
-        let (is_member, now) =
-            (self.protocol.state().roster().origin(&to).is_some(), Instant::now());
-        self.peers.budget.spend(to, is_member, bytes, now);
-        let is_overdrawn = self.peers.budget.is_overdrawn(&to, is_member, now);
+    pub(crate) fn afford(
+        &mut self,
+        protocol: &Protocol,
+        network: &mut Network,
+        to: NodeId,
+        bytes: usize,
+    ) -> bool {
+        let (is_member, now) = (protocol.state().roster().origin(&to).is_some(), Instant::now());
+        self.budget.spend(to, is_member, bytes, now);
+        let is_overdrawn = self.budget.is_overdrawn(&to, is_member, now);
         if is_overdrawn && !is_member {
             warn!("{} used more than the budget of a stranger; connection closed", name_of(&to));
-            self.refuse(to);
+            self.refuse(network, to);
         }
         !is_overdrawn || is_member
     }
 
-    /// Answers a request, now or when the peer's budget allows it.
-    fn serve_in_turn(&mut self, peer: PeerId, bytes: Vec<u8>, token: ResponseToken) {
+    /// Returns a request if it may be answered now. Otherwise keeps it until the peer's budget allows that.
+    pub(crate) fn charge_request(
+        &mut self,
+        protocol: &Protocol,
+        peer: PeerId,
+        bytes: Vec<u8>,
+        token: ResponseToken,
+    ) -> Option<(Vec<u8>, ResponseToken)> {
         let now = Instant::now();
         if let Some(node) = node_of(peer) {
-            let is_member = self.protocol.state().roster().origin(&node).is_some();
-            self.peers.budget.spend(node, is_member, budget::REQUEST, now);
+            let is_member = protocol.state().roster().origin(&node).is_some();
+            self.budget.spend(node, is_member, budget::REQUEST, now);
         }
         let wait = node_of(peer).map_or(Duration::ZERO, |node| {
-            self.peers.budget.wait(
-                &node,
-                self.protocol.state().roster().origin(&node).is_some(),
-                now,
-            )
+            self.budget.wait(&node, protocol.state().roster().origin(&node).is_some(), now)
         });
         if wait.is_zero() {
-            return self.serve(peer, &bytes, token);
+            return Some((bytes, token));
         }
         // If the peer asks again in the meantime, its first request gets no answer.
-        self.peers.postponed.insert(peer, (now + wait, bytes, token));
+        self.postponed.insert(peer, (now + wait, bytes, token));
+        None
     }
 
-    pub(super) fn serve_postponed(&mut self) {
+    /// Takes a postponed request that may be answered by now.
+    pub(crate) fn next_postponed(&mut self) -> Option<(PeerId, Vec<u8>, ResponseToken)> {
         let now = Instant::now();
-        let due = self.peers.postponed.iter().filter(|(_, (due, ..))| *due <= now);
-        let due: Vec<PeerId> = due.map(|(peer, _)| *peer).collect();
-        for peer in due {
-            if let Some((_, bytes, token)) = self.peers.postponed.remove(&peer) {
-                self.serve(peer, &bytes, token);
-            }
-        }
+        let peer = *self.postponed.iter().find(|(_, (due, ..))| *due <= now)?.0;
+        self.postponed.remove(&peer).map(|(_, bytes, token)| (peer, bytes, token))
     }
 
-    fn serve(&mut self, peer: PeerId, bytes: &[u8], token: ResponseToken) {
-        let Some(node) = node_of(peer) else { return };
-        let response = match Request::decode(bytes) {
-            Ok(Request::Pass(pass)) => self.on_pass(node, &pass),
-            Ok(_) if !self.admits(&node) => Response::Private,
-            Ok(Request::Addresses) => self.member_addresses(),
-            Ok(Request::Manifest) => Response::Manifest(Box::new(self.protocol.manifest().clone())),
-            Ok(Request::Founders) => Response::Founders(self.protocol.state().founding().cloned()),
-            Ok(Request::Headers { from }) => {
-                Response::Headers(self.protocol.deciding().headers(Height(from)))
-            }
-            Ok(Request::Here { process }) => self.meet_process(node, process),
-            // History is read from the disk.
-            Ok(Request::History { from }) => {
-                return self.disk.run(move |store| {
-                    let response = match store.first() {
-                        first if from < first => Response::HistoryFrom(first),
-                        _ => Response::History(store.history(from, HISTORY_BYTES)),
-                    };
-                    Some(DiskResult::Answer { peer, token, response })
-                });
-            }
-            Ok(Request::Checkpoint { certified, part, offset }) => {
-                self.models.downloads.note(
-                    Height(certified),
-                    self.protocol.certified(),
-                    Instant::now(),
-                );
-                let directory = self
-                    .models
-                    .checkpoints
-                    .as_ref()
-                    .map(|checkpoints| checkpoints.directory.clone());
-                return self.disk.run(move |_| {
-                    let path = directory
-                        .map(|directory| download::path_of(&directory, Height(certified), part));
-                    let read = path.and_then(|path| download::chunk(&path, offset).ok());
-                    let response = read.map_or(Response::Nothing, |(total, bytes)| {
-                        Response::Checkpoint { total, bytes }
-                    });
-                    Some(DiskResult::Answer { peer, token, response })
-                });
-            }
-            Err(error) => {
-                self.on_offence(node, &Offence::Undecodable(error.to_string()));
-                Response::Nothing
-            }
-        };
-        self.answer(peer, token, response);
-    }
-
-    pub(super) fn answer(&mut self, peer: PeerId, token: ResponseToken, response: Response) {
-        let response = match (&mut self.faults.saboteur, response) {
-            (Some(saboteur), Response::History(heights)) => {
-                Response::History(saboteur.history(heights))
-            }
-            (Some(saboteur), Response::Checkpoint { total, bytes }) => {
-                Response::Checkpoint { total, bytes: saboteur.checkpoint(bytes) }
-            }
-            (_, response) => response,
-        };
+    pub(crate) fn answer(
+        &mut self,
+        protocol: &Protocol,
+        network: &mut Network,
+        peer: PeerId,
+        token: ResponseToken,
+        response: Response,
+    ) {
         let answer = response.encode();
         if let Some(node) = node_of(peer) {
-            let is_member = self.protocol.state().roster().origin(&node).is_some();
-            self.peers.budget.spend(node, is_member, answer.len(), Instant::now());
+            let is_member = protocol.state().roster().origin(&node).is_some();
+            self.budget.spend(node, is_member, answer.len(), Instant::now());
         }
-        if let Err(error) = self.network.respond(token, answer) {
+        if let Err(error) = network.respond(token, answer) {
             debug!(%peer, %error, "an answer was not sent");
         }
     }
+}
+
+/// The neighbors of a node.
+#[derive(Clone, Debug)]
+pub enum Peering {
+    /// Only the neighbors in a graph.
+    Only(BTreeMap<NodeId, Vec<Multiaddr>>),
+    /// Any peers that the node finds, up to a number of connections.
+    Found {
+        /// Number of connections that this node opens itself. It accepts more.
+        target: usize,
+        /// Addresses of the first peers to contact.
+        addresses: Vec<Multiaddr>,
+    },
 }

@@ -6,15 +6,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rumormill::data::Dataset;
+use rumormill::protocol::Protocol;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use crate::daemon::Daemon;
-use crate::daemon::compute::trainer::Quality;
+use crate::daemon::compute::trainer::{Quality, Trainer};
 use crate::daemon::report::classes::ClassReport;
+use crate::daemon::report::status::Reports;
 use crate::daemon::report::view::Measure;
 use crate::daemon::report::{curve, tensorboard};
+use crate::daemon::sync::DiskResult;
+use crate::storage::disk::Disk;
 
 /// Minimum time between two measurements.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -114,40 +117,46 @@ impl History {
     }
 }
 
-impl Daemon {
+impl Reports {
     /// Takes a measurement that is ready, and asks for the next one when it is due.
-    pub(crate) fn follow_history(&mut self) {
+    pub(crate) fn follow_history(
+        &mut self,
+        protocol: &Protocol,
+        disk: &mut Disk<DiskResult>,
+        trainer: &Trainer,
+        age: Duration,
+    ) {
         let Some(history) = &mut self.history else { return };
         match &mut history.asked {
             Some(asked) => match asked.try_recv() {
                 Ok(quality) => {
                     history.asked = None;
-                    let age = self.life.started.elapsed() / DENSITY;
+                    let age = age / DENSITY;
                     let share = (25 * history.points.len() as u32).clamp(SHARE[0], SHARE[1]);
                     history.due = Instant::now() + PAUSE.max(share * quality.took).max(age);
-                    self.note_quality(quality);
+                    self.note_quality(protocol, disk, age, quality);
                 }
                 Err(oneshot::error::TryRecvError::Empty) => {}
                 // The trainer has ended, which the loop notices.
                 Err(oneshot::error::TryRecvError::Closed) => history.asked = None,
             },
             None if Instant::now() >= history.due
-                && self.protocol.is_started()
+                && protocol.is_started()
                 && !history.is_complete =>
             {
-                history.is_complete = self.protocol.is_finished();
-                history.asked = Some(self.work.trainer.quality());
+                history.is_complete = protocol.is_finished();
+                history.asked = Some(trainer.quality());
             }
             None => {}
         }
     }
 
     /// Draws the metrics history into `curve.svg`, in the folder of its file.
-    pub(crate) fn draw_history(&self) {
+    pub(crate) fn draw_history(&self, protocol: &Protocol) {
         let Some(history) = self.history.as_ref().filter(|history| history.points.len() > 1) else {
             return;
         };
-        let measure = Measure::new(&self.protocol.manifest().model);
+        let measure = Measure::new(&protocol.manifest().model);
         if let Some(file) = &history.files.metrics
             && let Err(error) =
                 curve::draw(&file.with_file_name("curve.svg"), &history.points, measure)
@@ -157,22 +166,28 @@ impl Daemon {
     }
 
     /// Adds a measurement to the metrics history, and to its file. It is left out if the model's answers could not be scored.
-    pub(crate) fn note_quality(&mut self, quality: Quality) {
+    pub(crate) fn note_quality(
+        &mut self,
+        protocol: &Protocol,
+        disk: &mut Disk<DiskResult>,
+        age: Duration,
+        quality: Quality,
+    ) {
         if quality.test.accuracy.is_nan() {
             return;
         }
-        let stats = self.protocol.stats();
+        let stats = protocol.stats();
         // JSON has no infinity.
         let finite = |loss: f64| if loss.is_finite() { loss } else { f64::MAX };
         let point = Point {
-            step: self.protocol.training().round().0,
-            seconds: self.life.started.elapsed().as_secs_f64(),
+            step: protocol.training().round().0,
+            seconds: age.as_secs_f64(),
             train_loss: finite(quality.train_loss),
             loss: finite(quality.test.loss),
             accuracy: quality.test.accuracy,
             bytes_sent: stats.bytes_sent,
             bytes_received: stats.bytes_received,
-            finished: self.protocol.is_finished(),
+            finished: protocol.is_finished(),
         };
         let Some(history) = &mut self.history else { return };
         history.classes = ClassReport::new(&history.dataset.class_names, &quality.test.confusion)
@@ -191,7 +206,7 @@ impl Daemon {
         let both = [(metrics, line.into_bytes()), (tensorboard, tensorboard::measurement(&point))];
         for (path, bytes) in both {
             let Some(path) = path.clone() else { continue };
-            self.disk.run(move |_| {
+            disk.run(move |_| {
                 let file = std::fs::OpenOptions::new().create(true).append(true).open(&path);
                 if let Err(error) = file.and_then(|mut file| file.write_all(&bytes)) {
                     warn!("{}: {error}", path.display());

@@ -1,14 +1,25 @@
 //! One picture of a run. `status`, `peers`, the page, the terminal, the metrics, the log and the last line all show parts of it.
 
+use std::time::Duration;
+
 use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::{NodeId, Origin};
+use rumormill::base::time::Time;
+use rumormill::protocol::Protocol;
 
-use crate::daemon::Daemon;
+use crate::daemon::compute::Compute;
+use crate::daemon::fault::Faults;
+use crate::daemon::peers::Peers;
+use crate::daemon::peers::presence::Attendance;
 use crate::daemon::report::api::{Cause, MemberLine, Status};
 use crate::daemon::report::defense::Defense;
-use crate::daemon::report::status::name_of;
-use crate::daemon::report::summary::{NodeSummary, Passes};
+use crate::daemon::report::status::Reports;
+use crate::daemon::report::summary::{NodeSummary, Passes, RunLength};
 use crate::daemon::report::view::RunView;
+use crate::daemon::sync::StateSync;
+use crate::daemon::throttle::Throttle;
+use crate::net::Network;
+use crate::storage::identity::{name_of, peer_of};
 
 /// A run, as a node sees it at one moment. Each part has the keys of one `--json` output or route. They agree, because the later parts
 /// are made from the earlier ones.
@@ -28,13 +39,28 @@ pub struct StatusReport {
     pub other_runs: usize,
 }
 
-impl Daemon {
+/// The parts of a node, for reading. A report is made from all of them, and changes none.
+pub(crate) struct Inspector<'a> {
+    pub(crate) protocol: &'a Protocol,
+    pub(crate) network: &'a Network,
+    pub(crate) compute: &'a Compute,
+    pub(crate) sync: &'a StateSync,
+    pub(crate) peers: &'a Peers,
+    pub(crate) presence: &'a Attendance,
+    pub(crate) faults: &'a Faults,
+    pub(crate) throttle: &'a Throttle,
+    pub(crate) reports: &'a Reports,
+    /// Time since the node was started.
+    pub(crate) age: Duration,
+}
+
+impl Inspector<'_> {
     pub(crate) fn status_report(&self) -> StatusReport {
         let status = self.status();
         let line = self.line(&status);
         let members = self.member_lines(&line);
         let view = self.view(&status, &members);
-        let gathering = self.protocol.deciding().gathering(self.now());
+        let gathering = self.protocol.deciding().gathering(Time(self.age.as_nanos() as u64));
         let other_runs = self.peers.other_runs.len();
         StatusReport { status, line, members, view, gathering, other_runs }
     }
@@ -46,7 +72,7 @@ impl Daemon {
             run: self.protocol.rules().id.to_string(),
             node: name_of(&self.protocol.id()),
             round: self.protocol.training().round().0,
-            rounds: self.length().rounds,
+            rounds: RunLength::of(self.protocol).rounds,
             certified: self.protocol.certified(),
             heights: self.protocol.state().heights(self.protocol.manifest()),
             probes: self.protocol.stats().slots,
@@ -54,11 +80,11 @@ impl Daemon {
             members: state.roster().members(),
             voters: state.voters().voting().iter().filter_map(name).collect(),
             tolerated: self.tolerated(),
-            defense: Defense::of(&self.protocol),
+            defense: Defense::of(self.protocol),
             spare_voters: self.spare_voters(),
             differing: self.differing().iter().map(PeerId::to_string).collect(),
             peers: links.clone().map(PeerId::to_string).collect(),
-            addresses: self.tracker.addresses.iter().map(Multiaddr::to_string).collect(),
+            addresses: self.reports.addresses.iter().map(Multiaddr::to_string).collect(),
             stalled: self.waits_for(),
             neighbors: links.filter_map(|peer| self.network.link(*peer)).collect(),
             bytes_sent_this_month: self.throttle.sent(),
@@ -73,7 +99,7 @@ impl Daemon {
         let Status { round, probes, counts, fault, .. } = *status;
         let (forward, backward, audits) = (counts.forward, counts.backward, counts.audit_passes);
         let running_s = counts.running.as_secs_f64();
-        let rounds = self.tracker.weighed.max(1) as f64;
+        let rounds = self.reports.weighed.max(1) as f64;
         let mean = |sums: &[f64]| sums.iter().map(|sum| sum / rounds).collect();
         let per_height = u64::from(self.protocol.manifest().rounds_per_height);
         let excluded = self.protocol.state().excluded().into_iter();
@@ -84,16 +110,16 @@ impl Daemon {
             peer_id: status.node.clone(),
             faulty: fault.is_some(),
             fault,
-            weights: mean(&self.tracker.weights),
-            trust: mean(&self.tracker.trust),
+            weights: mean(&self.reports.weights),
+            trust: mean(&self.reports.trust),
             excluded: excluded.collect(),
             audit_scores: scores.map(|score| Some(score?.correlation)).collect(),
             probes,
-            gradient: Some(self.work.gradient),
+            gradient: Some(self.compute.gradient),
             passes: Some(Passes { forward, backward, audits }),
             step: Some(self.protocol.step_size()),
             round,
-            length: Some(self.length()),
+            length: Some(RunLength::of(self.protocol)),
             rollbacks: self.protocol.state().guard().map_or(0, |guard| guard.rollbacks()),
             digest: Some(self.protocol.digest().to_string()),
             bytes_in: counts.bytes_received,
@@ -132,5 +158,22 @@ impl Daemon {
             }
         };
         state.roster().ids().map(member).collect()
+    }
+
+    /// Founders and invited members that report another history. Faulty ones may lie about it. So the list is empty unless
+    /// it has more members than voters may be faulty.
+    fn differing(&self) -> Vec<PeerId> {
+        let state = self.protocol.state();
+        let counts = |node: &NodeId| {
+            state.roster().origin(node).is_some_and(|origin| state.voters().is_candidate(origin))
+        };
+        let members = self.protocol.neighbors().differences().filter(|(node, _)| counts(node));
+        let members: Vec<PeerId> = members.filter_map(|(node, _)| peer_of(node)).collect();
+        if members.len() > self.tolerated() { members } else { Vec::new() }
+    }
+
+    /// Maximum number of voters that may be faulty.
+    pub(crate) fn tolerated(&self) -> usize {
+        self.protocol.manifest().faulty_of(self.protocol.state().voters().voting().len())
     }
 }

@@ -1,13 +1,12 @@
 //! A node's last line, as `--json` prints it.
 
 use rumormill::fault::Fault;
-use rumormill::protocol::EdgeCount;
+use rumormill::protocol::{EdgeCount, Protocol};
 use rumormill::run::failure::Failure;
 use rumormill::subspace::projected_gradient::Gradient;
 use serde::{Deserialize, Serialize};
 
-use crate::daemon::report::status::name_of;
-use crate::daemon::setup::RunLength;
+use crate::storage::identity::name_of;
 
 /// The result of one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -119,5 +118,44 @@ pub struct EdgeEnd {
 impl From<EdgeCount> for EdgeEnd {
     fn from(edge: EdgeCount) -> EdgeEnd {
         EdgeEnd { peer_id: name_of(&edge.peer), fired: edge.fired, completed: edge.completed }
+    }
+}
+
+/// How long a run is, as far as it is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct RunLength {
+    /// Its rounds.
+    pub rounds: u64,
+    /// Whether it ends because the validation loss no longer fell.
+    pub stopped_early: bool,
+    /// Rounds in the model that counts, if later ones were taken back.
+    pub best_round: Option<u64>,
+}
+
+impl RunLength {
+    /// How long a run is, as far as it is known.
+    pub(crate) fn of(protocol: &Protocol) -> RunLength {
+        let (state, manifest) = (protocol.state(), protocol.manifest());
+        RunLength {
+            rounds: state.rounds(manifest),
+            stopped_early: state.stopping(manifest).is_flat(),
+            best_round: state.best_round(manifest),
+        }
+    }
+
+    /// A line for people, if the validation loss has decided something.
+    pub(crate) fn note(&self) -> Option<String> {
+        match self.best_round {
+            Some(round) => Some(format!(
+                "the validation loss was lowest after round {round} of {}, so that model counts",
+                self.rounds
+            )),
+            None => self.stopped_early.then(|| {
+                format!(
+                    "the validation loss no longer fell, so the run ends after round {}",
+                    self.rounds
+                )
+            }),
+        }
     }
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use rumormill::base::id::Origin;
 use rumormill::run::failure::Failure;
-use rumormill::subspace::pace::Pace;
 use serde::{Deserialize, Serialize};
 
-use crate::daemon::Daemon;
 use crate::daemon::report::api::{MemberLine, Status};
 use crate::daemon::report::classes::ClassReport;
 use crate::daemon::report::history::{History, Point};
+use crate::daemon::report::status::gradients;
+use crate::daemon::report::status_report::Inspector;
 
 /// A run, as a node sees it now.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -77,25 +77,17 @@ pub enum MemberState {
     Excluded,
 }
 
-impl Daemon {
-    /// About how many gradients a member computes before this round. The first two heights have fewer steps.
-    pub(crate) fn gradients(&self, round: u64) -> f64 {
-        let manifest = self.protocol.manifest();
-        let short = round.min(2 * u64::from(manifest.rounds_per_height));
-        short as f64 * f64::from(Pace::first(manifest).usual)
-            + (round - short) as f64 * f64::from(manifest.local_steps)
-    }
-
+impl Inspector<'_> {
     /// Seconds from this round to the end, at the present speed.
     fn seconds_left(&self, round: u64, rounds: u64) -> Option<f64> {
         let manifest = self.protocol.manifest();
         let running_s = self.protocol.stats().running.as_secs_f64();
-        let done = self.gradients(round);
+        let done = gradients(self.protocol.manifest(), round);
         let by_rounds = self
-            .life
+            .reports
             .speed
             .pace_s(running_s, done)
-            .map(|pace_s| pace_s * (self.gradients(rounds) - done));
+            .map(|pace_s| pace_s * (gradients(self.protocol.manifest(), rounds) - done));
         let stopping = self.protocol.state().stopping(manifest);
         let by_time = manifest
             .time_limit_s()
@@ -107,7 +99,7 @@ impl Daemon {
     pub(crate) fn view(&self, status: &Status, members: &[MemberLine]) -> RunView {
         let (manifest, roster) = (self.protocol.manifest(), self.protocol.state().roster());
         let Status { round, rounds, certified, counts, .. } = *status;
-        let seconds = self.life.started.elapsed().as_secs_f64();
+        let seconds = self.age.as_secs_f64();
         let left = self.seconds_left(round, rounds);
         // Before the first height, only the time says how long such a run is.
         let is_known = manifest.time_limit_ms == 0 || certified > 0;
@@ -141,9 +133,14 @@ impl Daemon {
             rounds,
             seconds,
             seconds_left: left.filter(|_| !self.protocol.is_finished()),
-            points: self.history.as_ref().map(|history| history.points.clone()).unwrap_or_default(),
-            per_class: self.history.as_ref().and_then(|history| history.classes.clone()),
-            rmse: self.history.as_ref().and_then(History::rmse),
+            points: self
+                .reports
+                .history
+                .as_ref()
+                .map(|history| history.points.clone())
+                .unwrap_or_default(),
+            per_class: self.reports.history.as_ref().and_then(|history| history.classes.clone()),
+            rmse: self.reports.history.as_ref().and_then(History::rmse),
             bytes_sent: counts.bytes_sent,
             links: links.collect(),
             members: members.collect(),

@@ -1,4 +1,123 @@
 //! State sync: checkpoints that this node writes, serves and downloads.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use libp2p::PeerId;
+use rumormill::base::id::{Height, NodeId};
+use rumormill::consensus::block::{CertifiedBlock, ChainDigest, ModelDigest};
+use rumormill::model::params::Layout;
+use rumormill::protocol::message::Response;
+use rumormill::run::manifest::Manifest;
+use tokio::sync::mpsc;
+
+use crate::daemon::sync::download::{Fetch, FetchError, VerifiedCheckpoint};
+use crate::net::ResponseToken;
+use crate::storage::log::StoreError;
 pub(crate) mod checkpoints;
 pub mod download;
+mod transfer;
+
+/// How a node keeps checkpoints.
+#[derive(Clone, Debug)]
+pub struct Checkpoints {
+    /// The file. Each checkpoint replaces the last one.
+    pub path: PathBuf,
+    /// Minimum time between two checkpoints; `None` writes only one, at the end.
+    pub every: Option<Duration>,
+    /// The folder of the models that other nodes may fetch.
+    pub directory: PathBuf,
+}
+
+/// The run that a node follows.
+#[derive(Clone, Debug)]
+pub struct Next {
+    /// Its manifest.
+    pub manifest: Manifest,
+    /// Its base model, as a checkpoint.
+    pub base: Vec<u8>,
+}
+
+/// Results of the tasks on the log's thread.
+pub(crate) enum DiskResult {
+    /// The answer to a peer's request.
+    Answer { peer: PeerId, token: ResponseToken, response: Response },
+    /// The earlier heights that belong to a snapshot after `certified` heights.
+    Past { certified: Height, heights: Vec<CertifiedBlock> },
+    /// A model and its snapshot from a neighbor, or why they cannot be used.
+    Fetched { from: NodeId, result: Result<VerifiedCheckpoint, FetchError> },
+    /// The log could not be begun anew.
+    Failed(StoreError),
+}
+
+/// The digest of a model after certified heights. Voters sign it.
+pub(crate) struct NamedModel {
+    pub(crate) certified: Height,
+    pub(crate) chain: ChainDigest,
+    pub(crate) digest: ModelDigest,
+}
+
+/// Maximum number of digests that wait for the loop. If there are more, the newest one is dropped and not signed.
+pub(crate) const MODELS_MAX: usize = 4;
+
+/// The checkpoints that the node keeps, and its downloads.
+pub(crate) struct StateSync {
+    pub(crate) checkpoints: Option<Checkpoints>,
+    /// When the last checkpoint was taken, and how many heights were certified then.
+    checkpoint_at: Instant,
+    certified_then: u64,
+    /// The model's tensors.
+    pub(crate) layout: Layout,
+    /// The download of the model with which the node begins anew.
+    pub(crate) fetch: Option<Fetch>,
+    /// Number of downloads since the node's start.
+    fetches: u32,
+    /// The run that this node follows, and the download of its base model.
+    following: Option<(Manifest, Fetch)>,
+    pub(crate) next: Option<Arc<Next>>,
+    /// Digests of models after certified heights, from the trainer.
+    pub(crate) digests: mpsc::Receiver<NamedModel>,
+    named: mpsc::Sender<NamedModel>,
+    /// Certified heights of the last model that was due for a signature.
+    named_then: u64,
+    retain_heights: u64,
+    /// Heights certified when the log was last checked for old entries.
+    compacted_then: u64,
+    downloads: download::Downloads,
+}
+
+impl StateSync {
+    pub(crate) fn new(
+        checkpoints: Option<Checkpoints>,
+        layout: Layout,
+        retain_heights: u64,
+        certified: u64,
+    ) -> StateSync {
+        let (named, digests) = mpsc::channel(MODELS_MAX);
+        StateSync {
+            checkpoints,
+            checkpoint_at: Instant::now(),
+            certified_then: certified,
+            layout,
+            fetch: None,
+            fetches: 0,
+            following: None,
+            next: None,
+            digests,
+            named,
+            named_then: 0,
+            retain_heights,
+            compacted_then: 0,
+            downloads: Default::default(),
+        }
+    }
+}
+
+/// A download from this peer has failed.
+pub(crate) enum Failed {
+    /// That of a signed checkpoint.
+    Checkpoint(NodeId),
+    /// That of the base model of the next run.
+    Base(NodeId),
+}

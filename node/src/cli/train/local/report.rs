@@ -6,9 +6,8 @@ use rumormill_topology::Topology;
 use serde::Serialize;
 
 use crate::cli::train::local::args::LocalArgs;
-use crate::daemon::report::summary::{NodeSummary, Passes};
+use crate::daemon::report::summary::{NodeSummary, Passes, RunLength};
 use crate::daemon::report::view::Measure;
-use crate::daemon::setup::RunLength;
 
 /// Smallest, mean and largest of a quantity over the honest nodes.
 #[derive(Clone, Copy, Debug, Default, Serialize)]

@@ -22,7 +22,7 @@ use crate::cli::train::local::args::{LocalArgs, identity, network, runtime};
 use crate::cli::train::local::report::Summary;
 use crate::cli::train::running::{AbortOnDrop, run_together};
 use crate::config::prepared::cores;
-use crate::daemon::compute::baselines::{NodeLoss, VectorDaemon, VectorEnd, VectorProgress};
+use crate::daemon::baselines::{NodeLoss, VectorDaemon, VectorEnd, VectorProgress};
 use crate::daemon::report::summary::NodeSummary;
 use crate::net::NetworkConfig;
 use crate::storage::export;

@@ -1,0 +1,47 @@
+//! Why a node cannot start or go on.
+
+use rumormill::run::manifest::ManifestError;
+
+use crate::net::NetworkError;
+use crate::storage::log::StoreError;
+use crate::storage::resume::ResumeError;
+
+/// Why a node could not start or go on.
+#[derive(Debug, thiserror::Error)]
+pub enum DaemonError {
+    /// A value of the manifest is out of range.
+    #[error(transparent)]
+    Manifest(#[from] ManifestError),
+    /// A socket cannot be opened.
+    #[error(transparent)]
+    Network(#[from] NetworkError),
+    /// The log cannot be written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The node cannot be restored from its log.
+    #[error("{0}; restore the file, or move the data directory away and start as another node")]
+    Log(#[from] ResumeError),
+    /// The training rows cannot be cut into private shards.
+    #[error("cannot cut the training rows into shards: {0}")]
+    Shards(String),
+    /// The trainer's thread has ended. For example, a GPU has run out of memory or has failed.
+    #[error(
+        "the model can no longer be evaluated: {0}; start the node again, and it continues from \
+         the last certified height (with --device cpu, if the GPU has too little memory)"
+    )]
+    Compute(String),
+    /// Another machine works with this node's key.
+    #[error(
+        "another machine works with a copy of this node's key and folder; keep one of them, and give the other \
+         an empty folder with --data-dir"
+    )]
+    Twin,
+    /// The fault cannot be injected. The node behaves.
+    #[error("cannot inject the fault: {0}")]
+    Fault(String),
+}
+
+/// Why members have different histories, and what helps.
+pub(crate) const TWO_HISTORIES: &str = "Most likely, the node that decides was restored from a backup, and has decided some heights again; \
+     otherwise more voters were faulty than the run tolerates. On each member that differs from the node that decides, add --rejoin to \
+     the node's command once";

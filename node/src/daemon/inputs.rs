@@ -1,0 +1,296 @@
+//! Routes what comes from the network, the disk, the trainer and the user.
+
+use std::time::Instant;
+
+use libp2p::PeerId;
+use rumormill::base::id::{Height, NodeId};
+use rumormill::protocol::message::{Request, Response};
+use rumormill::protocol::{CatchUp, Entry, Input, Offence, Protocol};
+use tracing::{debug, error, info, warn};
+
+use crate::daemon::Daemon;
+use crate::daemon::compute::trainer::Measured;
+use crate::daemon::error::DaemonError;
+use crate::daemon::peers::presence::heir;
+use crate::daemon::peers::{Pending, budget};
+use crate::daemon::report::api::{self, Answer, Call};
+use crate::daemon::sync::download::{FetchError, VerifiedCheckpoint};
+use crate::daemon::sync::{DiskResult, Failed};
+use crate::net::{NetworkEvent, RequestId, ResponseToken};
+use crate::storage::disk::Done;
+use crate::storage::identity::{name_of, node_of, peer_of};
+impl Daemon {
+    pub(super) fn on_network(&mut self, event: NetworkEvent) -> Result<(), DaemonError> {
+        match event {
+            NetworkEvent::Connected { peer, address } => {
+                debug!(%peer, %address, "connected");
+                if self.peers.on_connected(&self.protocol, &mut self.network, peer) {
+                    node_of(peer).map_or(Ok(()), |node| self.link(node))?;
+                }
+            }
+            NetworkEvent::Disconnected { peer, reason } => {
+                debug!(%peer, %reason, "disconnected");
+                let had_link = self.peers.on_disconnected(peer, &reason);
+                let Some(node) = node_of(peer) else { return Ok(()) };
+                if had_link {
+                    self.presence.on_absent(&self.protocol, node);
+                }
+                self.feed(Input::Disconnected(node))?;
+            }
+            NetworkEvent::Frame { peer, bytes } => self.on_frame(peer, bytes)?,
+            NetworkEvent::Request { peer, bytes, token } => {
+                if let Some((bytes, token)) =
+                    self.peers.charge_request(&self.protocol, peer, bytes, token)
+                {
+                    self.serve(peer, &bytes, token);
+                }
+            }
+            NetworkEvent::Response { id, result, peer, .. } => {
+                let answer = result.inspect_err(|error| debug!(%error, "no answer")).ok();
+                self.on_response(peer, id, answer)?;
+            }
+            notice => self.peers.on_notice(
+                &self.protocol,
+                &mut self.network,
+                self.life.started.elapsed(),
+                notice,
+            ),
+        }
+        Ok(())
+    }
+
+    fn on_frame(&mut self, peer: PeerId, bytes: Vec<u8>) -> Result<(), DaemonError> {
+        let Some(from) = node_of(peer) else { return Ok(()) };
+        let (len, before) = (bytes.len(), self.protocol.stats().signatures);
+        self.feed(Input::Frame { from, bytes })?;
+        let signatures = self.protocol.stats().signatures.saturating_sub(before);
+        self.peers.afford(
+            &self.protocol,
+            &mut self.network,
+            from,
+            budget::cost_of_frame(len, signatures),
+        );
+        Ok(())
+    }
+
+    /// Passes an answer to the part that has asked.
+    fn on_response(
+        &mut self,
+        peer: PeerId,
+        id: RequestId,
+        answer: Option<Vec<u8>>,
+    ) -> Result<(), DaemonError> {
+        if self.presence.on_twin(&self.protocol, id, answer.as_deref())?
+            || self.peers.on_addresses(
+                &self.protocol,
+                &mut self.network,
+                peer,
+                id,
+                answer.as_deref(),
+            )
+        {
+            return Ok(());
+        }
+        let Some(Pending { to: from, .. }) = self.peers.requests.remove(&id) else {
+            match self.sync.on_chunk(&self.protocol, &mut self.network, &mut self.disk, id, answer)
+            {
+                Some(Failed::Checkpoint(from)) => self.feed(Input::SyncFailed { from })?,
+                Some(Failed::Base(from)) => self.peers.dismiss(from),
+                None => {}
+            }
+            return Ok(());
+        };
+        let response = answer.map(|bytes| Response::decode(&bytes)).transpose();
+        let response = response.unwrap_or_else(|error| {
+            self.peers.on_offence(
+                &mut self.network,
+                from,
+                &Offence::Undecodable(error.to_string()),
+            );
+            None
+        });
+        if let Some(Response::HistoryFrom(first)) = response
+            && self.config.catch_up == CatchUp::History
+        {
+            warn!(
+                "peer {peer} keeps the history from height {first} on only, but this node \
+                         has {} heights; leave out --catch-up history, or connect to a peer with \
+                         retain_heights = 0",
+                self.protocol.certified()
+            );
+        }
+        self.feed(Input::Response { from, response })
+    }
+
+    pub(super) fn serve(&mut self, peer: PeerId, bytes: &[u8], token: ResponseToken) {
+        let Some(node) = node_of(peer) else { return };
+        let response = match Request::decode(bytes) {
+            Ok(Request::Pass(pass)) => self.peers.on_pass(&self.protocol, node, &pass),
+            Ok(_) if !self.peers.admits(&self.protocol, &node) => Response::Private,
+            Ok(Request::Addresses) => self.peers.member_addresses(&self.protocol),
+            Ok(Request::Manifest) => Response::Manifest(Box::new(self.protocol.manifest().clone())),
+            Ok(Request::Founders) => Response::Founders(self.protocol.state().founding().cloned()),
+            Ok(Request::Headers { from }) => {
+                Response::Headers(self.protocol.deciding().headers(Height(from)))
+            }
+            Ok(Request::Here { process }) => {
+                self.presence.meet_process(&self.protocol, &mut self.network, node, process)
+            }
+            Ok(Request::History { from }) => {
+                return self.sync.read_history(&mut self.disk, from, peer, token);
+            }
+            Ok(Request::Checkpoint { certified, part, offset }) => {
+                return self.sync.read_chunk(
+                    &self.protocol,
+                    &mut self.disk,
+                    (Height(certified), part, offset),
+                    peer,
+                    token,
+                );
+            }
+            Err(error) => {
+                self.peers.on_offence(
+                    &mut self.network,
+                    node,
+                    &Offence::Undecodable(error.to_string()),
+                );
+                Response::Nothing
+            }
+        };
+        let response = self.faults.falsify(response);
+        self.peers.answer(&self.protocol, &mut self.network, peer, token, response);
+    }
+
+    pub(super) fn link(&mut self, node: NodeId) -> Result<(), DaemonError> {
+        let Some(peer) = peer_of(node) else { return Ok(()) };
+        self.peers.links.insert(node, peer);
+        self.feed(Input::Connected(node))?;
+        self.presence.on_present(&self.protocol, &mut self.network, node);
+        Ok(())
+    }
+
+    pub(super) fn on_disk(&mut self, done: Done<DiskResult>) -> Result<(), DaemonError> {
+        match done {
+            Done::Written(entries) => {
+                self.disk.note_written(entries);
+                while let Some((to, parcel)) = self.outbox.pop(&self.disk) {
+                    if let Some(input) = self.carry(to, parcel) {
+                        self.feed(input)?;
+                    }
+                }
+            }
+            Done::Failed(error) | Done::Found(DiskResult::Failed(error)) => {
+                return Err(error.into());
+            }
+            Done::Found(DiskResult::Answer { peer, token, response }) => {
+                let response = self.faults.falsify(response);
+                self.peers.answer(&self.protocol, &mut self.network, peer, token, response);
+            }
+            Done::Found(DiskResult::Past { certified, heights }) => {
+                self.sync.name_model(&self.protocol, &self.compute.trainer, certified, heights)
+            }
+            Done::Found(DiskResult::Fetched { from, result }) => match result {
+                Ok(begun) => self.begin(begun)?,
+                Err(error) => {
+                    warn!("{}: {error:#}", name_of(&from));
+                    if matches!(error, FetchError::False(_)) {
+                        self.peers.refuse(&mut self.network, from);
+                    }
+                    self.feed(Input::SyncFailed { from })?;
+                }
+            },
+        }
+        Ok(())
+    }
+
+    /// Continues with the model that the voters have signed, and with a protocol that begins there.
+    fn begin(&mut self, begun: VerifiedCheckpoint) -> Result<(), DaemonError> {
+        let VerifiedCheckpoint { from, snapshot, handovers, state } = begun;
+        let certified = Height(snapshot.certified());
+        let manifest = self.protocol.manifest().clone();
+        let mut protocol = Protocol::new(manifest, self.keys.clone(), self.config.clone())?;
+        let entry = Entry::Snapshot(snapshot, handovers);
+        if let Err(offence) = protocol.restore(entry.clone(), &mut Vec::new()) {
+            error!("cannot continue from the model that the voters have signed: {offence}");
+            return self.feed(Input::SyncFailed { from });
+        }
+        info!(
+            "the model after {} heights is the one that the voters name; the history before it is left out",
+            certified.0
+        );
+        // The rounds that are left out say nothing about the speed.
+        self.reports.speed = Default::default();
+        self.sync.restart_log(&mut self.disk, certified, entry);
+        self.protocol = protocol;
+        self.compute.trainer.replace(state);
+        for node in self.peers.links.keys().copied().collect::<Vec<NodeId>>() {
+            self.feed(Input::Connected(node))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_measured(&mut self, measured: Measured) -> Result<(), DaemonError> {
+        self.feed(match measured {
+            Measured::Gradients(assignment, grads) => Input::Gradients { assignment, grads },
+            Measured::Distance(distance) => Input::Distance(distance),
+            Measured::Validated(loss) => Input::Validated(loss),
+        })
+    }
+
+    pub(super) fn on_command(&mut self, command: Call) {
+        let (request, reply) = match command {
+            Call::Ask(request, reply) => (request, reply),
+            // The client may be gone.
+            Call::StatusReport(reply) => return drop(reply.send(self.inspect().status_report())),
+        };
+        let answer = |done: Result<(), String>| {
+            done.map_or_else(|reason| Answer::Refused { reason }, |()| Answer::Done)
+        };
+        let answer = match request {
+            api::Request::Status => Answer::Status(Box::new(self.inspect().status())),
+            api::Request::Checkpoint => {
+                return self.sync.checkpoint(&self.protocol, &self.compute.trainer, |written| {
+                    let answer = match written {
+                        Ok(id) => Answer::Checkpoint { height: id.height, round: id.round },
+                        Err(error) => Answer::Refused { reason: format!("{error:#}") },
+                    };
+                    // The client may be gone.
+                    let _ = reply.send(answer);
+                });
+            }
+            api::Request::Stop => {
+                // The loop takes a closed channel for a request to stop.
+                self.life.stop.close();
+                Answer::Done
+            }
+            api::Request::View => Answer::View(Box::new(self.inspect().status_report().view)),
+            api::Request::Peers => {
+                Answer::Peers { members: self.inspect().status_report().members }
+            }
+            api::Request::FaultSet { fault } => answer(self.faults.set_fault(
+                &self.protocol,
+                &self.compute,
+                &self.peers,
+                Some(fault),
+            )),
+            api::Request::FaultClear => {
+                answer(self.faults.set_fault(&self.protocol, &self.compute, &self.peers, None))
+            }
+            api::Request::Leave { to } => answer(self.leave(to.as_deref())),
+        };
+        // The client may be gone.
+        let _ = reply.send(answer);
+    }
+
+    /// Begins to give up this node's vote for good. The node stops afterwards.
+    fn leave(&mut self, to: Option<&str>) -> Result<(), String> {
+        let heir = to.map(|name| heir(&self.protocol, name)).transpose()?;
+        if !self.protocol.can_leave() {
+            return Err(
+                "this node has no vote, or no other member is there to take it over; Ctrl-C stops the node".into(),
+            );
+        }
+        self.life.leaving = Some(Instant::now());
+        self.feed(Input::Leave(heir)).map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,140 @@
+//! Carries out the protocol's outputs.
+
+use std::time::Instant;
+
+use rumormill::base::id::NodeId;
+use rumormill::protocol::{Entry, Event, Input, Output};
+use tracing::warn;
+
+use crate::daemon::Daemon;
+use crate::daemon::error::DaemonError;
+use crate::daemon::peers::Pending;
+use crate::storage::disk::{Full, Parcel};
+use crate::storage::identity::peer_of;
+impl Daemon {
+    /// Passes an event to the protocol, and carries out its outputs.
+    pub(super) fn feed(&mut self, input: Input) -> Result<(), DaemonError> {
+        let mut inputs = vec![input];
+        while let Some(input) = inputs.pop() {
+            let mut outputs = Vec::new();
+            let now = self.now();
+            self.protocol.handle(input, now, &mut outputs);
+            for output in outputs {
+                if let Some(input) = self.perform(output)? {
+                    inputs.push(input);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Carries out one output. If a frame cannot be sent, returns the input that tells the protocol.
+    fn perform(&mut self, output: Output) -> Result<Option<Input>, DaemonError> {
+        match output {
+            Output::Record(entry) => {
+                if let Some(saboteur) = &mut self.faults.saboteur {
+                    saboteur.record(&entry);
+                }
+                let founding = match &entry {
+                    Entry::Founded(founding) => self.start_file.clone().zip(Some(founding.clone())),
+                    _ => None,
+                };
+                self.disk.append(entry);
+                if let Some((path, founding)) = founding {
+                    self.disk.run(move |_| {
+                        if let Err(error) = crate::storage::run_key::write_start(&path, &founding) {
+                            warn!(
+                                "the founders were not saved for other nodes of this machine: \
+                                 {error:#}"
+                            );
+                        }
+                        None
+                    });
+                }
+            }
+            Output::Pass { .. } => unreachable!("this protocol was not told to pass frames"),
+            Output::Send { to, bytes } => {
+                if !self.peers.afford(&self.protocol, &mut self.network, to, bytes.len()) {
+                    return Ok(None);
+                }
+                for bytes in self.faults.frames(&self.protocol, to, bytes) {
+                    if let Some(input) = self.post(to, Parcel::Frame(bytes)) {
+                        return Ok(Some(input));
+                    }
+                }
+            }
+            Output::Request { to, request } => return Ok(self.post(to, Parcel::Request(request))),
+            Output::Skip { from, certified, model, handovers } => {
+                if !self.sync.download(
+                    &self.protocol,
+                    &mut self.network,
+                    from,
+                    certified,
+                    model,
+                    handovers,
+                ) {
+                    return Ok(Some(Input::SyncFailed { from }));
+                }
+            }
+            Output::Measure(assignment) => self.compute.trainer.measure(assignment),
+            Output::Distance => self.compute.trainer.distance(),
+            Output::Validate(taken_back) => self.compute.trainer.validate(taken_back),
+            Output::Trail(trail) => self.compute.trainer.trail(trail),
+            Output::Repeat(assignment) => self.compute.trainer.repeat(assignment),
+            Output::Apply(changes) => self.compute.trainer.apply(changes),
+            Output::Misbehaved { peer, offence } => {
+                self.peers.on_offence(&mut self.network, peer, &offence)
+            }
+            Output::Refused { peer, manifest, start } => self.peers.meet_other(
+                &self.protocol,
+                &mut self.network,
+                &mut self.sync,
+                peer,
+                &manifest,
+                start,
+            ),
+            Output::Event(event) => self.on_event(&event)?,
+        }
+        Ok(None)
+    }
+
+    /// Sends a message as soon as everything that it follows from is written. If it cannot be sent, returns the input
+    /// that tells the protocol.
+    fn post(&mut self, to: NodeId, parcel: Parcel) -> Option<Input> {
+        match self.outbox.push(&self.disk, to, parcel) {
+            Ok(parcel) => self.carry(to, parcel?),
+            Err(Full) => Some(Input::NotSent(to)),
+        }
+    }
+
+    pub(super) fn carry(&mut self, to: NodeId, parcel: Parcel) -> Option<Input> {
+        let peer = self.peers.links.get(&to).copied();
+        match parcel {
+            Parcel::Frame(bytes) => {
+                let sent = peer.map(|peer| self.network.send(peer, bytes));
+                (!matches!(sent, Some(Ok(())))).then_some(Input::NotSent(to))
+            }
+            Parcel::Request(request) => {
+                if !self.peers.may_ask(to, &request) {
+                    return Some(Input::Response { from: to, response: None });
+                }
+                let id = self.network.request(peer.or_else(|| peer_of(to))?, request.encode());
+                self.peers.requests.insert(id, Pending { to, request, since: Instant::now() });
+                None
+            }
+        }
+    }
+
+    fn on_event(&mut self, event: &Event) -> Result<(), DaemonError> {
+        self.reports.log_event(&self.protocol, self.life.started.elapsed(), event);
+        if matches!(event, Event::Started { .. } | Event::Joined { .. }) {
+            self.compute.take_shard(&self.protocol)?;
+        }
+        if matches!(event, Event::Started { .. }) {
+            self.faults
+                .misbehave(&self.protocol, &self.compute, &self.peers)
+                .map_err(DaemonError::Fault)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,109 @@
+//! The protocol's events in the log.
+
+use std::time::{Duration, Instant};
+
+use rumormill::protocol::{Event, Protocol};
+use tracing::{debug, error, info, warn};
+
+use crate::daemon::error::{DaemonError, TWO_HISTORIES};
+use crate::daemon::report::status::Reports;
+use crate::daemon::report::summary::RunLength;
+use crate::storage::identity::{name_of, peer_of};
+impl Reports {
+    /// Tells the user about an event of the protocol.
+    pub(crate) fn log_event(&mut self, protocol: &Protocol, age: Duration, event: &Event) {
+        match event {
+            Event::Started { members } => {
+                info!(members, "the run has started");
+            }
+            Event::Joined { height } => {
+                info!(height = height.0, "this node is a member");
+            }
+            Event::Closed { round, impatient } => {
+                if *impatient {
+                    debug!(
+                        round = round.0,
+                        "closed without waiting longer for records of other members"
+                    );
+                }
+                self.weigh(protocol, *round);
+            }
+            Event::Certified { height, view, records, digest } => {
+                debug!(height = height.0, view, records, %digest, "certified");
+            }
+            Event::Left => info!("this node has given up its vote"),
+            Event::Elected { voters } => {
+                let names = voters.iter().map(name_of).collect::<Vec<String>>().join(", ");
+                info!(votes = voters.len(), "the voters are now: {names}");
+            }
+            Event::Differs { peer, height } => {
+                let peer = name_of(peer);
+                error!(
+                    "{peer} has another history of this run after {} certified heights. {TWO_HISTORIES}",
+                    height.0
+                );
+            }
+            Event::Stalled { reason } => debug!(reason, "stalled"),
+            Event::Resumed => debug!("goes on"),
+            Event::Equivocation { origin, .. } if !self.convicted.insert(*origin) => {}
+            Event::Equivocation { origin, .. } if *origin == protocol.id() => {
+                error!("this node's records no longer count: {}", DaemonError::Twin);
+            }
+            Event::Equivocation { origin, height } => {
+                let peer = peer_of(*origin).map(|peer| peer.to_string()).unwrap_or_default();
+                self.tell_once(&format!(
+                    "{peer} signed two contradicting segments of height {}; its records no longer \
+                     count. If two machines use copies of its folder, give one of them an empty one",
+                    height.0
+                ));
+            }
+            Event::Convicted { origin, from, score } => {
+                let peer = peer_of(*origin).map(|peer| peer.to_string()).unwrap_or_default();
+                self.tell_once(&format!(
+                    "{peer} is excluded from height {} on: its bytes do not match what {} other \
+                     members measure for the same slots (correlation {:.2})",
+                    from.0, score.auditors, score.correlation
+                ));
+            }
+            Event::Suspected { origins, from } => {
+                let names = origins.iter().map(name_of).collect::<Vec<String>>().join(", ");
+                let names = if names.is_empty() { "none".into() } else { names };
+                info!(from = from.0, "suspected after audits, without weight for now: {names}");
+            }
+            Event::RolledBack(rollback) => {
+                let round = rollback.to.heights * u64::from(protocol.manifest().rounds_per_height);
+                self.tell_once(&format!(
+                    "the loss rose from {:.4} to {:.4}, so the run returns to the model after round {round}, and goes on with shorter steps",
+                    rollback.to.loss,
+                    rollback.loss.min(1e9)
+                ));
+            }
+            Event::CatchingUp { certified, target, from } => {
+                let peer = peer_of(*from).map(|peer| peer.to_string()).unwrap_or_default();
+                // Each answer brings a part. The user is told now and then.
+                let now = Instant::now();
+                if self.told_catching_up.is_none_or(|last| now - last > CATCH_UP_NEWS.max(age / 10))
+                {
+                    self.told_catching_up = Some(now);
+                    info!(certified, target, from = peer, "catching up");
+                }
+            }
+            Event::Finished { digest } => {
+                let dropped = protocol.stats().dropped;
+                info!(%digest, dropped, "all rounds are certified");
+                RunLength::of(protocol).note().iter().for_each(|note| info!("{note}"));
+            }
+        }
+    }
+
+    /// Warns of a member. Of several nodes in one process, only the one that follows the metrics history does.
+    fn tell_once(&self, text: &str) {
+        match self.history.is_some() {
+            true => warn!("{text}"),
+            false => info!("{text}"),
+        }
+    }
+}
+
+/// Minimum time between two messages about catching up.
+const CATCH_UP_NEWS: Duration = Duration::from_secs(5);

@@ -1,0 +1,91 @@
+//! What a node waits for, in words.
+
+use std::time::Duration;
+
+use rumormill::base::id::NodeId;
+use rumormill::consensus::voters::quorum;
+
+use crate::console::span;
+use crate::daemon::report::status_report::Inspector;
+use crate::storage::identity::short_name;
+impl Inspector<'_> {
+    /// The voters that are not there, and the number of voters that the run needs.
+    fn absent_voters(&self) -> (Vec<NodeId>, usize) {
+        let state = self.protocol.state();
+        let voting = state.voters().voting();
+        let ids = voting.iter().filter_map(|origin| state.roster().id(*origin).copied());
+        let is_here = |id: &NodeId| {
+            *id == self.protocol.id()
+                || self.peers.links.contains_key(id)
+                // Not every member is a neighbor.
+                || (self.presence.away_for(id).is_none() && self.protocol.deciding().hears(id))
+        };
+        let absent = ids.filter(|id| !is_here(id)).collect();
+        (absent, quorum(voting.len(), self.tolerated()))
+    }
+
+    /// The number of voters that can leave before the run waits. `None` if it waits already.
+    pub(crate) fn spare_voters(&self) -> Option<usize> {
+        let (absent, needed) = self.absent_voters();
+        let voters = self.protocol.state().voters().voting().len();
+        (voters - absent.len()).checked_sub(needed)
+    }
+
+    /// What the node waits for, if people should know. In each round, members wait for each other for a moment.
+    pub(crate) fn waits_long_for(&self) -> Option<String> {
+        let is_usual = self.spare_voters().is_some()
+            && !self.protocol.awaits_company()
+            && self.sync.fetch.is_none()
+            && self.reports.moved.elapsed()
+                < self.throttle.usual_rest(4 * self.sync.layout.dim()).max(USUAL_WAIT);
+        self.waits_for().filter(|_| !is_usual)
+    }
+
+    /// What the node waits for, if it cannot go on.
+    pub(crate) fn waits_for(&self) -> Option<String> {
+        if let Some(fetch) = &self.sync.fetch {
+            return Some(format!("the model of the run is being fetched{}", fetch.progress()));
+        }
+        let awaited: Vec<String> = self.protocol.awaited_members().iter().map(short_name).collect();
+        if !awaited.is_empty() {
+            return Some(format!(
+                "{} must answer first. This node decides alone, and its folder is a backup or a copy, so they may hold later \
+                 heights. If they are gone for good, or the copy is the newest one, start it with --alone",
+                awaited.join(", ")
+            ));
+        }
+        if self.protocol.awaits_company() {
+            return Some(
+                "no other member has answered since this node was started again. It decides alone, \
+                 and its folder may be an old copy. If it is not, start it with --alone"
+                    .into(),
+            );
+        }
+        let stalled = self.protocol.training().stalled()?;
+        let (absent, needed) = self.absent_voters();
+        let voters = self.protocol.state().voters().voting().len();
+        let missing = needed.saturating_sub(voters - absent.len());
+        if missing == 0 {
+            return Some(stalled.to_owned()).filter(|_| !self.protocol.is_resting());
+        }
+        let name = |id: &NodeId| match self.presence.away_for(id) {
+            Some(away) => {
+                format!("{} (away for {})", short_name(id), span(away.as_secs_f64()))
+            }
+            None => short_name(id),
+        };
+        let names: Vec<String> = absent.iter().map(name).collect();
+        let mut text = match (voters, missing == names.len()) {
+            (1, _) => format!("{}, which decides alone", names.join(", ")),
+            (_, true) => names.join(" and "),
+            (_, false) => format!("{missing} of these voters: {}", names.join(", ")),
+        };
+        if self.peers.links.is_empty() {
+            text += ". No node is reachable: check the network, or start a voter with --stay if the run has ended meanwhile";
+        }
+        Some(text)
+    }
+}
+
+/// Time without a closed round after which people are told what the node waits for, if nobody is missing.
+const USUAL_WAIT: Duration = Duration::from_secs(10);
