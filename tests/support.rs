@@ -370,3 +370,8 @@ impl Home {
         ended
     }
 }
+
+/// The number in a JSON value. A missing one fails the test, whereas `None` would compare as less than any number.
+pub(crate) fn number(value: &Value) -> f64 {
+    value.as_f64().unwrap_or_else(|| panic!("{value} is no number"))
+}

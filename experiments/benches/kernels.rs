@@ -272,7 +272,7 @@ fn local_steps(title: &str, objective: Arc<dyn Objective>, population: usize) {
     let manifest = Manifest::template().with_local_steps(&choice);
     let (node, gradient) = (NodeId([2; 32]), Gradient::Backprop);
     let path = Some(LocalPath { steps: STEPS, rate: 1e-6 });
-    let slots = (0..manifest.slots_per_round).map(Slot).collect();
+    let slots = (0..manifest.subspace.slots_per_round).map(Slot).collect();
     let assignment =
         Assignment { round: Round(0), slots, owner: node, rows: gradient, gradient, path };
     let (state, own) = (base.clone(), Arc::clone(&objective));

@@ -10,7 +10,7 @@ use std::time::Instant;
 use rumormill::aggregation::{RoundRecords, RoundValues, Rule};
 use rumormill::base::id::{Origin, Round, RunId};
 use rumormill::base::sample::KeyedRng;
-use rumormill::run::manifest::Manifest;
+use rumormill::run::manifest::{Manifest, Subspace};
 use rumormill::subspace::round::{Candidates, OuterStep, SlotOrder, choose, round_update};
 
 const NODES: usize = 16;
@@ -19,7 +19,10 @@ const REPETITIONS: usize = 401;
 const GRADIENT_US: f64 = 4000.0;
 
 fn main() {
-    let template = Manifest { selection: Rule::Nnm, ..Manifest::template() };
+    let template = Manifest {
+        subspace: Subspace { selection: Rule::Nnm, ..Subspace::default() },
+        ..Manifest::template()
+    };
     let active: Vec<Origin> = (0..NODES as u16).map(Origin).collect();
     let mut rng = KeyedRng::from_seed("rumormill v1 bench", 0, 0);
     let mut round = |number: u64| {
@@ -39,7 +42,10 @@ fn main() {
     println!("a round of {NODES} nodes; a node's own gradient takes {GRADIENT_US} us");
     let electorate = Candidates { origins: NODES, faulty: 5, excluded: &[], reputation: &[] };
     for rule in Rule::all() {
-        let manifest = Manifest { selection: rule, ..template.clone() };
+        let manifest = Manifest {
+            subspace: Subspace { selection: rule, ..template.subspace.clone() },
+            ..template.clone()
+        };
         let mut times: Vec<f64> = (0..REPETITIONS)
             .map(|_| {
                 let start = Instant::now();

@@ -146,7 +146,7 @@ impl ProtocolAttack {
                 });
             }
             FaultKind::Overlong => {
-                let beyond = self.manifest.slots_per_round as usize + 1;
+                let beyond = self.manifest.subspace.slots_per_round as usize + 1;
                 self.replace_own(&mut exchange, me, |saboteur, height, own| {
                     let Segment { mut counts, mut bytes, .. } = own.latest.clone();
                     let last = counts.last_mut()?;
@@ -454,7 +454,11 @@ mod tests {
 
     fn limits() -> SegmentLimits {
         let manifest = Manifest::template();
-        SegmentLimits { rounds: 8, bytes_per_round: manifest.slots_per_round as usize, report: 0 }
+        SegmentLimits {
+            rounds: 8,
+            bytes_per_round: manifest.subspace.slots_per_round as usize,
+            report: 0,
+        }
     }
 
     fn context(run: &RunId, height: u64) -> Context<'_> {
@@ -596,7 +600,7 @@ mod tests {
             Frame::Hello { manifest: Box::new(ours.clone()), start: None, answer: true }.encode();
         match Frame::decode(&saboteur.frames(ME, 1, &CHAIN, hello)[0]) {
             Ok(Frame::Hello { manifest, answer: true, .. }) => {
-                assert_eq!(ours.difference(&manifest).map(|d| d.field), Some("seed"));
+                assert_eq!(ours.difference(&manifest).unwrap().field, "seed");
             }
             other => panic!("{other:?}"),
         }

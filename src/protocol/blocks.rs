@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::deciding::Situation;
+use super::method::{Context, Method, Notice};
 use super::{Entry, Event, Offence, Output, Protocol};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
@@ -32,7 +33,7 @@ impl Protocol {
         let height = self.certified();
         Situation {
             is_recalling: self.neighbors.is_recalling_of(&self.run, &self.deciding, height),
-            closed: self.training.round().0,
+            closed: self.progress().round.0,
             round_trip_s: self.neighbors.round_trip_s(),
         }
     }
@@ -47,10 +48,13 @@ impl Protocol {
                 true => height == lowest && !self.deciding.is_complete(height),
                 // Records that cannot be signed yet would be lost.
                 false if self.neighbors.is_recalling_of(&self.run, &self.deciding, height) => false,
-                false => self.training.completes(&self.run, &self.deciding, height, now),
+                false => {
+                    let node = Context { run: &self.run, deciding: &self.deciding };
+                    self.training.is_complete(node, height, now)
+                }
             };
             if is_complete {
-                self.training.leave(&self.run, height);
+                self.tell(Notice::Complete(height), now, out);
                 self.sign(height, true, out);
                 self.deciding.set_complete(height, now);
             }
@@ -63,7 +67,8 @@ impl Protocol {
         if self.neighbors.is_recalling_of(&self.run, &self.deciding, height) {
             return;
         }
-        let signed = self.training.sign(&self.run, &self.deciding, height, all);
+        let node = Context { run: &self.run, deciding: &self.deciding };
+        let signed = self.training.sign(node, height, all);
         let Some((origin, segment)) = signed else { return };
         out.push(Output::Record(Entry::Own { height, segment: segment.clone() }));
         self.deciding.set_own(&self.run, height, origin, segment);
@@ -82,18 +87,11 @@ impl Protocol {
     /// coefficients. These change the model, and the run's next state follows from both. Only then can older heights be
     /// forgotten.
     fn complete(&mut self, set: &Arc<Proposal>, now: Time, out: &mut Vec<Output>) {
-        let (run, height) = (&self.run, self.certified());
-        let own = self.deciding.origin(&run.me).and_then(|me| set.lens.get(me.index()));
-        self.training.note_certified(height, own.map_or(0, |&len| len as usize));
         self.deciding.settle_on(set);
-        let has_equivocators = !set.equivocators.is_empty();
-        self.training.end_height(run, &self.deciding, has_equivocators, now, out);
-        let updates = self.training.updates_of(&run.rules, height);
-        self.deciding.advance(run, &updates, out);
-        self.training.roll_back(&run.rules, &self.deciding, out);
-        self.training.return_to_best(&run.rules, &self.deciding, out);
-        self.training.meet_model(run, &self.deciding);
-        self.training.forget(run, &self.deciding);
+        let node = Context { run: &self.run, deciding: &self.deciding };
+        let applied = self.training.apply(node, set, now, out);
+        self.deciding.advance(&self.run, &applied, out);
+        self.tell(Notice::Committed, now, out);
         if self.is_finished() && self.times.finished_at.is_none() {
             self.times.finished_at = Some(now);
             // Neighbors are to hear of it before their own clocks fire.

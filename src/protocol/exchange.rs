@@ -1,6 +1,7 @@
 //! Frames of neighbors: each part takes what concerns it, and the neighbor gets an answer.
 
 use super::deciding::{Statement, Taken};
+use super::method::Notice;
 use super::{Entry, Event, Offence, Output, Passed, Protocol};
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
@@ -102,11 +103,11 @@ impl Protocol {
         }
         let is_first = !self.neighbors.has_exchanged(&from);
         self.neighbors.hear(&self.deciding, from, &exchange, out);
-        if let Err(offence) = self.take_statements(from, exchange, segments, are_checked, out) {
+        if let Err(offence) = self.take_statements(from, exchange, segments, are_checked, now, out)
+        {
             self.offend(from, offence, out);
         }
-        let round_trip_s = || self.neighbors.round_trip_s();
-        self.training.close_rounds(&self.run, &self.deciding, round_trip_s, now, out);
+        self.tell_records(now, out);
         self.agree(now, out);
         match stage {
             Stage::Open => self.send_exchange(from, Stage::Answer, now, out),
@@ -150,12 +151,13 @@ impl Protocol {
         exchange: Exchange,
         segments: impl Iterator<Item = Statement>,
         are_checked: bool,
+        now: Time,
         out: &mut Vec<Output>,
     ) -> Result<(), Offence> {
         let invalid = |what: String| Offence::InvalidStatement(what);
         let me = self.deciding.origin(&self.run.me);
         for statement in segments {
-            let taken = self.take_segment(from, statement, me, out);
+            let taken = self.take_segment(from, statement, me, now, out);
             taken.map_err(|error| invalid(error.to_string()))?;
         }
         for evidence in exchange.evidence {
@@ -164,7 +166,7 @@ impl Protocol {
             let Some(is_new) = taken.map_err(|error| invalid(error.to_string()))? else { continue };
             self.neighbors.note_evidence(from, height, origin);
             if is_new {
-                self.on_equivocation(height, origin, out);
+                self.on_equivocation(height, origin, now, out);
             }
         }
         for (height, control) in exchange.controls {
@@ -205,40 +207,40 @@ impl Protocol {
         from: NodeId,
         statement: Statement,
         me: Option<Origin>,
+        now: Time,
         out: &mut Vec<Output>,
     ) -> Result<(), InsertError> {
         let (height, origin) = statement.subject();
-        let (run, training) = (&self.run, &mut self.training);
         let members = self.deciding.ledger(height).map_or(0, |ledger| ledger.roster_len());
         if me == Some(origin) {
-            match self.deciding.take_own(run, statement.into_delta())? {
+            match self.deciding.take_own(&self.run, statement.into_delta())? {
                 Inserted::Extended(_) => {
                     let segment =
                         self.deciding.ledger(height).and_then(|ledger| ledger.segment(origin));
                     let segment = segment.expect("just extended").clone();
-                    training.go_on_from(run, height, &segment);
+                    self.tell(Notice::Recovered(height, &segment), now, out);
                     out.push(Output::Record(Entry::Own { height, segment }));
                 }
                 Inserted::NeedsWhole => self.neighbors.want_whole(from, height, origin),
-                Inserted::Equivocation => self.on_equivocation(height, origin, out),
+                Inserted::Equivocation => self.on_equivocation(height, origin, now, out),
                 Inserted::Duplicate(_) => {}
             }
             return Ok(());
         }
-        let taken = self
-            .deciding
-            .take_segment(run, statement, |round| training.note_late(round, members))?;
+        let mut rounds = Vec::new();
+        let taken = self.deciding.take_segment(&self.run, statement, |round| rounds.push(round))?;
+        self.tell(Notice::Extended { rounds: &rounds, members }, now, out);
         match taken {
             Taken::Nothing => {}
             Taken::NeedsWhole => self.neighbors.want_whole(from, height, origin),
             Taken::Held { len, records, is_equivocation } => {
-                if records > 0 && run.rules.manifest.has_local_steps() {
+                if records > 0 && self.run.rules.manifest.has_local_steps() {
                     self.neighbors.note_records();
                 }
 
                 self.neighbors.note_held(from, height, origin, members, len);
                 if is_equivocation {
-                    self.on_equivocation(height, origin, out);
+                    self.on_equivocation(height, origin, now, out);
                 }
             }
         }
@@ -246,8 +248,8 @@ impl Protocol {
     }
 
     /// Reports that a member contradicted itself. Its records of the height no longer count.
-    fn on_equivocation(&mut self, height: u64, origin: Origin, out: &mut Vec<Output>) {
-        self.run.rules.rounds_of(height).for_each(|round| self.training.note_changed(round));
+    fn on_equivocation(&mut self, height: u64, origin: Origin, now: Time, out: &mut Vec<Output>) {
+        self.tell(Notice::Equivocation(height), now, out);
         let id = *self.state().roster().id(origin).expect("it was looked up before");
         let height = Height(height);
         out.push(Output::Event(Event::Equivocation { origin: id, height }));

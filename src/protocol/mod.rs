@@ -12,7 +12,8 @@
 //!             └──────── segments, ballots ◄── Training ◄─────────────────────────┘ ──► Measure, Apply
 //! ```
 //!
-//! [`Protocol`] carries what one part says to the others. [`RunState`] is what all nodes agree on.
+//! [`Protocol`] carries what one part says to the others. [`Training`] is the training method, behind the seam in `method`.
+//! [`RunState`] is what all nodes agree on.
 
 mod blocks;
 mod config;
@@ -21,6 +22,7 @@ mod exchange;
 mod in_process;
 mod input;
 pub mod message;
+mod method;
 mod neighbors;
 mod output;
 mod restore;
@@ -45,6 +47,7 @@ use crate::base::time::Time;
 use crate::consensus::block::{ChainDigest, ModelDigest};
 use crate::protocol::message::Start;
 use crate::run::manifest::{Manifest, ManifestError};
+use method::{Context, Method, Notice};
 use neighbors::Tempo;
 use run::Run;
 
@@ -130,29 +133,41 @@ impl Protocol {
             Input::Frame { from, bytes } => self.on_frame(from, &bytes, now, out),
             Input::Passed { from, frame } => self.on_passed(from, frame, now, out),
             Input::NotSent(peer) => self.neighbors.not_sent(peer),
-            Input::Gradients { assignment, grads } => {
-                if self.training.on_gradients(&self.run, &self.deciding, assignment, &grads, now) {
-                    self.neighbors.note_records();
-                }
-            }
-            Input::Distance(distance) => {
-                self.training.on_distance(&self.run, &self.deciding, distance);
-            }
-            Input::Validated(loss) => self.training.on_validated(loss),
+            Input::Gradients { .. }
+            | Input::Distance(_)
+            | Input::Validated(_)
+            | Input::StopMeasuring => self.tell(Notice::Input(input), now, out),
             Input::Response { from, response } => self.on_response(from, response, now, out),
             Input::SyncFailed { from } => {
                 self.deciding.end_fetching();
                 self.neighbors.note_declined(&from, now);
             }
-            Input::StopMeasuring => self.training.stop(),
             Input::Follow(follows) => self.run.follows = follows,
             Input::Rest(time) => self.times.rests_until = Some(now + time),
             Input::Leave(to) => {
-                self.training.stop();
+                self.tell(Notice::Input(Input::StopMeasuring), now, out);
                 self.deciding.leave(to);
             }
         }
         self.step(now, out);
+    }
+
+    /// Passes a notice to the training method.
+    fn tell(&mut self, notice: Notice<'_>, now: Time, out: &mut Vec<Output>) {
+        let node = Context { run: &self.run, deciding: &self.deciding };
+        if self.training.handle(node, notice, now, out) {
+            self.neighbors.note_records();
+        }
+    }
+
+    /// Tells the training method that records may have arrived.
+    fn tell_records(&mut self, now: Time, out: &mut Vec<Output>) {
+        let node = Context { run: &self.run, deciding: &self.deciding };
+        self.training.handle(node, Notice::Records(&|| self.neighbors.round_trip_s()), now, out);
+    }
+
+    fn progress(&self) -> method::Progress {
+        self.training.progress(Context { run: &self.run, deciding: &self.deciding })
     }
 
     /// Does everything that has become possible or due.
@@ -170,24 +185,24 @@ impl Protocol {
         if self.is_started() {
             if self.times.started_at.is_none() {
                 self.times.started_at = Some(now);
-                self.training.start(now);
+                self.tell(Notice::Started, now, out);
                 let members = self.state().roster().len();
                 out.push(Output::Event(Event::Started { members }));
             }
             let has_neighbors = self.neighbors.greeted().next().is_some();
-            self.training.keep_time(&self.run, &self.deciding, has_neighbors, now);
+            self.tell(Notice::Clock { has_neighbors }, now, out);
             while let Some(peer) = self.neighbors.next_unanswered() {
                 self.send_exchange(peer, crate::protocol::message::Stage::Answer, now, out);
             }
             for height in self.neighbors.recall(&self.run, &self.deciding, now) {
-                self.training.lose(height);
+                self.tell(Notice::Lost(height), now, out);
             }
             let neighbors = self.neighbors.greeted().map(|(peer, _)| peer);
             self.deciding.wish_to_leave(&self.run, neighbors);
-            let round_trip_s = || self.neighbors.round_trip_s();
-            self.training.close_rounds(&self.run, &self.deciding, round_trip_s, now, out);
+            self.tell_records(now, out);
             self.agree(now, out);
-            if self.training.work(&self.run, &self.deciding, now, out) {
+            let node = Context { run: &self.run, deciding: &self.deciding };
+            if self.training.next_work(node, now, out) {
                 self.neighbors.note_records();
             }
         }
@@ -197,7 +212,7 @@ impl Protocol {
 
     /// Begins an exchange on every edge whose clock has fired.
     fn fire_edges(&mut self, now: Time, out: &mut Vec<Output>) {
-        let mut tempo: Tempo = self.training.tempo(&self.run, &self.deciding);
+        let mut tempo: Tempo = self.progress().tempo;
         if self.is_resting() {
             // Exchanges without news would be most of a resting run's traffic.
             tempo.round_s = tempo.round_s.max(RESTING_ROUND_S);
@@ -213,17 +228,14 @@ impl Protocol {
     /// When [`Input::Wake`] is due at the latest.
     pub fn deadline(&self) -> Option<Time> {
         let is_started = self.times.started_at.is_some();
-        let training = self.training.deadline(&self.run, &self.deciding, is_started);
         let situation = self.situation();
-        let completing = self
-            .training
-            .complete_due(&self.run, &self.deciding)
-            .filter(|_| !situation.is_recalling);
+        let node = Context { run: &self.run, deciding: &self.deciding };
+        let training = self.training.deadline(node, is_started, situation.is_recalling);
         let deciding =
             self.times.rests_until.or_else(|| self.deciding.view_due(&self.run, situation));
         let neighbors =
             self.neighbors.deadline().into_iter().chain(self.neighbors.recall_due(&self.run));
-        neighbors.chain(training).chain(completing).chain(deciding).min()
+        neighbors.chain(training).chain(deciding).min()
     }
 
     fn offend(&mut self, peer: NodeId, offence: Offence, out: &mut Vec<Output>) {
@@ -235,7 +247,7 @@ impl Protocol {
         let Some(started) = self.times.started_at else { return };
         let end = self.times.finished_at.unwrap_or(now);
         self.times.running = end.since(started);
-        match (self.training.is_idle(&self.run, &self.deciding), self.times.idle_since) {
+        match (self.progress().is_idle, self.times.idle_since) {
             (true, None) => self.times.idle_since = Some(now),
             (false, Some(since)) => {
                 self.times.idle = self.times.idle + now.since(since);
@@ -311,7 +323,7 @@ impl Protocol {
     /// decay.
     pub fn step_size(&self) -> f64 {
         let (rules, manifest) = (self.rules(), self.manifest());
-        let round = self.training.round().0.min(self.state().rounds(manifest) - 1);
+        let round = self.progress().round.0.min(self.state().rounds(manifest) - 1);
         self.state().step_of(manifest, rules.height_of(round))
     }
 
@@ -333,7 +345,7 @@ impl Protocol {
         if self.is_finished() {
             return "neighbors that have not certified the end".into();
         }
-        self.deciding.missing(self.training.round().0)
+        self.deciding.missing(self.progress().round.0)
     }
 
     /// Whether this node may exit. Everything must be certified here, and all neighbors must hold the same chain. The

@@ -1,5 +1,6 @@
 //! How a node restores its state from its log.
 
+use super::method::Notice;
 use super::{Entry, Offence, Output, Protocol};
 use crate::base::id::Height;
 use crate::base::time::Time;
@@ -40,12 +41,11 @@ impl Protocol {
             }
             Entry::Snapshot(snapshot, handovers) => {
                 self.deciding.build_on(&mut self.run.rules, *snapshot, handovers)?;
-                self.training.begin_after(&self.run, &self.deciding);
-                self.training.meet_model(&self.run, &self.deciding);
+                self.tell(Notice::Snapshot, Time::ZERO, &mut effects);
             }
             Entry::Own { height, segment } => {
                 if self.deciding.restore_own(&self.run, height, &segment) {
-                    self.training.go_on_from(&self.run, height, &segment);
+                    self.tell(Notice::Recovered(height, &segment), Time::ZERO, &mut effects);
                 }
             }
             Entry::Backed { height, set, segments, evidence } => {
@@ -71,8 +71,7 @@ impl Protocol {
     /// If something was certified before.
     pub fn await_model(&mut self, height: Height, chain: ChainDigest) {
         assert_eq!(self.certified(), 0, "a model is awaited from the start");
-        self.training.await_model(height, chain);
-        self.training.meet_model(&self.run, &self.deciding);
+        self.tell(Notice::Checkpoint(height, chain), Time::ZERO, &mut Vec::new());
     }
 }
 

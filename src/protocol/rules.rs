@@ -59,7 +59,7 @@ impl Rules {
     pub(super) fn limits(&self) -> SegmentLimits {
         SegmentLimits {
             rounds: self.manifest.rounds_per_height as usize,
-            bytes_per_round: self.manifest.slots_per_round as usize,
+            bytes_per_round: self.manifest.subspace.slots_per_round as usize,
             report: self.before_audits() + audit::len_max(&self.manifest),
         }
     }
@@ -73,7 +73,7 @@ impl Rules {
     /// Number of heights that later ones look back at. A snapshot contains them.
     pub fn looked_back(&self) -> u64 {
         let (window, per_height) =
-            (u64::from(self.manifest.window), u64::from(self.manifest.rounds_per_height));
+            (u64::from(self.manifest.subspace.window), u64::from(self.manifest.rounds_per_height));
         let by_updates = match self.manifest.has_local_steps() {
             // The updates of the last rounds still grow. They follow from a window and from the heights before last.
             true => (window + MOMENTUM_ROUNDS + 1).div_ceil(per_height) + 2,
@@ -90,9 +90,9 @@ impl Rules {
     /// The longest snapshot of this run, in bytes.
     pub fn snapshot_len_max(&self) -> u64 {
         let manifest = &self.manifest;
-        let records = u64::from(manifest.slots_per_round)
+        let records = u64::from(manifest.subspace.slots_per_round)
             * u64::from(manifest.rounds_per_height)
-            * u64::from(manifest.redundancy);
+            * u64::from(manifest.subspace.redundancy);
         // There is also room for the reports, counts and names of the largest roster.
         let most = (self.looked_back() + 2) * (2 * records + (1 << 20)) + (16 << 20);
         most.min(SNAPSHOT_LEN_MAX as u64)

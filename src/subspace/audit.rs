@@ -127,13 +127,13 @@ fn thorough_assignments(members: usize) -> u64 {
 fn before(manifest: &Manifest, height: u64, auditor: Origin, members: usize) -> u64 {
     let phase = u64::from(auditor.0) * 617 % 1000;
     let rounds = height * u64::from(manifest.rounds_per_height);
-    let usual = (rounds * u64::from(manifest.audit_permille) + phase) / 1000;
+    let usual = (rounds * u64::from(manifest.subspace.audit_permille) + phase) / 1000;
     usual + thorough_assignments(members) * height.min(THOROUGH)
 }
 
 /// Maximum size of a member's audits of a height, in bytes; zero when audits are off.
 pub fn len_max(manifest: &Manifest) -> usize {
-    let usual = u64::from(manifest.rounds_per_height) * u64::from(manifest.audit_permille);
+    let usual = u64::from(manifest.rounds_per_height) * u64::from(manifest.subspace.audit_permille);
     match usual.div_ceil(1000) {
         0 => 0,
         usual => SEED_LEN + REPEATED * (usual + THOROUGH_ASSIGNMENTS) as usize,
@@ -628,6 +628,7 @@ fn pooled<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::run::manifest::Subspace;
 
     const RUN: RunId = RunId([3; 32]);
 
@@ -683,8 +684,11 @@ mod tests {
 
     #[test]
     fn targets_are_others_assignments_and_reach_everybody_in_turn() {
-        let manifest =
-            Manifest { rounds_per_height: 8, audit_permille: 60, ..Manifest::template() };
+        let manifest = Manifest {
+            rounds_per_height: 8,
+            subspace: Subspace { audit_permille: 60, ..Subspace::default() },
+            ..Manifest::template()
+        };
         let counts = [20_u16, 0, 9];
         let counts = |origin: Origin| if origin == Origin(3) { &[][..] } else { &counts[..] };
         let target_of = |height, seed| {

@@ -111,10 +111,10 @@ pub fn scales(objective: &dyn Objective, base: &State, batch: u32, population: u
 /// Number of rows in a trial's minibatch. A text whose tokens are all predicted counts like many rows, and costs as much.
 fn rows(manifest: &Manifest) -> u32 {
     match manifest.model.parse() {
-        Ok(ModelSpec::Language(spec)) if spec.task.predicts() => manifest.batch,
+        Ok(ModelSpec::Language(spec)) if spec.task.predicts() => manifest.subspace.batch,
         // More rows may not fit its memory.
-        Ok(ModelSpec::Program { .. }) => manifest.batch,
-        _ => manifest.batch.max(ROWS_MIN),
+        Ok(ModelSpec::Program { .. }) => manifest.subspace.batch,
+        _ => manifest.subspace.batch.max(ROWS_MIN),
     }
 }
 
@@ -146,7 +146,7 @@ impl<'a> RangeTest<'a> {
         population: usize,
     ) -> RangeTest<'a> {
         let run = RunId(blake3::derive_key("rumormill v2 scale", manifest.base_hash.as_bytes()));
-        let frames = Basis { draws: run, ..manifest.frames() };
+        let frames = Basis { draws: run, ..manifest.basis() };
         let slot_order = SlotOrder::new(manifest, &run, Round(0), 1, &[Origin(0)]);
         let count = match gradient {
             Gradient::Backprop => slot_order.slots(),
@@ -320,11 +320,16 @@ mod tests {
     use super::*;
     use crate::data::source::{Content, DataSource, Found};
     use crate::model::objective::TableModel;
+    use crate::run::manifest::Subspace;
 
     #[test]
     fn texts_of_predicted_tokens_need_no_more_rows_than_a_minibatch() {
         let rows = |model: &str| {
-            super::rows(&Manifest { model: model.into(), batch: 8, ..Manifest::template() })
+            super::rows(&Manifest {
+                model: model.into(),
+                subspace: Subspace { batch: 8, ..Subspace::default() },
+                ..Manifest::template()
+            })
         };
         assert_eq!(rows("language:causal"), 8);
         assert_eq!([rows("language:classify"), rows("mlp:32")], [ROWS_MIN; 2]);

@@ -171,9 +171,9 @@ mod tests {
     }
 
     #[test]
-    fn shared_vectors_are_reproduced() {
-        let Some(text) = crate::shared("vectors/lb8.json") else { return };
-        let vectors: serde_json::Value = serde_json::from_slice(&text).unwrap();
+    fn reference_vectors_are_reproduced() {
+        let text = include_bytes!("../../tests/fixtures/vectors/lb8.json");
+        let vectors: serde_json::Value = serde_json::from_slice(text).unwrap();
         let hex = |value: &serde_json::Value| {
             u64::from_str_radix(value.as_str().expect("a string of hex digits"), 16).unwrap()
         };

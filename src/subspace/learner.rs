@@ -82,8 +82,8 @@ impl Learner {
         let Task { objective, rows, population, base, threads } = task;
         let mut validation = Validation::new(manifest, population);
         let mut learner = Learner {
-            frames: manifest.frames(),
-            slots: manifest.slots_per_round as usize,
+            frames: manifest.basis(),
+            slots: manifest.subspace.slots_per_round as usize,
             probe_factor: manifest.probe_factor(),
             probed: (manifest.has_local_steps() && objective.needs_preconditioner()).then_some(0.0),
             objective,
@@ -91,11 +91,11 @@ impl Learner {
             validation,
             population,
             threads,
-            base: manifest.step_auto.then(|| base.clone()),
+            base: manifest.subspace.step_auto.then(|| base.clone()),
             state: base,
             trailing: None,
             scratch: Scratch::default(),
-            batch: vec![0; manifest.batch as usize],
+            batch: vec![0; manifest.subspace.batch as usize],
             written: None,
             base_loss: f64::INFINITY,
             shortened: 1.0,
@@ -427,6 +427,7 @@ mod tests {
     use crate::model::direction::Page;
     use crate::model::objective::TableModel;
     use crate::model::params::coefficient;
+    use crate::run::manifest::Subspace;
 
     const RUN: RunId = RunId([1; 32]);
     const FRAMES: Basis = Basis { draws: RUN, pages: 1 };
@@ -437,7 +438,13 @@ mod tests {
         let objective: Arc<dyn Objective> = Arc::new(TableModel::mlp(dataset, &[], 0.0));
         let base = State::from_base(objective.tensors(), objective.base(1)).unwrap();
         let task = Task { objective, rows: None, population, base, threads: 1 };
-        Learner::new(task, &Manifest { step_auto: true, batch: 32, ..Manifest::template() })
+        Learner::new(
+            task,
+            &Manifest {
+                subspace: Subspace { step_auto: true, batch: 32, ..Subspace::default() },
+                ..Manifest::template()
+            },
+        )
     }
 
     fn change(round: u64, to: i64) -> Change {
@@ -519,7 +526,10 @@ mod tests {
         let objective: Arc<dyn Objective> = Arc::new(network);
         let task = Task { objective, rows: None, population: 1000, base, threads: 1 };
         let (local_steps, local_steps_max) = (2, 2);
-        let manifest = Manifest { local_steps, local_steps_max, batch, ..Manifest::template() };
+        let manifest = Manifest {
+            subspace: Subspace { local_steps, local_steps_max, batch, ..Subspace::default() },
+            ..Manifest::template()
+        };
         Learner::new(task, &manifest)
     }
 

@@ -65,7 +65,7 @@ pub struct Pace {
 impl Pace {
     /// The pace before any member has reported its times.
     pub fn first(manifest: &Manifest) -> Pace {
-        Pace { usual: manifest.local_steps.min(FIRST), copies: 1, by_origin: Vec::new() }
+        Pace { usual: manifest.subspace.local_steps.min(FIRST), copies: 1, by_origin: Vec::new() }
     }
 
     /// The pace that follows from what members have reported, by origin.
@@ -74,9 +74,10 @@ impl Pace {
             |kind: usize| reports.iter().map(move |report| decode(report.as_ref()?.times[kind]));
         let usual_time = |kind: usize| median(times(kind).flatten().collect());
         let Some(gradient) = usual_time(0) else {
-            return Pace { usual: manifest.local_steps, copies: 1, by_origin: Vec::new() };
+            return Pace { usual: manifest.subspace.local_steps, copies: 1, by_origin: Vec::new() };
         };
-        let [least, most] = [manifest.local_steps, manifest.local_steps_max].map(f64::from);
+        let [least, most] =
+            [manifest.subspace.local_steps, manifest.subspace.local_steps_max].map(f64::from);
         let exchange = usual_time(1).unwrap_or(0.0);
         let usual = (EXCHANGES * exchange / gradient).clamp(least, most).round();
         // The report of a member that takes too long does not arrive. With a single step, it does.
@@ -89,7 +90,7 @@ impl Pace {
         let stepping =
             reports.iter().flatten().filter(|report| report.gradient == Gradient::Backprop);
         let copies = copies.max((all as f64 / stepping.count().max(1) as f64).round() as u16);
-        let copies = if manifest.redundancy == 1 { copies } else { 1 };
+        let copies = if manifest.subspace.redundancy == 1 { copies } else { 1 };
         Pace { usual: usual as u16, copies, by_origin }
     }
 
@@ -127,9 +128,13 @@ fn decode(byte: u8) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::run::manifest::Subspace;
 
     fn manifest() -> Manifest {
-        Manifest { local_steps: 20, local_steps_max: 60, ..Manifest::template() }
+        Manifest {
+            subspace: Subspace { local_steps: 20, local_steps_max: 60, ..Subspace::default() },
+            ..Manifest::template()
+        }
     }
 
     fn after(times: &[[f64; 2]]) -> Pace {

@@ -85,7 +85,7 @@ impl SlotOrder {
         roster_len: usize,
         active: &[Origin],
     ) -> SlotOrder {
-        let slots = manifest.slots_per_round;
+        let slots = manifest.subspace.slots_per_round;
         let mut rng = KeyedRng::new("rumormill v1 deal", run, &[&round.0.to_le_bytes()]);
         let mut order: Vec<u32> = (0..slots).collect();
         rng.shuffle(&mut order);
@@ -93,9 +93,10 @@ impl SlotOrder {
         rng.shuffle(&mut members);
         let (common, columns) = (manifest.common_slots() as usize, members.len().max(1));
         let (deal, places) = match manifest.interleaves_assignments() {
-            true => {
-                (Deal::Table { columns, shared: columns.min(manifest.redundancy.into()) }, columns)
-            }
+            true => (
+                Deal::Table { columns, shared: columns.min(manifest.subspace.redundancy.into()) },
+                columns,
+            ),
             false => (Deal::Cycle { common }, slots as usize - common),
         };
         let mut starts = vec![0; roster_len];
@@ -325,8 +326,8 @@ pub struct Candidates<'a> {
 /// oldest on.
 pub fn choose(manifest: &Manifest, window: &[&RoundRecords], candidates: Candidates<'_>) -> Choice {
     let momenta = Momenta {
-        rounds: &window[window.len().saturating_sub(manifest.window as usize)..],
-        beta: f64::from(manifest.beta_permille) / 1000.0,
+        rounds: &window[window.len().saturating_sub(manifest.subspace.window as usize)..],
+        beta: f64::from(manifest.subspace.beta_permille) / 1000.0,
         origins: candidates.origins,
         excluded: candidates.excluded,
         reputation: candidates.reputation,
@@ -404,6 +405,7 @@ fn robust_rms(averages: &[Option<f64>]) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::run::manifest::Subspace;
 
     fn members(n: u16) -> Vec<Origin> {
         (0..n).map(Origin).collect()
@@ -415,7 +417,10 @@ mod tests {
 
     #[test]
     fn equal_assignments_cover_every_slot_equally_often() {
-        let manifest = Manifest { slots_per_round: 32, redundancy: 3, ..Manifest::template() };
+        let manifest = Manifest {
+            subspace: Subspace { slots_per_round: 32, redundancy: 3, ..Subspace::default() },
+            ..Manifest::template()
+        };
         let slots = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 8, &members(8));
         assert_eq!(manifest.assignment_len(8), 12);
         let mut records = vec![0; 32];
@@ -429,8 +434,15 @@ mod tests {
     fn short_assignments_that_are_compared_share_every_slot_and_meet_all_members() {
         for (slots_per_round, count) in [(4096, 7), (100, 11), (64, 2), (4, 9), (50, 1)] {
             let selection = crate::aggregation::Rule::Nna;
-            let manifest =
-                Manifest { slots_per_round, selection, redundancy: 3, ..Manifest::template() };
+            let manifest = Manifest {
+                subspace: Subspace {
+                    slots_per_round,
+                    selection,
+                    redundancy: 3,
+                    ..Subspace::default()
+                },
+                ..Manifest::template()
+            };
             let slots =
                 SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), count.into(), &members(count));
             let assignments =
@@ -459,8 +471,11 @@ mod tests {
     fn in_older_runs_assignments_that_are_compared_begin_with_common_slots() {
         let manifest = Manifest {
             version: crate::run::manifest::OLDEST_VERSION,
-            slots_per_round: 512,
-            selection: crate::aggregation::Rule::Nnm,
+            subspace: Subspace {
+                slots_per_round: 512,
+                selection: crate::aggregation::Rule::Nnm,
+                ..Subspace::default()
+            },
             ..Manifest::template()
         };
         let slots = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 5, &members(5));
@@ -476,7 +491,10 @@ mod tests {
 
     #[test]
     fn the_deal_is_pinned() {
-        let manifest = Manifest { slots_per_round: 8, ..Manifest::template() };
+        let manifest = Manifest {
+            subspace: Subspace { slots_per_round: 8, ..Subspace::default() },
+            ..Manifest::template()
+        };
         let slots = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 4, &members(4));
         // These values are part of the wire protocol.
         assert_eq!(slots.order, [1, 7, 4, 0, 5, 6, 3, 2]);
@@ -544,7 +562,10 @@ mod tests {
     /// Both ways to compute a mean, with several origins per slot and one that is excluded.
     #[test]
     fn the_mean_is_that_of_the_rule() {
-        let manifest = Manifest { slots_per_round: 40, redundancy: 3, ..Manifest::template() };
+        let manifest = Manifest {
+            subspace: Subspace { slots_per_round: 40, redundancy: 3, ..Subspace::default() },
+            ..Manifest::template()
+        };
         let members: Vec<Origin> = (0..5).map(Origin).collect();
         let slot_order = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 5, &members);
         let mut rng = crate::base::sample::KeyedRng::from_seed("rumormill v2 test", 1, 0);
@@ -565,8 +586,13 @@ mod tests {
 
     #[test]
     fn excluded_origins_count_for_nothing_and_move_no_choice() {
-        let manifest =
-            Manifest { selection: crate::aggregation::Rule::Stack, ..Manifest::template() };
+        let manifest = Manifest {
+            subspace: Subspace {
+                selection: crate::aggregation::Rule::Stack,
+                ..Subspace::default()
+            },
+            ..Manifest::template()
+        };
         let honest = |slot: u16| [1.0, -0.5, 0.25, 2.0][usize::from(slot % 4)];
         let round = |attackers: u16| -> RoundRecords {
             let slot = |slot: u16| {

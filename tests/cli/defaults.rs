@@ -1,6 +1,6 @@
 //! Tests what a run decides by itself: when it ends, which model counts, and where that model goes.
 
-use crate::support::{Home, Running, wait_until};
+use crate::support::{Home, Running, number, wait_until};
 
 const NODE: &str = "node --json --no-mdns --no-page --listen 127.0.0.1:0 --data-dir a";
 
@@ -13,7 +13,7 @@ fn a_model_that_learns_rows_by_heart_is_stopped_unless_rounds_are_given() {
     assert!(stopped["stopped_early"] == true && stopped["best_round"].is_u64(), "{stopped}");
     assert_eq!(private["stopped_early"], true);
     assert!(whole["rounds"] == 800 && whole["best_round"].is_null(), "{whole}");
-    assert!(stopped["loss"]["mean"].as_f64() < whole["loss"]["mean"].as_f64(), "{stopped} {whole}");
+    assert!(number(&stopped["loss"]["mean"]) < number(&whole["loss"]["mean"]), "{stopped} {whole}");
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn share_names_each_flag_that_contradicts_its_run_file() {
 fn the_first_rounds_of_child_processes_count() {
     let result =
         Home::new().run("local --json --processes --nodes 2 --rounds 8 --data clean.csv", 0).json();
-    assert!(result["loss"]["mean"].as_f64() < result["loss"]["before"].as_f64(), "{result}");
+    assert!(number(&result["loss"]["mean"]) < number(&result["loss"]["before"]), "{result}");
 }
 
 #[test]

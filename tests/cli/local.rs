@@ -165,7 +165,7 @@ fn every_family_ends_identical() {
 }
 
 #[test]
-fn one_node_trains_alone_and_sends_nothing() {
+fn smoke_one_node_runs_alone_and_sends_nothing() {
     let result = local(&[&SHORT[..], &["--nodes", "1"]].concat());
     assert_eq!(result["wire"]["application_bytes_per_gradient"], Value::Null);
     assert_eq!(result["per_node"][0]["bytes_out"], 0);
@@ -220,7 +220,7 @@ fn nodes_talk_to_their_neighbors_in_the_graph_only() {
 }
 
 #[test]
-fn private_shards_end_identical_and_learn() {
+fn smoke_private_shards_end_identical() {
     for shards in ["public", "iid", "dirichlet:1"] {
         let args = ["--nodes", "4", "--model", "softmax", "--rounds", "48", "--shards", shards];
         let result = local(&args);
@@ -229,7 +229,7 @@ fn private_shards_end_identical_and_learn() {
 }
 
 #[test]
-fn every_selection_rule_ends_identical_and_learns() {
+fn smoke_every_aggregation_rule_ends_identical() {
     for rule in rumormill::aggregation::Rule::all().map(rumormill::aggregation::Rule::name) {
         let args = ["--nodes", "5", "--model", "softmax", "--rounds", "48", "--selection", rule];
         let result = local(&args);

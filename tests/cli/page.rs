@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::compatibility::released::{interface, names};
+use crate::compatibility::released::offered;
 use crate::network::daemon::{certified, init, node};
 use crate::support::{Running, folder, text};
 
@@ -44,8 +44,11 @@ fn a_node_shows_its_run_to_its_own_machine_only() {
     assert!(view["points"][0]["eval/loss"].as_f64().unwrap() > 0.0, "{view}");
     let (_, metrics) = get(&port, "/metrics", &format!("node1.lan:{port}"));
     assert!(metrics.contains("rumormill_accuracy 0."), "{metrics}");
-    for name in names(&interface()["metrics"]) {
+    for name in offered("metrics") {
         assert!(metrics.contains(&format!("# TYPE {name} ")), "{name}: {metrics}");
+    }
+    for route in offered("routes") {
+        assert!(get(&port, &route, "localhost").0.contains("200"), "{route}");
     }
     // A foreign site could point its own name to this machine.
     let (status, body) = get(&port, "/view.json", "evil.example");

@@ -27,7 +27,7 @@ use rumormill::protocol::message::{
     Ballots, Exchange, Frame, Have, Part, Request, Response, Stage, Start, Sums,
 };
 use rumormill::protocol::{Config, Entry, Event, Input, Offence, Output, Protocol};
-use rumormill::run::manifest::{Founders, Manifest, OLDEST_VERSION};
+use rumormill::run::manifest::{Founders, Manifest, OLDEST_VERSION, Subspace};
 use rumormill::subspace::job::Assignment;
 use rumormill::subspace::lb8;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -44,9 +44,8 @@ fn manifest() -> Manifest {
         version: OLDEST_VERSION,
         rounds: 16,
         rounds_per_height: 4,
-        slots_per_round: 8,
-        scale_exponent: -2,
         founders: Founders::Members(vec![Keys::simulated(0).id(), Keys::simulated(1).id()]),
+        subspace: Subspace { slots_per_round: 8, scale_exponent: -2, ..Subspace::default() },
         ..Manifest::template()
     }
 }

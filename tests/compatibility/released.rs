@@ -7,6 +7,7 @@
 //! of words: `init --data rows.csv --model mlp:8 --local-steps 4 --members 2`. Its folder `regression` has a run that
 //! has not started: `init --data r.csv --task regression --model mlp:4 --rounds 8 --members 1`.
 
+use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -17,14 +18,27 @@ use tempfile::TempDir;
 use crate::network::daemon::{address, all_identical, node};
 use crate::support::{Home, folder, run, text};
 
-/// What the released program offered: flags by command, metrics, and the keys of `local --json` and of `run.toml`.
-pub(crate) fn interface() -> Value {
-    serde_json::from_str(include_str!("../fixtures/released/36c5655/interface.json")).unwrap()
+/// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
+fn interfaces() -> [Value; 2] {
+    let first = include_str!("../fixtures/released/36c5655/interface.json");
+    let second = include_str!("../fixtures/released/0.2.0/interface.json");
+    [first, second].map(|text| serde_json::from_str(text).unwrap())
 }
 
-/// The names in a list of the interface.
-pub(crate) fn names(list: &Value) -> impl Iterator<Item = &str> {
-    list.as_array().unwrap().iter().map(|name| name.as_str().unwrap())
+/// The names in a list of an interface.
+fn names(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().map(|name| name.as_str().unwrap())
+}
+
+/// The names of one kind that any release offered.
+pub(crate) fn offered(kind: &str) -> BTreeSet<String> {
+    let all: BTreeSet<String> = interfaces()
+        .iter()
+        .flat_map(|interface| names(&interface[kind]))
+        .map(str::to_owned)
+        .collect();
+    assert!(!all.is_empty(), "no release has {kind}");
+    all
 }
 
 /// A copy of a version's fixture, with keys that only their owner can read.
@@ -123,7 +137,7 @@ fn an_old_regression_keeps_its_base_model() {
 
 #[test]
 fn every_released_flag_is_there() {
-    for (command, flags) in interface()["flags"].as_object().unwrap() {
+    for (command, flags) in interfaces().iter().flat_map(|all| all["flags"].as_object().unwrap()) {
         let words = command.split(' ').filter(|word| *word != "rumormill");
         let help = run(&words.chain(["--help"]).collect::<Vec<_>>());
         assert_eq!(help.code, 0, "{command}: {help:?}");
@@ -142,7 +156,7 @@ fn every_released_key_is_there() {
     let args = ["--nodes", "2", "--model", "softmax", "--rounds", "20", "--no-page", "--json"];
     let ended = run(&[&["local", "--data", text(&data)], &args[..]].concat());
     let object = ended.json();
-    for path in names(&interface()["local --json"]) {
+    for path in offered("local --json") {
         let mut value = &object;
         for key in path.split('.') {
             value = if key == "[]" {
@@ -151,5 +165,36 @@ fn every_released_key_is_there() {
                 value.get(key).unwrap_or_else(|| panic!("{path}: {object}"))
             };
         }
+    }
+}
+
+#[test]
+fn every_released_python_function_is_there() {
+    let package = include_str!("../../node/python/src/rumormill/__init__.py");
+    let exported = package.lines().find(|line| line.starts_with("__all__")).unwrap();
+    for name in offered("python") {
+        assert!(exported.contains(&format!("\"{name}\"")), "{name}");
+    }
+}
+
+/// A key that is unknown is refused as such. One that is known is refused for its value, which fits no setting.
+#[test]
+fn every_released_key_of_the_run_file_is_known() {
+    let home = Home::new();
+    home.run("init --members 1 --data clean.csv", 0);
+    let valid = std::fs::read_to_string(home.path("run.toml")).unwrap();
+    let is_known = |key: &str| {
+        ["[run]", "[node]"].iter().any(|table| {
+            let others = valid.lines().filter(|line| !line.starts_with(&format!("{key} =")));
+            let text = others.collect::<Vec<_>>().join("\n");
+            let text =
+                text.replace(&format!("\n{table}\n"), &format!("\n{table}\n{key} = [[1]]\n"));
+            std::fs::write(home.path("changed.toml"), text).unwrap();
+            !home.run("node --run changed.toml --data-dir a", 1).stderr.contains("unknown")
+        })
+    };
+    assert!(!is_known("batsch"));
+    for key in offered("run.toml") {
+        assert!(is_known(&key), "{key}");
     }
 }

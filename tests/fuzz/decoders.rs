@@ -17,7 +17,7 @@ use rumormill::data::cells::{Columns, Missing};
 use rumormill::data::{csv, idx, libsvm};
 use rumormill::protocol::message::{Frame, Part, Request, Response};
 use rumormill::protocol::{Config, Entry, Input, Output, Protocol};
-use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::run::manifest::{Founders, Manifest, Subspace};
 use rumormill::subspace::learning_rate::Distance;
 
 /// A decoder: its name, a check that runs it on bytes, and real encodings.
@@ -273,10 +273,13 @@ fn closed_manifest() -> Manifest {
     Manifest {
         rounds: 8,
         rounds_per_height: 2,
-        slots_per_round: 32,
-        step_auto: true,
-        audit_permille: 500,
         founders: Founders::Members((0..NODES).map(|i| Keys::simulated(i).id()).collect()),
+        subspace: Subspace {
+            slots_per_round: 32,
+            step_auto: true,
+            audit_permille: 500,
+            ..Subspace::default()
+        },
         ..Manifest::template()
     }
 }

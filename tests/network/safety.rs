@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::network::daemon::{LONG, PACED, address, all_identical, certified, init, node, start};
-use crate::support::{Home, Running, clusters, csv, folder, run, text};
+use crate::support::{Home, Running, clusters, csv, folder, number, run, text};
 
 #[test]
 fn the_readmes_spsa_on_a_ring_from_a_petgraph_file_gives_liars_little_weight() {
@@ -27,7 +27,7 @@ fn the_readmes_spsa_on_a_ring_from_a_petgraph_file_gives_liars_little_weight() {
     let attackers = summary["faulty"].as_array().unwrap();
     assert!(
         attackers.len() == 2
-            && attackers.iter().all(|attacker| attacker["selected_fraction"].as_f64() < Some(0.3)),
+            && attackers.iter().all(|attacker| number(&attacker["selected_fraction"]) < 0.3),
         "{summary}"
     );
 }

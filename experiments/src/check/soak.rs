@@ -19,7 +19,7 @@ use rumormill::base::time::Time;
 use rumormill::fault::FaultKind;
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::protocol::Config;
-use rumormill::run::manifest::{DataMode, Founders, Manifest};
+use rumormill::run::manifest::{DataMode, Founders, Manifest, Subspace};
 use rumormill::subspace::projected_gradient::Gradient;
 
 use crate::simulator::link::LinkModel;
@@ -139,17 +139,17 @@ fn troubled(seed: u64, audit_permille: u16, joiners: usize) -> Result<bool, Stri
     link.reorder = 0.3 * rng.unit_f64();
     let mut manifest = some_manifest(n, &mut rng);
     if audit_permille > 0 {
-        manifest.audit_permille = audit_permille;
+        manifest.subspace.audit_permille = audit_permille;
         manifest.data_mode = DataMode::Public;
         manifest.rounds = u64::from(manifest.rounds_per_height) * 12;
     }
     if joiners > 0 {
         manifest.founders = members(n - joiners);
         manifest.rounds = u64::from(manifest.rounds_per_height) * 12;
-        manifest.selection = [Rule::Stack, Rule::Nnm, Rule::Median][rng.index(3) as usize];
-        manifest.redundancy = 3;
+        manifest.subspace.selection = [Rule::Stack, Rule::Nnm, Rule::Median][rng.index(3) as usize];
+        manifest.subspace.redundancy = 3;
         // The window of later rounds includes rounds before a joiner was a member.
-        manifest.window = 3 * manifest.rounds_per_height;
+        manifest.subspace.window = 3 * manifest.rounds_per_height;
     }
     let edges = some_graph(n, &mut rng);
     let mut network = network(n, manifest, edges, link, seed, &mut rng);
@@ -212,13 +212,16 @@ pub fn away(seed: u64) -> Result<(), String> {
     let mut manifest = Manifest {
         rounds_per_height: 2,
         rounds: 2 * u64::from(20 + rng.index(81)),
-        slots_per_round: 4 + rng.index(13),
-        audit_permille: if audited { 200 } else { 0 },
         // Some runs end early. Nodes that were away must take back the same rounds then.
         validation_rows: u32::from(seed.is_multiple_of(3)),
         // In some, the loss rises, and updates are rolled back.
         guard: seed.is_multiple_of(2),
         time_limit_ms: if seed.is_multiple_of(7) { 30_000 } else { 0 },
+        subspace: Subspace {
+            slots_per_round: 4 + rng.index(13),
+            audit_permille: if audited { 200 } else { 0 },
+            ..some.subspace
+        },
         ..some
     };
     // Some nodes join, and a few of them start late.
@@ -310,15 +313,18 @@ fn some_manifest(n: usize, rng: &mut KeyedRng) -> Manifest {
         seed: u64::from(rng.next_u32()),
         rounds: u64::from(rounds_per_height * (2 + rng.index(5))),
         rounds_per_height,
-        slots_per_round: 2 + rng.index(63),
-        // Rules that compare nodes need a redundancy of three, or more slots than a soak has.
-        redundancy: if selection == Rule::Mean { 1 + rng.index(3) as u16 } else { 3 },
         data_mode: [DataMode::Public, DataMode::Private][rng.index(2) as usize],
-        selection,
-        step_auto: rng.index(2) == 0,
-        window: 1 + rng.index(8),
-        scale_exponent: -2,
         founders: members(n),
+        subspace: Subspace {
+            slots_per_round: 2 + rng.index(63),
+            // Rules that compare nodes need a redundancy of three, or more slots than a soak has.
+            redundancy: if selection == Rule::Mean { 1 + rng.index(3) as u16 } else { 3 },
+            selection,
+            step_auto: rng.index(2) == 0,
+            window: 1 + rng.index(8),
+            scale_exponent: -2,
+            ..Subspace::default()
+        },
         ..Manifest::template()
     };
     if manifest.seed.is_multiple_of(2) {
@@ -326,7 +332,10 @@ fn some_manifest(n: usize, rng: &mut KeyedRng) -> Manifest {
     }
     // In the other half of the runs, members take local steps.
     let (local_steps, local_steps_max) = (5, 15);
-    Manifest { staleness: 1, local_steps, local_steps_max, ..manifest }
+    Manifest {
+        subspace: Subspace { staleness: 1, local_steps, local_steps_max, ..manifest.subspace },
+        ..manifest
+    }
 }
 
 /// The first `count` nodes as founders.

@@ -119,28 +119,16 @@ impl Check<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::path::PathBuf;
 
-    /// A shared file of test vectors, if it is present. Without it the tests pass.
-    fn shared(name: &str) -> Option<Value> {
-        let root = std::env::var_os("RUMORMILL_SHARED").map_or_else(
-            || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared"),
-            PathBuf::from,
-        );
-        let path = root.join("vectors").join(name);
-        match fs::read_to_string(&path) {
-            Ok(text) => Some(serde_json::from_str(&text).unwrap()),
-            Err(error) => {
-                println!("skipped: {} is not here: {error}", path.display());
-                None
-            }
-        }
+    fn fixture(name: &str) -> Value {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/vectors");
+        serde_json::from_str(&fs::read_to_string(folder.join(name)).unwrap()).unwrap()
     }
 
     #[test]
-    fn every_shared_vector_is_reproduced() {
+    fn every_reference_vector_is_reproduced() {
         for (name, cases) in [("lb8.json", 50), ("nna.json", 51), ("dadao.json", 189)] {
-            let Some(value) = shared(name) else { continue };
+            let value = fixture(name);
             let tally = check(value).unwrap();
             assert_eq!((tally.cases, tally.mismatches), (cases, 0), "{name}: {tally:?}");
         }
@@ -185,7 +173,7 @@ mod tests {
     fn a_changed_number_is_never_passed_over() {
         // Changes every `stride`-th number: few of the large files, every third of LB8.
         for (name, stride) in [("lb8.json", 3), ("nna.json", 23), ("dadao.json", 97)] {
-            let Some(value) = shared(name) else { continue };
+            let value = fixture(name);
             let mut count = 0;
             visit(&mut value.clone(), "", &mut |_, _| count += 1);
             for target in (0..count).step_by(stride) {

@@ -17,7 +17,7 @@ use rumormill::model::direction::different_slots;
 use rumormill::model::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
 use rumormill::protocol::{Config, EdgeRate};
-use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::run::manifest::{Founders, Manifest, Subspace};
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::family::{Family, Parameters, generate};
 
@@ -86,13 +86,16 @@ impl Scale {
             data: "synthetic".into(),
             rounds: self.rounds,
             rounds_per_height: self.rounds_per_height,
-            slots_per_round: different_slots(subject.base.layout().dim()),
-            redundancy: self.redundancy,
-            staleness: self.staleness,
-            batch: 16,
-            scale_exponent: -2,
             faulty: self.tolerate,
             founders: Founders::Members(keys.iter().map(Keys::id).collect()),
+            subspace: Subspace {
+                slots_per_round: different_slots(subject.base.layout().dim()),
+                redundancy: self.redundancy,
+                staleness: self.staleness,
+                batch: 16,
+                scale_exponent: -2,
+                ..Subspace::default()
+            },
             ..Manifest::template()
         };
         manifest.check().context("such a network has no valid manifest")?;

@@ -13,7 +13,7 @@ use rumormill::model::direction::usual_slots;
 use rumormill::model::objective::{Scratch, Split};
 use rumormill::model::params::State;
 use rumormill::protocol::{Config, EdgeRate, Event, GradientClock, Protocol};
-use rumormill::run::manifest::{DataMode, Founders, Manifest, Method};
+use rumormill::run::manifest::{DataMode, Founders, Manifest, Method, Subspace};
 use rumormill::subspace::calibrate::{RangeTest, scales};
 use rumormill::subspace::learning_rate::StepChoice;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -55,20 +55,23 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
         shards: task.shards.to_string(),
         rounds: run.rounds,
         rounds_per_height: plan.rounds_per_height(),
-        slots_per_round: run.slots_per_round.unwrap_or(usual_slots(base.layout().dim())),
-        redundancy: run.redundancy.unwrap_or(run.selection().usual_redundancy()),
-        staleness: run.staleness.unwrap_or(2),
-        batch: task.batch,
-        step_auto: run.step == StepChoice::Auto,
-        selection: run.selection(),
-        audit_permille: run.audit_permille,
-        window: run.window,
         faulty: run.tolerate,
         founders: Founders::Members(
             plan.founders.iter().map(|&node| Keys::simulated(node as u64).id()).collect(),
         ),
         method: run.method,
         guard: run.guard,
+        subspace: Subspace {
+            slots_per_round: run.slots_per_round.unwrap_or(usual_slots(base.layout().dim())),
+            redundancy: run.redundancy.unwrap_or(run.selection().usual_redundancy()),
+            staleness: run.staleness.unwrap_or(2),
+            batch: task.batch,
+            step_auto: run.step == StepChoice::Auto,
+            selection: run.selection(),
+            audit_permille: run.audit_permille,
+            window: run.window,
+            ..Subspace::default()
+        },
         ..Manifest::template()
     };
     manifest = run.paced(manifest, &task.model, base.layout().dim());
@@ -77,15 +80,15 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
     // Uneven projected gradients are divided by their sizes along a path of local steps.
     let is_sized = manifest.has_local_steps() && plan.objective.needs_preconditioner();
     if gradient == Gradient::Backprop && !is_sized {
-        manifest.scales =
-            scales(&*plan.objective, &base, manifest.batch, plan.dataset.train.rows());
-        base.set_scales(&manifest.scales).map_err(wrong)?;
+        manifest.subspace.scales =
+            scales(&*plan.objective, &base, manifest.subspace.batch, plan.dataset.train.rows());
+        base.set_scales(&manifest.subspace.scales).map_err(wrong)?;
     }
     let mut range_test =
         RangeTest::new(&manifest, &*plan.objective, &base, gradient, plan.dataset.train.rows());
-    manifest.scale_exponent = range_test.scale_exponent(Round(0));
+    manifest.subspace.scale_exponent = range_test.scale_exponent(Round(0));
     let step = run.step.size().unwrap_or_else(|| range_test.step());
-    manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
+    manifest.subspace.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
     Ok((manifest, base))
 }
 

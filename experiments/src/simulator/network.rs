@@ -813,6 +813,7 @@ mod tests {
     use rumormill::aggregation::Rule;
     use rumormill::protocol::EdgeCount;
     use rumormill::run::manifest::Founders;
+    use rumormill::run::manifest::Subspace;
 
     const RUN_KEY: u64 = 9_999;
 
@@ -827,10 +828,9 @@ mod tests {
     fn manifest(n: u64, rounds: u64) -> Manifest {
         Manifest {
             rounds,
-            slots_per_round: 48,
             rounds_per_height: 4,
-            scale_exponent: -2,
             founders: Founders::Members((0..n).map(|i| Keys::simulated(i).id()).collect()),
+            subspace: Subspace { slots_per_round: 48, scale_exponent: -2, ..Subspace::default() },
             ..Manifest::template()
         }
     }
@@ -892,7 +892,15 @@ mod tests {
     #[test]
     fn a_rising_validation_loss_ends_a_run_with_its_best_model() {
         let single = Manifest { validation_rows: 1, ..manifest(4, 4000) };
-        let local = Manifest { staleness: 1, local_steps: 5, local_steps_max: 5, ..single.clone() };
+        let local = Manifest {
+            subspace: Subspace {
+                staleness: 1,
+                local_steps: 5,
+                local_steps_max: 5,
+                ..single.subspace.clone()
+            },
+            ..single.clone()
+        };
         for manifest in [single, local] {
             let mut network = network(4, manifest, LinkModel::default(), 1);
             network.trainer.best_round = 4 * 16;
@@ -907,8 +915,20 @@ mod tests {
 
     #[test]
     fn a_rising_loss_is_rolled_back_to_the_same_model_everywhere() {
-        let single = Manifest { guard: true, audit_permille: 200, ..manifest(4, 4 * 40) };
-        let local = Manifest { staleness: 1, local_steps: 5, local_steps_max: 5, ..single.clone() };
+        let single = Manifest {
+            guard: true,
+            subspace: Subspace { audit_permille: 200, ..manifest(4, 4 * 40).subspace },
+            ..manifest(4, 4 * 40)
+        };
+        let local = Manifest {
+            subspace: Subspace {
+                staleness: 1,
+                local_steps: 5,
+                local_steps_max: 5,
+                ..single.subspace.clone()
+            },
+            ..single.clone()
+        };
         for manifest in [single, local] {
             let mut network = network(4, manifest, LinkModel::default(), 1);
             network.trainer.best_round = 4 * 16;
@@ -969,7 +989,15 @@ mod tests {
         let trace = |shares: bool, passes: bool, selection, audit_permille| {
             let link = LinkModel { loss: 0.1, ..LinkModel::default() };
             let redundancy = if selection == Rule::Mean { 1 } else { 3 };
-            let manifest = Manifest { selection, redundancy, audit_permille, ..manifest(6, 24) };
+            let manifest = Manifest {
+                subspace: Subspace {
+                    selection,
+                    redundancy,
+                    audit_permille,
+                    ..manifest(6, 24).subspace
+                },
+                ..manifest(6, 24)
+            };
             let mut network = network(6, manifest, link, 3);
             network.cache = shares.then(Cache::default);
             network.passes_frames = passes;
@@ -995,7 +1023,10 @@ mod tests {
         let mut checked = 0;
         for seed in 0..8 {
             let link = LinkModel { loss: 0.3, ..LinkModel::default() };
-            let manifest = Manifest { audit_permille: 1000, ..manifest(6, 96) };
+            let manifest = Manifest {
+                subspace: Subspace { audit_permille: 1000, ..manifest(6, 96).subspace },
+                ..manifest(6, 96)
+            };
             let mut network = network(6, manifest, link, seed);
             network.start_all();
             network.plan(Time::from_millis(500), Action::Crash { node: 1, lost_tail: 0 });
@@ -1048,7 +1079,11 @@ mod tests {
                 ..LinkModel::default()
             };
             let n = 2 + seed % 2;
-            let short = Manifest { rounds_per_height: 2, staleness: 4, ..manifest(n, 64) };
+            let short = Manifest {
+                rounds_per_height: 2,
+                subspace: Subspace { staleness: 4, ..manifest(n, 64).subspace },
+                ..manifest(n, 64)
+            };
             let mut network = network(n as usize, short, link, seed);
             network.start_all();
             network.nodes[0].pass_time = Time::from_millis(1 + seed % 5);
@@ -1231,10 +1266,13 @@ mod tests {
     fn visitors_take_the_places_of_those_that_left() {
         const NODES: usize = 64;
         let manifest = Manifest {
-            selection: Rule::Stack,
-            redundancy: 3,
-            audit_permille: 50,
-            window: 4,
+            subspace: Subspace {
+                selection: Rule::Stack,
+                redundancy: 3,
+                audit_permille: 50,
+                window: 4,
+                ..manifest(4, 2400).subspace
+            },
             ..manifest(4, 2400)
         };
         let mut network = network(NODES, open(4, manifest), LinkModel::default(), 1);
@@ -1284,7 +1322,13 @@ mod tests {
     fn a_follower_saves_the_rounds_for_a_member_that_measures_and_goes_on_with_it_at_once() {
         for seed in 0..24 {
             let (founders, staleness) = (1 + seed as u16 % 2, [1, 2, 16][seed as usize % 3]);
-            let manifest = open(founders, Manifest { staleness, ..manifest(founders.into(), 400) });
+            let manifest = open(
+                founders,
+                Manifest {
+                    subspace: Subspace { staleness, ..manifest(founders.into(), 400).subspace },
+                    ..manifest(founders.into(), 400)
+                },
+            );
             let mut network = network(2, manifest, LinkModel::default(), seed);
             for node in &mut network.nodes {
                 node.config.gradient = Gradient::Backprop;

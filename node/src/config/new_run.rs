@@ -13,7 +13,7 @@ use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::State;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{
-    DataMode, Founders, LocalSteps, Manifest, Method, SLOTS_MAX, usual_rounds_per_height,
+    DataMode, Founders, LocalSteps, Manifest, Method, SLOTS_MAX, Subspace, usual_rounds_per_height,
 };
 use rumormill::subspace::calibrate::{RangeTest, TRIALS, scales};
 use rumormill::subspace::learner::Task;
@@ -77,10 +77,10 @@ impl RunArgs {
             .filter(|_| choice != GradientChoice::Probe);
         manifest.clone().with_local_steps(&paced.unwrap_or(SINGLE)).check()?;
         // This refuses what does not fit before anything is measured.
-        choice.decide(&*task.objective, manifest.batch as usize, nodes)?;
+        choice.decide(&*task.objective, manifest.subspace.batch as usize, nodes)?;
         // Probes need shorter steps, so the trials of their runs use probes, too.
         let trials = if choice == GradientChoice::Probe { choice } else { GradientChoice::Auto };
-        let (gradient, _) = trials.decide(&*task.objective, manifest.batch as usize, 1)?;
+        let (gradient, _) = trials.decide(&*task.objective, manifest.subspace.batch as usize, 1)?;
         let mut run = Prepared {
             manifest,
             dataset,
@@ -102,12 +102,12 @@ impl RunArgs {
         let mut range_test = range_test(&run, gradient);
         // A trial has a forward pass more than a step.
         let trial_s = 1.4 * round_s(&run.spec, run.measuring_s, 1) * range_test.rows() as f64
-            / f64::from(run.manifest.batch);
+            / f64::from(run.manifest.subspace.batch);
         // Trials on a network with random weights are mostly noise: they gave a ResNet a tenth of a good learning rate.
         let is_noisy = self.inputs.program.is_some() && run.manifest.has_local_steps();
         let searches = !is_noisy && TRIALS as f64 * trial_s < search_s;
         if !searches {
-            range_test = range_test.with_rows(run.manifest.batch);
+            range_test = range_test.with_rows(run.manifest.subspace.batch);
         }
         let started = Instant::now();
         let (exponent, step) = busy("searching a learning rate", || {
@@ -125,8 +125,9 @@ impl RunArgs {
             };
             Ok((exponent, step))
         })?;
-        run.manifest.scale_exponent = exponent.unwrap_or(run.manifest.scale_exponent);
-        run.manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
+        run.manifest.subspace.scale_exponent =
+            exponent.unwrap_or(run.manifest.subspace.scale_exponent);
+        run.manifest.subspace.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
         if let Some(limit_s) = limit_s {
             let all_s = *run.evaluation_s.insert(run.time_evaluation());
             let turns = processes.div_ceil(cores()) as f64;
@@ -177,7 +178,7 @@ impl RunArgs {
         let decay_from_permille = match self.decay_from {
             Some(percent) if (0.0..=100.0).contains(&percent) => (10.0 * percent).round() as u32,
             Some(percent) => bail!("--decay-from is {percent}, must be between 0 and 100"),
-            None => template.decay_from_permille,
+            None => template.subspace.decay_from_permille,
         };
         let public = self.shards == Shards::Public;
         let members = match &founders {
@@ -209,15 +210,6 @@ impl RunArgs {
             rounds_per_height: self
                 .rounds_per_height
                 .unwrap_or(usual_rounds_per_height(members, audit_permille > 0)),
-            slots_per_round,
-            redundancy,
-            staleness: self.staleness.unwrap_or(template.staleness),
-            batch: length.batch,
-            step_auto: self.step == StepChoice::Auto,
-            decay_from_permille,
-            selection,
-            window: self.window,
-            audit_permille,
             faulty: self.tolerate,
             founders,
             continues: (self.from.is_some() || self.inputs.program.is_some())
@@ -225,20 +217,33 @@ impl RunArgs {
             method: self.method,
             // Rewards are known only for answers that the model has written, and that takes as long as a round.
             guard: self.inputs.reward.is_none(),
+            subspace: Subspace {
+                slots_per_round,
+                redundancy,
+                staleness: self.staleness.unwrap_or(template.subspace.staleness),
+                batch: length.batch,
+                step_auto: self.step == StepChoice::Auto,
+                decay_from_permille,
+                selection,
+                window: self.window,
+                audit_permille,
+                ..template.subspace
+            },
             ..template
         })
     }
 
     /// Measures the scales of tensors and projected gradients on the base model, and how long that takes.
     fn measure(&self, run: &mut Prepared, gradient: Gradient) -> Result<()> {
-        let (batch, Task { objective, base, population, .. }) = (run.manifest.batch, &mut run.task);
+        let (batch, Task { objective, base, population, .. }) =
+            (run.manifest.subspace.batch, &mut run.task);
         let done = |passes| progress::report("the passes", passes, 3);
         done(0);
         // Features have one size, and a model without hidden layers has the same curvature in weights and biases.
         let is_even = run.spec.is_built_in() && !run.spec.has_hidden_layers();
         if gradient == Gradient::Backprop && !is_even {
-            run.manifest.scales = scales(&**objective, base, batch, *population);
-            base.set_scales(&run.manifest.scales).map_err(anyhow::Error::msg)?;
+            run.manifest.subspace.scales = scales(&**objective, base, batch, *population);
+            base.set_scales(&run.manifest.subspace.scales).map_err(anyhow::Error::msg)?;
         }
         done(1);
         let mut range_test = range_test(run, gradient);
@@ -257,7 +262,7 @@ impl RunArgs {
         run.measuring_s = started.elapsed().as_secs_f64() * f64::from(batch)
             / range_test.rows() as f64
             * used_cores as f64;
-        run.manifest.scale_exponent = exponent;
+        run.manifest.subspace.scale_exponent = exponent;
         Ok(())
     }
 
@@ -281,7 +286,7 @@ impl RunArgs {
 impl Prepared {
     /// Measures how long this machine needs for a gradient of a run that was made before.
     pub fn time_gradient(&mut self, gradient: Gradient) {
-        let mut range_test = range_test(self, gradient).with_rows(self.manifest.batch);
+        let mut range_test = range_test(self, gradient).with_rows(self.manifest.subspace.batch);
         let (began, mut shortest_s) = (Instant::now(), f64::INFINITY);
         for round in (0..5).take_while(|round| *round == 0 || began.elapsed().as_millis() < 200) {
             let started = Instant::now();
@@ -303,12 +308,12 @@ fn take_local_steps(run: &mut Prepared, paced: &LocalSteps, fitting: u64) -> Res
     let gradients = manifest.rounds;
     *manifest =
         Manifest { rounds: gradients.min(fitting), ..manifest.clone() }.with_local_steps(paced);
-    manifest.rounds = gradients.div_ceil(manifest.local_steps.into());
+    manifest.rounds = gradients.div_ceil(manifest.subspace.local_steps.into());
     if manifest.has_local_steps() && task.objective.needs_preconditioner() {
         // Local steps are divided by the size of each parameter's gradients. So tensors need no scales, and the learning rate that the
         // trials find stays right.
-        manifest.step_auto = false;
-        let even = "0".repeat(std::mem::take(&mut manifest.scales).len());
+        manifest.subspace.step_auto = false;
+        let even = "0".repeat(std::mem::take(&mut manifest.subspace.scales).len());
         task.base.set_scales(&even).map_err(anyhow::Error::msg)?;
     }
     Ok(())

@@ -77,7 +77,8 @@ impl Prepared {
 
     /// About how long all rounds take, if this many nodes share this machine.
     pub fn seconds(&self, nodes: usize) -> f64 {
-        let gradients = self.manifest.rounds_total() * u64::from(self.manifest.local_steps);
+        let gradients =
+            self.manifest.rounds_total() * u64::from(self.manifest.subspace.local_steps);
         gradients as f64 * round_s(&self.spec, self.measuring_s, nodes)
     }
 
@@ -122,8 +123,8 @@ impl Prepared {
     /// About how many bytes a node sends per round: each projected gradient once, and a signed record from each member.
     pub fn sent_per_round(&self, members: usize) -> f64 {
         const RECORD: usize = 90;
-        let times = usize::from(self.manifest.redundancy).min(members);
-        let grads = self.manifest.slots_per_round as usize * times;
+        let times = usize::from(self.manifest.subspace.redundancy).min(members);
+        let grads = self.manifest.subspace.slots_per_round as usize * times;
         (grads + RECORD * members) as f64
     }
 
@@ -131,8 +132,8 @@ impl Prepared {
     /// model, what it trails behind, and a backward pass.
     pub fn memory(&self, nodes: usize) -> usize {
         let Task { objective, base, .. } = &self.task;
-        let pass = objective.grads_memory(self.manifest.batch as usize);
-        let records = SLOT_MEMORY * self.manifest.slots_per_round as usize;
+        let pass = objective.grads_memory(self.manifest.subspace.batch as usize);
+        let records = SLOT_MEMORY * self.manifest.subspace.slots_per_round as usize;
         let node = 12 * base.layout().dim() + pass + records + NODE_MEMORY;
         crate::config::memory::peak().unwrap_or(0) + nodes * node
     }

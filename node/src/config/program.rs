@@ -77,13 +77,13 @@ pub(super) fn load(file: &RunFile, shards: Shards) -> Result<Loaded> {
     let zeros = vec![0.0; tensors.iter().map(TensorSpec::len).sum()];
     let layout = State::from_base(tensors.clone(), zeros)?.layout().clone();
     let mut base = checkpoint::read_base(path, run, &layout).context("node.base")?;
-    base.set_scales(&run.scales).map_err(|wrong| anyhow!("run.scales {wrong}"))?;
+    base.set_scales(&run.subspace.scales).map_err(|wrong| anyhow!("run.scales {wrong}"))?;
     let session = session(&node.inputs)?;
     let description = session.as_ref().map(|session| &session.description);
-    let objective = ProgramObjective::new(tensors.clone(), session.clone(), run.batch);
+    let objective = ProgramObjective::new(tensors.clone(), session.clone(), run.subspace.batch);
     if let Some(description) = description {
         check_tensors(&description.tensors(), &tensors)?;
-        let (own, _) = try_out(description, &objective, &base, run.batch, shards)?;
+        let (own, _) = try_out(description, &objective, &base, run.subspace.batch, shards)?;
         own.check(&serde_json::from_str(&run.data_hash).context("run.data_hash")?)?;
     }
     let dataset = Arc::new(dataset(description));

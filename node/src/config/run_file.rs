@@ -185,7 +185,8 @@ impl RunFile {
                 TableModel::new(&spec, Arc::clone(dataset))?.glorot_base(self.run.seed);
             base = State::from_base(objective.tensors(), parameters)?;
         }
-        base.set_scales(&self.run.scales).map_err(|wrong| anyhow!("run.scales {wrong}"))?;
+        base.set_scales(&self.run.subspace.scales)
+            .map_err(|wrong| anyhow!("run.scales {wrong}"))?;
         if let Some(path) = &inputs.base {
             base = crate::storage::checkpoint::read_base(Path::new(path), &self.run, base.layout())
                 .context("node.base")?;
@@ -293,19 +294,29 @@ fn comments() -> [(&'static str, Vec<(String, String)>); 3] {
     ]
 }
 
-/// What is wrong with a key of `[node]`, and where the key's value begins.
+/// What is wrong with a key of `[run]` or `[node]`, and where the key's value begins. Serde loses that place in flattened tables.
 fn wrong_setting(text: &str) -> Option<(usize, String)> {
+    type Keys = BTreeMap<String, toml::Spanned<toml::Value>>;
     #[derive(Deserialize)]
     struct File {
-        node: BTreeMap<String, toml::Spanned<toml::Value>>,
+        #[serde(default)]
+        run: Keys,
+        #[serde(default)]
+        node: Keys,
     }
     let file: File = toml::from_str(text).ok()?;
-    file.node.into_iter().find_map(|(key, value)| {
+    let valid = toml::Table::try_from(Manifest::template()).ok()?;
+    let in_run = file.run.into_iter().find_map(|(key, value)| {
+        let (place, mut table) = (value.span().start, valid.clone());
+        table.insert(key, value.into_inner());
+        Some((place, table.try_into::<Manifest>().err()?))
+    });
+    let in_node = file.node.into_iter().find_map(|(key, value)| {
         let place = value.span().start;
         let table = toml::Table::from_iter([(key, value.into_inner())]);
-        let error = NodeSettings::try_from(table).err()?;
-        Some((place, error.message().to_owned()))
-    })
+        Some((place, NodeSettings::try_from(table).err()?))
+    });
+    in_run.or(in_node).map(|(place, error)| (place, error.message().to_owned()))
 }
 
 fn render_section(section: &toml::Table, comments: &[(String, String)], text: &mut String) {

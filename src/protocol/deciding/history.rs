@@ -122,7 +122,7 @@ impl Deciding {
         {
             return next;
         }
-        let audits = rules.manifest.audit_permille > 0;
+        let audits = rules.manifest.subspace.audit_permille > 0;
         let audited = height.checked_sub(AUDIT_LAG).filter(|_| audits);
         let certified = self.heights[&height].certified.as_ref().expect("the caller has it");
         let (next, verdicts) = self.state.next(

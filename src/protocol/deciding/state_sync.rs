@@ -195,7 +195,9 @@ impl Deciding {
         let heights = certified.saturating_sub(self.certified()) as f64;
         let (manifest, parameters) = (&run.rules.manifest, run.config.parameters as f64);
         let rounds = f64::from(manifest.rounds_per_height);
-        let records = rounds * f64::from(manifest.slots_per_round) * f64::from(manifest.redundancy);
+        let records = rounds
+            * f64::from(manifest.subspace.slots_per_round)
+            * f64::from(manifest.subspace.redundancy);
         let history = heights * (records / LINK_BYTES_PER_S + rounds * parameters * REPLAY_S);
         let looked_back = run.rules.looked_back() as f64;
         history > (looked_back * records + 4.0 * parameters) / LINK_BYTES_PER_S

@@ -73,7 +73,7 @@ impl RunState {
 
     /// Finds the members that fail the audits up to the height of `outcome`, and notes those that are suspected.
     pub(super) fn judge(&self, rules: &Rules, outcome: &mut HeightOutcome) -> Verdicts {
-        if rules.manifest.audit_permille == 0 {
+        if rules.manifest.subspace.audit_permille == 0 {
             return Vec::new();
         }
         let roster_len = self.roster.len_at(Height(outcome.height));

@@ -153,7 +153,7 @@ pub(in crate::protocol) fn with_update(
 ) -> Lengths {
     let manifest = &rules.manifest;
     let scheduled = if manifest.has_local_steps() { step } else { 0.0 };
-    sum.with(update.length(manifest.frames().pages).1, scheduled)
+    sum.with(update.length(manifest.basis().pages).1, scheduled)
 }
 
 /// The numbers of local steps that follow from the times that members have reported.
@@ -175,7 +175,7 @@ fn next_pace(rules: &Rules, ledger: &Ledger) -> Pace {
 fn next_step(state: &RunState, rules: &Rules, settings: &HeightSettings, reports: &[&[u8]]) -> f64 {
     let manifest = &rules.manifest;
     let after = state.step_of(manifest, settings.height + 1);
-    let most = match (manifest.step_auto, manifest.has_local_steps()) {
+    let most = match (manifest.subspace.step_auto, manifest.has_local_steps()) {
         (true, true) => {
             learning_rate::longest(&manifest.model, state.step_of(manifest, 0)).min(STEP_MAX)
         }
@@ -295,6 +295,7 @@ mod tests {
     use super::*;
     use crate::base::codec;
     use crate::run::manifest::Manifest;
+    use crate::run::manifest::Subspace;
 
     fn outcome(lengths: Lengths, pace: Pace) -> HeightOutcome {
         HeightOutcome {
@@ -326,8 +327,13 @@ mod tests {
     #[test]
     fn an_outcome_with_local_steps_comes_back_whole() {
         let lengths = Lengths { squares: 2.5, unscaled: 0.25 };
-        let new =
-            outcome(lengths, Pace::first(&Manifest { local_steps: 20, ..Manifest::template() }));
+        let new = outcome(
+            lengths,
+            Pace::first(&Manifest {
+                subspace: Subspace { local_steps: 20, ..Subspace::default() },
+                ..Manifest::template()
+            }),
+        );
         let guarded =
             HeightOutcome { guard: Some(Guard::default().next(3, 0.5, 1.0, 1.0)), ..new.clone() };
         for new in [new, guarded] {

@@ -89,7 +89,8 @@ impl RunState {
             () if manifest.is_hardened() => ASSIGNMENT_MIN.min(FREE_BYTES / active.len().max(1)),
             () => 0,
         };
-        let assignment_len = assignment_len.max(least).min(manifest.slots_per_round as usize);
+        let assignment_len =
+            assignment_len.max(least).min(manifest.subspace.slots_per_round as usize);
         let mut quotas = vec![0; roster_len];
         for origin in &active {
             // A round does not wait for a member that has not worked yet.
@@ -103,7 +104,8 @@ impl RunState {
         Some(HeightSettings {
             height,
             roster_len,
-            exponent: before.map_or(manifest.scale_exponent, |outcome| outcome.exponent_next),
+            exponent: before
+                .map_or(manifest.subspace.scale_exponent, |outcome| outcome.exponent_next),
             active,
             quotas,
             step: self.step_of(manifest, height),
@@ -194,7 +196,9 @@ impl RunState {
     /// The learning rate of a height, before the schedule.
     pub(in crate::protocol) fn step_of(&self, manifest: &Manifest, height: u64) -> f64 {
         let before = height.checked_sub(2).and_then(|before| self.outcome(before));
-        before.map_or(f64::from(manifest.step_24) / f64::from(1 << 24), |outcome| outcome.step_next)
+        before.map_or(f64::from(manifest.subspace.step_24) / f64::from(1 << 24), |outcome| {
+            outcome.step_next
+        })
     }
 
     /// Origins whose records of a height have no weight, in order.

@@ -77,7 +77,8 @@ impl Training {
         idle: bool,
     ) -> Option<Assignment> {
         let manifest = &run.rules.manifest;
-        let audited = height.checked_sub(AUDIT_LAG).filter(|_| manifest.audit_permille > 0)?;
+        let audited =
+            height.checked_sub(AUDIT_LAG).filter(|_| manifest.subspace.audit_permille > 0)?;
         if manifest.is_hardened() && deciding.settings(audited)?.roster_len <= audit::DOUBTERS_MIN {
             // So few auditors reach no verdict.
             return None;
@@ -117,7 +118,7 @@ impl Training {
         let gradient = run.config.gradient;
         let watch = &deciding.settings(height + AUDIT_LAG)?.watch;
         let auditor = Auditor { origin: me, seed: &seed, watch };
-        let open = rules.manifest.staleness > 1;
+        let open = rules.manifest.subspace.staleness > 1;
         let mut bytes = 0;
         let mut repetitions = Vec::new();
         for Target { origin, within, positions } in records.targets(rules, &auditor, gradient) {

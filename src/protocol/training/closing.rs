@@ -94,7 +94,7 @@ impl Closing {
 
 impl Training {
     /// Closes every round that can be closed.
-    pub(in crate::protocol) fn close_rounds(
+    pub(super) fn close_rounds(
         &mut self,
         run: &Run,
         deciding: &Deciding,
@@ -109,7 +109,7 @@ impl Training {
             let is_in_vain = self.follows_in_vain(run, deciding);
             let [nearly_all, half] =
                 [BARRIER_16, ENOUGH_16].map(|part| !is_in_vain && 16 * held >= wanted * part);
-            let enough = match run.rules.manifest.staleness {
+            let enough = match run.rules.manifest.subspace.staleness {
                 _ if run.rules.manifest.has_local_steps() => {
                     let begun = || now + self.closing.grace(&round_trip_s);
                     self.closing.grace_due =

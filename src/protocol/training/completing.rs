@@ -10,13 +10,7 @@ use crate::base::time::Time;
 impl Training {
     /// Whether a height has just become complete. It must be closed here. Then either all active members were seen to
     /// go on, or enough time has passed.
-    pub(in crate::protocol) fn completes(
-        &self,
-        run: &Run,
-        deciding: &Deciding,
-        height: u64,
-        now: Time,
-    ) -> bool {
+    pub(super) fn completes(&self, run: &Run, deciding: &Deciding, height: u64, now: Time) -> bool {
         let end = run.rules.first_round(height + 1);
         let Some((settings, ledger)) = deciding.settings(height).zip(deciding.ledger(height))
         else {
@@ -43,7 +37,7 @@ impl Training {
     }
 
     /// When the lowest open height counts as complete although some members were not seen to go on.
-    pub(in crate::protocol) fn complete_due(&self, run: &Run, deciding: &Deciding) -> Option<Time> {
+    pub(super) fn complete_due(&self, run: &Run, deciding: &Deciding) -> Option<Time> {
         let height = deciding.certified();
         let is_open = !deciding.is_complete(height)
             && !self.is_measuring_before(run, run.rules.first_round(height + 1));
@@ -53,7 +47,7 @@ impl Training {
     }
 
     /// Goes on with the rounds after a height.
-    pub(in crate::protocol) fn leave(&mut self, run: &Run, height: u64) {
+    pub(super) fn leave(&mut self, run: &Run, height: u64) {
         let end = run.rules.first_round(height + 1);
         if self.worker.round < end {
             self.worker.enter(end);

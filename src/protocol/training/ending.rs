@@ -20,7 +20,7 @@ pub(super) struct Stopwatch {
 
 impl Training {
     /// Counts the time since the last call, unless this node could only wait for a neighbor meanwhile.
-    pub(in crate::protocol) fn keep_time(
+    pub(super) fn keep_time(
         &mut self,
         run: &Run,
         deciding: &Deciding,
@@ -72,7 +72,7 @@ impl Training {
     }
 
     /// Takes the measured validation loss.
-    pub(in crate::protocol) fn on_validated(&mut self, loss: Option<f64>) {
+    pub(super) fn on_validated(&mut self, loss: Option<f64>) {
         if self.worker.task.take_if(|task| matches!(task, Job::Validate(_))).is_some() {
             // A model that has diverged is worse than any other.
             let loss = loss.map_or(f32::NAN, |loss| (loss as f32).min(f32::MAX));

@@ -1,4 +1,4 @@
-//! Training: what this node measures, and what closed rounds add to the model.
+//! The subspace method as a client of consensus: what this node measures, and what closed rounds add to the model.
 //!
 //! `worker` chooses the next assignment, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
 //! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the assignments of others.
@@ -13,13 +13,18 @@ mod rounds;
 mod worker;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::deciding::Deciding;
+use super::method::{Context, Method, Notice, Progress};
 use super::run::Run;
-use super::{Output, Stats, Tempo};
+use super::{Input, Output, Stats, Tempo};
 use crate::base::clock::PoissonClock;
-use crate::base::id::Round;
+use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
+use crate::consensus::block::Proposal;
+use crate::consensus::ledger::Segment;
+use crate::subspace::round::RoundUpdate;
 use closing::Closing;
 use ending::Stopwatch;
 use own::OwnHeight;
@@ -53,13 +58,8 @@ impl Training {
         &self.stats
     }
 
-    /// Notes that the run has started.
-    pub(super) fn start(&mut self, now: Time) {
-        self.closing.since = now;
-    }
-
     /// How fast the run goes on at this node.
-    pub(super) fn tempo(&self, run: &Run, deciding: &Deciding) -> Tempo {
+    fn tempo(&self, run: &Run, deciding: &Deciding) -> Tempo {
         // The run does not wait for a slow node, so its edges keep the pace of the run.
         let round_s = self.own_round_s(run).unwrap_or(0.03);
         let round_s = self.closing.pace_s.map_or(round_s, |pace_s| pace_s.min(round_s));
@@ -68,19 +68,8 @@ impl Training {
         Tempo { round_s, is_waiting }
     }
 
-    /// When time alone gives this part something to do.
-    pub(super) fn deadline(
-        &self,
-        run: &Run,
-        deciding: &Deciding,
-        is_started: bool,
-    ) -> Option<Time> {
-        let patience = self.patience_due(run, deciding).filter(|_| is_started);
-        patience.into_iter().chain(self.closing.grace_due).chain(self.worker.due).min()
-    }
-
     /// Ends the rounds of a height whose records are decided, and applies them.
-    pub(super) fn end_height(
+    fn end_height(
         &mut self,
         run: &Run,
         deciding: &Deciding,
@@ -106,20 +95,15 @@ impl Training {
     }
 
     /// Forgets what neither later rounds nor audits need.
-    pub(super) fn forget(&mut self, run: &Run, deciding: &Deciding) {
+    fn forget(&mut self, run: &Run, deciding: &Deciding) {
         self.closing.impatient = 0;
         let oldest = deciding.oldest();
         self.own = self.own.split_off(&oldest);
         self.rounds.forget(&run.rules, oldest);
     }
 
-    /// Measures nothing more.
-    pub(super) fn stop(&mut self) {
-        self.worker.is_on = false;
-    }
-
     /// Whether this node has nothing to do, although it wants to measure.
-    pub(super) fn is_idle(&self, run: &Run, deciding: &Deciding) -> bool {
+    fn is_idle(&self, run: &Run, deciding: &Deciding) -> bool {
         self.worker.task.is_none()
             && self.worker.due.is_none()
             && self.worker.is_on
@@ -134,5 +118,97 @@ impl Training {
     /// What this node waits for, if it cannot measure.
     pub fn stalled(&self) -> Option<&str> {
         self.worker.stalled.as_deref()
+    }
+}
+
+impl Method for Training {
+    type Applied = Vec<(u64, Arc<RoundUpdate>)>;
+
+    fn handle(
+        &mut self,
+        node: Context<'_>,
+        notice: Notice<'_>,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        let Context { run, deciding } = node;
+        match notice {
+            Notice::Input(Input::Gradients { assignment, grads }) => {
+                return self.on_gradients(run, deciding, assignment, &grads, now);
+            }
+            Notice::Input(Input::Distance(distance)) => self.on_distance(run, deciding, distance),
+            Notice::Input(Input::Validated(loss)) => self.on_validated(loss),
+            Notice::Input(Input::StopMeasuring) => self.worker.is_on = false,
+            Notice::Input(_) => {}
+            Notice::Started => self.closing.since = now,
+            Notice::Clock { has_neighbors } => self.keep_time(run, deciding, has_neighbors, now),
+            Notice::Records(round_trip_s) => {
+                self.close_rounds(run, deciding, round_trip_s, now, out)
+            }
+            Notice::Extended { rounds, members } => {
+                rounds.iter().for_each(|round| self.note_late(*round, members))
+            }
+            Notice::Equivocation(height) => {
+                run.rules.rounds_of(height).for_each(|round| self.note_changed(round))
+            }
+            Notice::Recovered(height, segment) => self.go_on_from(run, height, segment),
+            Notice::Lost(height) => self.lose(height),
+            Notice::Complete(height) => self.leave(run, height),
+            Notice::Committed => {
+                self.roll_back(&run.rules, deciding, out);
+                self.return_to_best(&run.rules, deciding, out);
+                self.meet_model(run, deciding);
+                self.forget(run, deciding);
+            }
+            Notice::Snapshot => {
+                self.begin_after(run, deciding);
+                self.meet_model(run, deciding);
+            }
+            Notice::Checkpoint(height, chain) => {
+                self.await_model(height, chain);
+                self.meet_model(run, deciding);
+            }
+        }
+        false
+    }
+
+    fn next_work(&mut self, node: Context<'_>, now: Time, out: &mut Vec<Output>) -> bool {
+        self.work(node.run, node.deciding, now, out)
+    }
+
+    fn sign(&mut self, node: Context<'_>, height: u64, all: bool) -> Option<(Origin, Segment)> {
+        self.sign_own(node.run, node.deciding, height, all)
+    }
+
+    fn is_complete(&mut self, node: Context<'_>, height: u64, now: Time) -> bool {
+        self.completes(node.run, node.deciding, height, now)
+    }
+
+    fn apply(
+        &mut self,
+        node: Context<'_>,
+        block: &Proposal,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) -> Self::Applied {
+        let (Context { run, deciding }, height) = (node, node.deciding.certified());
+        let own = deciding.origin(&run.me).and_then(|me| block.lens.get(me.index()));
+        self.note_certified(height, own.map_or(0, |&len| len as usize));
+        self.end_height(run, deciding, !block.equivocators.is_empty(), now, out);
+        self.updates_of(&run.rules, height)
+    }
+
+    fn deadline(&self, node: Context<'_>, is_started: bool, is_recovering: bool) -> Option<Time> {
+        let patience = self.patience_due(node.run, node.deciding).filter(|_| is_started);
+        let complete = self.complete_due(node.run, node.deciding).filter(|_| !is_recovering);
+        [patience, complete, self.closing.grace_due, self.worker.due].into_iter().flatten().min()
+    }
+
+    fn progress(&self, Context { run, deciding }: Context<'_>) -> Progress {
+        Progress {
+            round: self.round(),
+            tempo: self.tempo(run, deciding),
+            is_idle: self.is_idle(run, deciding),
+        }
     }
 }

@@ -66,18 +66,18 @@ impl Training {
     }
 
     /// Whether this node has signed records of a height that it does not remember.
-    pub(in crate::protocol) fn is_lost(&self, height: u64) -> bool {
+    pub(super) fn is_lost(&self, height: u64) -> bool {
         self.own.get(&height).is_some_and(|own| own.is_lost)
     }
 
     /// Notes that this node has signed records of a height that it does not remember.
-    pub(in crate::protocol) fn lose(&mut self, height: u64) {
+    pub(super) fn lose(&mut self, height: u64) {
         self.own.entry(height).or_default().is_lost = true;
     }
 
     /// Signs this node's records of a height that are not signed yet. Unless `all` is set, records wait until the node
     /// has left their round or has nothing to measure.
-    pub(in crate::protocol) fn sign(
+    pub(super) fn sign_own(
         &mut self,
         run: &Run,
         deciding: &Deciding,
@@ -104,7 +104,8 @@ impl Training {
             !self.worker.is_on || self.worker.round >= first + own.counts.len() as u64;
         // A signature is longer than a few records. If members may run far ahead, it covers several rounds.
         let is_enough = own.bytes.len() >= own.signed_len + size_of::<Signature>()
-            || own.counts.len() >= own.signed_rounds + run.rules.manifest.staleness as usize / 4;
+            || own.counts.len()
+                >= own.signed_rounds + run.rules.manifest.subspace.staleness as usize / 4;
         if !has_news || !(all || (has_left_round && is_enough) || is_idle || closed) {
             return None;
         }
@@ -160,14 +161,14 @@ impl Training {
     }
 
     /// Counts this node's records that came too late. `certified` of its bytes count.
-    pub(in crate::protocol) fn note_certified(&mut self, height: u64, certified: usize) {
+    pub(super) fn note_certified(&mut self, height: u64, certified: usize) {
         let own = self.own.get(&height).map_or(0, |own| own.records.bytes.len());
         self.stats.dropped += own.saturating_sub(certified) as u64;
     }
 
     /// Makes a signed segment this node's own records of a height. Records that were measured but not signed are
     /// dropped, because their places are taken.
-    pub(in crate::protocol) fn go_on_from(&mut self, run: &Run, height: u64, segment: &Segment) {
+    pub(super) fn go_on_from(&mut self, run: &Run, height: u64, segment: &Segment) {
         self.own.entry(height).or_default().records = Own {
             gradient: segment.tag.into(),
             counts: segment.counts.clone(),

@@ -86,7 +86,7 @@ impl Rounds {
 
     /// Drops rounds before this height. The aggregation rule and the end of the run look further back.
     pub(super) fn forget(&mut self, rules: &Rules, height: u64) {
-        let (round, window) = (rules.first_round(height), rules.manifest.window.into());
+        let (round, window) = (rules.first_round(height), rules.manifest.subspace.window.into());
         self.slot_orders = self.slot_orders.split_off(&round);
         self.applied =
             self.applied.split_off(&rules.first_round(height.saturating_sub(rules.revocable())));
@@ -145,7 +145,7 @@ fn growing(rules: &Rules) -> u64 {
 /// Number of rounds whose coefficients a record may change: its own round, and those that look back at it.
 fn reach(rules: &Rules) -> u64 {
     match rules.manifest.rule().uses_window() {
-        true => u64::from(rules.manifest.window),
+        true => u64::from(rules.manifest.subspace.window),
         false => 1,
     }
 }
@@ -162,9 +162,9 @@ fn outer_step(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -
         return OuterStep::Path(path);
     }
     // If fewer slots are expected to be filled, each record stands for several. That overshoots where the loss is curved.
-    let slots = f64::from(manifest.slots_per_round);
+    let slots = f64::from(manifest.subspace.slots_per_round);
     let mut expected: u32 = settings.quotas.iter().sum();
-    if expected < manifest.slots_per_round {
+    if expected < manifest.subspace.slots_per_round {
         // Members that missed a round may be back. Then no record stands for them.
         let bytes = records.parts(within).flat_map(|(_, part)| part);
         expected = expected.max(bytes.filter(|&&byte| byte != lb8::ABSTAIN).count() as u32);
@@ -206,7 +206,8 @@ fn probe_weight(rules: &Rules, records: &Records<'_>, within: usize) -> f64 {
     let is_probing = |origin| records.gradient(origin) == Some(Gradient::Probe);
     let probes = records.parts(within).filter(|(origin, _)| is_probing(*origin));
     let probed: usize = probes.map(|(_, part)| part.len()).sum();
-    let steps = PROBED_STEPS * f64::from(rules.manifest.slots_per_round) / probed.max(1) as f64;
+    let steps =
+        PROBED_STEPS * f64::from(rules.manifest.subspace.slots_per_round) / probed.max(1) as f64;
     (steps.max(1.0) / f64::from(records.settings.pace.usual)).min(1.0)
 }
 
@@ -225,7 +226,7 @@ impl Training {
     }
 
     /// Notes that a round has other records than before.
-    pub(in crate::protocol) fn note_changed(&mut self, round: u64) {
+    pub(super) fn note_changed(&mut self, round: u64) {
         if round < self.rounds.closed {
             self.rounds.dirty.insert(round);
         }
@@ -233,7 +234,7 @@ impl Training {
 
     /// Notes records of one of `members` members. In a large run, a closed round changes only when many of them came late, or
     /// when its height is decided.
-    pub(in crate::protocol) fn note_late(&mut self, round: u64, members: usize) {
+    pub(super) fn note_late(&mut self, round: u64, members: usize) {
         if members > MANY_MEMBERS && round < self.rounds.closed {
             let late = self.rounds.late.entry(round).or_default();
             *late += 1;
@@ -306,7 +307,7 @@ impl Training {
         let settings = deciding.settings(run.rules.height_of(round))?;
         let (records, within) = self.records_of(run, deciding, round)?;
         let outer_step = outer_step(&run.rules, round, &records, within);
-        if manifest.selection == Rule::Mean {
+        if manifest.subspace.selection == Rule::Mean {
             let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
             let (records, within) = self.records_of(run, deciding, round)?;
             let assignments =
@@ -316,7 +317,7 @@ impl Training {
         let mut window: Vec<&RoundRecords> = Vec::new();
         let alone;
         if reach(&run.rules) > 1 {
-            let first = (round + 1).saturating_sub(u64::from(manifest.window));
+            let first = (round + 1).saturating_sub(u64::from(manifest.subspace.window));
             for earlier in first..=round {
                 match self.rounds.values.get(&earlier) {
                     Some(values) => window.push(values),
@@ -366,11 +367,7 @@ impl Training {
     }
 
     /// What the rounds of a height add to the model.
-    pub(in crate::protocol) fn updates_of(
-        &self,
-        rules: &Rules,
-        height: u64,
-    ) -> Vec<(u64, Arc<RoundUpdate>)> {
+    pub(super) fn updates_of(&self, rules: &Rules, height: u64) -> Vec<(u64, Arc<RoundUpdate>)> {
         let updates = self.rounds.applied.range(rules.rounds_of(height));
         updates.map(|(&round, update)| (round, Arc::clone(update))).collect()
     }
@@ -389,12 +386,7 @@ impl Training {
     }
 
     /// Returns to an earlier model, if the height that was certified just now calls for it.
-    pub(in crate::protocol) fn roll_back(
-        &mut self,
-        rules: &Rules,
-        deciding: &Deciding,
-        out: &mut Vec<Output>,
-    ) {
+    pub(super) fn roll_back(&mut self, rules: &Rules, deciding: &Deciding, out: &mut Vec<Output>) {
         let last = deciding.state().guard().and_then(|guard| guard.last());
         let Some(rollback) = last.filter(|last| last.height + 1 == deciding.certified()) else {
             return;
@@ -417,7 +409,7 @@ impl Training {
     }
 
     /// At the end of a run, takes back the rounds after the best model.
-    pub(in crate::protocol) fn return_to_best(
+    pub(super) fn return_to_best(
         &mut self,
         rules: &Rules,
         deciding: &Deciding,
@@ -432,7 +424,7 @@ impl Training {
     }
 
     /// Notes that the caller already has the model after `height` certified heights of the history with this chain.
-    pub(in crate::protocol) fn await_model(&mut self, height: Height, chain: ChainDigest) {
+    pub(super) fn await_model(&mut self, height: Height, chain: ChainDigest) {
         self.rounds.awaited = Some((height.0, chain));
     }
 
@@ -442,7 +434,7 @@ impl Training {
     }
 
     /// Compares the chains when the awaited height is reached.
-    pub(in crate::protocol) fn meet_model(&mut self, run: &Run, deciding: &Deciding) {
+    pub(super) fn meet_model(&mut self, run: &Run, deciding: &Deciding) {
         // The height is only passed, and not reached, if the log begins after it.
         if let Some((height, chain)) =
             self.rounds.awaited.filter(|(height, _)| *height <= deciding.certified())
@@ -454,7 +446,7 @@ impl Training {
     }
 
     /// Goes on after the last heights of a snapshot.
-    pub(in crate::protocol) fn begin_after(&mut self, run: &Run, deciding: &Deciding) {
+    pub(super) fn begin_after(&mut self, run: &Run, deciding: &Deciding) {
         let rules = &run.rules;
         let base = deciding.certified();
         self.rounds.closed = rules.first_round(base);

@@ -120,7 +120,7 @@ pub(super) fn path_of(
 impl Training {
     /// Asks for the next piece of work, if none is under way. Gradients wait for the gradient clock, and reports do not.
     /// Returns whether the node has abstained instead.
-    pub(in crate::protocol) fn work(
+    pub(super) fn work(
         &mut self,
         run: &Run,
         deciding: &Deciding,
@@ -190,7 +190,7 @@ impl Training {
         out: &mut Vec<Output>,
     ) -> Result<Job, Option<String>> {
         let rules = &run.rules;
-        let staleness = u64::from(rules.manifest.staleness);
+        let staleness = u64::from(rules.manifest.subspace.staleness);
         loop {
             if !self.worker.is_on || self.worker.round >= deciding.state().rounds(&rules.manifest) {
                 return Err(None);
@@ -281,7 +281,7 @@ impl Training {
     /// Whether the distance that sets the learning rate is still to be measured in a height. Then it counts as measured.
     fn claim_distance(&mut self, run: &Run, deciding: &Deciding, height: u64) -> bool {
         let manifest = &run.rules.manifest;
-        let changes = manifest.step_auto || manifest.has_local_steps();
+        let changes = manifest.subspace.step_auto || manifest.has_local_steps();
         let Some(last) = self.rounds.closed.checked_sub(1).filter(|_| changes) else {
             return false;
         };
@@ -310,7 +310,7 @@ impl Training {
 
     /// Adds the bytes of measured projected gradients to this node's own records, or to its own audits. Returns whether a path of local
     /// steps has ended.
-    pub(in crate::protocol) fn on_gradients(
+    pub(super) fn on_gradients(
         &mut self,
         run: &Run,
         deciding: &Deciding,
@@ -374,12 +374,7 @@ impl Training {
     }
 
     /// Takes the measured distance from the base model.
-    pub(in crate::protocol) fn on_distance(
-        &mut self,
-        run: &Run,
-        deciding: &Deciding,
-        distance: Distance,
-    ) {
+    pub(super) fn on_distance(&mut self, run: &Run, deciding: &Deciding, distance: Distance) {
         if !matches!(self.worker.task, Some(Job::Distance)) {
             return;
         }
@@ -388,7 +383,7 @@ impl Training {
         let manifest = &rules.manifest;
         let Some(last) = self.rounds.closed.checked_sub(1) else { return };
         let Some(update) = self.rounds.applied.get(&last) else { return };
-        let (slots, length) = update.length(manifest.frames().pages);
+        let (slots, length) = update.length(manifest.basis().pages);
         let state = deciding.state();
         let step_of = |round: u64| state.step_of(manifest, rules.height_of(round));
         let schedule = state.stopping(manifest).schedule(manifest);
@@ -412,7 +407,7 @@ impl Training {
                 slots,
             },
         };
-        let multiple = match manifest.step_auto {
+        let multiple = match manifest.subspace.step_auto {
             true => path.multiple(distance),
             false => Some(1.0),
         };

@@ -1,25 +1,12 @@
 //! Compares results with the shared vectors, which were made with NumPy and with the solvers of Clarabel and cvxpy.
 //! Without the shared folder, these tests print a message and pass. Closed forms are tested next to the code.
 
-use std::path::PathBuf;
-
 use rumormill_topology::family::{Family, Parameters, generate};
 use rumormill_topology::{Topology, TopologyError, rate, spectrum};
 use serde_json::Value;
 
-fn vectors() -> Option<Value> {
-    let shared = std::env::var_os("RUMORMILL_SHARED").map_or_else(
-        || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared"),
-        PathBuf::from,
-    );
-    let path = shared.join("vectors/dadao.json");
-    match std::fs::read_to_string(&path) {
-        Ok(text) => Some(serde_json::from_str(&text).unwrap()),
-        Err(error) => {
-            eprintln!("skipped: {} is not here: {error}", path.display());
-            None
-        }
-    }
+fn vectors() -> Value {
+    serde_json::from_str(include_str!("../../../tests/fixtures/vectors/dadao.json")).unwrap()
 }
 
 fn number(value: &Value) -> f64 {
@@ -42,7 +29,7 @@ fn graph(value: &Value) -> Result<Topology, TopologyError> {
 
 #[test]
 fn uniform_numbers_of_every_graph_are_met_to_a_billionth() {
-    let Some(vectors) = vectors() else { return };
+    let vectors = vectors();
     for case in vectors["graphs"].as_array().unwrap() {
         let got = spectrum::uniform(&graph(case).unwrap()).unwrap();
         let what = case["graph"].as_str().unwrap();
@@ -54,7 +41,7 @@ fn uniform_numbers_of_every_graph_are_met_to_a_billionth() {
 
 #[test]
 fn optimal_rate_of_every_graph_is_met_within_half_a_percent() {
-    let Some(vectors) = vectors() else { return };
+    let vectors = vectors();
     for case in vectors["graphs"].as_array().unwrap() {
         let best = rate::optimal(&graph(case).unwrap()).unwrap();
         let rate = best.spectrum.rate_min();
@@ -74,7 +61,7 @@ fn optimal_rate_of_every_graph_is_met_within_half_a_percent() {
 
 #[test]
 fn constants_of_acid_are_met_to_a_billionth() {
-    let Some(vectors) = vectors() else { return };
+    let vectors = vectors();
     for (name, expected) in vectors["acid_constants"].as_object().unwrap() {
         let (kind, rest) = name.split_once('_').unwrap();
         let (nodes, rate) = rest.split_once("_rate").unwrap();

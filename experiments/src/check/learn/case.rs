@@ -186,8 +186,8 @@ impl Case {
             && !self.flags.iter().any(|flag| flag.starts_with("--selection"))
         {
             command.args([
-                format!("--selection={}", run.manifest.selection),
-                format!("--audits={}", run.manifest.audit_permille),
+                format!("--selection={}", run.manifest.subspace.selection),
+                format!("--audits={}", run.manifest.subspace.audit_permille),
             ]);
         }
         // The model is not to be kept among the user's.
@@ -218,8 +218,8 @@ impl Ended {
     pub(super) fn gradients(&self, run: &Prepared) -> (Gradient, u64) {
         let backward =
             self.work.iter().map(|(passes, _)| passes.backward.saturating_sub(passes.audits / 2));
-        let per_gradient =
-            (PROBES * run.manifest.probe_factor()).min(run.manifest.slots_per_round as usize);
+        let per_gradient = (PROBES * run.manifest.probe_factor())
+            .min(run.manifest.subspace.slots_per_round as usize);
         match backward.sum() {
             0 => (
                 Gradient::Probe,

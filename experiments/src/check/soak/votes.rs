@@ -9,7 +9,7 @@ use rumormill::base::time::Time;
 use rumormill::consensus::ticket::Guest;
 use rumormill::consensus::voters::quorum;
 use rumormill::protocol::CatchUp;
-use rumormill::run::manifest::{Admission, Founders, Manifest};
+use rumormill::run::manifest::{Admission, Founders, Manifest, Subspace};
 
 use super::{LIMIT, edges_of_first, members, ms, network, some_link, some_manifest, verdict};
 use crate::simulator::network::{Action, Bookkeeper, Simulation};
@@ -19,11 +19,11 @@ fn long_run(n: usize, founders: Founders, seed: u64, rng: &mut KeyedRng) -> Simu
     let manifest = Manifest {
         rounds_per_height: 2,
         rounds: 2 * u64::from(20 + rng.index(41)),
-        slots_per_round: 4 + rng.index(13),
         trial_s: 3,
         admission: Admission::Open,
         key: Some(Keys::simulated(RUN_KEY).id()),
         founders,
+        subspace: Subspace { slots_per_round: 4 + rng.index(13), ..some_manifest(n, rng).subspace },
         ..some_manifest(n, rng)
     };
     let link = some_link(40, 40, rng);

@@ -54,7 +54,7 @@ impl Replayed {
     pub(crate) fn read(directory: &Path, whole: bool) -> Result<Replayed> {
         let directory = &newest(directory);
         let file = run_file(directory)?;
-        let (run, frames) = (file.run.run_id(), file.run.frames());
+        let (run, frames) = (file.run.run_id(), file.run.basis());
         let (log, unfinished) = log::read(directory, run)?;
         let prepared = file.prepare()?;
         let keys = Keys::from_seed(Identity::load_or_any(directory)?.seed());

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
-use rumormill::run::manifest::{Admission, Founders, Manifest};
+use rumormill::run::manifest::{Admission, Founders, Manifest, Subspace};
 
 use crate::cli::model::replay::Replayed;
 use crate::config::node_settings::NodeSettings;
@@ -43,7 +43,7 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     let Replayed { file, prepared, id, state, protocol, .. } =
         Replayed::read(&args.data_dir, false)?;
     let left = protocol.state().rounds(&file.run) - id.round;
-    let steps = u64::from(file.run.local_steps);
+    let steps = u64::from(file.run.subspace.local_steps);
     let asked = args.rounds.map(|gradients| gradients.div_ceil(steps));
     let Some(rounds) = asked.or((left > 0).then_some(left)) else {
         bail!(
@@ -62,7 +62,6 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
         time_limit_ms: 0,
         // The new run may be too short for the trials' score.
         baseline: file.run.baseline.map(|baseline| Baseline { trial_score: None, ..baseline }),
-        step_24: step.min(u32::MAX.into()) as u32,
         base_hash,
         data_hash: crate::config::program::continued_data_hash(&file.run)?,
         continues: Some(continues),
@@ -72,6 +71,10 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
         admission: match file.run.admission {
             Admission::Closed => Admission::Invited,
             admission => admission,
+        },
+        subspace: Subspace {
+            step_24: step.min(u32::MAX.into()) as u32,
+            ..file.run.subspace.clone()
         },
         ..file.run.clone()
     };

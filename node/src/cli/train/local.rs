@@ -142,7 +142,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     prepared.works()?;
     let mut summary = Summary::new(args, &topology, started.elapsed().as_secs_f64(), lines);
     summary.measure = Measure::new(&prepared.manifest.model);
-    summary.slots_per_round = Some(prepared.manifest.slots_per_round);
+    summary.slots_per_round = Some(prepared.manifest.subspace.slots_per_round);
     summary.rmse = prepared.dataset.target.map(|(scale, _)| summary.loss.mean.sqrt() / scale);
     (summary.baseline_accuracy, summary.loss.before) = (baseline, Some(before.loss));
     if args.json {
@@ -217,11 +217,11 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
             (0, _) => format!("up to {} ", manifest.rounds_total()),
             _ => String::new(),
         },
-        match manifest.local_steps {
+        match manifest.subspace.local_steps {
             1 => String::new(),
             steps => format!("{steps} steps and "),
         },
-        manifest.slots_per_round,
+        manifest.subspace.slots_per_round,
     );
     let notes = [prepared.dataset.notes(), prepared.task.objective.notes()].concat();
     notes.iter().for_each(|note| eprintln!("{note}"));
@@ -229,10 +229,10 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
     if manifest.method == Method::Spsa {
         eprintln!(
             "SPSA: forward passes only, one byte each; Poisson clocks for gradients and edges, with DADAO's rates; selection by {}",
-            if manifest.selection == Rule::Nna {
+            if manifest.subspace.selection == Rule::Nna {
                 "MoNNA".into()
             } else {
-                manifest.selection.to_string()
+                manifest.subspace.selection.to_string()
             }
         );
     }

@@ -107,7 +107,7 @@ impl Trainer {
                     let judge =
                         FinalEvaluation { objective: Arc::downgrade(&task.objective), limit };
                     let learner = Learner::new(task, &manifest);
-                    let finds_step = manifest.step_auto;
+                    let finds_step = manifest.subspace.step_auto;
                     let measurement = None;
                     TrainerThread { learner, judge, measurement, finds_step }
                         .work(&inbox, &results);

@@ -99,7 +99,7 @@ impl Peers {
                 );
                 return;
             }
-            Some(Difference { field: "key", .. }) => format!(
+            Some(Difference { field, .. }) if field == "key" => format!(
                 "peer {peer} takes part in another run of the same name '{}' ({theirs}; here: \
                  {ours}): every `rumormill init` makes a new run; use one run.toml on all nodes, or \
                  `rumormill join`",

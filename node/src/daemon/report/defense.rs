@@ -22,15 +22,15 @@ pub struct Defense {
 impl Defense {
     /// That of a run with these numbers of voters and of working members.
     pub(crate) fn new(manifest: &Manifest, voters: usize, working: usize) -> Defense {
-        let selects =
-            manifest.selection != Rule::Mean && manifest.cannot_compare(DOUBTERS_MIN + 1).is_none();
-        let rule = selects.then(|| match manifest.selection {
+        let selects = manifest.subspace.selection != Rule::Mean
+            && manifest.cannot_compare(DOUBTERS_MIN + 1).is_none();
+        let rule = selects.then(|| match manifest.subspace.selection {
             Rule::Nna | Rule::Nnm => "MoNNA".to_owned(),
             rule => format!("the rule {rule}"),
         });
         let by: Vec<String> = rule
             .into_iter()
-            .chain((manifest.audit_permille > 0).then(|| "audits".into()))
+            .chain((manifest.subspace.audit_permille > 0).then(|| "audits".into()))
             .collect();
         let updates = if by.is_empty() { 0 } else { manifest.faulty_of(working) };
         Defense { votes: manifest.faulty_of(voters), updates, by }
@@ -67,13 +67,17 @@ impl fmt::Display for Defense {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rumormill::run::manifest::Subspace;
 
     #[test]
     fn the_defense_follows_the_members() {
         let run = Manifest {
-            selection: Rule::Nna,
-            redundancy: 3,
-            audit_permille: 50,
+            subspace: Subspace {
+                selection: Rule::Nna,
+                redundancy: 3,
+                audit_permille: 50,
+                ..Subspace::default()
+            },
             ..Manifest::template()
         };
         let text = |run: &Manifest, voters, working| Defense::new(run, voters, working).to_string();
@@ -84,7 +88,10 @@ mod tests {
             text(&run, 4, 7),
             "withstands 1 Byzantine member in its votes and 2 Byzantine members in its updates, by MoNNA and audits"
         );
-        let blind = Manifest { redundancy: 1, audit_permille: 0, ..run };
+        let blind = Manifest {
+            subspace: Subspace { redundancy: 1, audit_permille: 0, ..run.subspace },
+            ..run
+        };
         assert!(
             text(&blind, 7, 7)
                 .ends_with("no Byzantine member in its updates, which are a plain mean")

@@ -139,5 +139,5 @@ impl Reports {
 pub(crate) fn gradients(manifest: &Manifest, round: u64) -> f64 {
     let short = round.min(2 * u64::from(manifest.rounds_per_height));
     short as f64 * f64::from(Pace::first(manifest).usual)
-        + (round - short) as f64 * f64::from(manifest.local_steps)
+        + (round - short) as f64 * f64::from(manifest.subspace.local_steps)
 }

@@ -113,8 +113,8 @@ fn in_base(args: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
 }
 
 fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Difference> {
-    let steps = u64::from(run.local_steps);
-    let step = f64::from(run.step_24) / f64::from(1 << 24);
+    let steps = u64::from(run.subspace.local_steps);
+    let step = f64::from(run.subspace.step_24) / f64::from(1 << 24);
     // Preparations may have used most of the time. Older programs turned it into rounds.
     let is_other_time = |asked: &f64| {
         run.time_limit_s()
@@ -131,22 +131,30 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
         differs("seed", (args.seed != defaults.seed).then_some(args.seed), run.seed),
         differs("name", (args.name != defaults.name).then_some(&args.name), &run.name),
         differs("shards", (args.shards != defaults.shards).then_some(args.shards), &run.shards),
-        differs("window", (args.window != defaults.window).then_some(args.window), run.window),
+        differs(
+            "window",
+            (args.window != defaults.window).then_some(args.window),
+            run.subspace.window,
+        ),
         differs("step", args.step.size().filter(|asked| (asked - step).abs() > 1e-7), step as f32),
         differs("local-steps", args.local_steps.and_then(LocalStepsChoice::most), steps),
         differs(
             "decay-from",
             args.decay_from.map(|percent| (10.0 * percent).round() / 10.0),
-            f64::from(run.decay_from_permille) / 10.0,
+            f64::from(run.subspace.decay_from_permille) / 10.0,
         ),
         differs("method", (args.method != defaults.method).then_some(args.method), run.method),
-        differs("batch", args.batch, run.batch),
-        differs("slots-per-round", args.slots_per_round, run.slots_per_round),
-        differs("redundancy", args.redundancy, run.redundancy),
+        differs("batch", args.batch, run.subspace.batch),
+        differs("slots-per-round", args.slots_per_round, run.subspace.slots_per_round),
+        differs("redundancy", args.redundancy, run.subspace.redundancy),
         differs("rounds-per-height", args.rounds_per_height, run.rounds_per_height),
-        differs("staleness", args.staleness.filter(|_| !run.has_local_steps()), run.staleness),
-        differs("selection", args.selection, run.selection),
-        differs("audits", args.audits, run.audit_permille),
+        differs(
+            "staleness",
+            args.staleness.filter(|_| !run.has_local_steps()),
+            run.subspace.staleness,
+        ),
+        differs("selection", args.selection, run.subspace.selection),
+        differs("audits", args.audits, run.subspace.audit_permille),
         differs(
             "tolerate",
             args.tolerate,

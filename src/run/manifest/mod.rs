@@ -1,0 +1,396 @@
+//! The manifest: everything the nodes of a run must agree on before they start.
+//!
+//! Its hash is the [`RunId`], which all signatures name. So two nodes with different manifests cannot mix their
+//! records. Numbers that influence the coefficients are integers or exact binary fractions.
+
+mod check;
+mod released;
+mod subspace;
+
+pub use check::ManifestError;
+pub use released::OLDEST_VERSION;
+pub use subspace::{LOCAL_STEPS_MAX, LocalSteps, PROBES, SLOTS_MAX, Subspace};
+
+use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::base::id::{NodeId, RunId};
+use crate::base::keys::Scheme;
+use crate::run::continuation::{Continuation, Succession};
+use crate::run::failure::Baseline;
+
+/// The version of protocol and manifest. In its runs, diverging updates are rolled back ([`crate::run::guard`]), aggregation rules
+/// compare members in all their slots ([`crate::subspace::round`]), and audits return to doubtful members ([`crate::subspace::audit`]).
+pub const PROTOCOL_VERSION: u16 = 20;
+
+/// The longest name of a model, in bytes. There is room for a template and the words of labels.
+pub const MODEL_LEN_MAX: usize = 2048;
+
+/// Which rows of the training data a node holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "kebab-case")]
+pub enum DataMode {
+    /// Every node holds the whole training set. So any node can repeat another node's measurements.
+    Public,
+    /// Every node holds its own shard. So no other node can repeat its measurements.
+    Private,
+}
+
+/// How members estimate gradients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "kebab-case")]
+pub enum Method {
+    /// Each member projects gradients onto the shared directions, by backward passes if it can.
+    #[default]
+    Subspace,
+    /// All members run the model forwards only, on Poisson clocks.
+    Spsa,
+}
+
+crate::base::named!(Method, "method");
+
+/// Maximum number of record bytes in a segment.
+pub const SEGMENT_LEN_MAX: u64 = 1 << 17;
+
+/// Maximum number of record bytes in a height, without common slots.
+pub const HEIGHT_LEN_MAX: u64 = 1 << 23;
+
+/// The nodes that start the run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "kebab-case")]
+pub enum Founders {
+    /// Exactly these nodes, in this order.
+    Members(Vec<NodeId>),
+    /// This number of nodes: the one that has the run's key, and the first others that it hears. It signs their list.
+    Minimum(u16),
+}
+
+/// Which nodes may join a run after its start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "kebab-case")]
+pub enum Admission {
+    /// All nodes. A member that joined without an invitation measures, but never votes.
+    Open,
+    /// Nodes that have a ticket ([`crate::consensus::ticket`]).
+    Invited,
+    /// No nodes. The founders stay the only members.
+    Closed,
+}
+
+/// The settings that all nodes of a run share: common ones, and those of its training method.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Manifest {
+    /// Version of protocol and manifest.
+    pub version: u16,
+    /// A name for people, at most 64 bytes.
+    pub name: String,
+    /// Seed of the base model, shards and everything else that is drawn once.
+    pub seed: u64,
+    /// The model, as on the command line (`softmax`, `logistic`, `mlp:32`).
+    pub model: String,
+    /// The dataset's name, for people.
+    pub data: String,
+    /// BLAKE3 of the dataset as parsed (training and held-out part), hexadecimal.
+    pub data_hash: String,
+    /// BLAKE3 of the base model's integer state, hexadecimal.
+    pub base_hash: String,
+    /// Public data or private shards.
+    pub data_mode: DataMode,
+    /// How private shards are cut (`iid`, `dirichlet:ALPHA`), or `all` for public data.
+    pub shards: String,
+    /// Number of rounds; rounded up to whole heights.
+    pub rounds: u64,
+    /// Number of training rows that no member trains on. The run ends when their loss no longer falls. Zero turns this off.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub validation_rows: u32,
+    /// The run ends after this time, even if rounds are left. Zero turns this off.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub time_limit_ms: u64,
+    /// `E`, rounds per height.
+    pub rounds_per_height: u32,
+    /// Faulty members tolerated; `None` means the largest `f` with `3f + 1 ≤ R`.
+    pub faulty: Option<u16>,
+    /// The nodes that start the run.
+    pub founders: Founders,
+    /// The run's public key. Its owner signs the list of founders, and tickets.
+    pub key: Option<NodeId>,
+    /// Which nodes may join.
+    pub admission: Admission,
+    /// Seconds that an invited member works before it votes, in the run's time.
+    pub trial_s: u32,
+    /// Seconds without records after which a member's vote lapses, in the run's time.
+    pub lapse_s: u32,
+    /// Whether faults may be injected at run time.
+    pub lab: bool,
+    /// The run whose model this run continues from, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continues: Option<Continuation>,
+    /// The training method.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub method: Method,
+    /// Whether members report a loss in each height, and updates that make it far worse are rolled back ([`crate::run::guard`]).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub guard: bool,
+    /// What the final model is compared with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub baseline: Option<Baseline>,
+    /// The settings of the training method.
+    #[serde(flatten)]
+    pub subspace: Subspace,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// A field in which two manifests differ.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Difference {
+    /// Name of the field.
+    pub field: String,
+    /// The value in this manifest.
+    pub ours: String,
+    /// The value in the other manifest.
+    pub theirs: String,
+}
+
+/// The default number of rounds per height for this many founders.
+///
+/// The signatures of a decision grow with the number of voters, so large runs decide less often. Audits name a Byzantine member
+/// after some heights, so audited runs decide twice as often.
+pub fn usual_rounds_per_height(founders: usize, has_audits: bool) -> u32 {
+    let rounds = if founders > 32 { 16 } else { 8 };
+    if has_audits { rounds / 2 } else { rounds }
+}
+
+impl Manifest {
+    /// Settings that suit a small model on one machine. The caller fills in data, model and founders.
+    pub fn template() -> Manifest {
+        Manifest {
+            version: PROTOCOL_VERSION,
+            name: "rumormill".into(),
+            seed: 1,
+            model: "mlp:32".into(),
+            data: "digits".into(),
+            data_hash: String::new(),
+            base_hash: String::new(),
+            data_mode: DataMode::Public,
+            shards: "all".into(),
+            rounds: 400,
+            validation_rows: 0,
+            time_limit_ms: 0,
+            rounds_per_height: 8,
+            faulty: None,
+            founders: Founders::Minimum(1),
+            key: Some(NodeId([0; 32])),
+            admission: Admission::Open,
+            trial_s: 3_600,
+            lapse_s: 86_400,
+            lab: false,
+            continues: None,
+            method: Method::Subspace,
+            guard: false,
+            baseline: None,
+            subspace: Subspace::default(),
+        }
+    }
+
+    /// The first field in which `theirs` differs. `None` if the manifests are equal.
+    pub fn difference(&self, theirs: &Manifest) -> Option<Difference> {
+        /// These are the causes of other differences, and those follow from the others.
+        const FIRST: [&str; 5] = ["version", "data", "data_hash", "model", "base_hash"];
+        const LAST: [&str; 6] =
+            ["step_24", "scale_exponent", "scales", "founders", "key", "baseline"];
+        if self == theirs {
+            return None;
+        }
+        let both = [self, theirs].map(|run| serde_json::to_value(run).expect("all keys are text"));
+        let all = both.iter().filter_map(|run| run.as_object()).flat_map(|run| run.keys());
+        let others = all.map(String::as_str).filter(|field| !LAST.contains(field));
+        let mut fields = FIRST.into_iter().chain(others).chain(LAST);
+        let field = fields.find(|field| both[0][field] != both[1][field])?;
+        let [ours, theirs] = both.each_ref().map(|run| shorten(run[field].to_string()));
+        Some(Difference { field: field.into(), ours, theirs })
+    }
+
+    /// The identity of the run: a hash over every field.
+    pub fn run_id(&self) -> RunId {
+        RunId(blake3::derive_key("rumormill v1 run", &self.hashed_bytes()))
+    }
+
+    /// Whether the run can end before its last round.
+    pub fn may_stop_early(&self) -> bool {
+        self.validation_rows > 0 || self.time_limit_ms > 0
+    }
+
+    /// The time after which the run ends, if it has a limit.
+    pub fn time_limit_s(&self) -> Option<f64> {
+        (self.time_limit_ms > 0).then(|| self.time_limit_ms as f64 / 1000.0)
+    }
+
+    /// Whether members report a loss and the time in each height.
+    pub fn has_loss_reports(&self) -> bool {
+        self.may_stop_early() || self.guard
+    }
+
+    /// Whether nodes without a ticket learn nothing about the run.
+    pub fn is_private(&self) -> bool {
+        self.is_hardened() && self.admission != Admission::Open
+    }
+
+    /// The identity from which directions, minibatches and permutations are drawn. It depends on the seed alone, so
+    /// another run can repeat the same training.
+    pub fn draws(&self) -> RunId {
+        RunId(blake3::derive_key("rumormill v3 draws", &self.seed.to_le_bytes()))
+    }
+
+    /// What a member of the run `ours` does when it meets this run. `certified` is the member's number of certified
+    /// heights. The result is `None` if this run does not continue `ours`.
+    pub fn succeeds(&self, ours: &Manifest, certified: u64, scheme: Scheme) -> Option<Succession> {
+        let continuation =
+            self.continues.filter(|continuation| continuation.run == ours.run_id())?;
+        let (key, old_key) = (self.key?, ours.key);
+        let is_signed =
+            old_key.is_some_and(|old| continuation.is_signed(scheme, &old, &key, &self.base_hash));
+        let follows = is_signed && certified <= continuation.height;
+        Some(if follows { Succession::Follow } else { Succession::Choose(continuation.height) })
+    }
+
+    /// Largest number of heights, rounded up so that the last one is whole.
+    pub fn heights(&self) -> u64 {
+        self.rounds.div_ceil(u64::from(self.rounds_per_height))
+    }
+
+    /// Largest number of rounds, rounded up to whole heights.
+    pub fn rounds_total(&self) -> u64 {
+        self.heights() * u64::from(self.rounds_per_height)
+    }
+
+    /// Faulty members tolerated in a roster of `roster_len`.
+    pub fn faulty_of(&self, roster_len: usize) -> usize {
+        crate::consensus::voters::faulty_of(roster_len, self.faulty)
+    }
+}
+
+/// Shortens a peer's value for logs, and removes control characters.
+fn shorten(text: String) -> String {
+    text.chars().filter(|c| !c.is_control()).take(96).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::released::LOCAL_STEPS_VERSION;
+    use super::*;
+    use crate::aggregation::Rule;
+    use crate::base::codec;
+
+    #[test]
+    fn the_template_is_valid_and_every_field_changes_the_run() {
+        let manifest = Manifest::template();
+        assert_eq!(manifest.check(), Ok(()));
+        let mut other = manifest.clone();
+        other.subspace.step_24 += 1;
+        assert_ne!(manifest.run_id(), other.run_id());
+        assert_eq!(manifest.difference(&other).unwrap().field, "step_24");
+        assert_eq!(manifest.difference(&manifest.clone()), None);
+    }
+
+    #[test]
+    fn a_manifest_keeps_its_local_steps_and_limits_on_the_wire() {
+        let choice = LocalSteps { parameters: 8554, ..LocalSteps::default() };
+        let manifest = Manifest { rounds: 900, ..Manifest::template() }.with_local_steps(&choice);
+        let steps =
+            (manifest.rounds, manifest.subspace.local_steps, manifest.subspace.local_steps_max);
+        assert_eq!((steps, manifest.subspace.slots_per_round), ((45, 20, 60), 8192));
+        assert_eq!(manifest.check(), Ok(()));
+        let limited = Manifest {
+            validation_rows: 7,
+            time_limit_ms: 9,
+            subspace: Subspace { scales: "01".into(), ..manifest.subspace.clone() },
+            ..manifest.clone()
+        };
+        let baseline = Some(Baseline { rows: 3, loss: 0.7, score: 0.5, trial_score: Some(0.9) });
+        let guarded =
+            Manifest { method: Method::Spsa, guard: true, baseline, ..Manifest::template() };
+        let released = Manifest { version: LOCAL_STEPS_VERSION, ..limited.clone() };
+        for manifest in [manifest, limited, released, guarded, Manifest::template()] {
+            let bytes = codec::encode(&manifest);
+            assert_eq!(codec::decode::<Manifest, 4096>(&bytes), Ok(manifest));
+        }
+    }
+
+    #[test]
+    fn a_manifest_with_unknown_settings_asks_for_an_update() {
+        let mut bytes = codec::encode(&Manifest { version: 21, ..Manifest::template() });
+        let place = bytes.windows(6).position(|key| key == b"window").unwrap();
+        bytes[place] = b'v';
+        let error = codec::decode::<Manifest, 4096>(&bytes).unwrap().check().unwrap_err();
+        assert!(error.problem.ends_with("update the program"), "{error}");
+    }
+
+    #[test]
+    fn rounds_of_too_many_rows_are_refused() {
+        let steps = LocalSteps { steps: Some(1024), ..LocalSteps::default() };
+        let manifest = |batch| {
+            Manifest { subspace: Subspace { batch, ..Subspace::default() }, ..Manifest::template() }
+                .with_local_steps(&steps)
+        };
+        assert_eq!(manifest(4096).check(), Ok(()));
+        assert_eq!(manifest(4097).check().unwrap_err().field, "batch");
+    }
+
+    #[test]
+    fn short_runs_and_those_with_different_shards_have_one_step_per_round() {
+        let parameters = 1 << 13;
+        let choice = LocalSteps { parameters, ..LocalSteps::default() };
+        let shards = |alpha: f64| format!("dirichlet:{alpha}");
+        let manifest = |rounds, shards| Manifest { rounds, shards, ..Manifest::template() };
+        for single in [manifest(100, "public".into()), manifest(900, shards(0.5))] {
+            assert_eq!(single.clone().with_local_steps(&choice), single);
+        }
+        assert_eq!(manifest(900, shards(1.0)).with_local_steps(&choice).subspace.local_steps, 20);
+    }
+
+    #[test]
+    fn rules_that_compare_need_slots_in_common_in_older_runs() {
+        let compared = |slots_per_round, redundancy| Manifest {
+            version: LOCAL_STEPS_VERSION,
+            subspace: Subspace {
+                selection: Rule::Nnm,
+                slots_per_round,
+                redundancy,
+                ..Subspace::default()
+            },
+            ..Manifest::template()
+        };
+        assert_eq!(compared(255, 1).check().unwrap_err().field, "selection");
+        assert_eq!((compared(255, 3).check(), compared(255, 3).common_slots()), (Ok(()), 0));
+        let manifest = compared(1000, 1);
+        assert_eq!((manifest.check(), manifest.common_slots()), (Ok(()), 128));
+        assert_eq!(
+            [1, 4, 1000].map(|active| manifest.assignment_len(active)),
+            [1000, 128 + 218, 129]
+        );
+    }
+
+    #[test]
+    fn long_segments_are_refused() {
+        let long = Manifest { rounds_per_height: 33, ..Manifest::template() };
+        assert_eq!(long.check().unwrap_err().field, "slots_per_round");
+    }
+
+    #[test]
+    fn a_roster_too_small_for_its_faulty_members_is_refused() {
+        let manifest =
+            Manifest { faulty: Some(2), founders: Founders::Minimum(6), ..Manifest::template() };
+        assert_eq!(manifest.check().unwrap_err().field, "faulty");
+    }
+
+    #[test]
+    fn only_released_versions_are_accepted() {
+        let accepts =
+            |version: &u16| Manifest { version: *version, ..Manifest::template() }.check().is_ok();
+        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20]);
+    }
+}

@@ -1,0 +1,155 @@
+//! What the released protocols 15 and 19 need: their bytes, and the rules in which they differ. New settings do not touch this file.
+//!
+//! A manifest of a later protocol is its derived JSON. It travels in the `scales` of a manifest in the released layout, which has
+//! nothing else but its version and name. So released programs can decode it, and say that they need an update.
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode, impl_borrow_decode};
+
+use super::{Manifest, PROTOCOL_VERSION};
+use crate::aggregation::Aggregator;
+use crate::base::codec;
+use crate::consensus::voters::VoteRule;
+
+/// The version of release 0.1.0.
+pub const OLDEST_VERSION: u16 = 15;
+
+/// The version of release 0.2.0. Members can take local steps ([`crate::subspace::pace`]), votes last ([`crate::consensus::voters`]), the end can
+/// come early ([`crate::run::stopping`]), and members that left make room ([`crate::consensus::roster`]).
+pub(super) const LOCAL_STEPS_VERSION: u16 = 19;
+
+/// The versions whose runs go on. The others were never released.
+pub(super) const VERSIONS: [u16; 3] = [OLDEST_VERSION, LOCAL_STEPS_VERSION, PROTOCOL_VERSION];
+
+/// Before [`PROTOCOL_VERSION`]: number of slots with which all assignments begin, if an aggregation rule compares members that would
+/// otherwise share none.
+const COMMON_SLOTS: u32 = 128;
+
+/// Encodes and decodes the released layout. Between the first lists is the staleness, or both numbers of local steps in one.
+/// Validation rows and time limit are text behind the scales, because protocol 15 has no place for them.
+macro_rules! released_layout {
+    ($($($before:ident).+),*; $($($between:ident).+),*; $($($after:ident).+),*) => {
+        fn encode_released<E: Encoder>(run: &Manifest, encoder: &mut E) -> Result<(), EncodeError> {
+            let method = &run.subspace;
+            let pace = match run.has_local_steps() {
+                true => u32::from(method.local_steps_max) << 16 | u32::from(method.local_steps),
+                false => method.staleness,
+            };
+            let limits = format!(" {} {}", run.validation_rows, run.time_limit_ms);
+            let text = method.scales.clone() + if run.may_stop_early() { &limits } else { "" };
+            $(run$(.$before)+.encode(encoder)?;)*
+            pace.encode(encoder)?;
+            $(run$(.$between)+.encode(encoder)?;)*
+            text.encode(encoder)?;
+            $(run$(.$after)+.encode(encoder)?;)*
+            Ok(())
+        }
+
+        /// The limits are still in the scales.
+        fn decode_released<D: Decoder>(decoder: &mut D) -> Result<Manifest, DecodeError> {
+            let mut run = Manifest::template();
+            $(run$(.$before)+ = Decode::decode(decoder)?;)*
+            let (pace, method) = (u32::decode(decoder)?, &mut run.subspace);
+            (method.staleness, method.local_steps, method.local_steps_max) = match pace >> 16 {
+                0 => (pace, 1, 1),
+                most => (1, pace as u16, most as u16),
+            };
+            $(run$(.$between)+ = Decode::decode(decoder)?;)*
+            run.subspace.scales = Decode::decode(decoder)?;
+            $(run$(.$after)+ = Decode::decode(decoder)?;)*
+            Ok(run)
+        }
+    };
+}
+
+released_layout! {
+    version, name, seed, model, data, data_hash, base_hash, data_mode, shards, rounds, rounds_per_height,
+    subspace.slots_per_round, subspace.redundancy;
+    subspace.batch, subspace.step_24, subspace.step_auto, subspace.decay_from_permille, subspace.scale_exponent;
+    subspace.selection, subspace.window, subspace.beta_permille, faulty, founders, key, admission, trial_s, lapse_s, lab,
+    subspace.audit_permille, continues
+}
+
+impl Encode for Manifest {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        if self.version <= LOCAL_STEPS_VERSION {
+            return encode_released(self, encoder);
+        }
+        let mut envelope =
+            Manifest { version: self.version, name: self.name.clone(), ..Manifest::template() };
+        envelope.subspace.scales = self.json();
+        encode_released(&envelope, encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Manifest {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let mut run = decode_released(decoder)?;
+        let text = &run.subspace.scales;
+        if run.version > LOCAL_STEPS_VERSION {
+            // What this program cannot read stays in its envelope, which `Manifest::check` refuses.
+            let inner = serde_json::from_str(text).ok();
+            return Ok(inner
+                .filter(|inner: &Manifest| inner.version == run.version)
+                .unwrap_or(run));
+        }
+        if let [scales, rows, time_ms] = text.splitn(3, ' ').collect::<Vec<_>>()[..]
+            && let (Ok(rows), Ok(time_ms)) = (rows.parse(), time_ms.parse())
+        {
+            (run.validation_rows, run.time_limit_ms) = (rows, time_ms);
+            run.subspace.scales = scales.to_owned();
+        }
+        Ok(run)
+    }
+}
+
+impl_borrow_decode!(Manifest);
+
+impl Manifest {
+    /// The bytes whose hash is the run's identity.
+    pub(super) fn hashed_bytes(&self) -> Vec<u8> {
+        if self.version <= LOCAL_STEPS_VERSION {
+            codec::encode(self)
+        } else {
+            self.json().into_bytes()
+        }
+    }
+
+    fn json(&self) -> String {
+        serde_json::to_string(self).expect("all keys are text")
+    }
+
+    /// Whether new members take the places of those that left.
+    pub fn reuses_places(&self) -> bool {
+        self.version > OLDEST_VERSION
+    }
+
+    /// Whether the run has the defenses of [`PROTOCOL_VERSION`]: no record stands for more than was measured, members without
+    /// weight influence nothing, and audits return to doubtful members.
+    pub fn is_hardened(&self) -> bool {
+        self.version > LOCAL_STEPS_VERSION
+    }
+
+    /// The aggregation rule, as this version has it.
+    pub fn rule(&self) -> &'static dyn Aggregator {
+        if self.is_hardened() {
+            self.subspace.selection.selection()
+        } else {
+            self.subspace.selection.released()
+        }
+    }
+
+    /// How members get a vote, and how they lose it.
+    pub fn vote_rule(&self) -> VoteRule {
+        let (trial, lapse) = (self.trial_s.into(), self.lapse_s.into());
+        VoteRule { trial, lapse, lasts: self.version > OLDEST_VERSION }
+    }
+
+    /// Number of slots with which all assignments of a round begin. Only older runs have any.
+    pub fn common_slots(&self) -> u32 {
+        let compares = !self.is_hardened() && self.rule().uses_window();
+        if compares && self.subspace.redundancy < 3 { COMMON_SLOTS } else { 0 }
+    }
+}

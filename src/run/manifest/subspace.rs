@@ -1,0 +1,208 @@
+//! The settings of the subspace method, and what follows from them.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Manifest, OLDEST_VERSION};
+use crate::aggregation::Rule;
+use crate::data::shard::Shards;
+use crate::model::direction::{Basis, PAGE_SLOTS, usual_shared_slots};
+
+/// Maximum number of steps that a member takes in a round.
+pub const LOCAL_STEPS_MAX: u16 = 1024;
+
+/// Default number of local steps in a round. Measured: with 10 steps, a run sends twice as many bytes for the same
+/// accuracy, and with 40 it learns less.
+const USUAL_STEPS: u16 = 20;
+
+/// With fewer local steps per round, the default is a single one.
+const USUAL_STEPS_MIN: u16 = 8;
+
+/// Minimum number of rounds for which members take local steps by default.
+const ROUNDS_MIN: u64 = 24;
+
+/// How many times more steps rounds may have by default if exchanges take long.
+const GROWTH_MAX: u16 = 3;
+
+/// Number of slots that a probing member fills in a round, each on a quarter of its minibatch.
+pub const PROBES: usize = 32;
+
+/// Maximum number of slots in a round.
+pub const SLOTS_MAX: u32 = 1 << 15;
+
+/// From this Dirichlet parameter on, shards are alike enough for local steps.
+const ALIKE_ALPHA: f64 = 1.0;
+
+/// The settings of the subspace method. In `run.toml`, they stand beside the common ones.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Subspace {
+    /// `K`, slots of a round: shared directions along which projected gradients are measured.
+    pub slots_per_round: u32,
+    /// `r`, the number of members that measure each slot if all fill their assignments.
+    pub redundancy: u16,
+    /// `S`, the number of rounds that a node may measure before the first of them is closed. With 1, each round waits for
+    /// nearly all members. Always 1 in runs with local steps.
+    #[serde(default = "one")]
+    pub staleness: u32,
+    /// Number of steps that a member usually takes in a round. It is 1 in runs of [`OLDEST_VERSION`].
+    #[serde(default = "one", skip_serializing_if = "is_one")]
+    pub local_steps: u16,
+    /// The number of steps to which rounds may grow if exchanges take long.
+    #[serde(default = "one", skip_serializing_if = "is_one")]
+    pub local_steps_max: u16,
+    /// Number of rows in the minibatch that a member draws per round. Probes use the first quarter.
+    pub batch: u32,
+    /// Learning rate in units of 2⁻²⁴. With local steps, it is that of SGD. Otherwise, it is how far a
+    /// round moves the model along the measured gradient, whatever the scale of the loss. If [`Subspace::step_auto`] is
+    /// set, it applies to the first two heights only.
+    pub step_24: u32,
+    /// Whether the members find the learning rate themselves ([`crate::subspace::learning_rate`]).
+    pub step_auto: bool,
+    /// Share of the run, in 1/1000, after which the learning rate falls linearly to zero.
+    pub decay_from_permille: u32,
+    /// Scale exponent `e` of the bytes in the first two heights (LB8 with a scale of `2^e`).
+    pub scale_exponent: i32,
+    /// Length of a direction's entries in each tensor, `2^digit` ([`crate::subspace::calibrate::scales`]). If empty, it is 1
+    /// everywhere.
+    pub scales: String,
+    /// Aggregation rule.
+    pub selection: Rule,
+    /// `W`, the number of rounds that enter an origin's momentum in coefficient space.
+    pub window: u32,
+    /// Momentum factor of the aggregation window, in 1/1000.
+    pub beta_permille: u32,
+    /// Number of other members' assignments that a node repeats per thousand of its own. Zero turns audits off.
+    pub audit_permille: u16,
+}
+
+impl Default for Subspace {
+    fn default() -> Subspace {
+        Subspace {
+            slots_per_round: 4096,
+            redundancy: 1,
+            staleness: 2,
+            local_steps: 1,
+            local_steps_max: 1,
+            batch: 256,
+            step_24: 1 << 22,
+            step_auto: false,
+            decay_from_permille: 700,
+            scale_exponent: 0,
+            scales: String::new(),
+            selection: Rule::Mean,
+            window: 20,
+            beta_permille: 950,
+            audit_permille: 0,
+        }
+    }
+}
+
+fn one<T: From<u8>>() -> T {
+    T::from(1)
+}
+
+fn is_one<T: From<u8> + PartialEq>(value: &T) -> bool {
+    *value == T::from(1)
+}
+
+/// What the creator of a run chooses for [`Manifest::with_local_steps`]. What is `None` has its default.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LocalSteps {
+    /// Maximum number of steps in a round. By default it is up to 20, so that a run has at least 24 rounds, and more if
+    /// exchanges take long. With fewer than 4,096 parameters it is 1: on small tables, single steps end with a lower loss.
+    /// With very different shards it is 1, too, because members would step apart.
+    pub steps: Option<u16>,
+    /// Number of rounds per height.
+    pub rounds_per_height: Option<u32>,
+    /// Number of slots per round.
+    pub slots_per_round: Option<u32>,
+    /// Number of parameters of the model.
+    pub parameters: usize,
+}
+
+impl Manifest {
+    /// This manifest for members that take local steps. Its `rounds` are the gradients of a member; with several of them
+    /// per round, there are fewer rounds. With one step per round, the manifest stays as it is.
+    pub fn with_local_steps(self, choice: &LocalSteps) -> Manifest {
+        let usual = (self.rounds / ROUNDS_MIN).min(USUAL_STEPS.into()) as u16;
+        let is_small = choice.parameters < PAGE_SLOTS;
+        let shards = self.shards.parse();
+        let differ = matches!(shards, Ok(Shards::Dirichlet(alpha)) if alpha < ALIKE_ALPHA);
+        let usual = if usual < USUAL_STEPS_MIN || is_small || differ { 1 } else { usual };
+        let local_steps = choice.steps.unwrap_or(usual);
+        if local_steps <= 1 {
+            return self;
+        }
+        Manifest {
+            rounds: self.rounds.div_ceil(local_steps.into()),
+            rounds_per_height: choice.rounds_per_height.unwrap_or(2),
+            subspace: Subspace {
+                slots_per_round: choice
+                    .slots_per_round
+                    .unwrap_or(usual_shared_slots(choice.parameters)),
+                staleness: 1,
+                local_steps,
+                local_steps_max: choice.steps.unwrap_or(usual * GROWTH_MAX),
+                ..self.subspace
+            },
+            ..self
+        }
+    }
+
+    /// Whether members take several steps in a round.
+    pub fn has_local_steps(&self) -> bool {
+        self.version > OLDEST_VERSION && self.subspace.local_steps_max > 1
+    }
+
+    /// Whether the slots are dealt so that assignments of any length overlap, as an aggregation rule needs it.
+    pub fn interleaves_assignments(&self) -> bool {
+        self.is_hardened() && self.subspace.selection != Rule::Mean && self.subspace.redundancy > 1
+    }
+
+    /// How many times more slots than [`PROBES`] a probing member fills, each on as many times fewer rows. Where several
+    /// members share a slot, they thus split its rows, and a round has as many directions for as much computation.
+    pub fn probe_factor(&self) -> usize {
+        let most = (self.subspace.slots_per_round as usize).div_ceil(PROBES).max(1);
+        if self.interleaves_assignments() { most.min(self.subspace.redundancy.into()) } else { 1 }
+    }
+
+    /// Why the aggregation rule cannot tell Byzantine members from honest members in a run of this many, with the remedy. `None` if it can, and
+    /// for the mean, which does not try.
+    pub fn cannot_compare(&self, members: usize) -> Option<String> {
+        // Rules that look at one slot at a time need a majority there.
+        let least = if self.rule().uses_window() { 2 } else { 3 };
+        let problem = match () {
+            () if self.subspace.selection == Rule::Mean => return None,
+            () if members < 4 => {
+                format!("{members} are too few to outvote a Byzantine member; it takes four")
+            }
+            () if self.faulty == Some(0) => {
+                "the run tolerates no faulty ones; leave --tolerate out".into()
+            }
+            () if self.subspace.redundancy < least && self.common_slots() == 0 => {
+                format!(
+                    "too few of them measure the same slots; use a --redundancy of {least} or more"
+                )
+            }
+            () => return None,
+        };
+        Some(format!(
+            "the aggregation rule {} cannot compare members: {problem}",
+            self.subspace.selection
+        ))
+    }
+
+    /// What directions are made from.
+    pub fn basis(&self) -> Basis {
+        let pages = self.subspace.slots_per_round.div_ceil(PAGE_SLOTS as u32);
+        Basis { draws: self.draws(), pages: if self.has_local_steps() { pages } else { 1 } }
+    }
+
+    /// `m`, the slots that each of `active` members fills in a round: `r·K/A`, rounded up.
+    pub fn assignment_len(&self, active: usize) -> usize {
+        let (slots, common) =
+            (self.subspace.slots_per_round as usize, self.common_slots() as usize);
+        let own =
+            (usize::from(self.subspace.redundancy) * (slots - common)).div_ceil(active.max(1));
+        (common + own).min(slots)
+    }
+}
