@@ -11,7 +11,7 @@
 //! integers. Height `h + 1` is under way by then, and its records may be of the diverged model. So it adds nothing, and
 //! training goes on in `h + 2`.
 //!
-//! A smaller rise only limits the learning rate, and never below the first one. The members' rule ([`crate::subspace::learning_rate`]) does not look at
+//! A smaller rise only limits the learning rate, and never below [`least_step`]. The members' rule ([`crate::subspace::learning_rate`]) does not look at
 //! the loss, and would go on lengthening steps that are too long already.
 
 use bincode::{Decode, Encode};
@@ -35,6 +35,12 @@ const RECOVERY: f64 = 1.044;
 /// If a loss is this part above the one before, the learning rate is limited to this part of what it was.
 const RISE: f32 = 0.01;
 const BACKOFF: f64 = 0.7;
+
+/// The lowest limit that small rises of the loss set. The first learning rate may be too high for the noise of later gradients. But one
+/// that the members do not adjust is meant as it is.
+pub fn least_step(first_step: f64, is_adjusted: bool) -> f64 {
+    if is_adjusted { first_step / 4.0 } else { first_step }
+}
 
 /// A return to an earlier model.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
@@ -71,8 +77,8 @@ pub struct Guard {
 
 impl Guard {
     /// After a certified height. `loss` is the median of its reports, or NaN. `step` is the shortest learning rate that the
-    /// reported model may owe its last updates to, and `first_step` that with which the run began.
-    pub fn next(mut self, height: u64, loss: f32, step: f64, first_step: f64) -> Guard {
+    /// reported model may owe its last updates to, and `least_step` the lowest limit that a small rise may set.
+    pub fn next(mut self, height: u64, loss: f32, step: f64, least_step: f64) -> Guard {
         self.recent.retain(|model| model.heights + REACH > height);
         let Some(heights) = height.checked_sub(1).filter(|_| loss.is_finite()) else { return self };
         if self.last.is_some_and(|last| heights < last.resumes()) {
@@ -86,7 +92,7 @@ impl Guard {
             let has_risen =
                 self.recent.last().is_some_and(|last| loss > last.loss + RISE * last.loss.abs());
             self.step_max = match has_risen {
-                true => Some(self.step_max().min(first_step.max(step * BACKOFF))),
+                true => Some(self.step_max().min(least_step.max(step * BACKOFF))),
                 false => self.step_max.map(|most| (most * RECOVERY).min(f64::MAX)),
             };
             self.recent.push(Validated { heights, loss });

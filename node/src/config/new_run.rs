@@ -242,7 +242,10 @@ impl RunArgs {
         // Features have one size, and a model without hidden layers has the same curvature in weights and biases.
         let is_even = run.spec.is_built_in() && !run.spec.has_hidden_layers();
         if gradient == Gradient::Backprop && !is_even {
-            run.manifest.subspace.scales = scales(&**objective, base, batch, *population);
+            // The last layer of a regression starts small. So the gradients before it are small only at first.
+            let most = if matches!(run.spec, ModelSpec::Regression { .. }) { '2' } else { '9' };
+            let digits = scales(&**objective, base, batch, *population);
+            run.manifest.subspace.scales = digits.chars().map(|digit| digit.min(most)).collect();
             base.set_scales(&run.manifest.subspace.scales).map_err(anyhow::Error::msg)?;
         }
         done(1);

@@ -12,7 +12,7 @@ use super::{Certified, HeightSettings, RunState};
 use crate::aggregation::Reputation;
 use crate::base::id::Origin;
 use crate::consensus::ledger::Ledger;
-use crate::run::guard::Guard;
+use crate::run::guard::{self, Guard};
 use crate::run::stopping::{self, Stopping};
 use crate::subspace::audit::{Sample, Watch};
 use crate::subspace::lb8;
@@ -84,7 +84,10 @@ impl HeightOutcome {
                 settings.height,
                 report.loss,
                 steps.fold(STEP_MAX, f64::min),
-                state.step_of(&rules.manifest, 0),
+                guard::least_step(
+                    state.step_of(&rules.manifest, 0),
+                    rules.manifest.subspace.step_auto,
+                ),
             )
         });
         let rollback = guard.as_ref().and_then(|guard| guard.undoing(settings.height));

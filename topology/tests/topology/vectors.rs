@@ -1,5 +1,5 @@
-//! Compares results with the shared vectors, which were made with NumPy and with the solvers of Clarabel and cvxpy.
-//! Without the shared folder, these tests print a message and pass. Closed forms are tested next to the code.
+//! Compares results with the reference vectors, which were made with NumPy and with the solvers of Clarabel and cvxpy.
+//! Closed forms are tested next to the code.
 
 use rumormill_topology::family::{Family, Parameters, generate};
 use rumormill_topology::{Topology, TopologyError, rate, spectrum};
