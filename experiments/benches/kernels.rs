@@ -8,7 +8,7 @@
 //!
 //! - `median` over all repetitions;
 //! - `least`, which is what an idle machine would show;
-//! - `processor`, without the time in which other threads ran. It has the resolution of a scheduler's tick and covers
+//! - `CPU`, without the time in which other threads ran. It has the resolution of a scheduler's tick and covers
 //!   one thread only.
 
 use std::hint::black_box;
@@ -82,10 +82,7 @@ fn group(title: &str, unit: &str, mut kernels: Vec<Kernel<'_>>) {
         }
     }
     println!("\n{title}, {repetitions} repetitions");
-    println!(
-        "  {:<44} {:>9} {:>9} {:>9} ns per {unit}, x the first",
-        "", "median", "least", "processor"
-    );
+    println!("  {:<44} {:>9} {:>9} {:>9} ns per {unit}, x the first", "", "median", "least", "CPU");
     let mut first = None;
     for (((name, _, _), times), processor) in kernels.iter().zip(&mut times).zip(processor) {
         times.sort_by(f64::total_cmp);

@@ -1,4 +1,4 @@
-//! Selection: which origins' records count, and how much, when a round is closed.
+//! Robust aggregation: which origins' records count, and how much, when a round is closed.
 //!
 //! MoNNA (Farhadkhani et al. 2023) averages each node's half step with those of its nearest neighbors. With one common
 //! model, the distance between two half steps is the learning rate times the distance between the two momenta. Along shared

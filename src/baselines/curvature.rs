@@ -34,7 +34,7 @@ pub(crate) fn curvature(model: &TableModel, rows: &[u32]) -> Option<(f64, f64)> 
         ModelSpec::Mlp { l2, .. } | ModelSpec::Regression { l2, .. } => {
             Some((0.0, l2 + if table.targets.is_empty() { 0.5 } else { 2.0 } * largest(true)))
         }
-        // The gradient of the logistic function is at most 1/4. The bias has no penalty.
+        // The slope of the logistic function is at most 1/4. The bias has no penalty.
         ModelSpec::Logistic { l2, bias } => {
             Some((if bias { 0.0 } else { l2 }, largest(bias) / 4.0 + l2))
         }

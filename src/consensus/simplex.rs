@@ -465,7 +465,7 @@ impl<V> Decision<V> {
         Some(false)
     }
 
-    /// Remembers a vote that this node has said, now or before a restart.
+    /// Remembers a vote that this node has cast, now or before a restart.
     pub fn remember(&mut self, view: View, kind: &VoteKind) {
         let own = self.own.entry(view).or_default();
         match kind {

@@ -8,6 +8,7 @@
 //! The images vary enough that a linear model stays clearly below a small perceptron (see the test
 //! `built_in_task_needs_more_than_a_linear_model`). A task that a linear model solves would show little about training.
 
+use Stroke::{Curve, Line, Loop};
 use ndarray::Array2;
 
 use super::{Raw, Scaling, Values};
@@ -25,7 +26,7 @@ pub const TEST_ROWS: usize = 10_000;
 /// The built-in dataset of a seed: [`TRAIN_ROWS`] images for training and [`TEST_ROWS`] others for testing.
 pub fn dataset(seed: u64) -> super::Dataset {
     let (train, test) = (table(seed, 0, TRAIN_ROWS), table(seed, 1, TEST_ROWS));
-    super::Dataset::assemble("digits", train, Some(test)).expect("digits are a data set")
+    super::Dataset::assemble("digits", train, Some(test)).expect("digits are a dataset")
 }
 
 /// `rows` images of a seed; tables of different index are drawn independently.
@@ -59,8 +60,6 @@ enum Stroke {
     /// A smooth closed curve near the points.
     Loop(&'static [Point]),
 }
-
-use Stroke::{Curve, Line, Loop};
 
 /// The drawings of every digit.
 const HANDS: [&[&[Stroke]]; 10] = [

@@ -183,7 +183,7 @@ impl DataSource {
             None => Ok(()),
         };
         if self.data == DIGITS {
-            whole("the built-in data set")?;
+            whole("the built-in dataset")?;
             if self.content.is_text() {
                 let problem = "the built-in digits are no texts; name a .tsv, .csv, .jsonl or .txt \
                                file with --data";

@@ -130,7 +130,7 @@ mod tests {
                 vec![first, 10.0 * first]
             })
         };
-        // The simulated' projected gradients are 1 and 2 along the first slot.
+        // The simulated members' projected gradients are 1 and 2 along the first slot.
         assert_eq!(tell(&mut value_attack(FaultKind::Foe)), [-0.75, -7.5]);
         assert_eq!(tell(&mut value_attack(FaultKind::Mimic)), [1.0, 10.0]);
         assert_eq!(tell(&mut value_attack(FaultKind::SignFlip)), [-5.0, -50.0]);

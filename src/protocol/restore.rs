@@ -120,6 +120,17 @@ mod tests {
         wake_as_asked(&mut node(4));
     }
 
+    #[test]
+    fn a_silent_peer_gets_few_hellos() {
+        let (mut protocol, mut out) = (node(0), Vec::new());
+        protocol.handle(Input::Connected(Keys::simulated(9).id()), Time::ZERO, &mut out);
+        while let Some(due) = protocol.deadline().filter(|due| *due < Time::from_millis(60_000)) {
+            protocol.handle(Input::Wake, due, &mut out);
+        }
+        let hellos = out.iter().filter(|output| matches!(output, Output::Send { .. })).count();
+        assert!((8..20).contains(&hellos), "{hellos}");
+    }
+
     /// The counts of the segment promise more bytes than there are.
     #[test]
     fn a_segment_that_was_voted_for_and_is_malformed_is_refused() {

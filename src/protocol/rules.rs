@@ -6,7 +6,7 @@ use crate::base::keys::Scheme;
 use crate::consensus::ledger::{Context, SegmentLimits};
 use crate::run::manifest::Manifest;
 use crate::run::{guard, stopping};
-use crate::subspace::round::MOMENTUM_ROUNDS;
+use crate::subspace::outer_momentum::MOMENTUM_ROUNDS;
 use crate::subspace::{audit, pace};
 
 /// The manifest of a run, and what the signatures in it name.

@@ -45,7 +45,7 @@ const KEPT: f64 = 0.5;
 /// The smallest minibatch for the trials. With 32 rows, a good learning rate could raise the loss by chance.
 const ROWS_MIN: u32 = 128;
 
-/// Number of minibatches that evaluate the trials of a table's model. Its passes are cheap, and its rows may have outliers.
+/// Number of minibatches on which the trials of a table's model are evaluated. Its passes are cheap, and its rows may have outliers.
 const TABLE_BATCHES: usize = 4;
 
 /// The most parameters of a last tensor whose gradient may be small by chance.
@@ -131,7 +131,7 @@ pub struct RangeTest<'a> {
     /// Number of minibatches on which a trial's loss is measured.
     evaluation_batches: usize,
     has_local_steps: bool,
-    /// The usual second moment of the gradients, if local steps are divided by them.
+    /// The second moment of the gradients, with RMSProp.
     sizes: Option<SecondMoment>,
     scratch: Scratch,
 }
@@ -246,7 +246,7 @@ impl<'a> RangeTest<'a> {
         let first_tried = if unit.is_some() { LOCAL_FIRST_TRIED } else { FIRST_TRIED };
         let (mut step, mut smoothed, mut weight) = (first_tried, 0.0, 0.0);
         let (mut first, mut best) = (f64::NAN, (f64::INFINITY, first_tried));
-        // The same rows evaluate all trials. On fresh ones, an outlier would look like a step that is too long.
+        // All trials are evaluated on the same rows. On fresh ones, an outlier would look like a step that is too long.
         let mut evaluation = vec![0; self.evaluation_batches * self.rows.len()];
         minibatch(&self.frames.draws, &NodeId([0; 32]), Round(0), self.population, &mut evaluation);
         for round in (1..=TRIALS).take_while(|trial| goes_on(*trial)).map(Round) {

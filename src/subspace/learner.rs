@@ -383,7 +383,7 @@ pub fn projected_gradients(
     losses[1..].iter().map(|loss| (loss - losses[0]) * inverse).collect()
 }
 
-/// Projected gradients of a backward pass. The gradient is divided by `second_moment`, if there are any.
+/// Projected gradients of a backward pass. The gradient is divided by the root of `second_moment`, if there is one.
 pub fn by_gradient(
     objective: &dyn Objective,
     state: &State,

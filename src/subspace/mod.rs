@@ -6,6 +6,7 @@ pub mod job;
 pub mod lb8;
 pub mod learner;
 pub mod learning_rate;
+pub mod outer_momentum;
 pub mod pace;
 pub mod projected_gradient;
 pub mod round;

@@ -1,4 +1,4 @@
-//! Tests the page about a running node, over HTTP and in a browser, and the file with its course.
+//! Tests the page about a running node, over HTTP and in a browser, and the file with its metrics history.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::compatibility::released::offered;
 use crate::network::daemon::{certified, init, node};
-use crate::support::{Running, folder, text};
+use crate::support::{Running, folder, number, text};
 
 /// Sends a request to the page. Returns the status line and the body.
 fn get(port: &str, path: &str, host: &str) -> (String, String) {
@@ -60,6 +60,12 @@ fn a_node_shows_its_run_to_its_own_machine_only() {
     let course = std::fs::read_to_string(directory.join("metrics.jsonl")).unwrap();
     let points: Vec<Value> =
         course.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    // The node measures at most once per second, except at its end.
+    let seconds: Vec<f64> = points.iter().map(|point| number(&point["seconds"])).collect();
+    assert!(
+        seconds[..seconds.len() - 1].windows(2).all(|pair| pair[1] - pair[0] >= 1.0),
+        "{course}"
+    );
     let loss = |index: usize| points[index]["eval/loss"].as_f64().unwrap();
     assert!(points.len() > 1 && loss(points.len() - 1) < loss(0), "{course}");
 }

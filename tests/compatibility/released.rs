@@ -25,9 +25,10 @@ fn interfaces() -> [Value; 2] {
     [first, second].map(|text| serde_json::from_str(text).unwrap())
 }
 
-/// The names in a list of an interface.
+/// The names in a list of an interface, or the keys of a table.
 fn names(list: &Value) -> impl Iterator<Item = &str> {
-    list.as_array().into_iter().flatten().map(|name| name.as_str().unwrap())
+    let keys = list.as_object().into_iter().flat_map(|object| object.keys().map(String::as_str));
+    keys.chain(list.as_array().into_iter().flatten().map(|name| name.as_str().unwrap()))
 }
 
 /// The names of one kind that any release offered.
@@ -171,9 +172,12 @@ fn every_released_key_is_there() {
 #[test]
 fn every_released_python_function_is_there() {
     let package = include_str!("../../node/python/src/rumormill/__init__.py");
-    let exported = package.lines().find(|line| line.starts_with("__all__")).unwrap();
-    for name in offered("python") {
-        assert!(exported.contains(&format!("\"{name}\"")), "{name}");
+    for (name, parameters) in interfaces()[1]["python"].as_object().unwrap() {
+        let definition = package.split_once(&format!("\ndef {name}(")).unwrap().1;
+        let signature = definition.split_once(") ->").unwrap().0;
+        for parameter in names(parameters) {
+            assert!(signature.contains(&format!("{parameter}: ")), "{name}: {parameter}");
+        }
     }
 }
 

@@ -1,13 +1,13 @@
-//! DeComFL: a server and its clients exchange gradients along shared random directions, and no vectors.
+//! DeComFL: a server and its clients exchange projected gradients along shared random directions, and no vectors.
 //!
 //! Li et al. 2024 (arXiv 2405.15861), algorithm 1, with one local step and all clients in every round. All nodes know the
 //! seeds of the P directions u:
 //!
 //! ```text
-//! g_p = mean of all nodes' gradients along u_p;   x ← x − step/P · Σ g_p u_p
+//! g_p = mean of all nodes' projected gradients along u_p;   x ← x − step/P · Σ g_p u_p
 //! ```
 //!
-//! A gradient is a forward difference. So P gradients cost P + 1 forward passes.
+//! A projected gradient is a forward difference. So P projected gradients cost P + 1 forward passes.
 
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::{PeerInput, PeerOutput};
@@ -24,7 +24,7 @@ pub struct DeComFl {
     x: Vec<f64>,
     step: f64,
     round: u64,
-    /// Server: the sum of the gradients that have arrived, and the number of nodes.
+    /// Server: the sum of the projected gradients that have arrived, and the number of nodes.
     arrived: (Vec<f64>, usize),
 }
 
@@ -54,7 +54,7 @@ impl DeComFl {
         ask(&self.x, out);
     }
 
-    /// Adds a node's gradients at the server. The last ones end the round.
+    /// Adds a node's projected gradients at the server. The last ones end the round.
     fn collect(&mut self, grads: &[f64], out: &mut Vec<PeerOutput>) {
         let (sum, count) = &mut self.arrived;
         add(sum, 1.0, grads);

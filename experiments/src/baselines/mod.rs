@@ -139,7 +139,7 @@ fn direction(origin: usize, number: u64, out: &mut [f64]) {
     onebyte::direction(RunId([0; 32]), stream, number, out);
 }
 
-/// The gradient along a direction: the limit of a difference of two losses.
+/// The projected gradient along a direction: the limit of a difference of two losses.
 fn grad(gradient: &[f64], direction: &[f64]) -> f64 {
     gradient.iter().zip(direction).map(|(g, u)| g * u).sum()
 }

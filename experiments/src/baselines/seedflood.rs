@@ -1,13 +1,13 @@
-//! SeedFlood: each gradient floods the graph together with the seed of its direction.
+//! SeedFlood: each projected gradient floods the graph together with the seed of its direction.
 //!
 //! Kim and Lee 2026 (arXiv 2602.18181). Every node measures along its own random directions. It applies each
-//! gradient once, its own or another node's, and passes it on:
+//! projected gradient once, its own or another node's, and passes it on:
 //!
 //! ```text
-//! x ← x − step/n · gradient · u(seed)
+//! x ← x − step/n · projected gradient · u(seed)
 //! ```
 //!
-//! A node does not wait for gradients that are under way. The paper's directions lie in a subspace, which saves time for
+//! A node does not wait for projected gradients that are under way. The paper's directions lie in a subspace, which saves time for
 //! large models; here they are dense.
 
 use std::collections::BTreeSet;
@@ -26,9 +26,9 @@ pub struct SeedFlood {
     seat: Seat,
     x: Vec<f64>,
     step: f64,
-    /// Number of gradients that this node has measured.
+    /// Number of projected gradients that this node has measured.
     measured: u64,
-    /// The gradients that were applied lately, by node and number.
+    /// The projected gradients that were applied lately, by node and number.
     seen: BTreeSet<(usize, u64)>,
     direction: Vec<f64>,
 }
@@ -40,7 +40,7 @@ impl SeedFlood {
         SeedFlood { seat, x, step, measured: 0, seen: BTreeSet::new(), direction }
     }
 
-    /// Applies a gradient. Returns `false` if it was known.
+    /// Applies a projected gradient. Returns `false` if it was known.
     fn apply(&mut self, origin: usize, number: u64, grad: f64) -> bool {
         if !self.seen.insert((origin, number)) {
             return false;

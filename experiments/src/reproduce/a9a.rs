@@ -39,7 +39,7 @@ const TIME_MAX: f64 = 5000.0;
 /// Bytes per number of a vector.
 const NUMBER: u64 = 8;
 
-/// The course of one algorithm.
+/// The learning curve of one algorithm.
 struct Contender {
     name: &'static str,
     /// Bytes of one exchange, both ways.

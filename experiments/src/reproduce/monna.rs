@@ -1,4 +1,4 @@
-//! Compares MoNNA with its reference program, and with the combined protocol's selection and baseline rules.
+//! Compares MoNNA with its reference program, and with the combined protocol's aggregation and baseline rules.
 //!
 //! There are 26 nodes, 5 of them faulty. They train a 784-100-10 perceptron on MNIST, split by Dirichlet(1) over
 //! labels. The batch is 25, the momentum 0.99 and the step 0.75/(1 + ⌊t/50⌋). All rules face the same attacks.

@@ -1301,7 +1301,9 @@ mod tests {
         network.run(Time::from_millis(3_600_000));
         assert_identical(&network, 1);
         assert!(network.nodes.iter().all(|node| node.complaints.is_empty()));
-        assert!(state(&network).roster().len() < 48 && state(&network).excluded().is_empty());
+        assert_eq!(state(&network).excluded(), BTreeMap::new());
+        let places = state(&network).roster().len();
+        assert!(places < 48, "{places}");
     }
 
     #[test]

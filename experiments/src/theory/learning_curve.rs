@@ -1,4 +1,4 @@
-//! The course of a network over time, sampled now and then.
+//! The learning curve of a network over time, sampled now and then.
 //!
 //! For problems on which a look (a measurement of all nodes) costs more than an event.
 
@@ -19,12 +19,12 @@ pub struct CurvePoint {
     pub worst: f64,
 }
 
-/// When the network is measured, and when the course ends.
+/// When the network is measured, and when the learning curve ends.
 #[derive(Clone, Copy, Debug)]
 pub struct Looks {
-    /// The course ends when the loss of the worst node is at most this.
+    /// The learning curve ends when the loss of the worst node is at most this.
     pub goal: f64,
-    /// The course ends after this many units of time at the latest.
+    /// The learning curve ends after this many units of time at the latest.
     pub time_max: f64,
     /// Time between two looks.
     pub every: f64,
@@ -53,7 +53,7 @@ impl LearningCurve {
         self.points.last().expect("a course has a look at the start")
     }
 
-    /// Measures the nodes and adds a point, if a look is due. Returns whether the course goes on.
+    /// Measures the nodes and adds a point, if a look is due. Returns whether the learning curve goes on.
     pub fn look<'a>(
         &mut self,
         plan: &Looks,

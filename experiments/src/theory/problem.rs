@@ -40,7 +40,7 @@ impl LeastSquares {
 
     /// An instance of the published program's family, with normal starting points.
     ///
-    /// Rows are normal. All nodes have one linear model with noise 10, and each node's gradient is scaled by U(0.01, 5).
+    /// Rows are normal. All nodes have one linear model with noise 10, and each node's slope is scaled by U(0.01, 5).
     pub fn generate(
         seed: u64,
         nodes: usize,

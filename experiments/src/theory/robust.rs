@@ -6,7 +6,7 @@
 //! - *MoNNA*: each honest node holds its own half step, those of `n − 2f − 1` random other honest nodes, and those of
 //!   all faulty nodes. It averages the `n − 2f` nearest. This is exactly [`rumormill::baselines::monna`], but all
 //!   distances come from one [`Gram`] matrix per round instead of one pass each.
-//! - *Selection*: what the combined protocol does on agreed records, here on whole vectors. All nodes hold the same
+//! - *Robust aggregation*: what the combined protocol does on agreed records, here on whole vectors. All nodes hold the same
 //!   model and see the same momenta. [`selected`] weighs them by size, trust and nearest-neighbor mixing. The model
 //!   steps along the weighted mean.
 //! - *Rule*: each honest node replaces its half step by the rule's result on what its neighbors sent.
@@ -58,7 +58,7 @@ pub enum Threat {
     /// a full list.
     Searched(Attack),
     /// Moves along the attack's direction. Under [`Defense::Aggregator`] a search finds the factor against the whole
-    /// selection; otherwise as [`Threat::Searched`].
+    /// aggregation; otherwise as [`Threat::Searched`].
     Adaptive(Attack),
     /// Moves along the attack's direction by a given factor.
     Fixed(Attack, f64),
@@ -71,7 +71,7 @@ pub enum Defense<'a> {
     Average,
     /// Nearest-neighbor averaging of half steps at every node.
     Monna,
-    /// Selection of momenta on a common model.
+    /// Robust aggregation of momenta on a common model.
     Aggregator,
     /// A rule on the half steps of the neighbors; the last f nodes are the faulty ones.
     Rule {

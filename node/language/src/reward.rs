@@ -9,7 +9,7 @@
 //!
 //! with the reward `r_i` of answer `i`, the mean `r̄_i` over all answers to the same prompt, and `n` answers. Its gradient is
 //! an unbiased estimate of that of the mean reward, apart from the factor `1 − 1/answers` (Williams 1992, *REINFORCE*). The
-//! answers stay the same while gradients are measured. So probes and backward passes measure the same number, and an audit
+//! answers stay the same while projected gradients are measured. So probes and backward passes measure the same number, and an audit
 //! repeats it from the same seed.
 //!
 //! On held-out prompts, the model gives its most likely answer. The mean reward takes the place of the accuracy, and the

@@ -12,7 +12,7 @@ from plane import ROWS, Plane
 
 LOOPBACK = {"listen": "127.0.0.1:0", "no_mdns": True, "no_page": True, "timeout": 100}
 
-# With the automatic step size, the loss of a run that is cut off varies thirtyfold.
+# With the automatic learning rate, the loss of a run that is cut off varies thirtyfold.
 SMALL_STEP = 0.05
 
 

@@ -88,7 +88,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
          stack.",
     ),
     ("window", "Number of rounds that the aggregation rule looks at."),
-    ("beta_permille", "Momentum factor of the selection window, in 1/1000."),
+    ("beta_permille", "Momentum factor of the aggregation window, in 1/1000."),
     ("faulty", "Faulty members to tolerate. Default: the maximum, f of 3f + 1 members."),
     (
         "founders",

@@ -11,9 +11,8 @@ use libp2p::{StreamProtocol, autonat, dcutr, identify, kad, mdns, ping, relay, u
 
 use super::config::NetworkConfig;
 use super::error::NetworkError;
-use super::exchange;
 use super::fetch::{self, RawCodec};
-use super::relays;
+use super::{exchange, relays};
 
 /// The name of this node's protocol family, which other nodes see through identify.
 const PROTOCOL_VERSION: &str = "/rumormill/1";
@@ -135,10 +134,7 @@ impl Behaviour {
             dcutr: nat.then(|| dcutr::Behaviour::new(local)).into(),
             upnp: nat.then(upnp::tokio::Behaviour::default).into(),
             autonat_client: nat.then(autonat::v2::client::Behaviour::default).into(),
-            // Each test makes the peer send up to 100 kB. A visitor, which listens nowhere, needs its line for its download.
-            autonat_server: (nat && !config.listen.is_empty())
-                .then(autonat::v2::server::Behaviour::default)
-                .into(),
+            autonat_server: nat.then(autonat::v2::server::Behaviour::default).into(),
             relay_client: relay_client.into(),
         })
     }

@@ -14,7 +14,7 @@ pub fn network_limits(config: NetworkConfig) -> NetworkConfig {
     }
 }
 
-/// Lets a node send frames that are longer than the protocol allows; those who get them evaluate.
+/// Lets a node send frames that are longer than the protocol allows; the receivers must refuse them.
 pub fn allow_oversized(config: &mut NetworkConfig) {
     config.frame_len_max = 2 * FRAME_LEN_MAX;
     config.queue_bytes_max = 4 * FRAME_LEN_MAX;

@@ -1,7 +1,7 @@
 //! Objectives: what a probe measures.
 //!
 //! An [`Objective`] holds the data and computes a loss from parameters. The protocol never calls it. The protocol asks
-//! for gradients and gets numbers. These need not agree between machines to the last bit, because they depend on the
+//! for projected gradients and gets numbers. These need not agree between machines to the last bit, because they depend on the
 //! platform's `exp` and matrix product. The base model must agree. So [`Objective::base`] uses no mathematical function
 //! except `sqrt`.
 //!

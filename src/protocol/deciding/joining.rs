@@ -73,7 +73,7 @@ impl Deciding {
         self.wishes.leaves.is_some() || wishes.any(|(key, _)| matches!(key, ControlKey::Leave(_)))
     }
 
-    /// Whether a node requests to join, or is a member only from a later height on.
+    /// Whether a node has asked to join, or is a member only from a later height on.
     pub(in crate::protocol) fn has_newcomer(&self) -> bool {
         let mut wishes = self.open().filter_map(|height| self.controls(height)).flatten();
         let (roster, now) = (self.state.roster(), Some(Height(self.certified())));

@@ -2,7 +2,7 @@
 //!
 //! This part has the records of the open heights and of the last certified ones. `founding` names the first members.
 //! `voting` decides on one height after another, and `history` makes each decision final. `joining` and `leaving` have this
-//! node's own requests, and `skip` leads a node that is far behind to the newest model.
+//! node's own requests, and `state_sync` leads a node that is far behind to the newest model.
 
 mod founding;
 mod history;

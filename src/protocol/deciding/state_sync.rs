@@ -52,6 +52,8 @@ pub(super) struct StateSync {
     milestone: Option<Header>,
     /// The digests of the caller's models by certified heights, with the digest chain there.
     models: BTreeMap<u64, (ChainDigest, ModelDigest)>,
+    /// The last height in which the wait for such a digest has ended.
+    pub(super) waited: u64,
     /// How far headers have led beyond this node's history.
     route: Option<Route>,
     /// Whether the caller is fetching a model.
@@ -126,6 +128,7 @@ impl Deciding {
             && height % MODEL_EVERY == 1
             && run.config.model_wait > Time::ZERO
             && self.state.voters().voting().iter().copied().map(Some).eq([self.origin(&run.me)])
+            && self.state_sync.waited < height
             && !self.state_sync.models.contains_key(&(height - 1));
         let complete_at = self.heights.get(&height).filter(|_| is_awaited)?.complete_at?;
         Some(complete_at + run.config.model_wait)

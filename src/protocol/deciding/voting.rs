@@ -51,8 +51,10 @@ impl Deciding {
         let Some(me) = self.origin(&run.me).filter(|_| self.may_vote(situation)) else {
             return false;
         };
-        if self.model_due(run).is_some_and(|due| now < due) {
-            return false;
+        match self.model_due(run) {
+            Some(due) if now < due => return false,
+            Some(_) => self.state_sync.waited = height,
+            None => {}
         }
         let mut has_voted = false;
         while let Some(state) = self.heights.get_mut(&height) {
@@ -326,7 +328,7 @@ impl Deciding {
         agreement.decision.as_ref()?.value(&digest).map(Arc::as_ref)
     }
 
-    /// Why the run does not go on, in votes. `closed` is the number of rounds that are closed here.
+    /// Why the run does not go on, in words. `closed` is the number of rounds that are closed here.
     pub(in crate::protocol) fn missing(&self, closed: u64) -> String {
         let height = self.certified();
         let Some(decision) = self.decision(height) else { return format!("height {height}") };

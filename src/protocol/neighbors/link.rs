@@ -22,6 +22,8 @@ const WITHHELD_MAX: usize = 7;
 pub(super) struct Link {
     greeted: bool,
     offended: bool,
+    /// How often the hello was repeated, and the earliest time of the next repetition.
+    hellos: (u32, Time),
     /// Heights below this one are forgotten.
     oldest: u64,
     pub(super) exchanges: Exchanges,
@@ -144,6 +146,7 @@ impl Link {
         Link {
             greeted: false,
             offended: false,
+            hellos: (0, now),
             oldest: 0,
             exchanges: Exchanges {
                 clock,
@@ -241,6 +244,17 @@ impl Link {
 
     pub(super) fn greet(&mut self) {
         self.greeted = true;
+    }
+
+    /// Whether the hello is to be sent again now. A hello has the whole manifest, and a visitor that only downloads never answers it.
+    /// So after a few repetitions the pauses double, from 0.1 s to 12.8 s.
+    pub(super) fn repeats_hello(&mut self, now: Time) -> bool {
+        let (count, due) = self.hellos;
+        if now >= due {
+            let pause_ms = count.checked_sub(4).map_or(0, |doublings| 100 << doublings.min(7));
+            self.hellos = (count.saturating_add(1), now + Time::from_millis(pause_ms));
+        }
+        now >= due
     }
 
     pub(super) fn is_greeted(&self) -> bool {

@@ -176,7 +176,9 @@ impl Neighbors {
         let link = self.link_mut(peer);
         link.exchanges.wait(rate, now);
         if !link.is_greeted() {
-            self.send_hello(run, deciding.start(run), peer, true, out);
+            if link.repeats_hello(now) {
+                self.send_hello(run, deciding.start(run), peer, true, out);
+            }
             return false;
         }
         if let Some(present) = deciding.present(now) {

@@ -19,10 +19,10 @@ use crate::model::params::scaled;
 use crate::run::guard::Rollback;
 use crate::subspace::job::Change;
 use crate::subspace::lb8;
+use crate::subspace::outer_momentum::{MOMENTUM_ROUNDS, momentum_factor};
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::round::{
-    Candidates, MOMENTUM_ROUNDS, MemberUpdates, OuterStep, RoundUpdate, SlotOrder, choose,
-    mean_update, momentum_factor, round_update,
+    Candidates, MemberUpdates, OuterStep, RoundUpdate, SlotOrder, choose, mean_update, round_update,
 };
 
 /// In older runs, the smallest part of a round's slots that stands for all of them. With fewer, updates are shorter.

@@ -16,8 +16,8 @@ use crate::base::time::Time;
 use crate::run::manifest::PROBES;
 use crate::subspace::job::{Assignment, Change, LocalPath};
 use crate::subspace::learning_rate::{self, Distance, Path};
+use crate::subspace::outer_momentum::CARRIED;
 use crate::subspace::projected_gradient::Gradient;
-use crate::subspace::round::CARRIED;
 use crate::subspace::{lb8, pace};
 
 /// Number of slots that a probing node measures at one state. One loss at the state itself serves them all.

@@ -210,7 +210,10 @@ impl Manifest {
         let others = all.map(String::as_str).filter(|field| !LAST.contains(field));
         let mut fields = FIRST.into_iter().chain(others).chain(LAST);
         let field = fields.find(|field| both[0][field] != both[1][field])?;
-        let [ours, theirs] = both.each_ref().map(|run| shorten(run[field].to_string()));
+        let [ours, theirs] = both.each_ref().map(|run| match &run[field] {
+            serde_json::Value::Null => "the default".into(),
+            value => shorten(value.to_string()),
+        });
         Some(Difference { field: field.into(), ours, theirs })
     }
 
@@ -321,12 +324,26 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_with_unknown_settings_asks_for_an_update() {
-        let mut bytes = codec::encode(&Manifest { version: 21, ..Manifest::template() });
-        let place = bytes.windows(6).position(|key| key == b"window").unwrap();
-        bytes[place] = b'v';
-        let error = codec::decode::<Manifest, 4096>(&bytes).unwrap().check().unwrap_err();
+    fn unknown_settings_ask_for_an_update_if_they_are_of_a_later_version() {
+        let decoded = |version| {
+            let mut bytes = codec::encode(&Manifest { version, ..Manifest::template() });
+            let place = bytes.windows(6).position(|key| key == b"window").unwrap();
+            bytes[place] = b'v';
+            codec::decode::<Manifest, 4096>(&bytes)
+        };
+        let error = decoded(PROTOCOL_VERSION + 1).unwrap().check().unwrap_err();
         assert!(error.problem.ends_with("update the program"), "{error}");
+        assert!(decoded(PROTOCOL_VERSION).is_err());
+    }
+
+    #[test]
+    fn a_manifest_with_the_most_founders_travels() {
+        let founders =
+            Founders::Members(vec![NodeId([7; 32]); crate::consensus::roster::ROSTER_LEN_MAX]);
+        let manifest = Manifest { founders, ..Manifest::template() };
+        let decoded =
+            codec::decode::<Manifest, { codec::FRAME_LEN_MAX }>(&codec::encode(&manifest));
+        assert_eq!(decoded, Ok(manifest));
     }
 
     #[test]

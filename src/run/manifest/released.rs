@@ -1,7 +1,7 @@
 //! What the released protocols 15 and 19 need: their bytes, and the rules in which they differ. New settings do not touch this file.
 //!
-//! A manifest of a later protocol is its derived JSON. It travels in the `scales` of a manifest in the released layout, which has
-//! nothing else but its version and name. So released programs can decode it, and say that they need an update.
+//! A manifest of a later protocol is its derived JSON. It travels in the `scales` of a manifest in the released layout, the *envelope*.
+//! So released programs can decode it, list the run, and say that they need an update.
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -26,6 +26,9 @@ pub(super) const VERSIONS: [u16; 3] = [OLDEST_VERSION, LOCAL_STEPS_VERSION, PROT
 /// Before [`PROTOCOL_VERSION`]: number of slots with which all assignments begin, if an aggregation rule compares members that would
 /// otherwise share none.
 const COMMON_SLOTS: u32 = 128;
+
+/// Maximum length of a manifest's JSON, in bytes. With the most founders, it has about 300 kB. Parsing allocates a multiple of it.
+const JSON_LEN_MAX: usize = 1 << 19;
 
 /// Encodes and decodes the released layout. Between the first lists is the staleness, or both numbers of local steps in one.
 /// Validation rows and time limit are text behind the scales, because protocol 15 has no place for them.
@@ -77,8 +80,9 @@ impl Encode for Manifest {
         if self.version <= LOCAL_STEPS_VERSION {
             return encode_released(self, encoder);
         }
+        let Manifest { version, name, model, data, admission, .. } = self.clone();
         let mut envelope =
-            Manifest { version: self.version, name: self.name.clone(), ..Manifest::template() };
+            Manifest { version, name, model, data, admission, ..Manifest::template() };
         envelope.subspace.scales = self.json();
         encode_released(&envelope, encoder)
     }
@@ -88,12 +92,14 @@ impl<Context> Decode<Context> for Manifest {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let mut run = decode_released(decoder)?;
         let text = &run.subspace.scales;
+        if run.version > PROTOCOL_VERSION {
+            // `Manifest::check` refuses the envelope, and asks for an update.
+            return Ok(run);
+        }
         if run.version > LOCAL_STEPS_VERSION {
-            // What this program cannot read stays in its envelope, which `Manifest::check` refuses.
-            let inner = serde_json::from_str(text).ok();
-            return Ok(inner
-                .filter(|inner: &Manifest| inner.version == run.version)
-                .unwrap_or(run));
+            let inner = (text.len() <= JSON_LEN_MAX).then(|| serde_json::from_str(text).ok());
+            let inner = inner.flatten().filter(|inner: &Manifest| inner.version == run.version);
+            return inner.ok_or(DecodeError::Other("the settings of the manifest are malformed"));
         }
         if let [scales, rows, time_ms] = text.splitn(3, ' ').collect::<Vec<_>>()[..]
             && let (Ok(rows), Ok(time_ms)) = (rows.parse(), time_ms.parse())

@@ -10,7 +10,7 @@
 //! `S·u` adds `u` times the directions to the parameters. Other members can rebuild where the steps led, because the
 //! displacement lies in the subspace. With one step, the record is an ordinary projected gradient.
 //!
-//! The projected gradients of a language model differ by orders of magnitude. So each step's gradient is first divided by the usual size
+//! The gradients of a language model's parameters differ by orders of magnitude. So each step's gradient is first divided by the usual size
 //! of each parameter's gradients along the path ([`SecondMoment`]).
 //!
 //! If the loss exceeds twice that of the base model and twice that at the start of the path, the steps are too long. Then the

@@ -1,7 +1,7 @@
 //! `rumormill-lab learn`: a sweep for learning, as `soak` is one for agreement.
 //!
 //! A seed draws a table and a network (`case`), which trains with the daemon's defaults. The same model is then trained in one
-//! place (`reference`), and fresh rows evaluate both. A *point* is a hundredth of accuracy or of R².
+//! place (`reference`), and both are evaluated on fresh rows. A *point* is a hundredth of accuracy or of R².
 
 mod case;
 mod reference;

@@ -7,7 +7,7 @@ use rumormill::base::sample::KeyedRng;
 
 use super::{chance, log_uniform};
 
-/// Number of fresh rows that evaluate a model.
+/// Number of fresh rows on which a model is evaluated.
 const FRESH_ROWS: usize = 2000;
 
 /// Maximum number of columns on which the label depends.

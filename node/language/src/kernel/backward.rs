@@ -1,6 +1,6 @@
 //! Backward passes of the kernels.
 //!
-//! A *gradient* is the derivative of the loss with respect to a value; `dx` stands for the gradients of `x`. Each function
+//! `dx` stands for the gradients of `x`. Each function
 //! takes the gradients of a forward kernel's outputs and computes those of its inputs. Sums over rows are added to the
 //! existing values, from the first row to the last.
 

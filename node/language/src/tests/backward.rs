@@ -71,7 +71,7 @@ fn shaken(files: &Files, spec: &str, data: &Dataset) -> (LanguageModel, State, V
     (model, state, params)
 }
 
-/// The gradient of the loss along a direction, computed from four losses around the parameters.
+/// The derivative of the loss along a direction, computed from four losses around the parameters.
 fn difference(
     model: &LanguageModel,
     params: &[f32],
@@ -122,7 +122,7 @@ fn gradients_are_the_differences_of_the_loss() {
         ("modernbert-cls", "classify;head=linear;train=layers.1.*|embeddings.norm.*;"),
         ("opt", "causal;"),
         ("opt", "causal;lora=2;"),
-        // Near a kink of ReLU, differences are not gradients.
+        // Near a kink of ReLU, finite differences are not derivatives.
         ("opt-gelu", "classify;train=.*layer_norm.*|.*fc1.*|.*embed_positions.*;"),
     ] {
         let files =

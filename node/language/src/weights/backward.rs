@@ -1,6 +1,6 @@
 //! Backward passes of linear layers, and the values that all backward passes share.
 //!
-//! A *gradient* is the derivative of the loss with respect to a value; `dx` stands for the gradients of `x`.
+//! `dx` stands for the gradients of `x`.
 
 use candle_core::{Result, Tensor};
 

@@ -228,7 +228,7 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
     let nodes = topology.node_count();
     if manifest.method == Method::Spsa {
         eprintln!(
-            "SPSA: forward passes only, one byte each; Poisson clocks for gradients and edges, with DADAO's rates; selection by {}",
+            "SPSA: forward passes only, one byte each; Poisson clocks for gradients and edges, with DADAO's rates; aggregation by {}",
             if manifest.subspace.selection == Rule::Nna {
                 "MoNNA".into()
             } else {

@@ -98,7 +98,7 @@ impl Trainer {
         let (commands, inbox) = sync_channel(COMMANDS_MAX);
         let (results, outbox) = mpsc::channel(RESULTS_MAX);
         let thread = std::thread::Builder::new()
-            .name("evaluator".into())
+            .name("trainer".into())
             .spawn(move || {
                 within(task.threads, move || {
                     let limit = manifest
@@ -224,7 +224,7 @@ impl Drop for Trainer {
 
 /// Runs the trainer with this number of threads for parallel loops, including its own.
 ///
-/// Otherwise the matrix products of a language model use all cores in every trainer of a process. Eight evaluators
+/// Otherwise the matrix products of a language model use all cores in every trainer of a process. Eight trainers
 /// then slow each other down.
 #[cfg(feature = "language")]
 fn within(threads: usize, work: impl FnOnce() + Send) {

@@ -1,10 +1,11 @@
-//! Peers: which ones the node talks to, what each may cost, and what the node answers.
+//! Peers: which ones the node talks to, and what each may cost.
 
 pub(crate) mod address_book;
-pub(crate) mod admission;
+mod bans;
 pub(super) mod budget;
 pub(crate) mod other_runs;
 pub(crate) mod presence;
+pub(crate) mod private_runs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,24 +14,17 @@ use std::time::{Duration, Instant};
 use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::NodeId;
 use rumormill::protocol::message::{Request, Response};
-use rumormill::protocol::{Offence, Protocol};
+use rumormill::protocol::Protocol;
 use tracing::{debug, error, info, warn};
 
-use crate::daemon::error::TWO_HISTORIES;
 use crate::daemon::peers::address_book::AddressBook;
-use crate::daemon::peers::admission::Door;
+use crate::daemon::peers::bans::BAN;
 use crate::daemon::peers::budget::Budget;
+use crate::daemon::peers::private_runs::Door;
 use crate::daemon::sync::DiskResult;
 use crate::net::{DownReason, Network, NetworkEvent, RequestId, ResponseToken, reservation_hint};
 use crate::storage::disk::Disk;
 use crate::storage::identity::{name_of, node_of, peer_of};
-
-/// Number of statements against the protocol that a peer may make before it loses its connection. An honest peer makes
-/// none. A few are tolerated, so that a bug does not end a run.
-const OFFENCES_MAX: u32 = 4;
-
-/// How long a peer that broke the protocol is banned.
-const BAN: Duration = Duration::from_secs(60);
 
 /// Maximum number of nodes of other runs that are remembered.
 pub(super) const OTHERS_MAX: usize = 1024;
@@ -307,23 +301,6 @@ impl Peers {
         }
     }
 
-    pub(crate) fn on_offence(&mut self, network: &mut Network, node: NodeId, offence: &Offence) {
-        let Some(peer) = peer_of(node) else { return };
-        let count = self.offences.entry(node).or_insert(0);
-        *count += 1;
-        if *count == 1 {
-            warn!(%peer, ?offence, "a peer broke the protocol");
-            if matches!(offence, Offence::FalseHistory(_)) {
-                warn!("this peer lies, or has another history of this run. {}", TWO_HISTORIES);
-            }
-        }
-        if *count > OFFENCES_MAX || matches!(offence, Offence::Undecodable(_)) {
-            self.offences.remove(&node);
-            warn!(%peer, "connection closed, peer avoided for {} s", BAN.as_secs());
-            self.refuse(network, node);
-        }
-    }
-
     /// Closes the links to nodes of other runs, after these had time to learn the reason.
     pub(crate) fn close_refused(&mut self, network: &mut Network) {
         let now = Instant::now();
@@ -351,13 +328,6 @@ impl Peers {
     fn forget_found(&mut self, network: &mut Network, peer: PeerId) {
         if self.sought.remove(&peer) {
             network.unwant(peer);
-        }
-    }
-
-    pub(crate) fn refuse(&mut self, network: &mut Network, node: NodeId) {
-        if let Some(peer) = peer_of(node) {
-            network.ban(peer, BAN);
-            self.forget_found(network, peer);
         }
     }
 

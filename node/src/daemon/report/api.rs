@@ -72,7 +72,7 @@ pub enum Request {
     Status,
     /// Report what the node knows about every member.
     Peers,
-    /// Show the run: course, members and links.
+    /// Show the run: metrics history, members and links.
     View,
     /// Write a checkpoint into the data directory.
     Checkpoint,
@@ -216,7 +216,7 @@ pub(crate) enum Call {
 impl Status {
     pub(crate) fn to_text(&self) -> String {
         let mut text = format!(
-            "run       {}\nnode      {}\nround     {} of {}\ncertified {} of {} heights\nslopes    \
+            "run       {}\nnode      {}\nround     {} of {}\ncertified {} of {} heights\nrecords   \
              {}\nmembers   {}\npeers     {}\n",
             self.run,
             self.node,

@@ -131,9 +131,9 @@ impl Reports {
             Some(asked) => match asked.try_recv() {
                 Ok(quality) => {
                     history.asked = None;
-                    let age = age / DENSITY;
                     let share = (25 * history.points.len() as u32).clamp(SHARE[0], SHARE[1]);
-                    history.due = Instant::now() + PAUSE.max(share * quality.took).max(age);
+                    history.due =
+                        Instant::now() + PAUSE.max(share * quality.took).max(age / DENSITY);
                     self.note_quality(protocol, disk, age, quality);
                 }
                 Err(oneshot::error::TryRecvError::Empty) => {}

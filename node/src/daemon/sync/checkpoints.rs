@@ -1,5 +1,4 @@
-//! Models that the node keeps: its own checkpoint, the models that voters sign for late nodes, and the model with which
-//! this node begins anew if it is late itself.
+//! The checkpoints that the node writes: its own, and those that voters sign for late nodes. The log before them can be dropped.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -42,12 +42,12 @@ pub(super) struct Images {
     pooled: Vec<f32>,
     /// Which of its four outputs each maximum is.
     winners: [Vec<u8>; 2],
-    /// The gradients by the first convolution's maxima, of one image.
+    /// The gradients with respect to the first convolution's maxima, of one image.
     pooled_deltas: Vec<f32>,
-    /// The patches of an image, one per row, and the gradients by them.
+    /// The patches of an image, one per row, and the gradients with respect to them.
     patches: Vec<f32>,
     patch_deltas: Vec<f32>,
-    /// The outputs of a convolution before the maxima, and the gradients by them.
+    /// The outputs of a convolution before the maxima, and the gradients with respect to them.
     outputs: Vec<f32>,
 }
 
@@ -110,7 +110,7 @@ impl Convolutions {
         }
     }
 
-    /// Adds the gradients by the filters, given those by the outputs of the last forward pass.
+    /// Adds the gradients with respect to the filters, given those by the outputs of the last forward pass.
     pub(super) fn backward(
         &self,
         params: &[f32],
@@ -211,7 +211,7 @@ impl Convolution {
         }
     }
 
-    /// Writes the gradients by the outputs. The output that was the maximum gets the gradient by the maximum, and the others
+    /// Writes the gradients with respect to the outputs. The output that was the maximum gets the gradient with respect to the maximum, and the others
     /// get zero.
     fn spread(&self, pooled_deltas: &[f32], winners: &[u8], outputs: &mut Vec<f32>) {
         let channels = self.filters.outputs;
@@ -227,7 +227,7 @@ impl Convolution {
         }
     }
 
-    /// Adds the gradients by the filters, given an image and the gradients by its outputs.
+    /// Adds the gradients with respect to the filters, given an image and the gradients by its outputs.
     fn add_grads(&self, image: &[f32], patches: &mut Vec<f32>, deltas: &[f32], out: &mut [f32]) {
         self.copy_patches(image, patches);
         let layer = &self.filters;
@@ -254,7 +254,7 @@ impl Convolution {
         }
     }
 
-    /// Writes the gradients by the image, given those by the patches.
+    /// Writes the gradients with respect to the image, given those by the patches.
     fn add_patches(&self, patch_deltas: &[f32], image: &mut Vec<f32>) {
         image.clear();
         image.resize(self.side * self.side * self.channels, 0.0);

@@ -55,7 +55,7 @@ impl Layer {
         general_mat_mul(1.0, &inputs, &weights, 1.0, &mut outputs);
     }
 
-    /// Adds the gradients by the weights, given those by the outputs.
+    /// Adds the gradients with respect to the weights, given those by the outputs.
     pub(super) fn add_weight_grads(
         &self,
         inputs: &[f32],
@@ -69,14 +69,14 @@ impl Layer {
         general_mat_mul(1.0, &inputs.t(), &deltas, 1.0, &mut grads);
     }
 
-    /// Adds the gradients by the biases, given those by the outputs.
+    /// Adds the gradients with respect to the biases, given those by the outputs.
     pub(super) fn add_bias_grads(&self, deltas: &[f32], grads: &mut [f32]) {
         for row in deltas.chunks_exact(self.outputs) {
             grads.iter_mut().zip(row).for_each(|(sum, delta)| *sum += delta);
         }
     }
 
-    /// Writes the gradients by the inputs, given those by the outputs.
+    /// Writes the gradients with respect to the inputs, given those by the outputs.
     pub(super) fn backward(&self, params: &[f32], deltas: &[f32], out: &mut Vec<f32>, rows: usize) {
         out.resize(rows * self.inputs, 0.0);
         let deltas = matrix(rows, self.outputs, deltas);

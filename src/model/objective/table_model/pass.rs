@@ -88,7 +88,7 @@ impl TableModel {
 
     /// The mean squared error over rows of the training table. For classes it is that of their probabilities, the Brier score.
     ///
-    /// It evaluates unseen rows better than the cross entropy, which rises with a few confident mistakes while the accuracy still
+    /// On unseen rows, it is a better measure than the cross entropy, which rises with a few confident mistakes while the accuracy still
     /// grows.
     pub fn squared_error(&self, params: &[f32], rows: &[u32], scratch: &mut Scratch) -> f64 {
         self.pass(params, scratch).sum(rows, Goal::squared_error) / rows.len() as f64
@@ -272,7 +272,7 @@ fn forward(layer: &Layer, params: &[f32], inputs: &mut Sparse, outputs: &mut Vec
     kernel::add_rows(inputs, [layer.weights(params)], &mut [outputs]);
 }
 
-/// Adds a block's gradients by the weights, multiplied by `share`. It includes what the features' common offset adds to
+/// Adds a block's gradients with respect to the weights, multiplied by `share`. It includes what the features' common offset adds to
 /// each row.
 fn add_grads(grads: &[f32], offset: f32, bias_grads: &[f32], share: f64, out: &mut [f64]) {
     let rows = out.chunks_exact_mut(bias_grads.len());
