@@ -341,7 +341,7 @@ mod tests {
             let mut rng = KeyedRng::from_seed("points", 1, 0);
             let row = |index: usize| {
                 let [x, y] = [(); 2].map(|()| rng.symmetric(1.0));
-                format!("{x},{y},{}\n", (x + y) * if index % 400 == 0 { far } else { 1.0 })
+                format!("{x},{y},{}\n", (x + y) * if index.is_multiple_of(400) { far } else { 1.0 })
             };
             let text: String = (0..4000).map(row).collect();
             let (content, columns) = (Content::Targets, Default::default());

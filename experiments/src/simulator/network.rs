@@ -1303,7 +1303,7 @@ mod tests {
         assert!(network.nodes.iter().all(|node| node.complaints.is_empty()));
         assert_eq!(state(&network).excluded(), BTreeMap::new());
         let places = state(&network).roster().len();
-        assert!(places < 48, "{places}");
+        assert!(places < NODES - 8, "{places}");
     }
 
     #[test]

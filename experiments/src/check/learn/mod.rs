@@ -170,8 +170,8 @@ mod tests {
 
     #[test]
     fn some_quick_seeds_learn_as_much_as_one_place() {
-        // 34 has probes beside local steps, 267 a large penalty, 277 two distant members, and 327 outliers.
-        for seed in [2, 4, 9, 10, 15, 19, 34, 267, 277, 327] {
+        // 34 has probes beside local steps, 267 a large penalty, 277 two distant members, and 324 outliers.
+        for seed in [2, 4, 9, 10, 15, 19, 34, 267, 277, 324] {
             let below = below("learn", seed);
             assert!(below < WORST_POINTS, "seed {seed}: {below}");
         }

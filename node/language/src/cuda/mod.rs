@@ -13,7 +13,6 @@ use candle_core::cuda_backend::cudarc::driver::sys::CUmemPool_attribute;
 use candle_core::cuda_backend::cudarc::driver::{LaunchConfig, result};
 use candle_core::cuda_backend::cudarc::nvrtc::{CompileOptions, compile_ptx_with_opts};
 use candle_core::{CudaDevice, Result, bail};
-use launch;
 
 pub(super) mod pass;
 pub(super) mod state;
@@ -121,6 +120,7 @@ macro_rules! launch {
         unsafe { builder.launch($grid) }.w()?;
     }};
 }
+use launch;
 
 #[cfg(test)]
 pub(super) mod tests {

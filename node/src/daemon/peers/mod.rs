@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::NodeId;
-use rumormill::protocol::message::{Request, Response};
 use rumormill::protocol::Protocol;
+use rumormill::protocol::message::{Request, Response};
 use tracing::{debug, error, info, warn};
 
 use crate::daemon::peers::address_book::AddressBook;
