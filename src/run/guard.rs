@@ -36,10 +36,10 @@ const RECOVERY: f64 = 1.044;
 const RISE: f32 = 0.01;
 const BACKOFF: f64 = 0.7;
 
-/// The lowest limit that small rises of the loss set. The first learning rate may be too high for the noise of later gradients. But one
-/// that the members do not adjust is meant as it is.
-pub fn least_step(first_step: f64, is_adjusted: bool) -> f64 {
-    if is_adjusted { first_step / 4.0 } else { first_step }
+/// The lowest limit that small rises of the loss set. With local steps that the members adjust, the first learning rate may be too
+/// high for the noise of later gradients. The loss after single steps rises by chance so often that any lower limit would stay.
+pub fn least_step(first_step: f64, adjusts_local_steps: bool) -> f64 {
+    if adjusts_local_steps { first_step / 4.0 } else { first_step }
 }
 
 /// A return to an earlier model.

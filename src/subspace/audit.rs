@@ -306,6 +306,8 @@ pub struct Score {
     pub auditors: usize,
     /// Repetitions, before any were left out.
     pub samples: u32,
+    /// Whether at least half of the repeated assignments fit, each on its own.
+    pub mostly_fits: bool,
     /// Whether this score fails the origin.
     pub fails: bool,
 }
@@ -325,7 +327,9 @@ impl Score {
     pub fn is_beyond_doubt(&self) -> bool {
         // The auditors in the middle may have repeated two records only, and these can oppose by chance.
         let is_opposed = self.correlation < OPPOSED && self.overall < 0.0;
-        is_opposed || (self.correlation < UNRELATED && self.samples >= CONFIRMED)
+        // The first gradients of a run are the largest by far. A few of them that do not fit would outweigh all later ones.
+        !self.mostly_fits
+            && (is_opposed || (self.correlation < UNRELATED && self.samples >= CONFIRMED))
     }
 }
 
@@ -403,6 +407,7 @@ struct Pooled {
     kept: u32,
     /// Whether most of the auditors, each on its own, find a correlation below [`DOUBTFUL`].
     most_find_lies: bool,
+    mostly_fits: bool,
     auditors: usize,
     samples: u32,
 }
@@ -451,11 +456,11 @@ impl<'a> AuditScores<'a> {
         let allowed = deviations(VERDICT_DEVIATIONS, self.height);
         let score = |pooled: Pooled| {
             let low = (LOW * usual).min(unusual(usual, pooled.worth, allowed));
-            let Pooled { correlation, overall, auditors, samples, .. } = pooled;
+            let Pooled { correlation, overall, auditors, samples, mostly_fits, .. } = pooled;
             // The middle may be a single auditor's two probes. So all auditors together must doubt, too.
             let doubted = auditors >= DOUBTERS_MIN && overall < DOUBTFUL;
             let fails = doubted && correlation < low;
-            Score { correlation, overall, auditors, samples, fails }
+            Score { correlation, overall, auditors, samples, mostly_fits, fails }
         };
         let enough = |pooled: &Pooled| pooled.worth >= WORTH_MIN && pooled.kept >= KEPT_MIN;
         found.into_iter().map(|pooled| pooled.filter(enough).map(score)).collect()
@@ -598,8 +603,9 @@ fn pooled<'a>(
     samples: impl Iterator<Item = &'a Sample>,
     faulty: usize,
 ) -> Option<Pooled> {
-    let mut by_auditor: Vec<Sample> = Vec::new();
+    let (mut by_auditor, mut fitting): (Vec<Sample>, u32) = (Vec::new(), 0);
     for sample in samples {
+        fitting += if sample.correlation() >= HONEST { sample.count } else { 0 };
         match by_auditor.iter_mut().find(|known| known.auditor == sample.auditor) {
             Some(known) => known.join(sample),
             None => by_auditor.push(*sample),
@@ -622,7 +628,17 @@ fn pooled<'a>(
     let worth = u64::from(samples) * (4 * auditors - 3 * faulty) as u64 / (4 * auditors) as u64;
     let most_find_lies = by_auditor[auditors / 2].correlation() < DOUBTFUL;
     let (correlation, worth, kept) = (middle.correlation(), worth as u32, middle.count);
-    Some(Pooled { correlation, overall, worth, kept, most_find_lies, auditors, samples })
+    let mostly_fits = fitting >= samples - fitting;
+    Some(Pooled {
+        correlation,
+        overall,
+        worth,
+        kept,
+        most_find_lies,
+        mostly_fits,
+        auditors,
+        samples,
+    })
 }
 
 #[cfg(test)]
@@ -665,6 +681,17 @@ mod tests {
             let few = (1..=3).map(|auditor| sample(auditor, &[(1.0, -1.0); 2]));
             let many = (4..=5).map(|auditor| sample(auditor, &[(1.0, others_find); 5]));
             let score = score(&[&Vec::from_iter(few.chain(many))], 2).unwrap();
+            assert!(score.fails && score.is_beyond_doubt() == is_verdict, "{score:?}");
+        }
+    }
+
+    #[test]
+    fn a_few_large_records_that_do_not_fit_are_not_beyond_doubt() {
+        for (later_find, is_verdict) in [(0.1, false), (-0.1, true)] {
+            let first = Vec::from_iter((1..=5).map(|auditor| sample(auditor, &[(2.0, -2.0); 5])));
+            let later =
+                Vec::from_iter((1..=5).map(|auditor| sample(auditor, &[(0.1, later_find); 5])));
+            let score = score(&[&later, &later, &first], 1).unwrap();
             assert!(score.fails && score.is_beyond_doubt() == is_verdict, "{score:?}");
         }
     }

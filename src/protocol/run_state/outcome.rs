@@ -86,7 +86,7 @@ impl HeightOutcome {
                 steps.fold(STEP_MAX, f64::min),
                 guard::least_step(
                     state.step_of(&rules.manifest, 0),
-                    rules.manifest.subspace.step_auto,
+                    rules.manifest.subspace.step_auto && rules.manifest.has_local_steps(),
                 ),
             )
         });
