@@ -19,14 +19,15 @@ use multiversion::multiversion;
 use rumormill::base::id::{NodeId, Round, RunId, Slot};
 use rumormill::base::sample::{KeyedRng, minibatch};
 use rumormill::data::{Dataset, Raw, Scaling, Values, digits};
+use rumormill::learner::{Learner, Task};
 use rumormill::model::direction::{Basis, Direction, PAGE_SLOTS, Page, different_slots};
 use rumormill::model::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::model::params::{End, State, TensorSpec, Update, coefficient};
 use rumormill::run::manifest::{LocalSteps, Manifest};
 use rumormill::subspace::job::{Assignment, LocalPath};
 use rumormill::subspace::lb8;
-use rumormill::subspace::learner::{Directions, Learner, Task, projected_gradients};
 use rumormill::subspace::projected_gradient::{EPSILON_LOG2, Gradient};
+use rumormill::subspace::projection::{Directions, projected_gradients};
 
 // The allocator of the programs, without huge pages.
 #[cfg(feature = "language")]
@@ -67,7 +68,7 @@ fn main() {
 fn group(title: &str, unit: &str, mut kernels: Vec<Kernel<'_>>) {
     let calls: Vec<u32> = kernels.iter_mut().map(|(_, _, kernel)| calls_needed(kernel)).collect();
     let mut times = vec![Vec::with_capacity(REPETITIONS); kernels.len()];
-    let mut processor = vec![0.0; kernels.len()];
+    let mut cpu = vec![0.0; kernels.len()];
     // Slow kernels have fewer repetitions. All kernels of a group have the same number.
     let longest = kernels.iter_mut().map(|(_, _, kernel)| seconds(kernel)).fold(0.0, f64::max);
     let repetitions = ((20.0 / longest) as usize).clamp(5, REPETITIONS);
@@ -78,21 +79,19 @@ fn group(title: &str, unit: &str, mut kernels: Vec<Kernel<'_>>) {
             let start = Instant::now();
             (0..calls[index]).for_each(|_| kernel());
             times[index].push(start.elapsed().as_secs_f64() * 1e9 / all);
-            processor[index] += (cpu_ns() - before) / (all * repetitions as f64);
+            cpu[index] += (cpu_ns() - before) / (all * repetitions as f64);
         }
     }
     println!("\n{title}, {repetitions} repetitions");
     println!("  {:<44} {:>9} {:>9} {:>9} ns per {unit}, x the first", "", "median", "least", "CPU");
     let mut first = None;
-    for (((name, _, _), times), processor) in kernels.iter().zip(&mut times).zip(processor) {
+    for (((name, _, _), times), cpu) in kernels.iter().zip(&mut times).zip(cpu) {
         times.sort_by(f64::total_cmp);
-        let all = [times[times.len() / 2], times[0], processor];
+        let all = [times[times.len() / 2], times[0], cpu];
         let first = first.get_or_insert(all);
-        let [median, least, processor] = all;
-        let [a, b, c] = [median / first[0], least / first[1], processor / first[2]];
-        println!(
-            "  {name:<44} {median:>9.4} {least:>9.4} {processor:>9.4}    {a:.2} {b:.2} {c:.2}"
-        );
+        let [median, least, cpu] = all;
+        let [a, b, c] = [median / first[0], least / first[1], cpu / first[2]];
+        println!("  {name:<44} {median:>9.4} {least:>9.4} {cpu:>9.4}    {a:.2} {b:.2} {c:.2}");
     }
 }
 

@@ -13,8 +13,9 @@ use rumormill::consensus::ledger::{Context, Ledger, Segment, SegmentLimits};
 use rumormill::protocol::Config;
 use rumormill::run::manifest::{Founders, Manifest};
 use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_experiments::simulator::bookkeeper::Bookkeeper;
 use rumormill_experiments::simulator::link::LinkModel;
-use rumormill_experiments::simulator::network::{Bookkeeper, Simulation};
+use rumormill_experiments::simulator::network::Simulation;
 
 const REPETITIONS: usize = 21;
 

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::value::{Attacker, HonestValues, Moment};
 use crate::base::id::{Round, Slot};
+use crate::learner::Learner;
 use crate::model::objective::Objective;
 use crate::subspace::job::{Assignment, SimulatedMember};
-use crate::subspace::learner::Learner;
 
 /// Maximum number of honest minibatches that a Byzantine member measures. Each one costs an assignment. With more of them, the Byzantine member
 /// would be so slow that its lies count for little.

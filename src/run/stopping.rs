@@ -50,7 +50,7 @@ impl Schedule {
     /// That of a run which ends after this number of heights.
     pub fn new(manifest: &Manifest, heights: u64) -> Schedule {
         let rounds = heights * u64::from(manifest.rounds_per_height);
-        let decay_from = rounds as f64 * f64::from(manifest.subspace.decay_from_permille) / 1000.0;
+        let decay_from = rounds as f64 * f64::from(manifest.decay_from_permille) / 1000.0;
         Schedule { rounds, decay_from }
     }
 
@@ -251,7 +251,6 @@ impl Stopping {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::manifest::Subspace;
 
     /// Follows a run of at most 100 heights to its end, with the loss of each model and the time of each height.
     fn ended(
@@ -324,13 +323,8 @@ mod tests {
 
     #[test]
     fn the_step_size_falls_to_zero_at_the_end() {
-        let schedule = Schedule::new(
-            &Manifest {
-                subspace: Subspace { decay_from_permille: 500, ..Subspace::default() },
-                ..Manifest::template()
-            },
-            10,
-        );
+        let schedule =
+            Schedule::new(&Manifest { decay_from_permille: 500, ..Manifest::template() }, 10);
         assert_eq!(
             [0, 40, 60, 79].map(|round| schedule.factor(Round(round))),
             [1.0, 1.0, 0.5, 0.025]

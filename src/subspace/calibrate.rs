@@ -10,9 +10,10 @@ use crate::model::objective::{Minibatch, ModelSpec, Objective, Scratch};
 use crate::model::params::{State, Tensor, Update};
 use crate::run::manifest::{Manifest, PROBES};
 use crate::subspace::lb8;
-use crate::subspace::learner::{Directions, SecondMoment, by_gradient, projected_gradients};
 use crate::subspace::projected_gradient::Gradient;
+use crate::subspace::projection::{Directions, by_gradient, projected_gradients};
 use crate::subspace::round::{MemberUpdates, OuterStep, SlotOrder, mean_update};
+use crate::subspace::second_moment::SecondMoment;
 
 /// The largest number of rounds in [`RangeTest::step`].
 pub const TRIALS: u64 = 24;
@@ -111,10 +112,10 @@ pub fn scales(objective: &dyn Objective, base: &State, batch: u32, population: u
 /// Number of rows in a trial's minibatch. A text whose tokens are all predicted counts like many rows, and costs as much.
 fn rows(manifest: &Manifest) -> u32 {
     match manifest.model.parse() {
-        Ok(ModelSpec::Language(spec)) if spec.task.predicts() => manifest.subspace.batch,
+        Ok(ModelSpec::Language(spec)) if spec.task.predicts() => manifest.batch,
         // More rows may not fit its memory.
-        Ok(ModelSpec::Program { .. }) => manifest.subspace.batch,
-        _ => manifest.subspace.batch.max(ROWS_MIN),
+        Ok(ModelSpec::Program { .. }) => manifest.batch,
+        _ => manifest.batch.max(ROWS_MIN),
     }
 }
 
@@ -320,16 +321,11 @@ mod tests {
     use super::*;
     use crate::data::source::{Content, DataSource, Found};
     use crate::model::objective::TableModel;
-    use crate::run::manifest::Subspace;
 
     #[test]
     fn texts_of_predicted_tokens_need_no_more_rows_than_a_minibatch() {
         let rows = |model: &str| {
-            super::rows(&Manifest {
-                model: model.into(),
-                subspace: Subspace { batch: 8, ..Subspace::default() },
-                ..Manifest::template()
-            })
+            super::rows(&Manifest { model: model.into(), batch: 8, ..Manifest::template() })
         };
         assert_eq!(rows("language:causal"), 8);
         assert_eq!([rows("language:classify"), rows("mlp:32")], [ROWS_MIN; 2]);

@@ -17,7 +17,7 @@
 //! next ([`next`]). So all members have the same learning rate. Fewer than half of them cannot move it beyond what the
 //! others found. The first learning rate comes from trials on the base model ([`crate::subspace::calibrate`]).
 //!
-//! A member whose local steps raised the loss ([`crate::subspace::learner`]) records at most the part by which it had to shorten them.
+//! A member whose local steps raised the loss ([`crate::learner`]) records at most the part by which it had to shorten them.
 //! So steps that are too long become shorter, also those that the user chose.
 
 use std::str::FromStr;

@@ -1,6 +1,6 @@
 //! The pace of a run with local steps: how many steps each member takes alone in a round.
 //!
-//! In a round, a member takes steps of SGD within the subspace that the round's directions span ([`crate::subspace::learner`]).
+//! In a round, a member takes steps of SGD within the subspace that the round's directions span ([`crate::learner`]).
 //! Then it sends one byte per direction: the mean projected gradient along its path. More steps per round save exchanges. But a long
 //! path leads away from those of the others.
 //!

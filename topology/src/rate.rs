@@ -214,9 +214,9 @@ impl<'a> Search<'a> {
         let mut curvature = Secants::default();
         let mut stalled = 0;
         while !self.is_done() {
-            let slope = here.slope(&probabilities);
-            let direction = curvature.direction(&slope, &probabilities);
-            let Some((size, next, there)) = self.step(&here, &slope, &probabilities, &direction)
+            let gradient = here.gradient(&probabilities);
+            let direction = curvature.direction(&gradient, &probabilities);
+            let Some((size, next, there)) = self.step(&here, &gradient, &probabilities, &direction)
             else {
                 if curvature.pairs.is_empty() {
                     break;
@@ -226,7 +226,8 @@ impl<'a> Search<'a> {
             };
             let gain = there.objective - here.objective;
             let moved = direction.iter().map(|d| size * d).collect();
-            let change = slope.iter().zip(there.slope(&next)).map(|(old, new)| old - new).collect();
+            let change =
+                gradient.iter().zip(there.gradient(&next)).map(|(old, new)| old - new).collect();
             curvature.remember(moved, change);
             (probabilities, here) = (next, there);
             stalled = if gain < GAIN_MIN { stalled + 1 } else { 0 };
@@ -241,11 +242,11 @@ impl<'a> Search<'a> {
     fn step(
         &mut self,
         here: &SearchPoint,
-        slope: &[f64],
+        gradient: &[f64],
         probabilities: &[f64],
         direction: &[f64],
     ) -> Option<(f64, Vec<f64>, SearchPoint)> {
-        let promised = dot(slope, direction);
+        let promised = dot(gradient, direction);
         if promised <= 0.0 {
             return None;
         }
@@ -332,7 +333,7 @@ struct SearchPoint {
 
 impl SearchPoint {
     /// The derivative of F_β with respect to ln p, if p is scaled to the sum 1.
-    fn slope(&self, probabilities: &[f64]) -> Vec<f64> {
+    fn gradient(&self, probabilities: &[f64]) -> Vec<f64> {
         probabilities.iter().zip(&self.gradient).map(|(p, g)| p * (g - 1.0)).collect()
     }
 }
@@ -346,7 +347,7 @@ struct Secants {
 struct Secant {
     /// The step in ln p.
     moved: Vec<f64>,
-    /// How much the slope decreased.
+    /// How much the gradient decreased.
     change: Vec<f64>,
     /// The product of both, which is positive.
     product: f64,
@@ -364,8 +365,8 @@ impl Secants {
     }
 
     /// Newton's direction with the estimated curvature. Without a pair, it is g − 1.
-    fn direction(&self, slope: &[f64], probabilities: &[f64]) -> Vec<f64> {
-        let mut direction = slope.to_vec();
+    fn direction(&self, gradient: &[f64], probabilities: &[f64]) -> Vec<f64> {
+        let mut direction = gradient.to_vec();
         let mut parts = Vec::with_capacity(self.pairs.len());
         for pair in self.pairs.iter().rev() {
             let part = dot(&pair.moved, &direction) / pair.product;
@@ -494,7 +495,7 @@ const SQUARINGS_LAST: u32 = 10;
 const GAIN_MIN: f64 = 1e-7;
 /// β doubles after this number of stalled steps in a row.
 const STALLED_MAX: u32 = 2;
-/// A step must gain this share of what its slope promises (Armijo's rule).
+/// A step must gain this share of what its gradient promises (Armijo's rule).
 const GAIN_SHARE_MIN: f64 = 1e-4;
 const HALVINGS_MAX: usize = 15;
 /// Number of steps that are remembered.

@@ -22,8 +22,9 @@ use rumormill::protocol::Config;
 use rumormill::run::manifest::{DataMode, Founders, Manifest, Subspace};
 use rumormill::subspace::projected_gradient::Gradient;
 
+use crate::simulator::bookkeeper::Bookkeeper;
 use crate::simulator::link::LinkModel;
-use crate::simulator::network::{Action, Bookkeeper, Simulation};
+use crate::simulator::network::{Action, Simulation};
 
 mod votes;
 

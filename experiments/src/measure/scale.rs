@@ -88,11 +88,11 @@ impl Scale {
             rounds_per_height: self.rounds_per_height,
             faulty: self.tolerate,
             founders: Founders::Members(keys.iter().map(Keys::id).collect()),
+            batch: 16,
             subspace: Subspace {
                 slots_per_round: different_slots(subject.base.layout().dim()),
                 redundancy: self.redundancy,
                 staleness: self.staleness,
-                batch: 16,
                 scale_exponent: -2,
                 ..Subspace::default()
             },

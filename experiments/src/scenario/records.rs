@@ -61,11 +61,11 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
         ),
         method: run.method,
         guard: run.guard,
+        batch: task.batch,
         subspace: Subspace {
             slots_per_round: run.slots_per_round.unwrap_or(usual_slots(base.layout().dim())),
             redundancy: run.redundancy.unwrap_or(run.selection().usual_redundancy()),
             staleness: run.staleness.unwrap_or(2),
-            batch: task.batch,
             step_auto: run.step == StepChoice::Auto,
             selection: run.selection(),
             audit_permille: run.audit_permille,
@@ -81,14 +81,14 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
     let is_sized = manifest.has_local_steps() && plan.objective.needs_preconditioner();
     if gradient == Gradient::Backprop && !is_sized {
         manifest.subspace.scales =
-            scales(&*plan.objective, &base, manifest.subspace.batch, plan.dataset.train.rows());
+            scales(&*plan.objective, &base, manifest.batch, plan.dataset.train.rows());
         base.set_scales(&manifest.subspace.scales).map_err(wrong)?;
     }
     let mut range_test =
         RangeTest::new(&manifest, &*plan.objective, &base, gradient, plan.dataset.train.rows());
     manifest.subspace.scale_exponent = range_test.scale_exponent(Round(0));
     let step = run.step.size().unwrap_or_else(|| range_test.step());
-    manifest.subspace.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
+    manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
     Ok((manifest, base))
 }
 

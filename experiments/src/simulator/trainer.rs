@@ -8,11 +8,11 @@ use rumormill::base::sample::KeyedRng;
 use rumormill::fault::FaultKind;
 use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, ValueAttack};
+use rumormill::learner::{Learner, Task};
 use rumormill::model::objective::Objective;
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 use rumormill::subspace::job::{Assignment, Change, SimulatedMember, Trail};
-use rumormill::subspace::learner::{Learner, Task};
 use rumormill::subspace::learning_rate::Distance;
 use serde::Deserialize;
 

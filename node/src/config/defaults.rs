@@ -6,11 +6,11 @@ use anyhow::{Result, bail};
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
 use rumormill::data::{Dataset, Features};
+use rumormill::learner::Task;
 use rumormill::model::cross_validation::{SMALL_TABLE, choose};
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageTask};
-use rumormill::subspace::learner::Task;
 use rumormill::subspace::learning_rate::StepChoice;
 
 use crate::config::language::folder_bytes;

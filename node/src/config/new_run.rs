@@ -8,6 +8,7 @@ use rumormill::aggregation::Rule;
 use rumormill::base::id::Round;
 use rumormill::base::progress;
 use rumormill::data::shard::Shards;
+use rumormill::learner::Task;
 use rumormill::model::direction::{PAGE_SLOTS, different_slots, usual_slots};
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::State;
@@ -16,7 +17,6 @@ use rumormill::run::manifest::{
     DataMode, Founders, LocalSteps, Manifest, Method, SLOTS_MAX, Subspace, usual_rounds_per_height,
 };
 use rumormill::subspace::calibrate::{RangeTest, TRIALS, scales};
-use rumormill::subspace::learner::Task;
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 use rumormill::subspace::projected_gradient::Gradient;
 
@@ -77,10 +77,10 @@ impl RunArgs {
             .filter(|_| choice != GradientChoice::Probe);
         manifest.clone().with_local_steps(&paced.unwrap_or(SINGLE)).check()?;
         // This refuses what does not fit before anything is measured.
-        choice.decide(&*task.objective, manifest.subspace.batch as usize, nodes)?;
+        choice.decide(&*task.objective, manifest.batch as usize, nodes)?;
         // Probes need shorter steps, so the trials of their runs use probes, too.
         let trials = if choice == GradientChoice::Probe { choice } else { GradientChoice::Auto };
-        let (gradient, _) = trials.decide(&*task.objective, manifest.subspace.batch as usize, 1)?;
+        let (gradient, _) = trials.decide(&*task.objective, manifest.batch as usize, 1)?;
         let mut run = Prepared {
             manifest,
             dataset,
@@ -102,12 +102,12 @@ impl RunArgs {
         let mut range_test = range_test(&run, gradient);
         // A trial has a forward pass more than a step.
         let trial_s = 1.4 * round_s(&run.spec, run.measuring_s, 1) * range_test.rows() as f64
-            / f64::from(run.manifest.subspace.batch);
+            / f64::from(run.manifest.batch);
         // Trials on a network with random weights are mostly noise: they gave a ResNet a tenth of a good learning rate.
         let is_noisy = self.inputs.program.is_some() && run.manifest.has_local_steps();
         let searches = !is_noisy && TRIALS as f64 * trial_s < search_s;
         if !searches {
-            range_test = range_test.with_rows(run.manifest.subspace.batch);
+            range_test = range_test.with_rows(run.manifest.batch);
         }
         let started = Instant::now();
         let (exponent, step) = busy("searching a learning rate", || {
@@ -127,7 +127,7 @@ impl RunArgs {
         })?;
         run.manifest.subspace.scale_exponent =
             exponent.unwrap_or(run.manifest.subspace.scale_exponent);
-        run.manifest.subspace.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
+        run.manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
         if let Some(limit_s) = limit_s {
             let all_s = *run.evaluation_s.insert(run.time_evaluation());
             let turns = processes.div_ceil(cores()) as f64;
@@ -178,7 +178,7 @@ impl RunArgs {
         let decay_from_permille = match self.decay_from {
             Some(percent) if (0.0..=100.0).contains(&percent) => (10.0 * percent).round() as u32,
             Some(percent) => bail!("--decay-from is {percent}, must be between 0 and 100"),
-            None => template.subspace.decay_from_permille,
+            None => template.decay_from_permille,
         };
         let public = self.shards == Shards::Public;
         let members = match &founders {
@@ -217,13 +217,13 @@ impl RunArgs {
             method: self.method,
             // Rewards are known only for answers that the model has written, and that takes as long as a round.
             guard: self.inputs.reward.is_none(),
+            batch: length.batch,
+            decay_from_permille,
             subspace: Subspace {
                 slots_per_round,
                 redundancy,
                 staleness: self.staleness.unwrap_or(template.subspace.staleness),
-                batch: length.batch,
                 step_auto: self.step == StepChoice::Auto,
-                decay_from_permille,
                 selection,
                 window: self.window,
                 audit_permille,
@@ -235,8 +235,7 @@ impl RunArgs {
 
     /// Measures the scales of tensors and projected gradients on the base model, and how long that takes.
     fn measure(&self, run: &mut Prepared, gradient: Gradient) -> Result<()> {
-        let (batch, Task { objective, base, population, .. }) =
-            (run.manifest.subspace.batch, &mut run.task);
+        let (batch, Task { objective, base, population, .. }) = (run.manifest.batch, &mut run.task);
         let done = |passes| progress::report("the passes", passes, 3);
         done(0);
         // Features have one size, and a model without hidden layers has the same curvature in weights and biases.
@@ -289,7 +288,7 @@ impl RunArgs {
 impl Prepared {
     /// Measures how long this machine needs for a gradient of a run that was made before.
     pub fn time_gradient(&mut self, gradient: Gradient) {
-        let mut range_test = range_test(self, gradient).with_rows(self.manifest.subspace.batch);
+        let mut range_test = range_test(self, gradient).with_rows(self.manifest.batch);
         let (began, mut shortest_s) = (Instant::now(), f64::INFINITY);
         for round in (0..5).take_while(|round| *round == 0 || began.elapsed().as_millis() < 200) {
             let started = Instant::now();

@@ -6,12 +6,12 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
+use rumormill::learner::Task;
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
 use rumormill::run::failure::Baseline;
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::learner::Task;
 
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
@@ -132,7 +132,7 @@ impl Prepared {
     /// model, what it trails behind, and a backward pass.
     pub fn memory(&self, nodes: usize) -> usize {
         let Task { objective, base, .. } = &self.task;
-        let pass = objective.grads_memory(self.manifest.subspace.batch as usize);
+        let pass = objective.grads_memory(self.manifest.batch as usize);
         let records = SLOT_MEMORY * self.manifest.subspace.slots_per_round as usize;
         let node = 12 * base.layout().dim() + pass + records + NODE_MEMORY;
         crate::config::memory::peak().unwrap_or(0) + nodes * node

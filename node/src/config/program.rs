@@ -80,10 +80,10 @@ pub(super) fn load(file: &RunFile, shards: Shards) -> Result<Loaded> {
     base.set_scales(&run.subspace.scales).map_err(|wrong| anyhow!("run.scales {wrong}"))?;
     let session = session(&node.inputs)?;
     let description = session.as_ref().map(|session| &session.description);
-    let objective = ProgramObjective::new(tensors.clone(), session.clone(), run.subspace.batch);
+    let objective = ProgramObjective::new(tensors.clone(), session.clone(), run.batch);
     if let Some(description) = description {
         check_tensors(&description.tensors(), &tensors)?;
-        let (own, _) = try_out(description, &objective, &base, run.subspace.batch, shards)?;
+        let (own, _) = try_out(description, &objective, &base, run.batch, shards)?;
         own.check(&serde_json::from_str(&run.data_hash).context("run.data_hash")?)?;
     }
     let dataset = Arc::new(dataset(description));

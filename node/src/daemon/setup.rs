@@ -7,9 +7,9 @@ use std::time::Duration;
 use rumormill::base::id::NodeId;
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
+use rumormill::learner::Task;
 use rumormill::protocol::Config;
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::learner::Task;
 
 use crate::config::cost::Limits;
 use crate::config::fault::Lab;

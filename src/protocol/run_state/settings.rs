@@ -196,9 +196,7 @@ impl RunState {
     /// The learning rate of a height, before the schedule.
     pub(in crate::protocol) fn step_of(&self, manifest: &Manifest, height: u64) -> f64 {
         let before = height.checked_sub(2).and_then(|before| self.outcome(before));
-        before.map_or(f64::from(manifest.subspace.step_24) / f64::from(1 << 24), |outcome| {
-            outcome.step_next
-        })
+        before.map_or(f64::from(manifest.step_24) / f64::from(1 << 24), |outcome| outcome.step_next)
     }
 
     /// Origins whose records of a height have no weight, in order.

@@ -121,9 +121,9 @@ impl Manifest {
                 self.subspace.local_steps.into(),
                 steps_max.into(),
             ),
-            ("batch", self.subspace.batch.into(), 1, 1 << 16),
-            ("step_24", self.subspace.step_24.into(), 1, (1 << 32) - 1),
-            ("decay_from_permille", self.subspace.decay_from_permille.into(), 0, 1000),
+            ("batch", self.batch.into(), 1, 1 << 16),
+            ("step_24", self.step_24.into(), 1, (1 << 32) - 1),
+            ("decay_from_permille", self.decay_from_permille.into(), 0, 1000),
             ("window", self.subspace.window.into(), 1, 256),
             ("beta_permille", self.subspace.beta_permille.into(), 0, 1000),
             ("audit_permille", self.subspace.audit_permille.into(), 0, 1000),
@@ -135,7 +135,7 @@ impl Manifest {
                 "is {value}, must be between {low} and {high}"
             );
         }
-        let rows = u64::from(self.subspace.batch) * u64::from(self.subspace.local_steps_max);
+        let rows = u64::from(self.batch) * u64::from(self.subspace.local_steps_max);
         let segment = u64::from(self.subspace.slots_per_round) * u64::from(self.rounds_per_height);
         let height = segment * u64::from(self.subspace.redundancy);
         for (field, factors, value, most) in [

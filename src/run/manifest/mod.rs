@@ -109,6 +109,14 @@ pub struct Manifest {
     pub time_limit_ms: u64,
     /// `E`, rounds per height.
     pub rounds_per_height: u32,
+    /// Number of rows in a member's minibatch. Probes use the first quarter.
+    pub batch: u32,
+    /// Learning rate in units of 2⁻²⁴: that of AdamW with the sparse method, and that of SGD with local steps in a subspace. Otherwise,
+    /// it is how far a round moves the model along the measured gradient, whatever the scale of the loss. If
+    /// [`Subspace::step_auto`] is set, it applies to the first two heights only.
+    pub step_24: u32,
+    /// Share of the run, in 1/1000, after which the learning rate falls linearly to zero.
+    pub decay_from_permille: u32,
     /// Faulty members tolerated; `None` means the largest `f` with `3f + 1 ≤ R`.
     pub faulty: Option<u16>,
     /// The nodes that start the run.
@@ -181,6 +189,9 @@ impl Manifest {
             validation_rows: 0,
             time_limit_ms: 0,
             rounds_per_height: 8,
+            batch: 256,
+            step_24: 1 << 22,
+            decay_from_permille: 700,
             faulty: None,
             founders: Founders::Minimum(1),
             key: Some(NodeId([0; 32])),
@@ -293,7 +304,7 @@ mod tests {
         let manifest = Manifest::template();
         assert_eq!(manifest.check(), Ok(()));
         let mut other = manifest.clone();
-        other.subspace.step_24 += 1;
+        other.step_24 += 1;
         assert_ne!(manifest.run_id(), other.run_id());
         assert_eq!(manifest.difference(&other).unwrap().field, "step_24");
         assert_eq!(manifest.difference(&manifest.clone()), None);
@@ -349,10 +360,7 @@ mod tests {
     #[test]
     fn rounds_of_too_many_rows_are_refused() {
         let steps = LocalSteps { steps: Some(1024), ..LocalSteps::default() };
-        let manifest = |batch| {
-            Manifest { subspace: Subspace { batch, ..Subspace::default() }, ..Manifest::template() }
-                .with_local_steps(&steps)
-        };
+        let manifest = |batch| Manifest { batch, ..Manifest::template() }.with_local_steps(&steps);
         assert_eq!(manifest(4096).check(), Ok(()));
         assert_eq!(manifest(4097).check().unwrap_err().field, "batch");
     }

@@ -70,7 +70,7 @@ macro_rules! released_layout {
 released_layout! {
     version, name, seed, model, data, data_hash, base_hash, data_mode, shards, rounds, rounds_per_height,
     subspace.slots_per_round, subspace.redundancy;
-    subspace.batch, subspace.step_24, subspace.step_auto, subspace.decay_from_permille, subspace.scale_exponent;
+    batch, step_24, subspace.step_auto, decay_from_permille, subspace.scale_exponent;
     subspace.selection, subspace.window, subspace.beta_permille, faulty, founders, key, admission, trial_s, lapse_s, lab,
     subspace.audit_permille, continues
 }

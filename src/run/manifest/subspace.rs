@@ -49,16 +49,8 @@ pub struct Subspace {
     /// The number of steps to which rounds may grow if exchanges take long.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub local_steps_max: u16,
-    /// Number of rows in the minibatch that a member draws per round. Probes use the first quarter.
-    pub batch: u32,
-    /// Learning rate in units of 2⁻²⁴. With local steps, it is that of SGD. Otherwise, it is how far a
-    /// round moves the model along the measured gradient, whatever the scale of the loss. If [`Subspace::step_auto`] is
-    /// set, it applies to the first two heights only.
-    pub step_24: u32,
     /// Whether the members find the learning rate themselves ([`crate::subspace::learning_rate`]).
     pub step_auto: bool,
-    /// Share of the run, in 1/1000, after which the learning rate falls linearly to zero.
-    pub decay_from_permille: u32,
     /// Scale exponent `e` of the bytes in the first two heights (LB8 with a scale of `2^e`).
     pub scale_exponent: i32,
     /// Length of a direction's entries in each tensor, `2^digit` ([`crate::subspace::calibrate::scales`]). If empty, it is 1
@@ -82,10 +74,7 @@ impl Default for Subspace {
             staleness: 2,
             local_steps: 1,
             local_steps_max: 1,
-            batch: 256,
-            step_24: 1 << 22,
             step_auto: false,
-            decay_from_permille: 700,
             scale_exponent: 0,
             scales: String::new(),
             selection: Rule::Mean,

@@ -25,7 +25,7 @@ pub(super) fn score(run: &Prepared, gradient: Gradient, gradients: u64) -> Resul
     let (validation, training) = rows.split_at(run.manifest.validation_rows as usize);
     let (mut scratch, mut best) =
         (Scratch::default(), (f64::INFINITY, model.base(run.manifest.seed)));
-    let mut batch = vec![0; run.manifest.subspace.batch as usize];
+    let mut batch = vec![0; run.manifest.batch as usize];
     for rate in RATES[usize::from(run.spec.has_hidden_layers())] {
         let mut params: Vec<f64> =
             model.base(run.manifest.seed).into_iter().map(f64::from).collect();

@@ -12,7 +12,8 @@ use rumormill::protocol::CatchUp;
 use rumormill::run::manifest::{Admission, Founders, Manifest, Subspace};
 
 use super::{LIMIT, edges_of_first, members, ms, network, some_link, some_manifest, verdict};
-use crate::simulator::network::{Action, Bookkeeper, Simulation};
+use crate::simulator::bookkeeper::Bookkeeper;
+use crate::simulator::network::{Action, Simulation};
 
 /// A run of 20 to 60 heights on a complete graph.
 fn long_run(n: usize, founders: Founders, seed: u64, rng: &mut KeyedRng) -> Simulation<Bookkeeper> {

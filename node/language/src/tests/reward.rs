@@ -6,8 +6,8 @@ use rumormill::model::direction::{Basis, PAGE_SLOTS, Page};
 use rumormill::model::objective::Minibatch;
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::reward::Reward;
-use rumormill::subspace::learner::{Directions, projected_gradients};
 use rumormill::subspace::projected_gradient::Gradient;
+use rumormill::subspace::projection::{Directions, projected_gradients};
 
 use super::*;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
-use rumormill::run::manifest::{Admission, Founders, Manifest, Subspace};
+use rumormill::run::manifest::{Admission, Founders, Manifest};
 
 use crate::cli::model::replay::Replayed;
 use crate::config::node_settings::NodeSettings;
@@ -72,10 +72,7 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
             Admission::Closed => Admission::Invited,
             admission => admission,
         },
-        subspace: Subspace {
-            step_24: step.min(u32::MAX.into()) as u32,
-            ..file.run.subspace.clone()
-        },
+        step_24: step.min(u32::MAX.into()) as u32,
         ..file.run.clone()
     };
     manifest.check()?;

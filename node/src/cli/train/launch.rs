@@ -156,7 +156,7 @@ async fn start(
     args.part.put_into(&mut part);
     let (gradient, why) = part.gradient.within(file.run.method)?.decide(
         &*prepared.task.objective,
-        file.run.subspace.batch as usize,
+        file.run.batch as usize,
         1,
     )?;
     why.iter().for_each(|why| tracing::info!("{why}"));

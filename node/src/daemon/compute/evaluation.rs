@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rumormill::learner::Learner;
 use rumormill::model::objective::{Evaluation, Objective};
-use rumormill::subspace::learner::Learner;
 
 use crate::config::busy::busy;
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use rumormill::base::id::Round;
 use rumormill::data::shard::Shards;
+use rumormill::learner::Task;
 use rumormill::model::objective::Evaluation;
 use rumormill::model::params::State;
 use rumormill::protocol::Protocol;
 use rumormill::run::failure::Failure;
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::learner::Task;
 use rumormill::subspace::projected_gradient::Gradient;
 use tokio::sync::{mpsc, oneshot};
 

@@ -8,11 +8,11 @@ use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use rumormill::learner::{Learner, Task};
 use rumormill::model::objective::{Evaluation, Objective, Split};
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 use rumormill::subspace::job::{Assignment, Change, Trail};
-use rumormill::subspace::learner::{Learner, Task};
 use rumormill::subspace::learning_rate::Distance;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};

@@ -313,7 +313,7 @@ pub(crate) fn gradients(
         LocalGradient::Mixed => (GradientChoice::Auto, nodes.div_ceil(2)),
         LocalGradient::All(choice) => (choice, nodes),
     };
-    let batch = prepared.manifest.subspace.batch as usize;
+    let batch = prepared.manifest.batch as usize;
     let (gradient, why) = choice.decide(&*prepared.task.objective, batch, sharing)?;
     let mixed = asked == LocalGradient::Mixed && gradient == Gradient::Backprop;
     if let Some(why) = why.filter(|_| !mixed) {

@@ -114,7 +114,7 @@ fn in_base(args: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
 
 fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Difference> {
     let steps = u64::from(run.subspace.local_steps);
-    let step = f64::from(run.subspace.step_24) / f64::from(1 << 24);
+    let step = f64::from(run.step_24) / f64::from(1 << 24);
     // Preparations may have used most of the time. Older programs turned it into rounds.
     let is_other_time = |asked: &f64| {
         run.time_limit_s()
@@ -141,10 +141,10 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
         differs(
             "decay-from",
             args.decay_from.map(|percent| (10.0 * percent).round() / 10.0),
-            f64::from(run.subspace.decay_from_permille) / 10.0,
+            f64::from(run.decay_from_permille) / 10.0,
         ),
         differs("method", (args.method != defaults.method).then_some(args.method), run.method),
-        differs("batch", args.batch, run.subspace.batch),
+        differs("batch", args.batch, run.batch),
         differs("slots-per-round", args.slots_per_round, run.subspace.slots_per_round),
         differs("redundancy", args.redundancy, run.subspace.redundancy),
         differs("rounds-per-height", args.rounds_per_height, run.rounds_per_height),

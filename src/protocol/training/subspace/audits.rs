@@ -4,14 +4,14 @@
 //! the learning rate ([`crate::subspace::learning_rate`]), and with local steps two bytes on the pace ([`crate::subspace::pace`]). A run that can end
 //! early has eight bytes on that ([`crate::run::stopping`]). Then come the seed of the audits and the bytes that they found.
 
-use super::super::deciding::{AUDIT_LAG, Deciding};
-use super::super::run::Run;
-use super::super::run_state::{Records, repeated};
-use super::Training;
+use super::SubspaceTraining;
 use super::worker::path_of;
 use crate::base::digest::SetDigest;
 use crate::base::id::{Height, Round};
 use crate::base::keys::Signature;
+use crate::protocol::deciding::{AUDIT_LAG, Deciding};
+use crate::protocol::run::Run;
+use crate::protocol::run_state::{Records, repeated};
 use crate::subspace::audit::{self, Auditor, Target};
 use crate::subspace::job::{Assignment, Trail};
 use crate::subspace::lb8;
@@ -66,7 +66,7 @@ impl AuditPlan {
     }
 }
 
-impl Training {
+impl SubspaceTraining {
     /// The next audit to be made in `height`, unless it is too early for it. Audits are spread over the height. If
     /// `idle` is set, there is nothing else to measure, and no audit is too early.
     pub(super) fn next_audit(

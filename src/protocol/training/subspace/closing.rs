@@ -10,13 +10,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::deciding::Deciding;
-use super::super::run::Run;
-use super::super::run_state::Records;
-use super::super::{Event, Output};
-use super::Training;
+use super::SubspaceTraining;
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::run::Run;
+use crate::protocol::run_state::Records;
+use crate::protocol::{Event, Output};
 use crate::subspace::lb8;
 
 /// The part of the quotas with which a round closes, in 1/16.
@@ -92,7 +92,7 @@ impl Closing {
     }
 }
 
-impl Training {
+impl SubspaceTraining {
     /// Closes every round that can be closed.
     pub(super) fn close_rounds(
         &mut self,

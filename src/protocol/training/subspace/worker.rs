@@ -5,14 +5,14 @@
 //! and then goes to the newest round. While others take local steps, it fills more. A node may run `S` rounds ahead of
 //! those it has closed.
 
-use super::super::deciding::Deciding;
-use super::super::run::Run;
-use super::super::run_state::{HeightSettings, with_update};
-use super::super::{Event, GradientClock, Output};
-use super::Training;
+use super::SubspaceTraining;
 use crate::base::clock::PoissonClock;
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::run::Run;
+use crate::protocol::run_state::{HeightSettings, with_update};
+use crate::protocol::{Event, GradientClock, Output};
 use crate::run::manifest::PROBES;
 use crate::subspace::job::{Assignment, Change, LocalPath};
 use crate::subspace::learning_rate::{self, Distance, Path};
@@ -117,7 +117,7 @@ pub(super) fn path_of(
     takes.then_some(LocalPath { steps, rate })
 }
 
-impl Training {
+impl SubspaceTraining {
     /// Asks for the next piece of work, if none is under way. Gradients wait for the gradient clock, and reports do not.
     /// Returns whether the node has abstained instead.
     pub(super) fn work(

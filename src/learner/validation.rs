@@ -28,8 +28,7 @@ impl Validation {
         while all.len() < count {
             all.insert(rng.index(population as u32));
         }
-        let watched =
-            if manifest.guard { WATCHED_MIN.max(2 * manifest.subspace.batch as usize) } else { 0 };
+        let watched = if manifest.guard { WATCHED_MIN.max(2 * manifest.batch as usize) } else { 0 };
         Validation { all: all.into_iter().collect(), watched, own: Vec::new() }
     }
 

@@ -1,4 +1,4 @@
-//! Times aggregation, compared with the gradient of a round: `cargo bench --bench selection`.
+//! Times aggregation, compared with the gradient of a round: `cargo bench --bench aggregation`.
 //!
 //! Sixteen nodes, 4,096 slots, and a window of twenty rounds. The sums of nineteen rounds are kept, and those of the
 //! newest round are computed. A node does this once when it closes a round, and again for each record that arrives

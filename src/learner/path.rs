@@ -23,14 +23,15 @@
 
 use std::sync::Arc;
 
-use super::second_moment::SecondMoment;
-use super::{Learner, scaled_gradient, seed};
+use super::{Learner, seed};
 use crate::base::id::NodeId;
 use crate::base::sample::minibatch;
 use crate::model::direction::{PAGE_SLOTS, Page};
 use crate::model::objective::{Minibatch, Objective};
 use crate::model::params::{Update, coefficients};
 use crate::subspace::job::{Assignment, LocalPath};
+use crate::subspace::projection::scaled_gradient;
+use crate::subspace::second_moment::SecondMoment;
 
 /// Steps that are too long are divided by this.
 const SHORTENING: f64 = 4.0;

@@ -1,15 +1,15 @@
 //! This node's own records, from the first measurement to the signature.
 
-use super::super::deciding::{AUDIT_LAG, Deciding};
-use super::super::run::Run;
-use super::super::run_state::OwnRecords;
-use super::Training;
+use super::SubspaceTraining;
 use super::audits::AuditPlan;
 use super::worker::Job;
 use crate::base::id::{NodeId, Origin};
 use crate::base::keys::Signature;
 use crate::base::time::Time;
 use crate::consensus::ledger::Segment;
+use crate::protocol::deciding::{AUDIT_LAG, Deciding};
+use crate::protocol::run::Run;
+use crate::protocol::run_state::OwnRecords;
 use crate::run::stopping;
 use crate::subspace::lb8;
 use crate::subspace::projected_gradient::Gradient;
@@ -59,7 +59,7 @@ pub(super) struct Survey {
     pub(super) elapsed_s: Option<f64>,
 }
 
-impl Training {
+impl SubspaceTraining {
     /// Whether this node may add no more records to a height.
     pub(super) fn is_frozen(&self, deciding: &Deciding, height: u64) -> bool {
         deciding.is_complete(height) || self.is_lost(height)

@@ -7,15 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::super::deciding::Deciding;
-use super::super::run::Run;
-use super::super::run_state::{HeightSettings, Records};
-use super::super::{Event, Output, Rules};
-use super::Training;
+use super::SubspaceTraining;
 use crate::aggregation::{RoundRecords, Rule};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, Origin, Round};
 use crate::model::params::scaled;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::run::Run;
+use crate::protocol::run_state::{HeightSettings, Records};
+use crate::protocol::{Event, Output, Rules};
 use crate::run::guard::Rollback;
 use crate::subspace::job::Change;
 use crate::subspace::lb8;
@@ -211,7 +211,7 @@ fn probe_weight(rules: &Rules, records: &Records<'_>, within: usize) -> f64 {
     (steps.max(1.0) / f64::from(records.settings.pace.usual)).min(1.0)
 }
 
-impl Training {
+impl SubspaceTraining {
     /// The records of a round's height, and the round's place in it.
     pub(super) fn records_of<'a>(
         &'a self,

@@ -1,11 +1,11 @@
 //! This node's part in an early end ([`crate::run::stopping`]): the validation loss and the time that it reports.
 
-use super::super::deciding::Deciding;
-use super::super::run::Run;
-use super::Training;
+use super::SubspaceTraining;
 use super::worker::Job;
 use crate::base::id::Round;
 use crate::base::time::Time;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::run::Run;
 use crate::subspace::job::Change;
 
 /// A node takes the others' time if its own report was this part of the limit ahead. It has waited while they were away.
@@ -18,7 +18,7 @@ pub(super) struct Stopwatch {
     read_at: Option<Time>,
 }
 
-impl Training {
+impl SubspaceTraining {
     /// Counts the time since the last call, unless this node could only wait for a neighbor meanwhile.
     pub(super) fn keep_time(
         &mut self,

@@ -1,0 +1,214 @@
+//! The subspace method as a client of consensus: what this node measures, and what closed rounds add to the model.
+//!
+//! `worker` chooses the next assignment, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
+//! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the assignments of others.
+//! `ending` has this node's part in an early end.
+
+mod audits;
+mod closing;
+mod completing;
+mod ending;
+mod own;
+mod rounds;
+mod worker;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::base::clock::PoissonClock;
+use crate::base::id::{Origin, Round};
+use crate::base::time::Time;
+use crate::consensus::block::Proposal;
+use crate::consensus::ledger::Segment;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::method::{Context, Method, Notice, Progress};
+use crate::protocol::run::Run;
+use crate::protocol::{Input, Output, Stats, Tempo};
+use crate::subspace::round::RoundUpdate;
+use closing::Closing;
+use ending::Stopwatch;
+use own::OwnHeight;
+use rounds::Rounds;
+use worker::Worker;
+
+/// This node's work, and the rounds in which it takes part.
+pub struct SubspaceTraining {
+    rounds: Rounds,
+    closing: Closing,
+    worker: Worker,
+    stopwatch: Stopwatch,
+    /// This node's part in the open heights.
+    own: BTreeMap<u64, OwnHeight>,
+    stats: Stats,
+}
+
+impl SubspaceTraining {
+    pub(in crate::protocol) fn new(run: &Run) -> SubspaceTraining {
+        SubspaceTraining {
+            rounds: Rounds::default(),
+            closing: Closing::default(),
+            worker: Worker::new(PoissonClock::new(&run.config.clock_seed, 0)),
+            stopwatch: Stopwatch::default(),
+            own: BTreeMap::new(),
+            stats: Stats::default(),
+        }
+    }
+
+    pub(in crate::protocol) fn stats(&self) -> &Stats {
+        &self.stats
+    }
+
+    /// How fast the run goes on at this node.
+    fn tempo(&self, run: &Run, deciding: &Deciding) -> Tempo {
+        // The run does not wait for a slow node, so its edges keep the pace of the run.
+        let round_s = self.own_round_s(run).unwrap_or(0.03);
+        let round_s = self.closing.pace_s.map_or(round_s, |pace_s| pace_s.min(round_s));
+        let is_waiting = !deciding.is_started()
+            || self.worker.round >= deciding.state().rounds(&run.rules.manifest);
+        Tempo { round_s, is_waiting }
+    }
+
+    /// Ends the rounds of a height whose records are decided, and applies them.
+    fn end_height(
+        &mut self,
+        run: &Run,
+        deciding: &Deciding,
+        has_equivocators: bool,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) {
+        let height = deciding.certified();
+        let rounds = run.rules.rounds_of(height);
+        if has_equivocators {
+            // Their records of later rounds do not count either.
+            self.rounds.dirty.extend(rounds.end..self.rounds.closed.max(rounds.end));
+        }
+        if self.rounds.closed == run.rules.first_round(deciding.open().end) {
+            // No member could begin the next round before this decision.
+            self.closing.since = now;
+        }
+        while self.rounds.closed < rounds.end {
+            self.close(run, self.rounds.closed, now);
+        }
+        self.rounds.dirty.extend(rounds);
+        self.settle(run, deciding, out);
+    }
+
+    /// Forgets what neither later rounds nor audits need.
+    fn forget(&mut self, run: &Run, deciding: &Deciding) {
+        self.closing.impatient = 0;
+        let oldest = deciding.oldest();
+        self.own = self.own.split_off(&oldest);
+        self.rounds.forget(&run.rules, oldest);
+    }
+
+    /// Whether this node has nothing to do, although it wants to measure.
+    fn is_idle(&self, run: &Run, deciding: &Deciding) -> bool {
+        self.worker.task.is_none()
+            && self.worker.due.is_none()
+            && self.worker.is_on
+            && self.worker.round < deciding.state().rounds(&run.rules.manifest)
+    }
+
+    /// The first round that is not closed.
+    pub fn round(&self) -> Round {
+        Round(self.rounds.closed)
+    }
+
+    /// What this node waits for, if it cannot measure.
+    pub fn stalled(&self) -> Option<&str> {
+        self.worker.stalled.as_deref()
+    }
+}
+
+impl Method for SubspaceTraining {
+    type Applied = Vec<(u64, Arc<RoundUpdate>)>;
+
+    fn handle(
+        &mut self,
+        node: Context<'_>,
+        notice: Notice<'_>,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        let Context { run, deciding } = node;
+        match notice {
+            Notice::Input(Input::Gradients { assignment, grads }) => {
+                return self.on_gradients(run, deciding, assignment, &grads, now);
+            }
+            Notice::Input(Input::Distance(distance)) => self.on_distance(run, deciding, distance),
+            Notice::Input(Input::Validated(loss)) => self.on_validated(loss),
+            Notice::Input(Input::StopMeasuring) => self.worker.is_on = false,
+            Notice::Input(_) => {}
+            Notice::Started => self.closing.since = now,
+            Notice::Clock { has_neighbors } => self.keep_time(run, deciding, has_neighbors, now),
+            Notice::Records(round_trip_s) => {
+                self.close_rounds(run, deciding, round_trip_s, now, out)
+            }
+            Notice::Extended { rounds, members } => {
+                rounds.iter().for_each(|round| self.note_late(*round, members))
+            }
+            Notice::Equivocation(height) => {
+                run.rules.rounds_of(height).for_each(|round| self.note_changed(round))
+            }
+            Notice::Recovered(height, segment) => self.go_on_from(run, height, segment),
+            Notice::Lost(height) => self.lose(height),
+            Notice::Complete(height) => self.leave(run, height),
+            Notice::Committed => {
+                self.roll_back(&run.rules, deciding, out);
+                self.return_to_best(&run.rules, deciding, out);
+                self.meet_model(run, deciding);
+                self.forget(run, deciding);
+            }
+            Notice::Snapshot => {
+                self.begin_after(run, deciding);
+                self.meet_model(run, deciding);
+            }
+            Notice::Checkpoint(height, chain) => {
+                self.await_model(height, chain);
+                self.meet_model(run, deciding);
+            }
+        }
+        false
+    }
+
+    fn next_work(&mut self, node: Context<'_>, now: Time, out: &mut Vec<Output>) -> bool {
+        self.work(node.run, node.deciding, now, out)
+    }
+
+    fn sign(&mut self, node: Context<'_>, height: u64, all: bool) -> Option<(Origin, Segment)> {
+        self.sign_own(node.run, node.deciding, height, all)
+    }
+
+    fn is_complete(&mut self, node: Context<'_>, height: u64, now: Time) -> bool {
+        self.completes(node.run, node.deciding, height, now)
+    }
+
+    fn apply(
+        &mut self,
+        node: Context<'_>,
+        block: &Proposal,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) -> Self::Applied {
+        let (Context { run, deciding }, height) = (node, node.deciding.certified());
+        let own = deciding.origin(&run.me).and_then(|me| block.lens.get(me.index()));
+        self.note_certified(height, own.map_or(0, |&len| len as usize));
+        self.end_height(run, deciding, !block.equivocators.is_empty(), now, out);
+        self.updates_of(&run.rules, height)
+    }
+
+    fn deadline(&self, node: Context<'_>, is_started: bool, is_recovering: bool) -> Option<Time> {
+        let patience = self.patience_due(node.run, node.deciding).filter(|_| is_started);
+        let complete = self.complete_due(node.run, node.deciding).filter(|_| !is_recovering);
+        [patience, complete, self.closing.grace_due, self.worker.due].into_iter().flatten().min()
+    }
+
+    fn progress(&self, Context { run, deciding }: Context<'_>) -> Progress {
+        Progress {
+            round: self.round(),
+            tempo: self.tempo(run, deciding),
+            is_idle: self.is_idle(run, deciding),
+        }
+    }
+}

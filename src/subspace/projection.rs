@@ -1,0 +1,93 @@
+//! Measures projected gradients: by forward passes along each direction, or by projecting the gradient of a backward pass.
+
+use crate::base::id::{Round, Slot};
+use crate::model::direction::{Basis, Direction, PAGE_SLOTS};
+use crate::model::objective::{Objective, Scratch};
+use crate::model::params::{End, State};
+use crate::subspace::projected_gradient::{EPSILON_LOG2, Gradient, TWO_SIDED_MAX};
+use crate::subspace::second_moment::SecondMoment;
+
+/// Some directions of a round.
+#[derive(Clone, Copy)]
+pub struct Directions<'a> {
+    /// What directions are made from.
+    pub frames: &'a Basis,
+    /// The round.
+    pub round: Round,
+    /// Their numbers.
+    pub slots: &'a [Slot],
+}
+
+/// Projected gradients of the mean loss over `rows` along slots of a round, in their order. See [`crate::subspace::projected_gradient`] for how.
+///
+/// Losses that are not finite give projected gradients that are not finite.
+///
+/// # Panics
+/// As [`Objective::losses`] and, with [`Gradient::Backprop`], [`Objective::grads`].
+pub fn projected_gradients(
+    objective: &dyn Objective,
+    state: &State,
+    along @ Directions { frames, round, slots }: Directions<'_>,
+    gradient: Gradient,
+    rows: &[u32],
+    scratch: &mut Scratch,
+) -> Vec<f64> {
+    if gradient == Gradient::Backprop {
+        return by_gradient(objective, state, along, rows, None, scratch);
+    }
+    let directions: Vec<Direction> =
+        slots.iter().map(|slot| frames.direction(round, *slot)).collect();
+    let end = |direction, plus| Some(End { direction, epsilon_log2: EPSILON_LOG2, plus });
+    let inverse = 2f64.powi(-EPSILON_LOG2);
+    if slots.len() <= TWO_SIDED_MAX {
+        let ends: Vec<_> = directions
+            .iter()
+            .flat_map(|direction| [end(direction, true), end(direction, false)])
+            .collect();
+        let losses = objective.losses(state, &ends, rows, scratch);
+        return losses.chunks(2).map(|pair| (pair[0] - pair[1]) * inverse / 2.0).collect();
+    }
+    let ends: Vec<_> = std::iter::once(None)
+        .chain(directions.iter().map(|direction| end(direction, true)))
+        .collect();
+    let losses = objective.losses(state, &ends, rows, scratch);
+    losses[1..].iter().map(|loss| (loss - losses[0]) * inverse).collect()
+}
+
+/// Projected gradients of a backward pass. The gradient is divided by the root of `second_moment`, if there is one.
+pub fn by_gradient(
+    objective: &dyn Objective,
+    state: &State,
+    Directions { frames, round, slots }: Directions<'_>,
+    rows: &[u32],
+    second_moment: Option<&mut SecondMoment>,
+    scratch: &mut Scratch,
+) -> Vec<f64> {
+    let (_, gradient) = scaled_gradient(objective, state, rows, second_moment, scratch);
+    let last = slots.iter().map(|slot| slot.0 as usize / PAGE_SLOTS).max();
+    let pages: Vec<Vec<f32>> = (0..last.map_or(0, |last| last as u32 + 1))
+        .map(|page| frames.page(round, page).grads(&gradient))
+        .collect();
+    scratch.gradient = gradient;
+    let grad = |slot: &Slot| pages[slot.0 as usize / PAGE_SLOTS][slot.0 as usize % PAGE_SLOTS];
+    slots.iter().map(|slot| grad(slot).into()).collect()
+}
+
+/// The loss, and the gradient in units of the tensors' scales, divided by `second_moment`. The caller gives the memory back to `scratch`.
+pub(crate) fn scaled_gradient(
+    objective: &dyn Objective,
+    state: &State,
+    rows: &[u32],
+    second_moment: Option<&mut SecondMoment>,
+    scratch: &mut Scratch,
+) -> (f64, Vec<f32>) {
+    // Taken out, because the objective borrows the rest.
+    let mut gradient = std::mem::take(&mut scratch.gradient);
+    gradient.resize(state.layout().dim(), 0.0);
+    let loss = objective.grads(state, rows, &mut gradient, scratch);
+    if let Some(second_moment) = second_moment {
+        second_moment.divide(&mut gradient);
+    }
+    state.scale(&mut gradient);
+    (loss, gradient)
+}
