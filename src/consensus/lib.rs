@@ -1,5 +1,6 @@
 //! Byzantine fault-tolerant consensus: it orders the signed records of members into committed blocks.
 
+pub mod blob;
 pub mod block;
 pub mod genesis;
 pub mod header;

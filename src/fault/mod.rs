@@ -1,13 +1,14 @@
 //! Faults that are injected on purpose. The simulator and the daemon use the same names for them.
 //!
 //! - [`value`] computes the false values that a faulty node sends instead of its measurements.
-//! - [`value_attack`] measures what such a lie needs to know.
+//! - [`value_attack`] measures what such a lie needs to know, and `sparse_attack` makes false records of the sparse method.
 //! - [`wire`] rewrites the frames of a node that breaks the protocol.
 //!
 //! The protocol value itself stays honest and knows nothing of faults. The caller puts the lie between the protocol and
 //! the trainer, or between the protocol and the links. Faults that need their own sockets ([`FaultKind::SlowReader`],
 //! [`FaultKind::ConnectionFlood`], [`FaultKind::Sybil`]) are implemented in the daemon.
 
+mod sparse_attack;
 pub mod value;
 pub mod value_attack;
 pub mod wire;
@@ -48,6 +49,12 @@ pub enum FaultKind {
     Stale,
     /// The node is honest at first. Then its value turns slowly into its own value with the opposite sign.
     Drift,
+    /// Sparse method: all faulty nodes send the largest parts of the honest mean, reversed, with the usual length.
+    Against,
+    /// Sparse method: the node reverses large numbers that no honest node has sent.
+    Apart,
+    /// Sparse method: `apart`, with just enough of the honest mean to stay above MoNNA's threshold.
+    Borderline,
     /// The faulty nodes take turns: one of them flips its signs while the others are honest.
     Sleeper,
     /// The node signs two versions of its records and sends them to different neighbors.
@@ -88,6 +95,12 @@ pub enum FaultKind {
     FalseHistory,
     /// The node continues from an older copy of its own log. So it signs a second, different continuation.
     RestoredBackup,
+    /// Sparse method: the node offers records, and sends no piece of them.
+    LostPiece,
+    /// Sparse method: the node sends pieces of records long after they were asked for.
+    LatePiece,
+    /// Sparse method: the node changes a byte in each piece of a record.
+    FalsePiece,
     /// Many identities from one host ask to join.
     Sybil,
 }
@@ -96,6 +109,12 @@ impl FaultKind {
     /// Whether the node lies only about values and otherwise follows the protocol.
     pub fn is_value(self) -> bool {
         self <= FaultKind::Sleeper
+    }
+
+    /// Whether the fault exists only in runs of the sparse method.
+    pub fn needs_sparse(self) -> bool {
+        use FaultKind::*;
+        matches!(self, Against | Apart | Borderline | LostPiece | LatePiece | FalsePiece)
     }
 
     /// Whether the fault needs its own sockets. Other faults only change values or frames.

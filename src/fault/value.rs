@@ -23,7 +23,7 @@ pub struct Lie {
     /// The strength; see [`Lie::new`].
     factor: f64,
     /// The node's index among the faulty nodes. It decides when a sleeper's turn comes.
-    place: usize,
+    pub(super) place: usize,
 }
 
 /// Length of a sleeper's turn in rounds. A guess: about the window of the aggregation rules.

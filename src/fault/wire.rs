@@ -18,7 +18,7 @@ use crate::consensus::genesis::Gathering;
 use crate::consensus::ledger::{Context, Segment, SegmentDelta, SegmentLimits};
 use crate::consensus::simplex::{Question, VoteKind, VoteSignature};
 use crate::protocol::Entry;
-use crate::protocol::message::{Ballots, Exchange, Frame, Have, Sums};
+use crate::protocol::message::{Ballots, Exchange, Frame, Have, Sums, Transfer};
 use crate::run::manifest::Manifest;
 
 /// Heights of the node's own log that the saboteur remembers. A node exchanges fewer.
@@ -59,6 +59,8 @@ pub struct ProtocolAttack {
     old: Vec<Vec<u8>>,
     /// The node's own votes of the latest height, which are held back.
     held: Vec<Ballots>,
+    /// Pieces that are held back, by neighbor. At most [`FRAMES_MAX`] for each.
+    late: BTreeMap<usize, Vec<Vec<u8>>>,
 }
 
 impl ProtocolAttack {
@@ -71,7 +73,18 @@ impl ProtocolAttack {
         rng: KeyedRng,
     ) -> ProtocolAttack {
         let (own, voted, old) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
-        ProtocolAttack { kind, run, manifest, keys, rng, own, voted, old, held: Vec::new() }
+        ProtocolAttack {
+            kind,
+            run,
+            manifest,
+            keys,
+            rng,
+            own,
+            voted,
+            old,
+            held: Vec::new(),
+            late: BTreeMap::new(),
+        }
     }
 
     /// Reads an entry that the protocol writes into its log.
@@ -128,6 +141,7 @@ impl ProtocolAttack {
                 }));
                 return vec![Frame::Start { present, founding }.encode()];
             }
+            Ok(Frame::Transfer(transfer)) => return self.transfer(to, transfer, bytes),
             _ => return vec![bytes],
         };
         // No member has this position.
@@ -161,6 +175,9 @@ impl ProtocolAttack {
             }
             FaultKind::Forge => self.forge(&mut exchange),
             FaultKind::Replay => return self.replay(bytes),
+            FaultKind::LatePiece if self.rng.index(8) == 0 => {
+                return self.late.remove(&to).into_iter().flatten().chain([bytes]).collect();
+            }
             FaultKind::Malformed => return malformed(&exchange, bytes, &mut self.rng),
             FaultKind::Oversize if self.rng.index(4) == 0 => {
                 return vec![vec![2; FRAME_LEN_MAX + 1]];
@@ -192,6 +209,31 @@ impl ProtocolAttack {
             _ => {}
         }
         vec![Frame::Exchange(exchange).encode()]
+    }
+
+    /// The frames that a neighbor gets instead of one about blobs.
+    fn transfer(&mut self, to: usize, transfer: Transfer, bytes: Vec<u8>) -> Vec<Vec<u8>> {
+        match (self.kind, transfer) {
+            (FaultKind::LostPiece, Transfer::Piece(_)) => Vec::new(),
+            (FaultKind::Withhold, Transfer::Piece(_)) if to % 3 != 1 => Vec::new(),
+            (FaultKind::LatePiece, Transfer::Piece(_)) => {
+                let late = self.late.entry(to).or_default();
+                late.extend((late.len() < FRAMES_MAX).then_some(bytes));
+                Vec::new()
+            }
+            (FaultKind::FalsePiece, Transfer::Piece(mut piece)) => {
+                piece.bytes.iter_mut().take(1).for_each(|byte| *byte ^= 1);
+                vec![Frame::Transfer(Transfer::Piece(piece)).encode()]
+            }
+            (FaultKind::Replay, _) => self.replay(bytes),
+            (FaultKind::Malformed, _) => {
+                let (mut spoiled, index) =
+                    (bytes.clone(), self.rng.index(bytes.len().min(64) as u32));
+                spoiled[index as usize] = self.rng.next_u32() as u8;
+                vec![spoiled, bytes]
+            }
+            _ => vec![bytes],
+        }
     }
 
     /// The certified history that other nodes get instead of `heights`.

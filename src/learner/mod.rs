@@ -1,7 +1,11 @@
 //! A member's model, and everything that is measured on it. The daemon and the simulator share this code.
 
+mod change;
 mod path;
+mod sparse;
 mod validation;
+
+pub use change::Change;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -13,7 +17,7 @@ use crate::model::direction::Basis;
 use crate::model::objective::{Evaluation, Minibatch, Objective, Scratch, Split};
 use crate::model::params::{Mark, State, Update};
 use crate::run::manifest::Manifest;
-use crate::subspace::job::{Assignment, Change, SimulatedMember, Trail};
+use crate::subspace::job::{Assignment, SimulatedMember, Trail};
 use crate::subspace::learning_rate::Distance;
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::projection::{Directions, projected_gradients};
@@ -65,6 +69,8 @@ pub struct Learner {
     base_loss: f64,
     /// The part of the agreed local steps that did not raise the loss since the last [`Learner::distance`].
     shortened: f64,
+    /// This member's own weights and optimizer, in runs of the sparse method.
+    member: Option<sparse::Member>,
 }
 
 /// The usual size of a mean projected gradient along a path, with RMSProp.
@@ -97,6 +103,7 @@ impl Learner {
             written: None,
             base_loss: f64::INFINITY,
             shortened: 1.0,
+            member: None,
         };
         if manifest.has_local_steps() {
             learner.base_loss = learner.train_loss();
@@ -183,10 +190,12 @@ impl Learner {
         self.rows = self.validation.take_from(Some(rows), self.population);
     }
 
-    /// Changes coefficients.
+    /// Changes the agreed model.
     pub fn apply(&mut self, changes: &[Change]) {
-        let updates = changes.iter().map(|change| change.update(&self.frames));
-        self.update(&updates.collect::<Vec<Update>>());
+        let updates = Change::apply_records(changes, &self.frames, &mut self.state, self.threads);
+        if !updates.is_empty() {
+            self.update(&updates);
+        }
     }
 
     /// Changes the model, and the copy that the objective may have of it.
@@ -208,7 +217,7 @@ impl Learner {
     pub fn trail(&mut self, trail: &Trail) {
         let trailing = self.trailing.take().filter(|_| !trail.anew);
         self.trailing = Some(trailing.unwrap_or_else(|| self.state.clone()));
-        self.on_trailing(|learner| learner.apply(&trail.changes));
+        self.on_trailing(|learner| learner.apply(&Change::all(trail.changes.clone())));
     }
 
     /// Runs `work` with the trailing model instead of the present one, if there is a trailing model.
@@ -342,6 +351,7 @@ mod tests {
     use crate::model::objective::TableModel;
     use crate::model::params::coefficient;
     use crate::run::manifest::Subspace;
+    use crate::subspace::job::PageChange;
 
     const RUN: RunId = RunId([1; 32]);
     const FRAMES: Basis = Basis { draws: RUN, pages: 1 };
@@ -363,7 +373,20 @@ mod tests {
     }
 
     fn change(round: u64, to: i64) -> Change {
-        Change { round: Round(round), page: 0, from: Arc::default(), to: Arc::new([to, -to]) }
+        Change::Subspace(PageChange {
+            round: Round(round),
+            page: 0,
+            from: Arc::default(),
+            to: Arc::new([to, -to]),
+        })
+    }
+
+    fn trail(anew: bool, changes: &[Change]) -> Trail {
+        let page = |change: &Change| match change {
+            Change::Subspace(change) => change.clone(),
+            Change::Sparse { .. } => unreachable!(),
+        };
+        Trail { anew, changes: changes.iter().map(page).collect() }
     }
 
     fn assignment() -> Assignment {
@@ -384,14 +407,14 @@ mod tests {
         let changes = [0, 1, 2].map(|round| change(round, 1 << 34));
         let mut learner = learner();
         learner.apply(&changes[..2]);
-        learner.trail(&Trail { anew: true, changes: inverse(&changes[..2]) });
+        learner.trail(&trail(true, &inverse(&changes[..2])));
         learner.apply(&changes[2..]);
         assert_eq!(learner.repeat(&assignment()), after(&[]));
         assert_eq!(learner.measure(&assignment()), after(&changes));
-        learner.trail(&Trail { anew: false, changes: changes[..1].to_vec() });
+        learner.trail(&trail(false, &changes[..1]));
         assert_eq!(learner.repeat(&assignment()), after(&changes[..1]));
         assert_eq!(learner.measure(&assignment()), after(&changes));
-        learner.trail(&Trail { anew: true, changes: inverse(&changes[2..]) });
+        learner.trail(&trail(true, &inverse(&changes[2..])));
         assert_eq!(learner.repeat(&assignment()), after(&changes[..2]));
         assert_ne!(after(&changes[..2]), after(&changes[..1]));
     }

@@ -125,6 +125,11 @@ impl Layout {
         &self.tensors
     }
 
+    /// The number of parameters of each tensor.
+    pub fn sizes(&self) -> Vec<u64> {
+        self.tensors.iter().map(|tensor| tensor.len as u64).collect()
+    }
+
     /// The number of parameters of all tensors together.
     pub fn dim(&self) -> usize {
         self.dim
@@ -274,6 +279,24 @@ impl State {
     /// The parameters in units of their tensors' LSBs.
     pub fn values(&self) -> &[i32] {
         &self.values
+    }
+
+    /// The parameters in units of their tensors' LSBs, for changes.
+    pub fn values_mut(&mut self) -> &mut [i32] {
+        self.mark = Mark::default();
+        &mut self.values
+    }
+
+    /// This model with room for parameters of at least ±128 in each tensor. With AdamW, small tensors grow as much as large ones.
+    pub fn widened(mut self) -> State {
+        for tensor in &mut self.layout.tensors {
+            let shift = (MAGNITUDE_LOG2_ZERO - RESOLUTION_LOG2 - tensor.lsb_log2).max(0);
+            for value in &mut self.values[tensor.offset..][..tensor.len] {
+                *value = value.saturating_add((1 << shift) / 2) >> shift;
+            }
+            tensor.lsb_log2 += shift;
+        }
+        State::with_values(self.layout, self.values)
     }
 
     /// Sets the length of directions' entries in each tensor: `2^digit`, with one decimal digit per tensor. An empty

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::deciding::Situation;
-use super::method::{Context, Method, Notice};
+use super::method::Notice;
 use super::{Entry, Event, Offence, Output, Protocol};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
@@ -14,7 +14,9 @@ impl Protocol {
     /// Goes on with the decision on the lowest open height, and with everything that follows from it.
     pub(super) fn agree(&mut self, now: Time, out: &mut Vec<Output>) {
         self.complete_heights(now, out);
-        while !self.is_resting() && (self.cast_votes(now, out) | self.certify(now, out)) {
+        while !self.is_resting()
+            && (self.cast_votes(now, out) | self.certify(now, out) | self.take_backlog(now, out))
+        {
             self.complete_heights(now, out);
         }
     }
@@ -33,7 +35,8 @@ impl Protocol {
         let height = self.certified();
         Situation {
             is_recalling: self.neighbors.is_recalling_of(&self.run, &self.deciding, height),
-            closed: self.progress().round.0,
+            closed: self.training.round().0,
+            skew_s: self.progress().skew_s,
             round_trip_s: self.neighbors.round_trip_s(),
         }
     }
@@ -49,8 +52,8 @@ impl Protocol {
                 // Records that cannot be signed yet would be lost.
                 false if self.neighbors.is_recalling_of(&self.run, &self.deciding, height) => false,
                 false => {
-                    let node = Context { run: &self.run, deciding: &self.deciding };
-                    self.training.is_complete(node, height, now)
+                    let (method, node) = self.method();
+                    method.is_complete(node, height, now)
                 }
             };
             if is_complete {
@@ -67,15 +70,15 @@ impl Protocol {
         if self.neighbors.is_recalling_of(&self.run, &self.deciding, height) {
             return;
         }
-        let node = Context { run: &self.run, deciding: &self.deciding };
-        let signed = self.training.sign(node, height, all);
+        let (method, node) = self.method();
+        let signed = method.sign(node, height, all);
         let Some((origin, segment)) = signed else { return };
         out.push(Output::Record(Entry::Own { height, segment: segment.clone() }));
         self.deciding.set_own(&self.run, height, origin, segment);
     }
 
     /// Certifies the lowest open height, once it is decided and its records are here. Returns whether it did.
-    fn certify(&mut self, now: Time, out: &mut Vec<Output>) -> bool {
+    pub(super) fn certify(&mut self, now: Time, out: &mut Vec<Output>) -> bool {
         let Some(set) = self.deciding.decided(now) else { return false };
         self.complete(&set, now, out);
         true
@@ -88,8 +91,8 @@ impl Protocol {
     /// forgotten.
     fn complete(&mut self, set: &Arc<Proposal>, now: Time, out: &mut Vec<Output>) {
         self.deciding.settle_on(set);
-        let node = Context { run: &self.run, deciding: &self.deciding };
-        let applied = self.training.apply(node, set, now, out);
+        let (method, node) = self.method();
+        let applied = method.apply(node, set, now, out);
         self.deciding.advance(&self.run, &applied, out);
         self.tell(Notice::Committed, now, out);
         if self.is_finished() && self.times.finished_at.is_none() {
@@ -100,7 +103,8 @@ impl Protocol {
         }
     }
 
-    /// Adopts the next certified height from history. Any other height has no effect.
+    /// Adopts the next certified height from history. Any other height has no effect. If blobs are missing, the height is only
+    /// decided.
     pub(super) fn adopt(
         &mut self,
         certified: &CertifiedBlock,
@@ -112,6 +116,20 @@ impl Protocol {
             self.complete(&set, now, out);
         }
         Ok(())
+    }
+
+    /// Adopts the heights of a neighbor's history, as far as their blobs are here. Returns whether it certified any.
+    fn take_backlog(&mut self, now: Time, out: &mut Vec<Output>) -> bool {
+        let before = self.certified();
+        while !self.deciding.awaits_blobs()
+            && let Some((from, height)) = self.backlog.pop_front()
+        {
+            if let Err(offence) = self.adopt(&height, now, out) {
+                self.backlog.clear();
+                self.offend(from, offence, out);
+            }
+        }
+        self.certified() > before
     }
 
     /// Takes a neighbor's answer to a request.
@@ -128,10 +146,8 @@ impl Protocol {
                 self.deciding.adopt_founders(&mut self.run, founding, out);
             }
             Some(Response::History(heights)) => {
-                let adopted = heights.iter().try_for_each(|height| self.adopt(height, now, out));
-                if let Err(offence) = adopted {
-                    self.offend(from, offence, out);
-                }
+                self.backlog = heights.into_iter().map(|height| (from, height)).collect();
+                self.take_backlog(now, out);
                 self.deciding.wish_to_join(&self.run);
             }
             Some(Response::HistoryFrom(first)) => self.neighbors.note_history_from(&from, first),

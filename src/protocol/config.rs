@@ -30,7 +30,7 @@ impl GradientClock {
     /// The clock of a method, unless the user sets a rate.
     pub fn of(method: Method) -> GradientClock {
         match method {
-            Method::Subspace => GradientClock::Auto,
+            Method::Subspace | Method::Sparse => GradientClock::Auto,
             Method::Spsa => GradientClock::Share(POISSON_SHARE),
         }
     }

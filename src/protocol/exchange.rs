@@ -42,6 +42,16 @@ impl Protocol {
                     _ => {}
                 }
             }
+            Ok(Frame::Transfer(_)) if self.manifest().sparse.is_none() => {
+                self.offend(from, Offence::Undecodable("this run has no blobs".into()), out);
+            }
+            Ok(Frame::Transfer(transfer)) => {
+                match self.blobs.on_transfer(&self.deciding, from, transfer, now, out) {
+                    Ok(Some(blob)) => self.keep_blob(blob, out),
+                    Ok(None) => {}
+                    Err(offence) => self.offend(from, offence, out),
+                }
+            }
             Ok(Frame::Exchange(mut exchange)) => {
                 let segments = std::mem::take(&mut exchange.segments);
                 let segments = segments.into_iter().map(Statement::Delta);
@@ -79,10 +89,12 @@ impl Protocol {
         });
         if *manifest != self.run.rules.manifest || !is_same_start {
             self.neighbors.dismiss(&from);
+            self.blobs.disconnect(&from);
             out.push(Output::Refused { peer: from, manifest, start });
             return;
         }
         self.neighbors.greet(from);
+        self.blobs.connect(from);
         if answer {
             self.neighbors.send_hello(&self.run, self.start(), from, false, out);
         }
@@ -107,7 +119,7 @@ impl Protocol {
         {
             self.offend(from, offence, out);
         }
-        self.tell_records(now, out);
+        self.tell(Notice::Records, now, out);
         self.agree(now, out);
         match stage {
             Stage::Open => self.send_exchange(from, Stage::Answer, now, out),
@@ -117,7 +129,9 @@ impl Protocol {
             }
             Stage::Close => return,
         }
-        if !self.is_resting() {
+        let is_downloading =
+            self.deciding.is_decided(self.certified()) && self.blobs.is_moving(now);
+        if !self.is_resting() && !is_downloading {
             self.neighbors.ask_history(&self.run, &self.deciding, from, now, out);
         }
         if stage == Stage::Answer && self.neighbors.opens_again(&from) {
@@ -234,7 +248,9 @@ impl Protocol {
             Taken::Nothing => {}
             Taken::NeedsWhole => self.neighbors.want_whole(from, height, origin),
             Taken::Held { len, records, is_equivocation } => {
-                if records > 0 && self.run.rules.manifest.has_local_steps() {
+                if records > 0
+                    && (self.manifest().has_local_steps() || self.manifest().sparse.is_some())
+                {
                     self.neighbors.note_records();
                 }
 

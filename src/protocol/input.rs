@@ -3,7 +3,9 @@
 use super::Passed;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
+use crate::consensus::blob::{Blob, BlobId};
 use crate::protocol::message::Response;
+use crate::sparse::job::Trained;
 use crate::subspace::job::Assignment;
 use crate::subspace::learning_rate::Distance;
 
@@ -40,6 +42,15 @@ pub enum Input {
         assignment: Assignment,
         /// By slot. A value that is not finite is an abstention.
         grads: Vec<f64>,
+    },
+    /// The result of [`Output::Train`](super::Output::Train).
+    Trained(Trained),
+    /// The answer to [`Output::Load`](super::Output::Load).
+    Loaded {
+        /// The blob that was asked for.
+        id: BlobId,
+        /// `None` if it is not on the disk.
+        blob: Option<Blob>,
     },
     /// The distance between the model and the base model. It is not finite if it is not known.
     Distance(Distance),

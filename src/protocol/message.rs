@@ -6,6 +6,7 @@ use bincode::{Decode, Encode};
 
 use crate::base::codec::{self, DecodeError, FRAME_LEN_MAX, RESPONSE_LEN_MAX};
 use crate::base::id::{NodeId, RunId};
+use crate::consensus::blob::{BlobId, Piece};
 use crate::consensus::block::{CertifiedBlock, Control, Proposal};
 use crate::consensus::genesis::{Founding, Presence};
 use crate::consensus::header::Header;
@@ -36,6 +37,21 @@ pub enum Frame {
     },
     /// A part of an exchange, which begins when an edge clock fires.
     Exchange(Exchange),
+    /// News or a piece of a large record. Only runs of the sparse method have these.
+    Transfer(Transfer),
+}
+
+/// What neighbors tell each other about blobs.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Transfer {
+    /// The sender holds pieces of these blobs. A bit stands for each piece, and no bits for all of them.
+    Have(Vec<(BlobId, Vec<u8>)>),
+    /// The sender asks what the receiver holds of these blobs.
+    Ask(Vec<BlobId>),
+    /// The sender asks for these pieces.
+    Want(Vec<(BlobId, Vec<u32>)>),
+    /// A piece that was asked for.
+    Piece(Piece),
 }
 
 /// How a run has started. This tells apart two starts with the same manifest.

@@ -3,19 +3,27 @@
 //! Consensus orders signed records, and cannot read them. A method makes the records of this node, says when a height has enough
 //! of them, and applies each decided block to the model. [`super::Protocol`] changes a method by these calls alone.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::blobs::Blobs;
 use super::deciding::Deciding;
 use super::run::Run;
-use super::{Input, Output, Tempo};
+use super::{Input, Neighbors, Output, Stats, Tempo};
 use crate::base::id::{Height, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::block::{ChainDigest, Proposal};
 use crate::consensus::ledger::Segment;
+use crate::learner::Change;
+use crate::subspace::round::RoundUpdate;
 
 /// What a method may read of the node.
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
     pub(super) run: &'a Run,
     pub(super) deciding: &'a Deciding,
+    pub(super) blobs: &'a Blobs,
+    pub(super) neighbors: &'a Neighbors,
 }
 
 /// What a method is told.
@@ -26,8 +34,8 @@ pub(super) enum Notice<'a> {
     Started,
     /// Time has passed.
     Clock { has_neighbors: bool },
-    /// Records may have arrived. The function gives the round trip time to neighbors, in seconds.
-    Records(&'a dyn Fn() -> f64),
+    /// Records may have arrived.
+    Records,
     /// One of so many members has added records to these rounds.
     Extended { rounds: &'a [u64], members: usize },
     /// A member's records of this height no longer count.
@@ -48,18 +56,24 @@ pub(super) enum Notice<'a> {
 
 /// How far a method is at this node.
 pub(super) struct Progress {
-    /// The first round that is not closed.
-    pub(super) round: Round,
     pub(super) tempo: Tempo,
+    /// By how much later than this node others may complete a height, in seconds.
+    pub(super) skew_s: f64,
     /// Whether it wants to work, and cannot.
     pub(super) is_idle: bool,
 }
 
+/// What a method shows in reports. [`super::Training`] describes the fields.
+pub(super) struct View<'a> {
+    pub(super) round: Round,
+    pub(super) stalled: Option<&'a str>,
+    pub(super) awaited_fits: Option<bool>,
+    pub(super) updates: &'a BTreeMap<u64, Arc<RoundUpdate>>,
+    pub(super) stats: &'a Stats,
+}
+
 /// A training method, as a client of consensus.
 pub(super) trait Method {
-    /// What a block has added to the model. The run's next state follows from it.
-    type Applied;
-
     /// Takes a notice. Returns whether this node has new records for its neighbors.
     fn handle(
         &mut self,
@@ -78,18 +92,25 @@ pub(super) trait Method {
     /// Whether a height has enough records to be proposed.
     fn is_complete(&mut self, node: Context<'_>, height: u64, now: Time) -> bool;
 
-    /// Applies the decided block to the model. The ledger holds exactly its records.
+    /// Applies the decided block to the model. The ledger holds exactly its records. Returns the updates by round, if the run's
+    /// next state follows from them.
     fn apply(
         &mut self,
         node: Context<'_>,
         block: &Proposal,
         now: Time,
         out: &mut Vec<Output>,
-    ) -> Self::Applied;
+    ) -> Vec<(u64, Arc<RoundUpdate>)>;
 
     /// When time alone gives it something to do. No height becomes complete while the node `is_recovering`.
     fn deadline(&self, node: Context<'_>, is_started: bool, is_recovering: bool) -> Option<Time>;
 
     /// How far it is.
     fn progress(&self, node: Context<'_>) -> Progress;
+
+    /// The changes that lead to the model before a round. `None` if some of the later rounds are forgotten.
+    fn changes_to(&self, node: Context<'_>, round: Round) -> Option<Vec<Change>>;
+
+    /// What it shows in reports.
+    fn view(&self) -> View<'_>;
 }

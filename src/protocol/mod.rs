@@ -4,7 +4,7 @@
 //! has no sockets, files, clocks or threads, and the daemon and the simulator drive the same value. It does not
 //! evaluate losses itself: it asks for projected gradients, and is told numbers.
 //!
-//! Three parts own their state, and no part can change that of another:
+//! Four parts own their state, and no part can change that of another:
 //!
 //! ```text
 //! frame ─► Neighbors ─► records, ballots ─► Deciding ─► certified height ─► RunState::next
@@ -13,8 +13,9 @@
 //! ```
 //!
 //! [`Protocol`] carries what one part says to the others. [`Training`] is the training method, behind the seam in `method`.
-//! [`RunState`] is what all nodes agree on.
+//! `blobs` fetches the records that are too large for segments. [`RunState`] is what all nodes agree on.
 
+mod blobs;
 mod blocks;
 mod config;
 mod deciding;
@@ -41,12 +42,17 @@ pub use rules::Rules;
 pub use run_state::{RunState, SNAPSHOT_LEN_MAX, Snapshot};
 pub use training::Training;
 
-use crate::base::id::{Height, NodeId};
+use std::collections::VecDeque;
+
+use crate::base::id::{Height, NodeId, Round};
 use crate::base::keys::Keys;
 use crate::base::time::Time;
-use crate::consensus::block::{ChainDigest, ModelDigest};
-use crate::protocol::message::Start;
+use crate::consensus::blob::Blob;
+use crate::consensus::block::{CertifiedBlock, ChainDigest, ModelDigest};
+use crate::learner::Change;
+use crate::protocol::message::{Stage, Start};
 use crate::run::manifest::{Manifest, ManifestError};
+use blobs::Blobs;
 use method::{Context, Method, Notice};
 use neighbors::Tempo;
 use run::Run;
@@ -73,7 +79,10 @@ pub struct Protocol {
     run: Run,
     neighbors: Neighbors,
     deciding: Deciding,
+    blobs: Blobs,
     training: Training,
+    /// Heights that a neighbor has sent as history. They wait while the blobs of an earlier one are fetched.
+    backlog: VecDeque<(NodeId, CertifiedBlock)>,
     times: Times,
 }
 
@@ -102,7 +111,9 @@ impl Protocol {
         Ok(Protocol {
             neighbors: Neighbors::default(),
             deciding: Deciding::new(&run.rules),
+            blobs: Blobs::default(),
             training: Training::new(&run),
+            backlog: VecDeque::new(),
             times: Times::default(),
             run,
         })
@@ -125,14 +136,25 @@ impl Protocol {
         match input {
             Input::Wake => {}
             Input::Connected(peer) => {
+                self.blobs.disconnect(&peer);
                 self.neighbors.connect(&self.run, self.start(), peer, now, out);
             }
             Input::Disconnected(peer) => {
+                self.blobs.disconnect(&peer);
                 self.neighbors.disconnect(&self.run, &self.deciding, peer, now);
             }
             Input::Frame { from, bytes } => self.on_frame(from, &bytes, now, out),
             Input::Passed { from, frame } => self.on_passed(from, frame, now, out),
             Input::NotSent(peer) => self.neighbors.not_sent(peer),
+            Input::Trained(ref trained) => {
+                if let Some(record) =
+                    trained.record.clone().filter(|_| trained.round.0 == self.certified())
+                {
+                    self.keep_blob(record, out);
+                }
+                self.tell(Notice::Input(input), now, out);
+            }
+            Input::Loaded { id, blob } => self.blobs.on_loaded(id, blob, out),
             Input::Gradients { .. }
             | Input::Distance(_)
             | Input::Validated(_)
@@ -152,22 +174,52 @@ impl Protocol {
         self.step(now, out);
     }
 
+    /// What the training method may read.
+    fn node(&self) -> Context<'_> {
+        let Protocol { run, deciding, blobs, neighbors, .. } = self;
+        Context { run, deciding, blobs, neighbors }
+    }
+
+    /// The training method, and what it may read.
+    fn method(&mut self) -> (&mut dyn Method, Context<'_>) {
+        let Protocol { run, deciding, blobs, neighbors, training, .. } = self;
+        (&mut *training.0, Context { run, deciding, blobs, neighbors })
+    }
+
     /// Passes a notice to the training method.
     fn tell(&mut self, notice: Notice<'_>, now: Time, out: &mut Vec<Output>) {
-        let node = Context { run: &self.run, deciding: &self.deciding };
-        if self.training.handle(node, notice, now, out) {
+        let (method, node) = self.method();
+        if method.handle(node, notice, now, out) {
             self.neighbors.note_records();
         }
     }
 
-    /// Tells the training method that records may have arrived.
-    fn tell_records(&mut self, now: Time, out: &mut Vec<Output>) {
-        let node = Context { run: &self.run, deciding: &self.deciding };
-        self.training.handle(node, Notice::Records(&|| self.neighbors.round_trip_s()), now, out);
+    fn progress(&self) -> method::Progress {
+        self.training.0.progress(self.node())
     }
 
-    fn progress(&self) -> method::Progress {
-        self.training.progress(Context { run: &self.run, deciding: &self.deciding })
+    /// Keeps a whole blob, and tells the neighbors.
+    fn keep_blob(&mut self, blob: Blob, out: &mut Vec<Output>) {
+        out.push(Output::Store(blob.clone()));
+        self.blobs.announce(blob.id(), Vec::new(), out);
+        self.deciding.store(blob);
+    }
+
+    /// Lets the training method work. A commitment goes to all neighbors at once, because they cannot ask for its record before.
+    fn work(&mut self, now: Time, out: &mut Vec<Output>) {
+        while let (method, node) = self.method()
+            && method.next_work(node, now, out)
+        {
+            self.neighbors.note_records();
+            if self.manifest().sparse.is_none() {
+                return;
+            }
+            self.sign(self.certified(), true, out);
+            for peer in self.neighbors.greeted().map(|(peer, _)| *peer).collect::<Vec<NodeId>>() {
+                self.send_exchange(peer, Stage::Close, now, out);
+            }
+            self.agree(now, out);
+        }
     }
 
     /// Does everything that has become possible or due.
@@ -192,19 +244,17 @@ impl Protocol {
             let has_neighbors = self.neighbors.greeted().next().is_some();
             self.tell(Notice::Clock { has_neighbors }, now, out);
             while let Some(peer) = self.neighbors.next_unanswered() {
-                self.send_exchange(peer, crate::protocol::message::Stage::Answer, now, out);
+                self.send_exchange(peer, Stage::Answer, now, out);
             }
             for height in self.neighbors.recall(&self.run, &self.deciding, now) {
                 self.tell(Notice::Lost(height), now, out);
             }
             let neighbors = self.neighbors.greeted().map(|(peer, _)| peer);
             self.deciding.wish_to_leave(&self.run, neighbors);
-            self.tell_records(now, out);
+            self.tell(Notice::Records, now, out);
             self.agree(now, out);
-            let node = Context { run: &self.run, deciding: &self.deciding };
-            if self.training.next_work(node, now, out) {
-                self.neighbors.note_records();
-            }
+            self.work(now, out);
+            self.blobs.step(&self.run, &self.deciding, now, out);
         }
         self.fire_edges(now, out);
         self.account(now);
@@ -229,13 +279,12 @@ impl Protocol {
     pub fn deadline(&self) -> Option<Time> {
         let is_started = self.times.started_at.is_some();
         let situation = self.situation();
-        let node = Context { run: &self.run, deciding: &self.deciding };
-        let training = self.training.deadline(node, is_started, situation.is_recalling);
+        let training = self.training.0.deadline(self.node(), is_started, situation.is_recalling);
         let deciding =
             self.times.rests_until.or_else(|| self.deciding.view_due(&self.run, situation));
         let neighbors =
             self.neighbors.deadline().into_iter().chain(self.neighbors.recall_due(&self.run));
-        neighbors.chain(training).chain(deciding).min()
+        neighbors.chain(training).chain(deciding).chain(self.blobs.deadline()).min()
     }
 
     fn offend(&mut self, peer: NodeId, offence: Offence, out: &mut Vec<Output>) {
@@ -302,10 +351,20 @@ impl Protocol {
         &self.training
     }
 
+    /// The changes that lead to the model before a round. `None` if some of the later rounds are forgotten.
+    pub fn take_back_from(&self, round: Round) -> Option<Vec<Change>> {
+        self.training.0.changes_to(self.node(), round)
+    }
+
     /// Numbers for people and metrics.
     pub fn stats(&self) -> Stats {
         let Times { idle, running, .. } = self.times;
-        let parts = [self.neighbors.stats(), self.deciding.stats(), self.training.stats()];
+        let parts = [
+            self.neighbors.stats(),
+            self.deciding.stats(),
+            self.blobs.stats(),
+            self.training.0.view().stats,
+        ];
         parts.into_iter().fold(Stats { idle, running, ..Stats::default() }, |sum, part| sum + *part)
     }
 
@@ -323,7 +382,7 @@ impl Protocol {
     /// decay.
     pub fn step_size(&self) -> f64 {
         let (rules, manifest) = (self.rules(), self.manifest());
-        let round = self.progress().round.0.min(self.state().rounds(manifest) - 1);
+        let round = self.training.round().0.min(self.state().rounds(manifest) - 1);
         self.state().step_of(manifest, rules.height_of(round))
     }
 
@@ -345,7 +404,7 @@ impl Protocol {
         if self.is_finished() {
             return "neighbors that have not certified the end".into();
         }
-        self.deciding.missing(self.progress().round.0)
+        self.deciding.missing(self.training.round().0)
     }
 
     /// Whether this node may exit. Everything must be certified here, and all neighbors must hold the same chain. The

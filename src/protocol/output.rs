@@ -9,22 +9,37 @@ use thiserror::Error;
 use super::{Passed, Snapshot};
 use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::time::Time;
+use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::block::{CertifiedBlock, ChainDigest, ModelDigest, Proposal};
 use crate::consensus::genesis::Founding;
 use crate::consensus::header::Header;
 use crate::consensus::ledger::{Evidence, Segment, StoredSegment};
 use crate::consensus::simplex::{Ballot, View};
+use crate::learner::Change;
 use crate::protocol::message::{Request, Start};
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
+use crate::sparse::job::Job;
+use crate::sparse::plan::Plan;
 use crate::subspace::audit::Score;
-use crate::subspace::job::{Assignment, Change, Trail};
+use crate::subspace::job::{Assignment, Trail};
 
 /// An effect to be carried out, in order.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// Write this to disk before anything after it takes effect.
     Record(Entry),
+    /// Write this blob to disk before any later [`Entry`].
+    Store(Blob),
+    /// Read this blob from the disk, and answer with [`Input::Loaded`](super::Input::Loaded).
+    Load(BlobId),
+    /// Send a frame with a piece of a blob to a neighbor. It need not wait for the disk, and it may be dropped.
+    SendPiece {
+        /// The neighbor.
+        to: NodeId,
+        /// The frame's bytes.
+        bytes: Vec<u8>,
+    },
     /// Send a frame to a neighbor.
     Send {
         /// The neighbor.
@@ -48,6 +63,8 @@ pub enum Output {
         /// The request.
         request: Request,
     },
+    /// Train a round of the sparse method, with all changes before this output.
+    Train(Job),
     /// Measure projected gradients, with all changes before this output.
     Measure(Assignment),
     /// Move the *trailing model*: a second model that is two heights behind.
@@ -58,7 +75,7 @@ pub enum Output {
     Distance,
     /// Measure the loss on the validation rows after these changes, and undo them ([`crate::run::stopping`]).
     Validate(Vec<Change>),
-    /// Change the coefficients of directions.
+    /// Change the agreed model.
     Apply(Vec<Change>),
     /// Begin anew with the model after some certified heights. The caller fetches this model and its snapshot from a
     /// neighbor. Then it [restores](super::Protocol::restore) a new protocol from an [`Entry::Snapshot`]. If this
@@ -294,6 +311,8 @@ pub enum Event {
     },
     /// The loss became far worse, and the run has returned to an earlier model.
     RolledBack(Rollback),
+    /// Exchanges take so long that one machine alone would do as well. This is the plan of the last round.
+    TooSlow(Plan),
     /// This node fetches certified history from a neighbor.
     CatchingUp {
         /// Heights certified here.

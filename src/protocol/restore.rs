@@ -4,6 +4,7 @@ use super::method::Notice;
 use super::{Entry, Offence, Output, Protocol};
 use crate::base::id::Height;
 use crate::base::time::Time;
+use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::block::ChainDigest;
 
 impl Protocol {
@@ -15,12 +16,18 @@ impl Protocol {
 
     /// Restores an entry of the log on disk. All entries must come in order, before the first event.
     ///
-    /// Changes of coefficients come out as [`Output::Apply`]. There are no other outputs.
+    /// `load` reads a blob that was [stored](Output::Store). Changes of the model come out as [`Output::Apply`]. There are no other
+    /// outputs.
     ///
     /// # Errors
     /// The entry is malformed, its signatures are not valid, or it does not follow from the entries before. A refused
     /// height has no effect.
-    pub fn restore(&mut self, entry: Entry, out: &mut Vec<Output>) -> Result<(), Offence> {
+    pub fn restore(
+        &mut self,
+        entry: Entry,
+        load: &dyn Fn(&BlobId) -> Option<Blob>,
+        out: &mut Vec<Output>,
+    ) -> Result<(), Offence> {
         let mut effects = Vec::new();
         self.distrust_log();
         match entry {
@@ -34,6 +41,14 @@ impl Protocol {
                 // The signatures were checked when the height was written, and are again.
                 let (height, expected) = (certified.height, self.certified());
                 self.adopt(&certified, Time::ZERO, &mut effects)?;
+                if self.deciding.awaits_blobs() {
+                    self.deciding.load_blobs(load);
+                    if !self.certify(Time::ZERO, &mut effects) {
+                        return Err(Offence::FalseHistory(format!(
+                            "records of height {height} are missing or damaged"
+                        )));
+                    }
+                }
                 if height != expected || self.certified() != expected + 1 {
                     let problem = format!("height {height} stands where {expected} should");
                     return Err(Offence::FalseHistory(problem));
@@ -56,6 +71,7 @@ impl Protocol {
             }
             Entry::Heard { height, ballots } => self.deciding.restore_heard(height, ballots),
         }
+        self.deciding.load_blobs(load);
         out.extend(effects.into_iter().filter(|output| matches!(output, Output::Apply(_))));
         Ok(())
     }
@@ -143,7 +159,7 @@ mod tests {
         let set = Arc::new(Proposal::new(&ledger, Vec::new(), 0));
         let segments = vec![(Origin(1), Arc::clone(ledger.held(Origin(1)).unwrap()))];
         let entry = Entry::Backed { height: 0, set, segments, evidence: Vec::new() };
-        assert!(protocol.restore(entry, &mut Vec::new()).is_err());
+        assert!(protocol.restore(entry, &|_| None, &mut Vec::new()).is_err());
         wake_as_asked(&mut protocol);
     }
 
@@ -159,7 +175,7 @@ mod tests {
             Entry::Own { height: 0, segment }
         };
         for bytes in [vec![1, 2], vec![1, 2, 3], vec![1, 2], vec![4, 2, 3, 5]] {
-            protocol.restore(own(bytes), &mut Vec::new()).unwrap();
+            protocol.restore(own(bytes), &|_| None, &mut Vec::new()).unwrap();
         }
         let held = protocol.deciding.ledger(0).unwrap().segment(Origin(0)).unwrap();
         assert_eq!(held.bytes, [1, 2, 3]);

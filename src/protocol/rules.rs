@@ -5,7 +5,8 @@ use crate::base::id::{Height, RunId};
 use crate::base::keys::Scheme;
 use crate::consensus::ledger::{Context, SegmentLimits};
 use crate::run::manifest::Manifest;
-use crate::run::{guard, stopping};
+use crate::run::stopping;
+use crate::sparse::commitment::Commitment;
 use crate::subspace::outer_momentum::MOMENTUM_ROUNDS;
 use crate::subspace::{audit, pace};
 
@@ -50,13 +51,17 @@ impl Rules {
     }
 
     /// Number of heights that the end of the run or a rollback may take back.
-    pub(super) fn revocable(&self) -> u64 {
-        let by_guard = if self.manifest.guard { guard::REACH } else { 0 };
-        by_guard + if self.manifest.validation_rows > 0 { stopping::REACH } else { 0 }
+    pub fn revocable(&self) -> u64 {
+        let [by_guard, by_end] = self.manifest.reach();
+        by_guard * u64::from(self.manifest.guard)
+            + by_end * u64::from(self.manifest.validation_rows > 0)
     }
 
     /// The limits of a segment. They follow from the manifest alone.
     pub(super) fn limits(&self) -> SegmentLimits {
+        if self.manifest.sparse.is_some() {
+            return SegmentLimits { rounds: 1, bytes_per_round: Commitment::LEN, report: 0 };
+        }
         SegmentLimits {
             rounds: self.manifest.rounds_per_height as usize,
             bytes_per_round: self.manifest.subspace.slots_per_round as usize,
@@ -72,6 +77,10 @@ impl Rules {
 
     /// Number of heights that later ones look back at. A snapshot contains them.
     pub fn looked_back(&self) -> u64 {
+        if self.manifest.sparse.is_some() {
+            // The state names the records that can be taken back.
+            return 2;
+        }
         let (window, per_height) =
             (u64::from(self.manifest.subspace.window), u64::from(self.manifest.rounds_per_height));
         let by_updates = match self.manifest.has_local_steps() {
@@ -84,7 +93,7 @@ impl Rules {
 
     /// Number of heights whose outcomes the state of a run holds.
     pub(super) fn remembered(&self) -> u64 {
-        self.looked_back().max(audit::WINDOW) + 2
+        self.looked_back().max(self.revocable() + 2).max(audit::WINDOW) + 2
     }
 
     /// The longest snapshot of this run, in bytes.

@@ -79,7 +79,7 @@ impl Guard {
     /// After a certified height. `loss` is the median of its reports, or NaN. `step` is the shortest learning rate that the
     /// reported model may owe its last updates to, and `least_step` the lowest limit that a small rise may set.
     pub fn next(mut self, height: u64, loss: f32, step: f64, least_step: f64) -> Guard {
-        self.recent.retain(|model| model.heights + REACH > height);
+        self = self.within(height, REACH);
         let Some(heights) = height.checked_sub(1).filter(|_| loss.is_finite()) else { return self };
         if self.last.is_some_and(|last| heights < last.resumes()) {
             return self;
@@ -108,6 +108,12 @@ impl Guard {
             step_max: Some(step / rise.sqrt().clamp(SHORTENING[0], SHORTENING[1])),
             ..self
         }
+    }
+
+    /// Forgets the models that are more than `reach` heights before this one.
+    pub fn within(mut self, height: u64, reach: u64) -> Guard {
+        self.recent.retain(|model| model.heights + reach > height);
+        self
     }
 
     /// The last rollback.

@@ -196,6 +196,11 @@ impl Stopping {
         self
     }
 
+    /// The same end, or one after this number of heights if that is sooner.
+    pub fn at_most(self, heights: u64) -> Stopping {
+        Stopping { heights: self.heights.min(heights), ..self }
+    }
+
     /// After a rollback. The last model is the one to which the run has returned, and the wait for a lower loss begins anew.
     pub fn rolled_back(mut self, rollback: &Rollback) -> Stopping {
         if let Some(Losses { last, fallen, .. }) = &mut self.losses {
@@ -230,11 +235,11 @@ impl Stopping {
     }
 
     /// The earlier model that counts if the run ends now, because the last one is worse.
-    pub fn earlier_best(&self) -> Option<Validated> {
+    pub fn earlier_best(&self, manifest: &Manifest) -> Option<Validated> {
         let Losses { last, best, .. } = self.losses?;
         let margin = if last.heights <= best.heights + RECENT { RECENTLY_WORSE } else { WORSE };
         let is_worse = last.loss > best.loss + margin * best.loss.abs();
-        (is_worse && best.heights + REACH >= self.heights).then_some(best)
+        (is_worse && best.heights + manifest.reach()[1] >= self.heights).then_some(best)
     }
 
     /// Whether these numbers are possible after this height.
@@ -278,20 +283,29 @@ mod tests {
     #[test]
     fn a_falling_loss_gets_all_rounds_and_the_last_model_counts() {
         let end = ended(0, falling, |_| 1.0);
-        assert_eq!((end.heights(), end.is_flat(), end.earlier_best()), (100, false, None));
+        assert_eq!(
+            (end.heights(), end.is_flat(), end.earlier_best(&Manifest::template())),
+            (100, false, None)
+        );
     }
 
     #[test]
     fn a_flat_loss_ends_the_run_with_its_last_model() {
         let end = ended(0, |heights| falling(heights.min(6.0)), |_| 1.0);
-        assert_eq!((end.heights(), end.is_flat(), end.earlier_best()), (18, true, None));
+        assert_eq!(
+            (end.heights(), end.is_flat(), end.earlier_best(&Manifest::template())),
+            (18, true, None)
+        );
     }
 
     #[test]
     fn after_a_rising_loss_the_best_model_counts_wherever_it_was() {
         for best in 0..98 {
             let end = ended(0, |heights| 1.0 + (heights - best as f32).abs(), |_| 1.0);
-            assert_eq!(end.earlier_best(), Some(Validated { heights: best, loss: 1.0 }));
+            assert_eq!(
+                end.earlier_best(&Manifest::template()),
+                Some(Validated { heights: best, loss: 1.0 })
+            );
         }
     }
 
@@ -299,7 +313,7 @@ mod tests {
     fn a_small_jump_before_the_end_does_not_take_the_last_rounds_back() {
         let end =
             ended(0, |heights| falling(heights) * if heights > 96.0 { 1.1 } else { 1.0 }, |_| 1.0);
-        assert_eq!(end.earlier_best(), None);
+        assert_eq!(end.earlier_best(&Manifest::template()), None);
     }
 
     #[test]

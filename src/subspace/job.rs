@@ -47,7 +47,7 @@ impl Assignment {
 
 /// A change of the coefficients of a page's directions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub struct PageChange {
     /// The round that the page belongs to.
     pub round: Round,
     /// The page's number.
@@ -58,7 +58,7 @@ pub struct Change {
     pub to: Arc<[i64]>,
 }
 
-impl Change {
+impl PageChange {
     /// This change as an update of a model's state.
     pub fn update(&self, frames: &Basis) -> Update {
         let page = frames.page(self.round, self.page);
@@ -66,8 +66,8 @@ impl Change {
     }
 
     /// The change that undoes this one.
-    pub fn inverse(&self) -> Change {
-        Change { from: Arc::clone(&self.to), to: Arc::clone(&self.from), ..*self }
+    pub fn inverse(&self) -> PageChange {
+        PageChange { from: Arc::clone(&self.to), to: Arc::clone(&self.from), ..*self }
     }
 }
 
@@ -77,7 +77,7 @@ pub struct Trail {
     /// Whether the trailing model begins anew as a copy of the present model. Otherwise it goes on from its last state.
     pub anew: bool,
     /// The changes that are then applied to it.
-    pub changes: Vec<Change>,
+    pub changes: Vec<PageChange>,
 }
 
 /// An honest node that a Byzantine member simulates.

@@ -438,6 +438,12 @@ impl Pair {
         for output in outputs {
             match output {
                 Output::Send { bytes, .. } => self.send(1 - node, Parcel::Frame(bytes)),
+                Output::Store(_)
+                | Output::Load(_)
+                | Output::SendPiece { .. }
+                | Output::Train(_) => {
+                    unreachable!("released runs have no blobs")
+                }
                 Output::Pass { .. } => unreachable!("frames are bytes here"),
                 Output::Request { request, .. } => self.send(1 - node, Parcel::Request(request)),
                 Output::Measure(assignment) | Output::Repeat(assignment) => {

@@ -92,6 +92,11 @@ impl Driver {
         node.is_up.then_some(&*node.member)
     }
 
+    /// Whether nothing will happen any more.
+    pub fn is_idle(&self) -> bool {
+        self.agenda.iter().next().is_none()
+    }
+
     /// Runs until a time.
     pub fn run(&mut self, limit: Time, gradient_of: GradientOf<'_>) {
         while let Some((time, happening)) = self.agenda.pop(limit) {

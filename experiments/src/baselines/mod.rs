@@ -4,11 +4,13 @@
 //! [`Peer`], which is a member too. [`driver`](crate::baselines::driver) runs members over simulated links.
 //!
 //! - [`data_parallel`], [`diloco`]: all nodes average by a ring all-reduce ([`all_reduce`]).
+//! - [`adamw`], [`sparseloco`]: these two and SparseLoCo with AdamW, the rivals of the sparse method.
 //! - [`fedavg`], [`fedbuff`], [`fedfix`], [`decomfl`]: the first node is also the server.
 //! - [`lt_admm`], [`seedflood`]: nodes talk to their neighbors in the graph.
 //!
 //! Vectors cross links in `f32`. No method here has a defence against Byzantine members.
 
+pub mod adamw;
 pub mod all_reduce;
 pub mod data_parallel;
 pub mod decomfl;
@@ -19,6 +21,7 @@ pub mod fedbuff;
 pub mod fedfix;
 pub mod lt_admm;
 pub mod seedflood;
+pub mod sparseloco;
 
 use rumormill::base::id::{NodeId, Origin, RunId};
 use rumormill::base::time::Time;

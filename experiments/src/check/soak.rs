@@ -8,7 +8,7 @@
 //! - [`byzantine`] adds the tolerated number of faulty nodes, each with one of [`FAULTS`].
 //! - `votes` has what people do with their machines: evenings, friends, backups and copies.
 //!
-//! Errors name the seed, so that a failing seed can be run again alone.
+//! Seeds from [`SPARSE_SEEDS`] on have the sparse method. Errors name the seed, so that a failing seed can be run again alone.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use rumormill::base::time::Time;
 use rumormill::fault::FaultKind;
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::protocol::Config;
-use rumormill::run::manifest::{DataMode, Founders, Manifest, Subspace};
+use rumormill::run::manifest::{DataMode, Founders, Manifest, Sparse, Subspace};
 use rumormill::subspace::projected_gradient::Gradient;
 
 use crate::simulator::bookkeeper::Bookkeeper;
@@ -48,6 +48,13 @@ pub const FAULTS: [FaultKind; 16] = [
     FaultKind::Flood,
 ];
 
+/// Faults that change the pieces of large records.
+const PIECE_FAULTS: [FaultKind; 3] =
+    [FaultKind::LostPiece, FaultKind::LatePiece, FaultKind::FalsePiece];
+
+/// The first seed of the sparse method.
+pub const SPARSE_SEEDS: u64 = 1_000_000_000;
+
 /// The longest time that a run may take.
 const LIMIT: Time = Time::from_millis(4 * 3_600_000);
 
@@ -64,6 +71,8 @@ pub enum Trouble {
     Away,
     /// Faulty nodes that break the protocol.
     Faults,
+    /// Faulty nodes whose pieces of large records are lost, late or false. It always has the sparse method.
+    Pieces,
     /// All founders stop in the evening, and enough of them return.
     Evenings,
     /// Friends join the creator of a run, earn votes, and go.
@@ -94,6 +103,12 @@ impl Trouble {
         match self {
             Trouble::Calm => scenario(seed),
             Trouble::Joins => joined(seed),
+            // The sparse method has no audits.
+            Trouble::Audits if seed >= SPARSE_SEEDS => Trouble::Pieces.run(seed),
+            Trouble::Pieces => byzantine(
+                PIECE_FAULTS[(seed / 10 % 3) as usize],
+                SPARSE_SEEDS + seed % SPARSE_SEEDS,
+            ),
             Trouble::Audits => audited(seed).map(|_| ()),
             Trouble::Away => away(seed),
             Trouble::Faults => byzantine(FAULTS[(seed / 5) as usize % FAULTS.len()], seed),
@@ -268,7 +283,7 @@ pub fn away(seed: u64) -> Result<(), String> {
 /// # Errors
 /// A description of the problem, if the run does not end as it should.
 pub fn byzantine(fault: FaultKind, seed: u64) -> Result<(), String> {
-    let stream = FAULTS.iter().position(|&other| other == fault);
+    let stream = FAULTS.iter().chain(&PIECE_FAULTS).position(|&other| other == fault);
     let stream = stream.ok_or_else(|| format!("{fault} is no matter of frames"))?;
     let mut rng = KeyedRng::from_seed("rumormill v1 byzantine soak", seed, stream as u64);
     let n = 4 + rng.index(7) as usize;
@@ -283,7 +298,8 @@ pub fn byzantine(fault: FaultKind, seed: u64) -> Result<(), String> {
     edges.extend(edges_of_first(faulty, n));
     let loss = if rng.index(2) == 0 { 0.0 } else { 0.1 };
     let link = LinkModel { loss, ..LinkModel::default() };
-    let mut network = network(n, manifest.clone(), edges, link, seed, &mut rng);
+    let mut network = network(n, manifest, edges, link, seed, &mut rng);
+    let manifest = network.manifest.clone();
     for node in 0..faulty {
         let key = node as u64;
         let rng = match fault {
@@ -391,7 +407,22 @@ fn network(
         ..Config::default()
     };
     let configs = (0..n).map(config).collect();
-    let trainer = Bookkeeper::new(n);
+    let mut trainer = Bookkeeper::new(n);
+    let manifest = if seed < SPARSE_SEEDS {
+        manifest
+    } else {
+        // Records have one piece to five.
+        trainer.tensors = vec![u64::from(100 + rng.index(40_000)), 7];
+        let (local_steps, group) =
+            (1 + rng.index(3) as u16, [None, Some(1)][rng.index(2) as usize]);
+        let steps = 2 * manifest.heights() * u64::from(local_steps);
+        let sparse =
+            Sparse::new(trainer.tensors.clone(), steps, false).fixed(Some(local_steps), group);
+        manifest.with_sparse(Sparse {
+            local_steps_max: local_steps * [1, 4][rng.index(2) as usize],
+            ..sparse
+        })
+    };
     let mut network = Simulation::new(manifest, keys, configs, edges, link, seed, trainer);
     // Half of the seeds pass frames as values, as large simulations do. The result must be the same.
     network.passes_frames = seed % 2 == 1;
@@ -443,6 +474,14 @@ mod tests {
     #[test]
     fn honest_nodes_end_identical_after_mixed_troubles() {
         let failed: Vec<String> = soak_seeds(25).filter_map(|seed| scenario(seed).err()).collect();
+        assert_eq!(failed, Vec::<String>::new());
+    }
+
+    #[test]
+    fn with_the_sparse_method_honest_nodes_end_identical_after_each_kind_of_trouble() {
+        let seeds = soak_seeds(90).map(|seed| SPARSE_SEEDS + seed);
+        let failed: Vec<String> =
+            seeds.filter_map(|seed| Trouble::for_seed(seed).run(seed).err()).collect();
         assert_eq!(failed, Vec::<String>::new());
     }
 

@@ -86,6 +86,12 @@ pub enum Algorithm {
     DataParallel,
     /// DiLoCo: local steps, then a step of Nesterov's method along the mean change.
     Diloco,
+    /// Synchronous data-parallel AdamW.
+    DataParallelAdamw,
+    /// DiLoCo with local steps of AdamW.
+    DilocoAdamw,
+    /// SparseLoCo: local steps of AdamW, then the largest changes with two bits each.
+    Sparseloco,
     /// FedAvg: a server averages models after local steps.
     Fedavg,
     /// FedBuff: a server adds changes as they come.
@@ -300,10 +306,15 @@ pub struct RunKeys {
     #[serde(deserialize_with = "step")]
     #[default(StepChoice::Size(0.2))]
     pub step: StepChoice,
-    /// `spsa`: forward passes only, Poisson clocks for gradients, DADAO's rates for the edges, and MoNNA. Default: `subspace`.
+    /// `spsa`: forward passes only, Poisson clocks for gradients, DADAO's rates for the edges, and MoNNA. `sparse`: AdamW in all
+    /// parameters, whose learning rate is `step`. Default: `subspace`.
     #[serde(deserialize_with = "text")]
     pub method: Method,
-    /// Aggregation rule: mean, median, nna, nnm, …. Default: mean; nna for `spsa`.
+    /// Parameters per byte of the sparse method. Default: it follows from the links.
+    pub group: Option<u8>,
+    /// Model seconds after which a run of the sparse method ends, even if steps are left.
+    pub seconds: Option<f64>,
+    /// Aggregation rule: mean, median, nna, nnm, …. Default: mean; nna for `spsa` and `sparse`.
     #[serde(deserialize_with = "some_text")]
     pub selection: Option<Rule>,
     /// Whether updates that make the loss far worse are rolled back, as in the daemon's runs.
@@ -347,7 +358,11 @@ pub struct RunKeys {
 impl RunKeys {
     /// The aggregation rule.
     pub(crate) fn selection(&self) -> Rule {
-        self.selection.unwrap_or(if self.method == Method::Spsa { Rule::Nna } else { Rule::Mean })
+        self.selection.unwrap_or(if self.method == Method::Subspace {
+            Rule::Mean
+        } else {
+            Rule::Nna
+        })
     }
 
     /// How nodes measure projected gradients.
@@ -408,6 +423,14 @@ pub struct VectorKeys {
     pub faulty: Option<usize>,
     /// Rows per minibatch. With 0 the gradient is exact, over all rows of the node.
     pub batch: usize,
+    /// Steps per round of `diloco-adamw` and `sparseloco`.
+    #[default(15)]
+    pub local_steps: u16,
+    /// `sparseloco` sends one of this many parameters.
+    #[default(32)]
+    pub group: u8,
+    /// Steps after which the methods with AdamW end. Default: they end with the time.
+    pub steps: Option<u64>,
 }
 
 /// Faulty nodes and their fault.

@@ -438,7 +438,13 @@ fn check_numbers(scenario: &Scenario, nodes: usize) -> Result<(), String> {
     check_range("run.step", run.step.size().unwrap_or(1.0), 2f64.powi(-24), 255.9)?;
     check_range("run.exchanges_per_round", run.exchanges_per_round, 1e-3, 1e3)?;
     check_range("run.patience_s", run.patience_s, 1e-3, 1e6)?;
+    check_range("run.seconds", run.seconds.unwrap_or(1.0), 1e-3, TIME_MAX_S)?;
+    if run.method != Method::Sparse && (run.group.is_some() || run.seconds.is_some()) {
+        return Err("run.group and run.seconds need run.method = \"sparse\"".into());
+    }
     let vector = &scenario.vector;
+    check_range("vector.local_steps", vector.local_steps.into(), 1.0, 65_535.0)?;
+    check_range("vector.group", vector.group.into(), 1.0, 128.0)?;
     check_range("vector.unit_ms", vector.unit_ms, 1e-3, 1e6)?;
     check_range("vector.rate", vector.rate.unwrap_or(1.0), 1e-6, 1e6)?;
     check_range("vector.step", vector.step, 1e-12, 1e12)?;
@@ -465,6 +471,9 @@ fn lies(scenario: &Scenario, nodes: usize) -> Result<Vec<Option<Lie>>, String> {
         if is_vector && !kind.is_value() && kind != FaultKind::Silent {
             let algorithm = scenario.algorithm;
             return Err(format!("fault.kind: {kind} is a fault of rumormill, not of {algorithm}"));
+        }
+        if kind.needs_sparse() && (is_vector || scenario.run.method != Method::Sparse) {
+            return Err(format!("fault.kind: {kind} needs run.method = \"sparse\""));
         }
         match (fault.nodes.is_empty(), fault.count) {
             (true, None) => return Err("fault: say nodes = [..] or count = N".into()),

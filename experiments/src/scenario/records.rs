@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
+use rumormill::aggregation::Rule;
 use rumormill::base::id::{Height, Round};
 use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
@@ -13,7 +14,8 @@ use rumormill::model::direction::usual_slots;
 use rumormill::model::objective::{Scratch, Split};
 use rumormill::model::params::State;
 use rumormill::protocol::{Config, EdgeRate, Event, GradientClock, Protocol};
-use rumormill::run::manifest::{DataMode, Founders, Manifest, Method, Subspace};
+use rumormill::run::manifest::{DataMode, Founders, Manifest, Method, Sparse, Subspace};
+use rumormill::sparse::adamw::usual_rate;
 use rumormill::subspace::calibrate::{RangeTest, scales};
 use rumormill::subspace::learning_rate::StepChoice;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -43,6 +45,9 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
     let wrong = |problem| plan.usage(problem);
     let (run, task) = (&plan.scenario.run, &plan.scenario.task);
     let mut base = plan.base(seed).map_err(wrong)?;
+    if run.method == Method::Sparse {
+        base = base.widened();
+    }
     let public = task.shards == Shards::Public;
     let mut manifest = Manifest {
         name: "simulation".into(),
@@ -74,6 +79,16 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
         },
         ..Manifest::template()
     };
+    if run.method == Method::Sparse {
+        let sparse =
+            Sparse::new(base.layout().sizes(), run.rounds, false).fixed(run.local_steps, run.group);
+        let rate = run.step.size().unwrap_or_else(|| usual_rate(base.layout()));
+        manifest = manifest.with_sparse(Sparse { monna: run.selection() != Rule::Mean, ..sparse });
+        manifest.step_24 = (rate * f64::from(1 << 24)).round() as u32;
+        manifest.time_limit_ms = run.seconds.map_or(0, |seconds| (1000.0 * seconds) as u64);
+        manifest.check().map_err(|error| wrong(error.to_string()))?;
+        return Ok((manifest, base));
+    }
     manifest = run.paced(manifest, &task.model, base.layout().dim());
     manifest.check().map_err(|error| wrong(error.to_string()))?;
     let gradient = run.gradient().for_node(0);
@@ -205,6 +220,7 @@ pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<See
         }
     };
     report_news(plan, &network, seed);
+    report_pace(plan, &network, seed);
     let assessments = assessments(plan, &network, &judged);
     Ok(SeedRun { seed, verdict, samples, models: Some(models(plan, &network)), assessments })
 }
@@ -267,12 +283,34 @@ fn report_news(plan: &Plan, network: &Network, seed: u64) {
                 "seed {seed}: {seconds:.2} s: the loss rose to {:.4}; back to the model after {} heights",
                 rollback.loss, rollback.to.heights
             ),
+            Event::TooSlow(_) => {
+                eprintln!("seed {seed}: {seconds:.2} s: the links are too slow for joining to pay")
+            }
             Event::Differs { height, .. } => {
                 eprintln!("seed {seed}: {seconds:.2} s: another history after height {}", height.0);
             }
             _ => {}
         }
     }
+}
+
+/// Prints what the rounds of the sparse method were like, on stderr.
+fn report_pace(plan: &Plan, network: &Network, seed: u64) {
+    let Some((witness, last)) =
+        protocols(plan, network).find_map(|node| Some((node, node.state().last_plan()?)))
+    else {
+        return;
+    };
+    let stats = witness.stats();
+    eprintln!(
+        "seed {seed}: {} steps in {} rounds, at last {} parameters per byte; records of {:.2} MB per member; waited {:.0} % of {:.1} s",
+        last.first_step + u64::from(last.steps),
+        witness.certified(),
+        1_u32 << last.group_log2,
+        stats.slots as f64 / 1e6,
+        100.0 * stats.idle.as_secs_f64() / stats.running.as_secs_f64().max(1e-9),
+        stats.running.as_secs_f64()
+    );
 }
 
 fn assessments(plan: &Plan, network: &Network, judged: &Judged) -> Vec<Assessment> {

@@ -25,6 +25,8 @@ use rumormill_topology::{Topology, spectrum};
 use super::plan::{Plan, clock_seed, neighbor_parts};
 use super::trace::{Sample, Sampler};
 use super::{SeedRun, Usage, Verdict};
+use crate::baselines::adamw::{End, LocalAdamW, Outer};
+use crate::baselines::all_reduce::AllReduce;
 use crate::baselines::data_parallel::DataParallel;
 use crate::baselines::decomfl::DeComFl;
 use crate::baselines::diloco::Diloco;
@@ -34,6 +36,7 @@ use crate::baselines::fedbuff::FedBuff;
 use crate::baselines::fedfix::FedFix;
 use crate::baselines::lt_admm::LtAdmm;
 use crate::baselines::seedflood::SeedFlood;
+use crate::baselines::sparseloco::SparseLoco;
 use crate::baselines::{BaselineMethod, Seat};
 use crate::scenario::file::Algorithm;
 
@@ -155,10 +158,17 @@ fn members(
     let step = plan.scenario.vector.step;
     let baseline = |me: usize| -> Option<Box<dyn BaselineMethod>> {
         let seat = Seat { me, members: ids.clone(), neighbors: topology.neighbors(me) };
-        let x = x.clone();
+        let (x, vector) = (x.clone(), &plan.scenario.vector);
+        let end = End { steps: vector.steps, time_s: end_s(plan) };
+        let adamw = |outer, x| Box::new(LocalAdamW::new(outer, x, step, vector.local_steps, end));
         Some(match plan.scenario.algorithm {
             Algorithm::DataParallel => Box::new(DataParallel::new(seat, x, step)),
             Algorithm::Diloco => Box::new(Diloco::new(seat, x, step)),
+            Algorithm::DataParallelAdamw => adamw(Outer::DataParallel(AllReduce::new(seat)), x),
+            Algorithm::DilocoAdamw => adamw(Outer::Diloco(AllReduce::new(seat), Vec::new()), x),
+            Algorithm::Sparseloco => {
+                adamw(Outer::SparseLoco(SparseLoco::new(seat, vector.group)), x)
+            }
             Algorithm::Fedavg => Box::new(FedAvg::new(seat, x, step)),
             Algorithm::Fedbuff => Box::new(FedBuff::new(seat, x, step)),
             Algorithm::Fedfix => Box::new(FedFix::new(seat, x, step)),
@@ -300,7 +310,7 @@ pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<See
         if lost || sample.loss_max > DIVERGED * samples[0].loss_max.max(1.0) {
             break Verdict::Diverged;
         }
-        if time_s >= end_s {
+        if time_s >= end_s || (plan.scenario.vector.steps.is_some() && driver.is_idle()) {
             break Verdict::Done;
         }
     };

@@ -4,15 +4,20 @@ use std::collections::{BTreeMap, btree_map};
 
 use rumormill::base::id::{Height, NodeId, Round, Slot};
 use rumormill::base::sample::KeyedRng;
+use rumormill::consensus::blob::Blob;
+use rumormill::learner::Change;
 use rumormill::model::direction::PAGE_SLOTS;
-use rumormill::subspace::job::{Assignment, Change, Trail};
+use rumormill::sparse::codec::record_len;
+use rumormill::sparse::job::{Job, Trained};
+use rumormill::subspace::job::{Assignment, PageChange, Trail};
 use rumormill::subspace::learning_rate::Distance;
 
 use crate::simulator::network::Trainer;
 
 /// A trainer without models, for tests of agreement.
 ///
-/// Its projected gradients depend only on node, round and slot. It records all coefficients, so that nodes can be compared.
+/// Its projected gradients depend only on node, round and slot. It records all coefficients, so that nodes can be compared. Its
+/// large records are random bytes, and each is booked like a direction.
 #[derive(Clone, Debug, Default)]
 pub struct Bookkeeper {
     /// By node: the sum of coefficients of every direction.
@@ -27,6 +32,8 @@ pub struct Bookkeeper {
     pub attacker: Option<(usize, NodeId)>,
     /// Number of rounds in the model with the lowest validation loss.
     pub best_round: u64,
+    /// The sizes of the tensors, with the sparse method.
+    pub tensors: Vec<u64>,
 }
 
 impl Bookkeeper {
@@ -40,22 +47,34 @@ impl Bookkeeper {
     /// Applies changes to a record of coefficients.
     pub fn book(model: &mut BTreeMap<(Round, Slot), i64>, changes: &[Change]) {
         for change in changes {
-            let value_at = |values: &[i64], index: usize| values.get(index).copied().unwrap_or(0);
-            for slot in 0..change.from.len().max(change.to.len()) {
-                let difference = value_at(&change.to, slot) - value_at(&change.from, slot);
-                if difference == 0 {
-                    continue;
-                }
-                let key = (change.round, Slot(change.page * PAGE_SLOTS as u32 + slot as u32));
-                match model.entry(key) {
-                    btree_map::Entry::Vacant(sum) => _ = sum.insert(difference),
-                    btree_map::Entry::Occupied(sum) if *sum.get() == -difference => {
-                        _ = sum.remove()
+            match change {
+                Change::Subspace(change) => book_page(model, change),
+                Change::Sparse { update, is_undone } => {
+                    for (record, weight) in &update.records {
+                        let slot = Slot(u32::from_le_bytes(record.id().root.as_chunks().0[0]));
+                        let value = i64::from(weight.clip.to_bits()) + i64::from(weight.share);
+                        add(model, (update.round, slot), if *is_undone { -value } else { value });
                     }
-                    btree_map::Entry::Occupied(mut sum) => *sum.get_mut() += difference,
                 }
             }
         }
+    }
+}
+
+fn book_page(model: &mut BTreeMap<(Round, Slot), i64>, change: &PageChange) {
+    let value_at = |values: &[i64], index: usize| values.get(index).copied().unwrap_or(0);
+    for slot in 0..change.from.len().max(change.to.len()) {
+        let key = (change.round, Slot(change.page * PAGE_SLOTS as u32 + slot as u32));
+        add(model, key, value_at(&change.to, slot) - value_at(&change.from, slot));
+    }
+}
+
+fn add(model: &mut BTreeMap<(Round, Slot), i64>, key: (Round, Slot), difference: i64) {
+    match model.entry(key) {
+        _ if difference == 0 => {}
+        btree_map::Entry::Vacant(sum) => _ = sum.insert(difference),
+        btree_map::Entry::Occupied(sum) if *sum.get() == -difference => _ = sum.remove(),
+        btree_map::Entry::Occupied(mut sum) => *sum.get_mut() += difference,
     }
 }
 
@@ -68,7 +87,7 @@ impl Trainer for Bookkeeper {
         if trail.anew {
             self.trailing[node] = self.models[node].clone();
         }
-        Self::book(&mut self.trailing[node], &trail.changes);
+        trail.changes.iter().for_each(|change| book_page(&mut self.trailing[node], change));
     }
 
     fn measure(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
@@ -82,6 +101,17 @@ impl Trainer for Bookkeeper {
             sign * f64::from(rng.symmetric(1.0))
         };
         assignment.slots.iter().map(grad).collect()
+    }
+
+    fn train(&mut self, node: usize, job: &Job) -> Trained {
+        let mut rng = KeyedRng::from_seed("rumormill v20 bookkeeper", job.round.0, node as u64);
+        let bytes = std::iter::repeat_with(|| rng.next_u64().to_le_bytes()).flatten();
+        let bytes = bytes.take(record_len(&self.tensors, job.plan.group_log2));
+        Trained {
+            round: job.round,
+            steps: job.steps,
+            record: job.sends.then(|| Blob::new(job.round.0, bytes.collect())),
+        }
     }
 
     fn distance(&mut self, node: usize) -> Distance {

@@ -9,13 +9,16 @@ use std::sync::Arc;
 use rumormill::base::id::{Height, NodeId, Round};
 use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
+use rumormill::consensus::blob::{Blob, BlobId};
 use rumormill::consensus::block::{CertifiedBlock, MODEL_EVERY, ModelDigest, model_digest};
 use rumormill::consensus::header::Header;
 use rumormill::fault::wire::ProtocolAttack;
+use rumormill::learner::Change;
 use rumormill::protocol::message::{Request, Response};
 use rumormill::protocol::{Cache, Config, Entry, Event, Input, Output, Passed, Protocol, Snapshot};
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::job::{Assignment, Change, Trail};
+use rumormill::sparse::job::{Job, Trained};
+use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use rumormill::subspace::projected_gradient::Gradient;
 
@@ -23,10 +26,16 @@ use crate::simulator::link::{Agenda, LinkModel, Links};
 
 /// The models of all nodes, and the measurements on them.
 pub trait Trainer {
-    /// Applies changes of coefficients to a node's model.
+    /// Changes a node's model.
     fn apply(&mut self, node: usize, changes: &[Change]);
     /// Measures the projected gradients of an assignment, by slot, at the node's present model.
     fn measure(&mut self, node: usize, assignment: &Assignment) -> Vec<f64>;
+    /// Trains a round of the sparse method.
+    fn train(&mut self, node: usize, job: &Job) -> Trained;
+    /// Lets a Byzantine node change its record when its round ends. By then, it knows those of the honest nodes.
+    fn forge(&mut self, node: usize, trained: &mut Trained) {
+        let _ = (node, trained);
+    }
     /// The distance between the node's model and the base model ([`rumormill::learner::Learner::distance`]).
     fn distance(&mut self, node: usize) -> Distance;
     /// The loss on the node's validation rows, after the changes in `taken_back`.
@@ -133,6 +142,8 @@ pub struct SimNode {
     pub protocol: Option<Protocol>,
     /// The entries that the node has written.
     pub log: Vec<Entry>,
+    /// The large records on its disk.
+    stored: BTreeSet<BlobId>,
     /// The entries in a copy of its folder.
     copied_log: Vec<Entry>,
     /// Time of a forward pass of a quarter of a minibatch. A probe needs one per slot.
@@ -175,6 +186,8 @@ pub struct Simulation<T: Trainer> {
     history: BTreeMap<u64, CertifiedBlock>,
     /// Encoded snapshots by height, each as the first node made it. A node can begin with one instead of the history.
     snapshots: BTreeMap<u64, Vec<u8>>,
+    /// The large records that any node has stored.
+    blobs: BTreeMap<BlobId, Blob>,
     /// Number of recent heights that a node can send to others; `None` means all.
     pub retained: Option<u64>,
     /// The models.
@@ -201,6 +214,7 @@ impl<T: Trainer> Simulation<T> {
                 config,
                 protocol: None,
                 log: Vec::new(),
+                stored: BTreeSet::new(),
                 copied_log: Vec::new(),
                 pass_time: Time::from_millis(5),
                 busy_until: Time::ZERO,
@@ -226,6 +240,7 @@ impl<T: Trainer> Simulation<T> {
             keeps_logs: true,
             history: BTreeMap::new(),
             snapshots: BTreeMap::new(),
+            blobs: BTreeMap::new(),
             retained: None,
             trainer,
         }
@@ -273,8 +288,9 @@ impl<T: Trainer> Simulation<T> {
         host.wake_at = None;
         self.trainer.reset(node);
         let mut outputs = Vec::new();
+        let load = |id: &BlobId| self.blobs.get(id).filter(|_| host.stored.contains(id)).cloned();
         for entry in host.log.clone() {
-            protocol.restore(entry, &mut outputs).expect("a log made by the simulation");
+            protocol.restore(entry, &load, &mut outputs).expect("a log made by the simulation");
         }
         host.protocol = Some(protocol);
         self.perform(node, outputs);
@@ -302,8 +318,7 @@ impl<T: Trainer> Simulation<T> {
             return;
         }
         let round = certified.0 * u64::from(self.manifest.rounds_per_height);
-        if let Some(taken_back) = protocol.training().take_back_from(protocol.rules(), Round(round))
-        {
+        if let Some(taken_back) = protocol.take_back_from(Round(round)) {
             self.trainer.keep(certified, node, &taken_back);
             self.snapshots.insert(certified.0, bytes);
         }
@@ -423,7 +438,30 @@ impl<T: Trainer> Simulation<T> {
                         to_name = Some(Height(certified));
                     }
                 }
-                Output::Send { to, bytes } => self.send(node, to, bytes),
+                Output::Store(blob) => {
+                    self.nodes[node].stored.insert(blob.id());
+                    self.blobs.entry(blob.id()).or_insert(blob);
+                }
+                Output::Load(id) => {
+                    let host = &self.nodes[node];
+                    let revocable =
+                        host.protocol.as_ref().map_or(0, |protocol| protocol.rules().revocable());
+                    let is_kept = host.stored.contains(&id)
+                        && id.height + revocable >= self.first_retained(node);
+                    let result = Input::Loaded {
+                        id,
+                        blob: self.blobs.get(&id).filter(|_| is_kept).cloned(),
+                    };
+                    self.agenda
+                        .push(self.now, Happening::Measured { node, life: host.life, result });
+                }
+                Output::Train(job) => {
+                    let trained = self.trainer.train(node, &job);
+                    self.compute(node, 12 * u64::from(job.steps), Input::Trained(trained));
+                }
+                Output::Send { to, bytes } | Output::SendPiece { to, bytes } => {
+                    self.send(node, to, bytes)
+                }
                 Output::Pass { to, frame } => {
                     if let Some(&to) = self.index.get(&to) {
                         self.transmit(node, to, Packet::Passed(frame));
@@ -521,6 +559,16 @@ impl<T: Trainer> Simulation<T> {
         self.agenda.push(arrival, Happening::Deliver { to, from, frame });
     }
 
+    /// The first height whose history a node can send. It has no large records of the heights that it has skipped.
+    fn first_retained(&self, node: usize) -> u64 {
+        let Some(protocol) = &self.nodes[node].protocol else { return 0 };
+        let skipped =
+            if self.manifest.sparse.is_some() { protocol.deciding().built_on().0 } else { 0 };
+        self.retained
+            .map_or(0, |retained| protocol.certified().saturating_sub(retained))
+            .max(skipped)
+    }
+
     /// Answers a request from the other node's history. The daemon does this from its disk.
     fn answer(&mut self, node: usize, to: NodeId, request: Request) {
         let Some(&other) = self.index.get(&to) else { return };
@@ -542,7 +590,7 @@ impl<T: Trainer> Simulation<T> {
             }
             Request::History { from } => {
                 let certified = self.nodes[other].protocol.as_ref().map_or(0, Protocol::certified);
-                let first = self.retained.map_or(0, |retained| certified.saturating_sub(retained));
+                let first = self.first_retained(other);
                 if from < first {
                     return Response::HistoryFrom(first);
                 }
@@ -636,8 +684,11 @@ impl<T: Trainer> Simulation<T> {
                     };
                     self.handle(to, input);
                 }
-                Happening::Measured { node, life, result } => {
+                Happening::Measured { node, life, mut result } => {
                     if self.nodes[node].life == life {
+                        if let Input::Trained(trained) = &mut result {
+                            self.trainer.forge(node, trained);
+                        }
                         self.handle(node, result);
                     }
                 }

@@ -8,11 +8,12 @@ use rumormill::base::sample::KeyedRng;
 use rumormill::fault::FaultKind;
 use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, ValueAttack};
-use rumormill::learner::{Learner, Task};
+use rumormill::learner::{Change, Learner, Task};
 use rumormill::model::objective::Objective;
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::job::{Assignment, Change, SimulatedMember, Trail};
+use rumormill::sparse::job::{Job, Trained};
+use rumormill::subspace::job::{Assignment, SimulatedMember, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use serde::Deserialize;
 
@@ -30,6 +31,8 @@ pub struct ModelTrainer {
     learners: Vec<Learner>,
     /// How each node lies, if it does.
     lies: Vec<Option<ValueAttack>>,
+    /// The last round of each node that lies, with the sparse method.
+    jobs: BTreeMap<usize, Job>,
     crowds: Crowds,
     auditors: Auditors,
     /// Values reported lately, for auditors that do not measure.
@@ -76,6 +79,7 @@ impl ModelTrainer {
             manifest: manifest.clone(),
             learners: Vec::new(),
             lies: Vec::new(),
+            jobs: BTreeMap::new(),
             crowds: Crowds::default(),
             auditors,
             reported: BTreeMap::new(),
@@ -174,6 +178,22 @@ impl Trainer for ModelTrainer {
             reported.extend(assignment.slots.iter().copied().zip(grads.iter().copied()));
         }
         grads
+    }
+
+    fn train(&mut self, node: usize, job: &Job) -> Trained {
+        self.gradients += u64::from(job.steps);
+        let Some(lie) = &self.lies[node] else { return self.learners[node].train(job) };
+        self.jobs.insert(node, job.clone());
+        lie.train(&mut self.learners[node], job)
+    }
+
+    fn forge(&mut self, node: usize, trained: &mut Trained) {
+        let Some((lie, job)) = self.lies[node].as_mut().zip(self.jobs.get(&node)) else { return };
+        let honest =
+            self.pupils.iter().zip(&self.learners).filter(|(pupil, _)| pupil.lie.is_none());
+        let rests: Vec<&[f32]> =
+            honest.map(|(_, learner)| learner.rest()).filter(|rest| !rest.is_empty()).collect();
+        lie.forge(&self.learners[node], job, &rests, trained);
     }
 
     fn distance(&mut self, node: usize) -> Distance {

@@ -30,8 +30,7 @@ pub struct Limits {
 impl Limits {
     /// The limits of a node in a run.
     pub fn new(part: &Participation, run: &Manifest) -> Limits {
-        let is_endless = run.rounds.saturating_mul(run.subspace.local_steps.into())
-            >= ENDLESS_GRADIENTS
+        let is_endless = run.rounds.saturating_mul(run.local_steps().into()) >= ENDLESS_GRADIENTS
             && run.time_limit_s().is_none_or(|limit_s| limit_s >= ENDLESS_S);
         let finite = |limit: f64| limit.is_finite().then_some(limit);
         Limits {
@@ -56,10 +55,13 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
         Founders::Members(members) => members.len(),
         Founders::Minimum(minimum) => usize::from(*minimum).max(2),
     };
-    let (records, steps) = (run.sent_per_round(members), f64::from(manifest.subspace.local_steps));
+    let (records, steps) = (run.sent_per_round(members), f64::from(manifest.local_steps()));
     let model = 4.0 * run.task.base.layout().dim() as f64 / MODEL_EVERY as f64;
-    // Records are written when they are voted for, when they are certified, and into snapshots.
-    let written = 4.0 * records + (model + WRITTEN_BESIDES) / f64::from(manifest.rounds_per_height);
+    // Small records are written when they are voted for, when they are certified, and into snapshots. Large ones are written once.
+    let copies =
+        if manifest.sparse.is_some() { members as f64 / (members.max(2) - 1) as f64 } else { 4.0 };
+    let written =
+        copies * records + (model + WRITTEN_BESIDES) / f64::from(manifest.rounds_per_height);
     let (sent, work_s) = (records + SENT_BESIDES, steps * round_s(&run.spec, run.measuring_s, 1));
     let rested_s = limits.written_per_day.map_or(0.0, |limit| written / limit * DAY_S);
     let pace_s = work_s.max(rested_s).max(limits.sent_per_s.map_or(0.0, |limit| sent / limit));

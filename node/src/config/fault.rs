@@ -62,6 +62,7 @@ pub fn cast(
     topology: &Topology,
     manifest: &Manifest,
 ) -> Result<Vec<Option<Fault>>, String> {
+    roles.iter().try_for_each(|role| fits(role.fault, manifest))?;
     let nodes = topology.node_count();
     let mut faults: Vec<Option<Fault>> = vec![None; nodes];
     let named = |role: &Role| match role.nodes {
@@ -123,6 +124,17 @@ pub fn cast(
         ));
     }
     Ok(faults)
+}
+
+/// Checks that the method of a run has a fault.
+pub(crate) fn fits(fault: Fault, manifest: &Manifest) -> Result<(), String> {
+    match fault.kind.needs_sparse() && manifest.sparse.is_none() {
+        true => Err(format!(
+            "the fault {} needs --method sparse, but this run has the method {}",
+            fault.kind, manifest.method
+        )),
+        false => Ok(()),
+    }
 }
 
 /// Whether there is an honest node, and the honest nodes are connected without the faulty ones.

@@ -30,6 +30,14 @@ impl GradientChoice {
     pub fn within(self, method: Method) -> Result<GradientChoice> {
         match (method, self) {
             (Method::Subspace, choice) => Ok(choice),
+            (Method::Sparse, choice) => {
+                if choice == GradientChoice::Probe {
+                    tracing::warn!(
+                        "this run has the sparse method, so this node uses backward passes despite --gradient probe"
+                    );
+                }
+                Ok(GradientChoice::Backprop)
+            }
             (Method::Spsa, GradientChoice::Backprop) => {
                 bail!(
                     "--gradient backprop: the method of this run is spsa, which has forward passes only; leave --gradient out"

@@ -13,6 +13,7 @@ pub mod hub;
 pub mod inputs;
 pub mod language;
 pub mod memory;
+pub(crate) mod method;
 mod new_run;
 pub mod node_settings;
 pub mod prepared;

@@ -26,8 +26,8 @@ use crate::config::gradient::GradientChoice;
 use crate::config::prepared::{
     EVALUATION_SHARE, Loaded, Prepared, base_hash, cores, model, round_s, task,
 };
-use crate::config::program;
 use crate::config::run_args::RunArgs;
+use crate::config::{method, program};
 use crate::storage::exported::Exported;
 use crate::storage::warm;
 
@@ -57,23 +57,72 @@ impl RunArgs {
         if self.seconds.is_some_and(|seconds| !(seconds > 0.0 && seconds.is_finite())) {
             bail!("--seconds must be positive");
         }
-        let choice = choice.within(self.method)?;
-        let (loaded, trial_score) = match program::session(&self.inputs)? {
+        let method = self.named_method(choice)?;
+        let choice = choice.within(method.unwrap_or_default())?;
+        let (mut loaded, trial_score) = match program::session(&self.inputs)? {
             Some(session) => (program::load_new(self, &session)?, None),
             None => self.load_files()?,
         };
         let loading_s = began.elapsed().as_secs_f64();
+        let method =
+            method.unwrap_or_else(|| method::usual(&loaded.spec, loaded.task.base.layout()));
+        if method == Method::Sparse {
+            loaded.task.base = loaded.task.base.widened();
+        }
         let length = Length::new(self, &loaded.spec, &loaded.task);
-        let manifest = self.manifest(founders, &loaded, &length)?;
+        let manifest = self.manifest(method, founders, &loaded, &length)?;
         let Loaded { dataset, spec, task, .. } = loaded;
         // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
         let usual =
             Length::new(&RunArgs { rounds: None, seconds: None, ..self.clone() }, &spec, &task);
         let is_short = self.seconds.is_some() || length.gradients < usual.gradients;
         let trial_score = trial_score.filter(|_| !is_short && choice != GradientChoice::Probe);
+        let (shards, measuring_s, evaluation_s) = (self.shards, 0.0, None);
+        let mut run = Prepared {
+            manifest,
+            dataset,
+            spec,
+            task,
+            shards,
+            measuring_s,
+            evaluation_s,
+            trial_score,
+        };
+        if method == Method::Sparse {
+            run.manifest = self.with_sparse(run.manifest, &run.spec, run.task.base.layout())?;
+            run.manifest.check()?;
+            run.check_sparse(nodes)?;
+            run.time_gradient(Gradient::Backprop);
+        } else {
+            self.calibrate(&mut run, &length, nodes, choice)?;
+        }
+        let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
+        if let Some(limit_s) = defaults::time_limit_s(self, &run.spec, gradient_s) {
+            let all_s = *run.evaluation_s.insert(run.time_evaluation());
+            let turns = processes.div_ceil(cores()) as f64;
+            let again_s = turns * (loading_s + 2.0 * round_s(&run.spec, run.measuring_s, 1));
+            let end_s = START_AND_END_S + LAST_GRADIENTS * gradient_s;
+            let other_s = began.elapsed().as_secs_f64() + again_s + end_s;
+            let most_s = (limit_s - other_s).max(0.0) * EVALUATION_SHARE / (1.0 + EVALUATION_SHARE);
+            run.limit_time(limit_s, other_s + most_s.min(all_s * turns.max(1.0)));
+        }
+        run.works()?;
+        run.manifest.check()?;
+        Ok(run)
+    }
+
+    /// Measures the settings of the subspace method: scales, local steps and the learning rate.
+    fn calibrate(
+        &self,
+        run: &mut Prepared,
+        length: &Length,
+        nodes: usize,
+        choice: GradientChoice,
+    ) -> Result<()> {
+        let Prepared { manifest, task, .. } = &*run;
         // A run in which no node takes steps needs none.
         let paced = self
-            .local_steps(task.base.layout().dim(), &length)
+            .local_steps(task.base.layout().dim(), length)
             .filter(|_| choice != GradientChoice::Probe);
         manifest.clone().with_local_steps(&paced.unwrap_or(SINGLE)).check()?;
         // This refuses what does not fit before anything is measured.
@@ -81,25 +130,15 @@ impl RunArgs {
         // Probes need shorter steps, so the trials of their runs use probes, too.
         let trials = if choice == GradientChoice::Probe { choice } else { GradientChoice::Auto };
         let (gradient, _) = trials.decide(&*task.objective, manifest.batch as usize, 1)?;
-        let mut run = Prepared {
-            manifest,
-            dataset,
-            spec,
-            task,
-            shards: self.shards,
-            measuring_s: 0.0,
-            evaluation_s: None,
-            trial_score,
-        };
-        busy("measuring how fast this machine is", || self.measure(&mut run, gradient))?;
+        busy("measuring how fast this machine is", || self.measure(run, gradient))?;
         let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
         let limit_s = defaults::time_limit_s(self, &run.spec, gradient_s);
         if let Some(paced) = paced.filter(|_| gradient == Gradient::Backprop) {
             let fitting = limit_s.map_or(u64::MAX, |limit_s| (limit_s / gradient_s) as u64);
-            take_local_steps(&mut run, &paced, fitting)?;
+            take_local_steps(run, &paced, fitting)?;
         }
         let search_s = limit_s.map_or(f64::INFINITY, |limit_s| SEARCH_SHARE * limit_s);
-        let mut range_test = range_test(&run, gradient);
+        let mut range_test = range_test(run, gradient);
         // A trial has a forward pass more than a step.
         let trial_s = 1.4 * round_s(&run.spec, run.measuring_s, 1) * range_test.rows() as f64
             / f64::from(run.manifest.batch);
@@ -128,18 +167,7 @@ impl RunArgs {
         run.manifest.subspace.scale_exponent =
             exponent.unwrap_or(run.manifest.subspace.scale_exponent);
         run.manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
-        if let Some(limit_s) = limit_s {
-            let all_s = *run.evaluation_s.insert(run.time_evaluation());
-            let turns = processes.div_ceil(cores()) as f64;
-            let again_s = turns * (loading_s + 2.0 * round_s(&run.spec, run.measuring_s, 1));
-            let end_s = START_AND_END_S + LAST_GRADIENTS * gradient_s;
-            let other_s = began.elapsed().as_secs_f64() + again_s + end_s;
-            let most_s = (limit_s - other_s).max(0.0) * EVALUATION_SHARE / (1.0 + EVALUATION_SHARE);
-            run.limit_time(limit_s, other_s + most_s.min(all_s * turns.max(1.0)));
-        }
-        run.works()?;
-        run.manifest.check()?;
-        Ok(run)
+        Ok(())
     }
 
     /// Loads the data, and builds the base model. Also returns the score that a trial of the model has reached.
@@ -172,7 +200,13 @@ impl RunArgs {
     }
 
     /// The manifest, before anything is measured.
-    fn manifest(&self, founders: Founders, loaded: &Loaded, length: &Length) -> Result<Manifest> {
+    fn manifest(
+        &self,
+        method: Method,
+        founders: Founders,
+        loaded: &Loaded,
+        length: &Length,
+    ) -> Result<Manifest> {
         let Loaded { dataset, data_hash, spec, task: Task { objective, base, .. } } = loaded;
         let template = Manifest::template();
         let decay_from_permille = match self.decay_from {
@@ -186,7 +220,7 @@ impl RunArgs {
             Founders::Minimum(minimum) => usize::from(*minimum),
         };
         // With fewer members, no faulty one can be told from the others.
-        let is_robust = self.method == Method::Spsa || (!public && members >= 4);
+        let is_robust = self.is_spsa() || self.is_defended || (!public && members >= 4);
         let selection =
             self.selection.or(self.robust_rule().filter(|_| is_robust)).unwrap_or(Rule::Mean);
         let slots_per_round = slots_per_round(self.slots_per_round, base.layout().dim())?;
@@ -195,7 +229,7 @@ impl RunArgs {
             ModelSpec::Language(_) if base.layout().dim() <= 1 << 16 => LANGUAGE_MEMBERS,
             _ => 1,
         });
-        let audit_permille = self.audits.unwrap_or(0);
+        let audit_permille = self.audit_permille();
         Ok(Manifest {
             name: self.name.clone(),
             seed: self.seed,
@@ -214,7 +248,7 @@ impl RunArgs {
             founders,
             continues: (self.from.is_some() || self.inputs.program.is_some())
                 .then_some(Continuation::OF_FILE),
-            method: self.method,
+            method,
             // Rewards are known only for answers that the model has written, and that takes as long as a round.
             guard: self.inputs.reward.is_none(),
             batch: length.batch,

@@ -12,6 +12,8 @@ use rumormill::model::objective::{Evaluation, ModelSpec, Objective, Scratch, Spl
 use rumormill::model::params::State;
 use rumormill::run::failure::Baseline;
 use rumormill::run::manifest::Manifest;
+use rumormill::sparse::codec::record_len;
+use rumormill::sparse::update::SENDERS_MAX;
 
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
@@ -77,8 +79,7 @@ impl Prepared {
 
     /// About how long all rounds take, if this many nodes share this machine.
     pub fn seconds(&self, nodes: usize) -> f64 {
-        let gradients =
-            self.manifest.rounds_total() * u64::from(self.manifest.subspace.local_steps);
+        let gradients = self.manifest.rounds_total() * u64::from(self.manifest.local_steps());
         gradients as f64 * round_s(&self.spec, self.measuring_s, nodes)
     }
 
@@ -123,6 +124,13 @@ impl Prepared {
     /// About how many bytes a node sends per round: each projected gradient once, and a signed record from each member.
     pub fn sent_per_round(&self, members: usize) -> f64 {
         const RECORD: usize = 90;
+        if let Some(sparse) = &self.manifest.sparse {
+            // This is the most. Slow links get larger groups.
+            let senders = members.min(SENDERS_MAX);
+            return (senders.saturating_sub(1)
+                * record_len(&sparse.tensors, *sparse.group_log2s(senders).start()))
+                as f64;
+        }
         let times = usize::from(self.manifest.subspace.redundancy).min(members);
         let grads = self.manifest.subspace.slots_per_round as usize * times;
         (grads + RECORD * members) as f64
@@ -131,11 +139,47 @@ impl Prepared {
     /// About how much memory a process with this many nodes needs, in bytes: what it has used so far, and for each node a
     /// model, what it trails behind, and a backward pass.
     pub fn memory(&self, nodes: usize) -> usize {
+        crate::config::memory::peak().unwrap_or(0) + nodes * self.node_memory(nodes)
+    }
+
+    fn node_memory(&self, members: usize) -> usize {
         let Task { objective, base, .. } = &self.task;
         let pass = objective.grads_memory(self.manifest.batch as usize);
-        let records = SLOT_MEMORY * self.manifest.subspace.slots_per_round as usize;
-        let node = 12 * base.layout().dim() + pass + records + NODE_MEMORY;
-        crate::config::memory::peak().unwrap_or(0) + nodes * node
+        let (parameter, records) = match &self.manifest.sparse {
+            // The agreed model, the weights, the rest, and AdamW's two moments.
+            Some(sparse) => {
+                let rounds =
+                    (self.manifest.reach().iter().sum::<u64>() + 3).min(self.manifest.rounds);
+                (20, (rounds * sparse.round_bytes(members.clamp(4, SENDERS_MAX))) as usize)
+            }
+            None => (12, SLOT_MEMORY * self.manifest.subspace.slots_per_round as usize),
+        };
+        parameter * base.layout().dim() + pass + records + NODE_MEMORY
+    }
+
+    /// Checks that this machine can hold this many nodes of the sparse method.
+    ///
+    /// # Errors
+    /// The model has no backward pass, or memory is lacking.
+    pub fn check_sparse(&self, nodes: usize) -> Result<()> {
+        if !self.task.objective.is_differentiable() {
+            bail!(
+                "the sparse method needs a backward pass, which this model lacks on this device; a run of --method subspace needs none"
+            );
+        }
+        let (needed, gib) =
+            (nodes * self.node_memory(nodes), |bytes: usize| bytes as f64 / f64::from(1 << 30));
+        match crate::config::memory::available().filter(|free| *free < needed) {
+            Some(free) => bail!(
+                "the sparse method needs about {:.1} GiB of memory for {} parameters, but {:.1} GiB are free; use {}a smaller model, \
+                 or --method subspace",
+                gib(needed),
+                self.task.base.layout().dim(),
+                gib(free),
+                if nodes > 1 { "fewer --nodes, " } else { "" }
+            ),
+            None => Ok(()),
+        }
     }
 }
 

@@ -28,11 +28,19 @@ pub struct RunArgs {
     /// weights [default: the best of several, on rows that are taken out of the training rows]
     #[arg(long, conflicts_with_all = ["weights", "program"])]
     pub model: Option<ModelSpec>,
-    /// Training method. subspace: members project gradients onto shared directions, by backward passes if they can. spsa: forward
-    /// passes only (SPSA), one byte each, Poisson clocks for gradients and edges with DADAO's rates, and MoNNA's momentum and
-    /// nearest-neighbor averaging against Byzantine peers
-    #[arg(long, default_value = "subspace")]
-    pub method: Method,
+    /// Training method. sparse: members train all parameters with AdamW, and send one byte per group of parameters. subspace: members
+    /// project gradients onto shared directions, by backward passes if they can. spsa: forward passes only (SPSA), one byte each,
+    /// Poisson clocks for gradients and edges with DADAO's rates, and MoNNA's momentum and nearest-neighbor averaging against
+    /// Byzantine peers [default: sparse for built-in models of 16384 parameters or more, unless a flag is about slots, audits or
+    /// probes, or --step is given; otherwise subspace]
+    #[arg(long)]
+    pub method: Option<Method>,
+    /// Sparse method: parameters per byte, a power of two up to 128 [default: follows from the speed of the links]
+    #[arg(long, value_name = "G", value_parser = group)]
+    pub group: Option<u8>,
+    /// Whether members may lie, so that the defaults defend the run.
+    #[arg(skip)]
+    pub is_defended: bool,
     /// Distribution of the training rows: `public` (every node has all), `iid` (equal random parts), `dirichlet:ALPHA`
     /// (parts in which the classes differ; more so for a small ALPHA)
     #[arg(long, default_value = "public")]
@@ -50,11 +58,11 @@ pub struct RunArgs {
     pub seed: u64,
     /// Maximum number of steps that a member takes alone in a round, before it sends where they led. auto: up to 20, and more if
     /// exchanges take long [default: auto; 1 with --reward, below 4096 parameters, for --shards dirichlet below 1, and with --step,
-    /// --staleness, --rounds-per-height or --slots-per-round]
+    /// --staleness, --rounds-per-height or --slots-per-round]. With the sparse method, a number fixes the steps, and auto follows the links
     #[arg(long, value_name = "N|auto")]
     pub local_steps: Option<LocalStepsChoice>,
     /// Learning rate. auto: the members adjust it to what lowers the loss. A number: how far a round moves the model along
-    /// its gradient, or with --local-steps the learning rate of SGD
+    /// its gradient, or with --local-steps the learning rate of SGD. With the sparse method, it is that of AdamW, and auto follows from the model
     #[arg(long, visible_alias = "lr", default_value = "auto")]
     pub step: StepChoice,
     /// Percentage of the rounds after which the learning rate starts to fall to zero [default: 70]. Use 0 if millions of
@@ -81,7 +89,7 @@ pub struct RunArgs {
     #[arg(long)]
     pub staleness: Option<u32>,
     /// Aggregation rule: mean, median, trimmed-mean, krum, nna (MoNNA), nnm, geometric-median, trust, stack [default: nna, and stack for
-    /// --shards dirichlet; mean in a `local` run of the subspace method without Byzantine members, unless four or more nodes have different --shards]
+    /// --shards dirichlet; mean in a `local` run of the subspace method without Byzantine members, unless four or more nodes have different --shards]. The sparse method has nna and mean
     #[arg(long, visible_alias = "aggregation")]
     pub selection: Option<Rule>,
     /// Number of rounds that the aggregation rule looks at
@@ -131,25 +139,42 @@ impl std::str::FromStr for TaskName {
     }
 }
 
+fn group(text: &str) -> Result<u8, String> {
+    let group = text.parse().ok().filter(|group: &u8| group.is_power_of_two());
+    group.ok_or_else(|| "expected 1, 2, 4, 8, 16, 32, 64 or 128".into())
+}
+
 /// Default rate of audits: assignments of other members that a node repeats, per 1000 of its own.
 const AUDITS: u16 = 50;
 
 impl RunArgs {
     /// These settings for a run whose members may lie: with a robust aggregation rule, and with audits if the data are public. Both
     /// take effect whenever the run has four members. What the user has chosen stays.
-    pub fn defended(mut self) -> RunArgs {
-        self.selection = self.selection.or(self.robust_rule());
-        self.audits = self.audits.or((self.shards == Shards::Public).then_some(AUDITS));
-        self
+    pub fn defended(self) -> RunArgs {
+        RunArgs { is_defended: true, ..self }
+    }
+
+    /// Whether the user has chosen [`Method::Spsa`].
+    pub fn is_spsa(&self) -> bool {
+        self.method == Some(Method::Spsa)
+    }
+
+    /// The rate of audits in a run of the subspace method.
+    pub(super) fn audit_permille(&self) -> u16 {
+        self.audits.unwrap_or(if self.is_defended && self.shards == Shards::Public {
+            AUDITS
+        } else {
+            0
+        })
     }
 
     /// The aggregation rule that suits the shards, if members share enough slots for one. Where shards differ, sizes of gradients
     /// tell more than their directions.
     pub(super) fn robust_rule(&self) -> Option<Rule> {
-        let is_monna = self.method == Method::Spsa || !matches!(self.shards, Shards::Dirichlet(_));
+        let is_monna = self.is_spsa() || !matches!(self.shards, Shards::Dirichlet(_));
         let rule = if is_monna { Rule::Nna } else { Rule::Stack };
         let is_shared = self.redundancy.is_none_or(|members| members >= rule.usual_redundancy());
-        (is_shared || self.method == Method::Spsa).then_some(rule)
+        (is_shared || self.is_spsa()).then_some(rule)
     }
 
     /// Loads the dataset.

@@ -114,7 +114,14 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
          data.",
     ),
     ("continues", "The run that this one continues. Zeros: the base model comes from a file."),
-    ("method", "spsa: all members run the model forwards only, on Poisson clocks."),
+    (
+        "method",
+        "spsa: all members run the model forwards only, on Poisson clocks. sparse: they train all parameters with AdamW.",
+    ),
+    (
+        "sparse",
+        "The sparse method: steps of a member, the fewest and the most per round, parameters per byte if fixed, and the tensors' sizes.",
+    ),
     ("guard", "Whether updates that make the loss far worse are rolled back."),
     (
         "baseline",
@@ -131,7 +138,13 @@ const FAULTS_COMMENTS: &[(&str, &str)] = &[
 impl RunFile {
     /// Writes the file's text, with a comment above every key.
     pub fn render(&self) -> Result<String> {
-        let table = toml::Table::try_from(self)?;
+        let mut table = toml::Table::try_from(self)?;
+        if let Some(toml::Value::Table(run)) =
+            table.get_mut("run").filter(|_| self.run.sparse.is_some())
+        {
+            let unused = toml::Table::try_from(&self.run.subspace)?;
+            run.retain(|key, _| !unused.contains_key(key));
+        }
         let mut text = String::from(
             "# A rumormill run. Every node needs the same [run] table. Its hash is the run's\n\
              # identity. Nodes of different runs refuse each other.\n",
@@ -184,6 +197,9 @@ impl RunFile {
             let parameters =
                 TableModel::new(&spec, Arc::clone(dataset))?.glorot_base(self.run.seed);
             base = State::from_base(objective.tensors(), parameters)?;
+        }
+        if self.run.sparse.is_some() {
+            base = base.widened();
         }
         base.set_scales(&self.run.subspace.scales)
             .map_err(|wrong| anyhow!("run.scales {wrong}"))?;
@@ -256,6 +272,16 @@ impl RunFile {
             ),
             _ => self.load_files(spec)?,
         };
+        if self
+            .run
+            .sparse
+            .as_ref()
+            .is_some_and(|sparse| sparse.tensors != task.base.layout().sizes())
+        {
+            bail!(
+                "run.sparse.tensors are not those of the model {spec}: the file was changed by hand; make a new run"
+            );
+        }
         let found = base_hash(&*task.objective, &task.base);
         if found != self.run.base_hash {
             let remedy = match &self.node.inputs.weights {

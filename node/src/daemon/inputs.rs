@@ -61,7 +61,10 @@ impl Daemon {
 
     fn on_frame(&mut self, peer: PeerId, bytes: Vec<u8>) -> Result<(), DaemonError> {
         let Some(from) = node_of(peer) else { return Ok(()) };
-        let (len, before) = (bytes.len(), self.protocol.stats().signatures);
+        // Most bytes of the sparse method are pieces, which are only hashed.
+        let len =
+            if self.protocol.manifest().sparse.is_some() { bytes.len() / 16 } else { bytes.len() };
+        let before = self.protocol.stats().signatures;
         self.feed(Input::Frame { from, bytes })?;
         let signatures = self.protocol.stats().signatures.saturating_sub(before);
         self.peers.afford(
@@ -186,6 +189,9 @@ impl Daemon {
                 let response = self.faults.falsify(response);
                 self.peers.answer(&self.protocol, &mut self.network, peer, token, response);
             }
+            Done::Found(DiskResult::Loaded { id, blob }) => {
+                self.feed(Input::Loaded { id, blob })?
+            }
             Done::Found(DiskResult::Past { certified, heights }) => {
                 self.sync.name_model(&self.protocol, &self.compute.trainer, certified, heights)
             }
@@ -210,7 +216,7 @@ impl Daemon {
         let manifest = self.protocol.manifest().clone();
         let mut protocol = Protocol::new(manifest, self.keys.clone(), self.config.clone())?;
         let entry = Entry::Snapshot(snapshot, handovers);
-        if let Err(offence) = protocol.restore(entry.clone(), &mut Vec::new()) {
+        if let Err(offence) = protocol.restore(entry.clone(), &|_| None, &mut Vec::new()) {
             error!("cannot continue from the model that the voters have signed: {offence}");
             return self.feed(Input::SyncFailed { from });
         }
@@ -232,6 +238,7 @@ impl Daemon {
     pub(super) fn on_measured(&mut self, measured: Measured) -> Result<(), DaemonError> {
         self.feed(match measured {
             Measured::Gradients(assignment, grads) => Input::Gradients { assignment, grads },
+            Measured::Trained(trained) => Input::Trained(trained),
             Measured::Distance(distance) => Input::Distance(distance),
             Measured::Validated(loss) => Input::Validated(loss),
         })

@@ -122,6 +122,7 @@ impl Daemon {
             &keys,
             &config,
             &setup.entries,
+            &setup.store.records,
             setup.going_on_from,
             &mut |update| match update {
                 ModelUpdate::Add(beyond) => {
@@ -157,7 +158,7 @@ impl Daemon {
             sync: StateSync::new(
                 setup.checkpoints,
                 layout,
-                setup.retain_heights,
+                sync::retained(setup.retain_heights, &setup.manifest),
                 protocol.certified(),
             ),
             faults: Faults::new(setup.lab, keys.clone()),

@@ -9,6 +9,7 @@ use tracing::warn;
 use crate::daemon::Daemon;
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::Pending;
+use crate::daemon::sync::DiskResult;
 use crate::storage::disk::{Full, Parcel};
 use crate::storage::identity::peer_of;
 impl Daemon {
@@ -52,6 +53,21 @@ impl Daemon {
                     });
                 }
             }
+            Output::Store(blob) => {
+                self.disk.run(|store| store.put(blob).err().map(DiskResult::Failed))
+            }
+            Output::Load(id) => self
+                .disk
+                .run(move |store| Some(DiskResult::Loaded { id, blob: store.records.get(&id) })),
+            // The neighbor asks again for a piece that does not come.
+            Output::SendPiece { to, bytes } => {
+                if self.peers.affords_piece(&self.protocol, to, bytes.len()) {
+                    for bytes in self.faults.frames(&self.protocol, to, bytes) {
+                        self.carry(to, Parcel::Frame(bytes));
+                    }
+                }
+            }
+            Output::Train(job) => self.compute.trainer.train(job),
             Output::Pass { .. } => unreachable!("this protocol was not told to pass frames"),
             Output::Send { to, bytes } => {
                 if !self.peers.afford(&self.protocol, &mut self.network, to, bytes.len()) {

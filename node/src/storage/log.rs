@@ -18,11 +18,13 @@ use std::path::{Path, PathBuf};
 
 use rumormill::base::codec;
 use rumormill::base::id::RunId;
+use rumormill::consensus::blob::Blob;
 use rumormill::consensus::block::CertifiedBlock;
 use rumormill::consensus::header::Header;
 use rumormill::protocol::{Entry, Snapshot};
 
 use super::file::count_written;
+use super::records::Records;
 
 /// Name of the log in a data directory.
 pub const LOG_NAME: &str = "ledger.log";
@@ -126,6 +128,8 @@ pub enum StoreError {
 
 /// The log of a node, on disk or in memory.
 pub struct Store {
+    /// The large records that entries name.
+    pub records: Records,
     place: Medium,
     /// Empty for a log in memory.
     path: PathBuf,
@@ -156,6 +160,7 @@ impl Store {
     /// A log in memory. It is lost when the process ends.
     pub fn memory() -> Store {
         Store {
+            records: Records::default(),
             place: Medium::Memory(Vec::new()),
             path: PathBuf::new(),
             buffer: Vec::new(),
@@ -194,7 +199,14 @@ impl Store {
         file.read_to_end(&mut bytes).map_err(|source| io("read", source))?;
         let header = [&MAGIC[..], &run.0].concat();
         let (place, prelude) = (Medium::Disk(file), HEADER_LEN as u64);
-        let mut store = Store { place, path, sync, prelude, ..Store::memory() };
+        let mut store = Store {
+            records: Records::of(directory),
+            place,
+            path,
+            sync,
+            prelude,
+            ..Store::memory()
+        };
         if bytes.len() < header.len() && header.starts_with(&bytes) {
             store.truncate(0)?;
             store.buffer = header;
@@ -255,6 +267,22 @@ impl Store {
         };
     }
 
+    /// Stores a large record. It is permanent before any later entry.
+    ///
+    /// # Errors
+    /// The system refused.
+    pub fn put(&mut self, blob: Blob) -> Result<(), StoreError> {
+        self.records.put(blob).map_err(|source| self.records_io(source))
+    }
+
+    fn records_io(&self, source: io::Error) -> StoreError {
+        StoreError::Io {
+            action: "write to",
+            path: self.records.folder().unwrap_or(&self.path).into(),
+            source,
+        }
+    }
+
     /// Hands all appended entries to the system. Waits for the disk if an entry needs that.
     ///
     /// # Errors
@@ -264,6 +292,7 @@ impl Store {
         if self.buffer.is_empty() {
             return Ok(());
         }
+        self.records.confirm().map_err(|source| self.records_io(source))?;
         match &mut self.place {
             Medium::Memory(bytes) => bytes.extend(&self.buffer),
             Medium::Disk(file) => {

@@ -10,6 +10,7 @@ pub mod log;
 pub mod models;
 mod onnx;
 pub mod port;
+pub mod records;
 pub mod restored;
 pub mod resume;
 pub mod run_key;

@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 
 use crate::storage::identity::FILE_NAME;
 use crate::storage::log::LOG_NAME;
+use crate::storage::records::RECORDS_NAME;
 
 /// The file of the note.
 const NOTE: &str = "instance";
@@ -54,7 +55,7 @@ pub fn set_history_aside(directory: &Path) -> Result<PathBuf> {
         let is_model = name.starts_with("model-") && !name.starts_with("model-0.");
         is_model
             || name.starts_with("base-")
-            || ["checkpoint.safetensors", "metrics.jsonl", LOG_NAME].contains(&name)
+            || ["checkpoint.safetensors", "metrics.jsonl", LOG_NAME, RECORDS_NAME].contains(&name)
     };
     let moved = || -> std::io::Result<()> {
         std::fs::create_dir(&aside)?;

@@ -6,19 +6,20 @@
 
 use rumormill::base::id::Height;
 use rumormill::base::keys::Keys;
+use rumormill::learner::Change;
 use rumormill::model::params::State;
 use rumormill::protocol::{Config, Entry, Output, Protocol};
 use rumormill::run::manifest::{Manifest, ManifestError};
-use rumormill::subspace::job::Change;
 
 use crate::storage::checkpoint::{CheckpointDelta, CheckpointId};
 use crate::storage::log::Logged;
+use crate::storage::records::Records;
 
 /// A change of the model. Changes may be applied in any order.
 pub enum ModelUpdate {
     /// Adds the difference between a checkpoint's model and the base model.
     Add(State),
-    /// Changes coefficients.
+    /// Adds the updates of some rounds.
     Apply(Vec<Change>),
 }
 
@@ -36,6 +37,15 @@ pub enum ResumeError {
     )]
     NoModel {
         /// The log's first height.
+        height: u64,
+    },
+    /// The log names large records that are not in their folder.
+    #[error(
+        "files that height {height} needs are missing or damaged in the folder `records`; restore them, or start once \
+         with --rejoin, which fetches the history from peers"
+    )]
+    Records {
+        /// The height.
         height: u64,
     },
     /// An entry is not damaged, but it does not follow from the earlier ones.
@@ -60,6 +70,7 @@ pub fn resume(
     keys: &Keys,
     config: &Config,
     log: &[Logged],
+    records: &Records,
     checkpoints: impl IntoIterator<Item = CheckpointDelta>,
     moves: &mut dyn FnMut(ModelUpdate),
 ) -> Result<Protocol, ResumeError> {
@@ -69,7 +80,7 @@ pub fn resume(
         protocol.await_model(Height(height), chain);
         // These changes are few, because most are in the checkpoint. They wait until the checkpoint is known to fit.
         let mut kept = Vec::new();
-        restore(&mut protocol, log, &mut |changes| kept.extend(changes))?;
+        restore(&mut protocol, log, records, &mut |changes| kept.extend(changes))?;
         if protocol.training().awaited_fits() == Some(true) {
             moves(ModelUpdate::Add(checkpoint.beyond));
             moves(ModelUpdate::Apply(kept));
@@ -85,7 +96,7 @@ pub fn resume(
         return Err(ResumeError::NoModel { height });
     }
     let mut protocol = Protocol::new(manifest.clone(), keys.clone(), config.clone())?;
-    restore(&mut protocol, log, &mut |changes| {
+    restore(&mut protocol, log, records, &mut |changes| {
         if !changes.is_empty() {
             moves(ModelUpdate::Apply(changes));
         }
@@ -105,13 +116,15 @@ pub fn begins_at(log: &[Logged]) -> Option<u64> {
 fn restore(
     protocol: &mut Protocol,
     log: &[Logged],
+    records: &Records,
     watch: &mut dyn FnMut(Vec<Change>),
 ) -> Result<(), ResumeError> {
     let mut outputs = Vec::new();
     for Logged { offset, entry } in log {
-        protocol.restore(entry.clone(), &mut outputs).map_err(|offence| ResumeError::Entry {
-            offset: *offset,
-            problem: offence.to_string(),
+        let restored = protocol.restore(entry.clone(), &|id| records.get(id), &mut outputs);
+        restored.map_err(|offence| match protocol.deciding().awaits_blobs() {
+            true => ResumeError::Records { height: protocol.certified() },
+            false => ResumeError::Entry { offset: *offset, problem: offence.to_string() },
         })?;
         let changes = outputs.drain(..).flat_map(|output| match output {
             Output::Apply(changes) => changes,

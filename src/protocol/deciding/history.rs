@@ -32,16 +32,16 @@ impl Deciding {
     pub(in crate::protocol) fn decided(&mut self, now: Time) -> Option<Arc<Proposal>> {
         let began = self.view_began();
         let lowest = self.certified();
-        let state = self.heights.get_mut(&lowest)?;
+        let state = self.heights.get(&lowest)?;
         let decision = state.agreement.decision.as_ref()?;
         let (_, digest) = decision.decided()?;
         let set = Arc::clone(decision.value(&digest)?);
         // Evidence that came since may have removed records that the set counts.
-        let ledger = state.agreement.backed.remove(&digest).or_else(|| {
-            let holds = set.is_held(&state.ledger) && set.fits(&state.ledger);
-            holds.then(|| state.ledger.clone())
-        })?;
-        state.ledger = ledger;
+        let held =
+            || (set.is_held(&state.ledger) && set.fits(&state.ledger)).then_some(&state.ledger);
+        let ledger = state.agreement.backed.get(&digest).or_else(held)?;
+        let ledger = self.can_apply(&state.settings, ledger, &set).then(|| ledger.clone())?;
+        self.heights.get_mut(&lowest)?.ledger = ledger;
         if let Some((_, since)) = began {
             let took = now.since(since).as_secs_f64().min(VIEW_S_MAX);
             self.view_s += (took - self.view_s) / 8.0;
@@ -104,6 +104,7 @@ impl Deciding {
             digest: self.state.chain(),
         }));
         self.forget();
+        self.forget_blobs(&run.rules);
         self.open_heights(&run.rules);
         self.wish_to_join(run);
     }
@@ -131,6 +132,7 @@ impl Deciding {
                 set: &certified.set,
                 digest: certified.digest,
                 records: self.records(height, None).expect("it is open"),
+                blobs: &self.blobs,
                 updates,
                 audited: audited.and_then(|audited| {
                     Some((self.certified_digest(audited)?, self.records(audited, None)?))
@@ -230,7 +232,8 @@ impl Deciding {
         }
     }
 
-    /// Takes the records of the lowest open height from history. Returns `None` for any other height.
+    /// Takes the records of the lowest open height from history. Returns `None` for any other height, and if blobs
+    /// are missing. Then the height is [decided](Deciding::decided) when they are here.
     ///
     /// # Errors
     /// Its voters have not signed it, or it does not follow from the heights before.
@@ -258,10 +261,18 @@ impl Deciding {
         let set = Arc::new(set);
         let mut decision = Decision::new(electorate.voters, electorate.quorum);
         decision.decide(certified.view, set.digest(), Arc::clone(&set), finals);
+        let can_apply = self.can_apply(&self.heights[&height].settings, &ledger, &set);
         let held: &mut HeightState = self.heights.get_mut(&height).expect("looked up above");
         keep_signatures(&held.ledger, &mut ledger);
-        (held.ledger, held.agreement.decision) = (ledger, Some(decision));
-        Ok(Some(set))
+        held.agreement = Agreement { decision: Some(decision), ..Agreement::default() };
+        if can_apply {
+            held.ledger = ledger;
+        } else {
+            // Its segments have no signatures, so neighbors must not get them.
+            held.agreement.backed.insert(set.digest(), ledger);
+            (held.agreement.is_adopted, held.agreement.is_mute) = (true, true);
+        }
+        Ok(can_apply.then_some(set))
     }
 
     /// Begins with the last heights before a snapshot.

@@ -2,8 +2,10 @@
 //!
 //! This part has the records of the open heights and of the last certified ones. `founding` names the first members.
 //! `voting` decides on one height after another, and `history` makes each decision final. `joining` and `leaving` have this
-//! node's own requests, and `state_sync` leads a node that is far behind to the newest model.
+//! node's own requests, and `state_sync` leads a node that is far behind to the newest model. `blobs` keeps the
+//! large records.
 
+mod blobs;
 mod founding;
 mod history;
 mod joining;
@@ -20,13 +22,14 @@ pub use state_sync::CatchUp;
 pub(super) use state_sync::Followed;
 pub(super) use voting::{HeardBallot, Situation};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::run_state::{HeightSettings, OwnRecords, Records, RunState, Snapshot};
 use super::{KEPT_HEIGHTS, OPEN_HEIGHTS, Rules, SPARE_HEIGHTS, Stats};
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
+use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::block::{
     CertifiedBlock, ChainDigest, Control, ControlKey, Proposal, SetDigest,
 };
@@ -48,6 +51,10 @@ pub struct Deciding {
     earlier: BTreeMap<u64, Arc<RunState>>,
     /// The open heights, and the last certified ones.
     heights: BTreeMap<u64, HeightState>,
+    /// The blobs of the open heights, and of those that may be taken back.
+    blobs: BTreeMap<BlobId, Blob>,
+    /// The blobs before a snapshot that may be taken back, and are not here yet.
+    past_blobs: BTreeSet<BlobId>,
     /// Number of heights before the snapshot, if the log began with one.
     built_on: u64,
     /// Mean time of the views in which heights were decided, in seconds.
@@ -86,6 +93,8 @@ struct Agreement {
     disputed: Option<Disputed>,
     /// This node has signed ballots that it does not remember. So it signs no more ballots.
     is_mute: bool,
+    /// The decision came as history, and its blobs are being fetched.
+    is_adopted: bool,
 }
 
 /// What was decided.
@@ -129,6 +138,8 @@ impl Deciding {
             state: Arc::new(RunState::first(rules, founders, None)),
             earlier: BTreeMap::new(),
             heights: BTreeMap::new(),
+            blobs: BTreeMap::new(),
+            past_blobs: BTreeSet::new(),
             built_on: 0,
             view_s: 0.0,
             wishes: MembershipRequests::default(),

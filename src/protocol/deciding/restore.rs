@@ -36,6 +36,7 @@ impl Deciding {
         self.built_on = state.certified();
         self.state = Arc::new(state);
         self.state_sync = StateSync::after(handovers);
+        self.past_blobs = self.state.revocable_blobs(rules).collect();
         self.heights.clear();
         self.take_past(rules, &heights).map_err(|problem| refused(&problem))?;
         self.open_heights(rules);

@@ -18,6 +18,9 @@ use crate::base::time::Time;
 use crate::consensus::block::{ChainDigest, MODEL_EVERY, ModelDigest};
 use crate::consensus::header::{Header, KnownVoters, named};
 use crate::consensus::simplex::Decision;
+use crate::run::guard;
+use crate::sparse::codec::record_len;
+use crate::sparse::update::SENDERS_MAX;
 
 /// Where the model of a node that is far behind comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +42,9 @@ const REPLAY_S: f64 = 5.5e-10;
 
 /// Assumed speed of a link, in bytes per second: 100 Mbit/s.
 const LINK_BYTES_PER_S: f64 = 12.5e6;
+
+/// Assumed time of two round trips, in seconds.
+const ROUND_TRIPS_S: f64 = 0.05;
 
 /// Approximate maximum length of the headers in one answer, in bytes.
 const HEADERS_BYTES: usize = 1 << 20;
@@ -197,6 +203,18 @@ impl Deciding {
     fn saves(&self, run: &Run, certified: u64) -> bool {
         let heights = certified.saturating_sub(self.certified()) as f64;
         let (manifest, parameters) = (&run.rules.manifest, run.config.parameters as f64);
+        if let Some(sparse) = &manifest.sparse {
+            let group_log2 = self
+                .state
+                .last_plan()
+                .map_or(*sparse.group_log2s(1).start(), |plan| plan.group_log2);
+            let round = (self.state.roster().len().min(SENDERS_MAX)
+                * record_len(&sparse.tensors, group_log2)) as f64;
+            // Each height also takes two round trips.
+            let round = round + ROUND_TRIPS_S * LINK_BYTES_PER_S;
+            return (heights - run.rules.revocable().min(guard::REACH) as f64) * round
+                > 4.0 * parameters;
+        }
         let rounds = f64::from(manifest.rounds_per_height);
         let records = rounds
             * f64::from(manifest.subspace.slots_per_round)

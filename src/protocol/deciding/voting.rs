@@ -28,6 +28,8 @@ pub(in crate::protocol) struct Situation {
     pub(in crate::protocol) closed: u64,
     /// The usual time of an exchange with a neighbor, in seconds.
     pub(in crate::protocol) round_trip_s: f64,
+    /// By how much later than this node the leader may complete the height, in seconds.
+    pub(in crate::protocol) skew_s: f64,
 }
 
 /// What neighbors learn from a ballot that one of them has sent.
@@ -152,7 +154,7 @@ impl Deciding {
         let controls =
             self.state.admissible(&run.rules, state.controls.values().cloned().collect());
         let clock = run.config.unix_s + now.as_secs_f64() as u64;
-        let set = Proposal::new(&state.ledger, controls, clock);
+        let set = Proposal::new(&self.available(state), controls, clock);
         let voters = self.state.voters_digest_after(&run.rules, &set);
         let set = Arc::new(Proposal { voters, ..set });
         let digest = set.digest();
@@ -185,6 +187,9 @@ impl Deciding {
             self.heights.get_mut(&height)?.agreement.disputed = Some(disputed);
             return None;
         }
+        if !self.holds_blobs(&state.settings, &state.ledger, &set) || !self.is_fair(state, &set) {
+            return None;
+        }
         self.back(run, digest, &set, out);
         Some(digest)
     }
@@ -205,7 +210,8 @@ impl Deciding {
 
     /// How long a view may take: twice as long as the one before. A vote and its answers need two round trips.
     fn view_patience(&self, run: &Run, view: View, situation: Situation) -> Time {
-        let usual = Time::from_secs_f64(4.0 * self.view_s.max(situation.round_trip_s));
+        let usual =
+            Time::from_secs_f64(4.0 * self.view_s.max(situation.round_trip_s) + situation.skew_s);
         // With hundreds of voters, a ballot passes more nodes before a quorum has heard it.
         let hops = (self.state.voters().voting().len() / 128).max(2).ilog2();
         let first = Time(run.config.patience.0 / 2 * u64::from(hops)).max(usual);
@@ -355,7 +361,8 @@ mod tests {
         let mut deciding = Deciding::new(&run.rules);
         let (me, chain) = (Keys::simulated(0), deciding.state().chain());
         let question = Question { run: &run.rules.genesis_id, height: Height(0), chain: &chain };
-        let situation = Situation { is_recalling: false, closed: 0, round_trip_s: 0.0 };
+        let situation =
+            Situation { is_recalling: false, closed: 0, round_trip_s: 0.0, skew_s: 0.0 };
         assert!(deciding.may_vote(situation));
         for kind in [VoteKind::Skip, VoteKind::Vote([3; 32])] {
             let seal = question.sign(&me, 2, kind, None).seal;

@@ -148,7 +148,13 @@ impl Neighbors {
             self.hurry(run, tempo, now, HURRY_RECORDS);
         }
         if std::mem::take(&mut self.has_news) {
-            self.hurry(run, tempo, now, HURRY);
+            // With the sparse method, all members wait for the decision.
+            self.hurry(
+                run,
+                tempo,
+                now,
+                if run.rules.manifest.sparse.is_some() { HURRY_RECORDS } else { HURRY },
+            );
         }
     }
 

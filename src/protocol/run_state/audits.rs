@@ -77,7 +77,7 @@ impl RunState {
             return Vec::new();
         }
         let roster_len = self.roster.len_at(Height(outcome.height));
-        let found = self.scores_with(outcome.height, Some(&outcome.audits[..]));
+        let found = self.scores_with(outcome.height, Some(&outcome.subspace.audits[..]));
         let (scores, mut suspected) = (found.scores(roster_len), found.suspected(roster_len));
         let is_hardened = rules.manifest.is_hardened();
         let is_verdict = |score: &Score| score.fails && (!is_hardened || score.is_beyond_doubt());
@@ -98,7 +98,7 @@ impl RunState {
                     && !self.is_excluded(*origin, outcome.height)
             };
             let working: Vec<Origin> = (0..roster_len as u16).map(Origin).filter(works).collect();
-            outcome.watch = found.watch(&working, &suspected);
+            outcome.subspace.watch = found.watch(&working, &suspected);
         }
         outcome.suspected = suspected;
         failed
@@ -115,7 +115,7 @@ impl RunState {
     /// What the audits up to a height found. `newest` are those of that height, if it is not in this state yet.
     fn scores_with<'a>(&'a self, height: u64, newest: Option<&'a [Sample]>) -> AuditScores<'a> {
         let left = self.roster.len_at(Height(height)).saturating_sub(self.failed_audits.len());
-        let earlier = self.outcomes.iter().rev().map(|outcome| &outcome.audits[..]);
+        let earlier = self.outcomes.iter().rev().map(|outcome| &outcome.subspace.audits[..]);
         let samples = newest.into_iter().chain(earlier).take(WINDOW as usize);
         let counts = |auditor: Origin| !self.failed_audits.contains_key(&auditor);
         AuditScores::new(Height(height), samples, audit::faulty_auditors(left), counts)

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! A [`RunState`] never changes. Each rule has a file: `settings` says what applies at a height, `outcome` what a height
-//! means for later ones, `audits` who is excluded or suspected, and `membership` who joins and who votes.
+//! means for later ones, `audits` who is excluded or suspected, and `membership` who joins and who votes. `sparse` has the rules
+//! of the sparse method.
 
 mod audits;
 mod membership;
@@ -15,6 +16,7 @@ mod outcome;
 mod records;
 mod settings;
 mod snapshot;
+mod sparse;
 
 pub(super) use audits::repeated;
 pub(super) use outcome::with_update;
@@ -30,6 +32,7 @@ use bincode::{Decode, Encode};
 use super::rules::Rules;
 use crate::base::digest::{ChainDigest, SetDigest};
 use crate::base::id::{Height, NodeId, Origin};
+use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::block::Proposal;
 use crate::consensus::genesis::Founding;
 use crate::consensus::roster::Roster;
@@ -68,7 +71,9 @@ pub(super) struct Certified<'a> {
     pub(super) digest: SetDigest,
     /// The records that count.
     pub(super) records: Records<'a>,
-    /// What its rounds add to the model.
+    /// The blobs that they name, among others.
+    pub(super) blobs: &'a BTreeMap<BlobId, Blob>,
+    /// What its rounds add to the model, with the subspace method.
     pub(super) updates: &'a [(u64, Arc<RoundUpdate>)],
     /// The height whose records were audited meanwhile.
     pub(super) audited: Option<(SetDigest, Records<'a>)>,
@@ -119,12 +124,16 @@ impl RunState {
     /// The state after one more certified height.
     pub(super) fn next(&self, rules: &Rules, certified: &Certified<'_>) -> (RunState, Verdicts) {
         let height = self.certified;
-        let mut coefficients = Vec::new();
+        let mut outcome = match &rules.manifest.sparse {
+            Some(sparse) => self.after_sparse(rules, sparse, certified),
+            None => HeightOutcome::new(self, rules, certified),
+        };
+        let mut coefficients =
+            outcome.sparse.as_ref().map_or(Vec::new(), crate::base::codec::encode);
         for (_, update) in certified.updates {
             update.write_digest_bytes(&mut coefficients);
         }
         let chain = self.chain().next(&certified.digest, &coefficients);
-        let mut outcome = HeightOutcome::new(self, rules, certified);
         let verdicts = self.judge(rules, &mut outcome);
         let mut next = self.clone();
         next.certified = height + 1;
@@ -135,7 +144,12 @@ impl RunState {
             Arc::make_mut(&mut next.roster).seat(*id, place, Height(height + 2));
             next.equivocators.remove(&place);
             next.failed_audits.remove(&place);
-            outcome.reputation.forget(place.index());
+            outcome.subspace.reputation.forget(place.index());
+            if let Some(trust) =
+                outcome.sparse.as_mut().and_then(|sparse| sparse.trust.get_mut(place.index()))
+            {
+                *trust = None;
+            }
         }
         next.outcomes.push_back(Arc::new(outcome));
         for origin in next.departed(rules) {
@@ -210,13 +224,13 @@ impl RunState {
 
     /// The lengths of all updates up to the last certified height.
     pub(super) fn lengths(&self) -> Lengths {
-        self.last().map_or(Lengths::default(), |outcome| outcome.lengths)
+        self.last().map_or(Lengths::default(), |outcome| outcome.subspace.lengths)
     }
 
     /// The lengths of all updates in the model after this number of heights, which must be one of the last.
     fn lengths_after(&self, heights: u64) -> Lengths {
         let outcome = heights.checked_sub(1).and_then(|height| self.outcome(height));
-        outcome.map_or(Lengths::default(), |outcome| outcome.lengths)
+        outcome.map_or(Lengths::default(), |outcome| outcome.subspace.lengths)
     }
 
     /// Whether the records of a member do not count at a height.

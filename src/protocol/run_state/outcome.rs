@@ -8,11 +8,12 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode, impl_borrow_decode};
 
 use super::super::rules::Rules;
+use super::sparse::SparseOutcome;
 use super::{Certified, HeightSettings, RunState};
 use crate::aggregation::Reputation;
 use crate::base::id::Origin;
 use crate::consensus::ledger::Ledger;
-use crate::run::guard::{self, Guard};
+use crate::run::guard::{self, Guard, Rollback};
 use crate::run::stopping::{self, Stopping};
 use crate::subspace::audit::{Sample, Watch};
 use crate::subspace::lb8;
@@ -31,25 +32,82 @@ pub(super) struct HeightOutcome {
     /// The usual number of records of each origin in a round. It is zero for an origin without records in the whole
     /// height.
     pub(super) quotas: Vec<u32>,
-    pub(super) exponent_next: i32,
     /// The learning rate of the height after next.
     pub(super) step_next: f64,
-    /// The lengths of all updates up to this height. They tell how far the updates would lead by chance.
-    pub(super) lengths: Lengths,
-    /// The numbers of local steps in the height after next.
-    pub(super) pace: Pace,
     /// When the run ends, if that can be early.
     pub(super) stopping: Option<Stopping>,
     /// What is known about divergence, if the run watches for it.
     pub(super) guard: Option<Guard>,
+    /// Members that are suspected after the audits up to this height. Their records of the height after next have no weight. With
+    /// the sparse method, these are the members that MoNNA has left out of this height.
+    pub(super) suspected: Vec<Origin>,
+    pub(super) subspace: SubspaceOutcome,
+    pub(super) sparse: Option<SparseOutcome>,
+}
+
+/// The subspace method's part of a [`HeightOutcome`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct SubspaceOutcome {
+    pub(super) exponent_next: i32,
+    /// The lengths of all updates up to this height. They tell how far the updates would lead by chance.
+    pub(super) lengths: Lengths,
+    /// The numbers of local steps in the height after next.
+    pub(super) pace: Pace,
     /// What the audits in this height found.
     pub(super) audits: Vec<Sample>,
-    /// Members that are suspected after the audits up to this height. Their records of the height after next have no weight.
-    pub(super) suspected: Vec<Origin>,
     /// The additional audits of the height after next.
     pub(super) watch: Watch,
     /// How members agreed with each other in all rounds up to this height, if the aggregation rule compares them.
     pub(super) reputation: Reputation,
+}
+
+/// What follows from the loss and the time that members have reported in a height.
+pub(super) struct Watched {
+    pub(super) stopping: Stopping,
+    pub(super) guard: Option<Guard>,
+    /// The rollback that undoes the height.
+    pub(super) rollback: Option<Rollback>,
+    /// The highest learning rate of the height after next.
+    pub(super) step_max: f64,
+}
+
+impl RunState {
+    /// Follows the median report of a height. Its rounds had the first number of local steps, and later ones have the second.
+    pub(super) fn watch_loss(
+        &self,
+        rules: &Rules,
+        height: u64,
+        report: stopping::Report,
+        steps: [u16; 2],
+    ) -> Watched {
+        let manifest = &rules.manifest;
+        let guard = manifest.guard.then(|| {
+            let rates =
+                (height.saturating_sub(2)..height + 2).map(|height| self.step_of(manifest, height));
+            let adjusts = manifest.subspace.step_auto && manifest.has_local_steps();
+            let least = guard::least_step(self.step_of(manifest, 0), adjusts);
+            let before =
+                self.guard().cloned().unwrap_or_default().within(height, manifest.reach()[0]);
+            before.next(height, report.loss, rates.fold(STEP_MAX, f64::min), least)
+        });
+        let rollback = guard.as_ref().and_then(|guard| guard.undoing(height));
+        let (before, loss) = match rollback {
+            Some(rollback) => (self.stopping(manifest).rolled_back(&rollback), f32::NAN),
+            None => (self.stopping(manifest), report.loss),
+        };
+        Watched {
+            stopping: before.next(
+                manifest,
+                height,
+                stopping::Report { loss, ..report },
+                steps[0],
+                steps[1],
+            ),
+            step_max: guard.as_ref().map_or(STEP_MAX, |guard| guard.step_max().max(STEP_MIN)),
+            guard,
+            rollback,
+        }
+    }
 }
 
 impl HeightOutcome {
@@ -76,50 +134,32 @@ impl HeightOutcome {
         let pace = next_pace(rules, records.ledger);
         let reports: Vec<&[u8]> = records.reports(has_weight).collect();
         let report = median_report(rules, &reports);
-        let guard = rules.manifest.guard.then(|| {
-            let steps = (settings.height.saturating_sub(2)..settings.height + 2)
-                .map(|height| state.step_of(&rules.manifest, height));
-            let before = state.guard().cloned().unwrap_or_default();
-            before.next(
-                settings.height,
-                report.loss,
-                steps.fold(STEP_MAX, f64::min),
-                guard::least_step(
-                    state.step_of(&rules.manifest, 0),
-                    rules.manifest.subspace.step_auto && rules.manifest.has_local_steps(),
-                ),
-            )
-        });
-        let rollback = guard.as_ref().and_then(|guard| guard.undoing(settings.height));
-        let step_max = guard.as_ref().map_or(STEP_MAX, |guard| guard.step_max().max(STEP_MIN));
-        let stopping = rules.manifest.may_stop_early().then(|| {
-            let before = state.stopping(&rules.manifest);
-            let (before, loss) = match rollback {
-                Some(rollback) => (before.rolled_back(&rollback), f32::NAN),
-                None => (before, report.loss),
-            };
-            let report = stopping::Report { loss, ..report };
-            before.next(&rules.manifest, settings.height, report, settings.pace.usual, pace.usual)
-        });
+        let Watched { stopping, guard, rollback, step_max } =
+            state.watch_loss(rules, settings.height, report, [settings.pace.usual, pace.usual]);
         HeightOutcome {
             height: settings.height,
             quotas: counts.into_iter().map(quota).collect(),
-            exponent_next: scale.clamp(settings.exponent - 2, settings.exponent + 2).clamp(-60, 60),
             step_next: match rollback {
                 Some(_) => step_max,
                 None => next_step(state, rules, settings, &reports).min(step_max),
             },
-            lengths: match rollback {
-                Some(rollback) => state.lengths_after(rollback.to.heights),
-                None => certified.updates.iter().fold(state.lengths(), add),
-            },
-            stopping,
+            stopping: rules.manifest.may_stop_early().then_some(stopping),
             guard,
-            pace,
-            audits: state.samples(rules, certified),
             suspected: Vec::new(),
-            watch: Watch::default(),
-            reputation: reputation(state, settings, certified.updates),
+            subspace: SubspaceOutcome {
+                exponent_next: scale
+                    .clamp(settings.exponent - 2, settings.exponent + 2)
+                    .clamp(-60, 60),
+                lengths: match rollback {
+                    Some(rollback) => state.lengths_after(rollback.to.heights),
+                    None => certified.updates.iter().fold(state.lengths(), add),
+                },
+                pace,
+                audits: state.samples(rules, certified),
+                watch: Watch::default(),
+                reputation: reputation(state, settings, certified.updates),
+            },
+            sparse: None,
         }
     }
 
@@ -127,15 +167,19 @@ impl HeightOutcome {
     pub(super) fn is_plausible(&self, rules: &Rules, roster_len: usize) -> bool {
         self.stopping.is_none_or(|stopping| stopping.is_plausible(&rules.manifest, self.height))
             && self.guard.as_ref().is_none_or(|guard| guard.is_plausible(self.height))
-            && self.watch.is_plausible(roster_len)
+            && self.subspace.watch.is_plausible(roster_len)
             && self.suspected.windows(2).all(|pair| pair[0] < pair[1])
             && self.suspected.last().is_none_or(|last| last.index() < roster_len)
-            && (-60..=60).contains(&self.exponent_next)
+            && (-60..=60).contains(&self.subspace.exponent_next)
             && (0.0..=STEP_MAX).contains(&self.step_next)
-            && self.lengths.is_plausible()
-            && self.audits.iter().all(Sample::is_plausible)
+            && self.subspace.lengths.is_plausible()
+            && self.subspace.audits.iter().all(Sample::is_plausible)
             && self.quotas.len() <= roster_len
-            && self.reputation.is_plausible(roster_len)
+            && self.subspace.reputation.is_plausible(roster_len)
+            && match (&self.sparse, &rules.manifest.sparse) {
+                (Some(outcome), Some(sparse)) => outcome.is_plausible(sparse, roster_len),
+                (outcome, sparse) => outcome.is_none() && sparse.is_none(),
+            }
     }
 }
 
@@ -204,7 +248,8 @@ fn reputation(
     settings: &HeightSettings,
     updates: &[(u64, Arc<RoundUpdate>)],
 ) -> Reputation {
-    let mut reputation = state.last().map(|before| before.reputation.clone()).unwrap_or_default();
+    let mut reputation =
+        state.last().map(|before| before.subspace.reputation.clone()).unwrap_or_default();
     let weightless = state.weightless(settings);
     let counts = |index: usize| weightless.binary_search(&Origin(index as u16)).is_err();
     for (_, update) in updates.iter().filter(|(_, update)| !update.trust.is_empty()) {
@@ -222,30 +267,37 @@ const STOPPING: f64 = -2.0;
 /// Stands before the fields of runs with a guard, or with additional audits.
 const HARDENED: f64 = -3.0;
 
+/// Stands before the fields of runs of the sparse method.
+const SPARSE: f64 = -4.0;
+
 impl Encode for HeightOutcome {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         self.height.encode(encoder)?;
         self.quotas.encode(encoder)?;
-        self.exponent_next.encode(encoder)?;
+        self.subspace.exponent_next.encode(encoder)?;
         self.step_next.encode(encoder)?;
-        if self.pace != Pace::default() {
+        if self.subspace.pace != Pace::default() {
             LOCAL_STEPS.encode(encoder)?;
-            self.pace.encode(encoder)?;
-            self.lengths.unscaled.encode(encoder)?;
+            self.subspace.pace.encode(encoder)?;
+            self.subspace.lengths.unscaled.encode(encoder)?;
         }
         if let Some(stopping) = &self.stopping {
             STOPPING.encode(encoder)?;
             stopping.encode(encoder)?;
         }
-        if self.guard.is_some() || self.watch != Watch::default() {
+        if self.guard.is_some() || self.subspace.watch != Watch::default() {
             HARDENED.encode(encoder)?;
             self.guard.encode(encoder)?;
-            self.watch.encode(encoder)?;
+            self.subspace.watch.encode(encoder)?;
         }
-        self.lengths.squares.encode(encoder)?;
-        self.audits.encode(encoder)?;
+        if let Some(sparse) = &self.sparse {
+            SPARSE.encode(encoder)?;
+            sparse.encode(encoder)?;
+        }
+        self.subspace.lengths.squares.encode(encoder)?;
+        self.subspace.audits.encode(encoder)?;
         self.suspected.encode(encoder)?;
-        self.reputation.encode(encoder)
+        self.subspace.reputation.encode(encoder)
     }
 }
 
@@ -271,22 +323,24 @@ impl<Context> Decode<Context> for HeightOutcome {
         if lengths.squares == HARDENED {
             (guard, watch, lengths.squares) = Decode::decode(decoder)?;
         }
+        let mut sparse = None;
+        if lengths.squares == SPARSE {
+            sparse = Some(Decode::decode(decoder)?);
+            lengths.squares = Decode::decode(decoder)?;
+        }
         let audits = Decode::decode(decoder)?;
         let suspected = Decode::decode(decoder)?;
         let reputation = Decode::decode(decoder)?;
+        let subspace = SubspaceOutcome { exponent_next, lengths, pace, audits, watch, reputation };
         Ok(HeightOutcome {
             height,
             quotas,
-            exponent_next,
             step_next,
-            lengths,
-            pace,
             stopping,
             guard,
-            audits,
             suspected,
-            watch,
-            reputation,
+            subspace,
+            sparse,
         })
     }
 }
@@ -304,16 +358,17 @@ mod tests {
         HeightOutcome {
             height: 3,
             quotas: vec![5, 0],
-            exponent_next: -2,
             step_next: 0.5,
-            lengths,
-            pace,
             stopping: None,
             guard: None,
-            watch: Watch::default(),
-            audits: Vec::new(),
             suspected: vec![Origin(1)],
-            reputation: Reputation::default(),
+            subspace: SubspaceOutcome {
+                exponent_next: -2,
+                lengths,
+                pace,
+                ..SubspaceOutcome::default()
+            },
+            sparse: None,
         }
     }
 

@@ -4,6 +4,7 @@
 
 use super::super::rules::Rules;
 use super::RunState;
+use super::sparse::SparseRound;
 use crate::base::id::{Height, Origin, Round};
 use crate::consensus::ledger::SegmentLimits;
 use crate::run::guard::{Guard, Rollback};
@@ -43,6 +44,8 @@ pub(in crate::protocol) struct HeightSettings {
     pub(in crate::protocol) watch: Watch,
     /// How much each member agreed with the others in earlier rounds, if the aggregation rule compares them.
     pub(in crate::protocol) reputation: Vec<Option<f64>>,
+    /// The plan and the senders, with the sparse method.
+    pub(in crate::protocol) sparse: Option<SparseRound>,
 }
 
 impl HeightSettings {
@@ -75,7 +78,7 @@ impl RunState {
         let suspected = before.map(|outcome| outcome.suspected.clone()).unwrap_or_default();
         let mut pace = match before {
             _ if !manifest.has_local_steps() => Pace::default(),
-            Some(before) => before.pace.clone(),
+            Some(before) => before.subspace.pace.clone(),
             None => Pace::first(manifest),
         };
         if manifest.is_hardened() && manifest.has_local_steps() {
@@ -105,7 +108,8 @@ impl RunState {
             height,
             roster_len,
             exponent: before
-                .map_or(manifest.subspace.scale_exponent, |outcome| outcome.exponent_next),
+                .map_or(manifest.subspace.scale_exponent, |outcome| outcome.subspace.exponent_next),
+            sparse: self.sparse_round(rules, height, &active),
             active,
             quotas,
             step: self.step_of(manifest, height),
@@ -117,8 +121,10 @@ impl RunState {
             limits: rules.limits(),
             assignment_len,
             suspected,
-            watch: before.map(|outcome| outcome.watch.clone()).unwrap_or_default(),
-            reputation: before.map(|outcome| outcome.reputation.values()).unwrap_or_default(),
+            watch: before.map(|outcome| outcome.subspace.watch.clone()).unwrap_or_default(),
+            reputation: before
+                .map(|outcome| outcome.subspace.reputation.values())
+                .unwrap_or_default(),
         })
     }
 
@@ -189,7 +195,8 @@ impl RunState {
     /// Number of rounds in the model that counts, if the run has ended and an earlier model was the best.
     pub fn best_round(&self, manifest: &Manifest) -> Option<u64> {
         let stopping = self.stopping(manifest);
-        let best = stopping.earlier_best().filter(|_| self.certified == stopping.heights())?;
+        let best =
+            stopping.earlier_best(manifest).filter(|_| self.certified == stopping.heights())?;
         Some(best.heights * u64::from(manifest.rounds_per_height))
     }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use super::released::{LOCAL_STEPS_VERSION, VERSIONS};
 use super::{
-    Admission, DataMode, Founders, HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, MODEL_LEN_MAX, Manifest,
-    Method, OLDEST_VERSION, PROTOCOL_VERSION, SEGMENT_LEN_MAX, SLOTS_MAX, Subspace, is_default,
+    Admission, DataMode, Founders, GROUP_MAX, HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, MODEL_LEN_MAX,
+    Manifest, Method, OLDEST_VERSION, PROTOCOL_VERSION, SEGMENT_LEN_MAX, SLOTS_MAX,
+    SPARSE_PARAMETERS_MAX, Subspace, TENSORS_MAX, is_default,
 };
 use crate::consensus::roster::{FOUNDERS_MAX, ROSTER_LEN_MAX};
 
@@ -76,6 +77,7 @@ impl Manifest {
             "data",
             "data or shards is longer than 256 bytes"
         );
+        self.check_sparse()?;
         self.check_sizes()?;
         let least = 2 * self.common_slots();
         require!(
@@ -103,14 +105,60 @@ impl Manifest {
         self.check_founders()
     }
 
+    fn check_sparse(&self) -> Result<(), ManifestError> {
+        require!(
+            self.sparse.is_some() == (self.method == Method::Sparse),
+            "method",
+            "must be sparse if there is a table of that name, and only then: rumormill init --method writes both"
+        );
+        let Some(sparse) = &self.sparse else { return Ok(()) };
+        require!(
+            is_default(&self.subspace),
+            "method",
+            "is sparse, which has no slots, audits or selection: leave these settings out"
+        );
+        let least = sparse.local_steps.into();
+        let rounds = sparse.steps.div_ceil(u64::max(least, 1));
+        check_ranges(&[
+            ("sparse.tensors", sparse.tensors.len() as u64, 1, TENSORS_MAX as u64),
+            ("sparse.tensors", sparse.parameters(), 1, SPARSE_PARAMETERS_MAX),
+            ("sparse.steps", sparse.steps, 1, 1 << 40),
+            ("sparse.local_steps", least, 1, LOCAL_STEPS_MAX.into()),
+            (
+                "sparse.local_steps_max",
+                sparse.local_steps_max.into(),
+                least,
+                LOCAL_STEPS_MAX.into(),
+            ),
+            (
+                "batch",
+                self.batch.into(),
+                1,
+                (ROWS_MAX / u64::from(sparse.local_steps_max.max(1))).min(1 << 16),
+            ),
+        ])?;
+        require!(
+            self.rounds == rounds,
+            "rounds",
+            "must be {rounds}: sparse.steps by sparse.local_steps"
+        );
+        require!(
+            sparse.group.is_none_or(|group| group.is_power_of_two()),
+            "sparse.group",
+            "must be a power of two from 1 to {GROUP_MAX}"
+        );
+        Ok(())
+    }
+
     fn check_sizes(&self) -> Result<(), ManifestError> {
         let (staleness_max, steps_max) = match self.has_local_steps() {
             true => (1, LOCAL_STEPS_MAX),
             false => (64, 1),
         };
-        let ranges: [(&'static str, u64, u64, u64); 13] = [
+        let [fewest, most] = if self.sparse.is_some() { [1, 1] } else { [2, 256] };
+        check_ranges(&[
             ("rounds", self.rounds, 1, 1 << 40),
-            ("rounds_per_height", self.rounds_per_height.into(), 2, 256),
+            ("rounds_per_height", self.rounds_per_height.into(), fewest, most),
             ("slots_per_round", self.subspace.slots_per_round.into(), 1, SLOTS_MAX.into()),
             ("redundancy", self.subspace.redundancy.into(), 1, ROSTER_LEN_MAX as u64),
             ("staleness", self.subspace.staleness.into(), 1, staleness_max),
@@ -127,14 +175,7 @@ impl Manifest {
             ("window", self.subspace.window.into(), 1, 256),
             ("beta_permille", self.subspace.beta_permille.into(), 0, 1000),
             ("audit_permille", self.subspace.audit_permille.into(), 0, 1000),
-        ];
-        for (field, value, low, high) in ranges {
-            require!(
-                (low..=high).contains(&value),
-                field,
-                "is {value}, must be between {low} and {high}"
-            );
-        }
+        ])?;
         let rows = u64::from(self.batch) * u64::from(self.subspace.local_steps_max);
         let segment = u64::from(self.subspace.slots_per_round) * u64::from(self.rounds_per_height);
         let height = segment * u64::from(self.subspace.redundancy);
@@ -188,4 +229,16 @@ impl Manifest {
         );
         Ok(())
     }
+}
+
+/// Checks fields, each with its name, its value, and the lowest and the highest one.
+fn check_ranges(ranges: &[(&'static str, u64, u64, u64)]) -> Result<(), ManifestError> {
+    for &(field, value, low, high) in ranges {
+        require!(
+            (low..=high).contains(&value),
+            field,
+            "is {value}, must be between {low} and {high}"
+        );
+    }
+    Ok(())
 }

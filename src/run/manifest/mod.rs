@@ -5,10 +5,12 @@
 
 mod check;
 mod released;
+mod sparse;
 mod subspace;
 
 pub use check::ManifestError;
 pub use released::OLDEST_VERSION;
+pub use sparse::{GROUP_MAX, SPARSE_PARAMETERS_MAX, Sparse, TENSORS_MAX};
 pub use subspace::{LOCAL_STEPS_MAX, LocalSteps, PROBES, SLOTS_MAX, Subspace};
 
 use bincode::{Decode, Encode};
@@ -36,7 +38,7 @@ pub enum DataMode {
     Private,
 }
 
-/// How members estimate gradients.
+/// How members train, and what they send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "kebab-case")]
 pub enum Method {
@@ -45,6 +47,8 @@ pub enum Method {
     Subspace,
     /// All members run the model forwards only, on Poisson clocks.
     Spsa,
+    /// Each member trains in all parameters with AdamW, and sends one byte per group of parameters.
+    Sparse,
 }
 
 crate::base::named!(Method, "method");
@@ -143,9 +147,12 @@ pub struct Manifest {
     /// What the final model is compared with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub baseline: Option<Baseline>,
-    /// The settings of the training method.
+    /// The settings of the subspace method. With the sparse method, they have their defaults.
     #[serde(flatten)]
     pub subspace: Subspace,
+    /// The settings of the sparse method, if the run has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sparse: Option<Sparse>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -204,6 +211,7 @@ impl Manifest {
             guard: false,
             baseline: None,
             subspace: Subspace::default(),
+            sparse: None,
         }
     }
 

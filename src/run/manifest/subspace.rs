@@ -34,6 +34,7 @@ const ALIKE_ALPHA: f64 = 1.0;
 
 /// The settings of the subspace method. In `run.toml`, they stand beside the common ones.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Subspace {
     /// `K`, slots of a round: shared directions along which projected gradients are measured.
     pub slots_per_round: u32,

@@ -76,6 +76,11 @@ impl Case {
         let gradient =
             [Gradients::Backprop, Gradients::Backprop, Gradients::Mixed, Gradients::Probe]
                 [rng.index(4) as usize];
+        let gradient = if more.iter().any(|flag| flag.ends_with("sparse")) {
+            Gradients::Backprop
+        } else {
+            gradient
+        };
         let lies = LIES.len() - usize::from(table.classes().is_none());
         let attackers = (nodes >= 4 && chance(rng, 0.6)).then(|| {
             (1 + rng.index((nodes as u32 - 1) / 3) as usize, LIES[rng.index(lies as u32) as usize])
@@ -182,6 +187,7 @@ impl Case {
         command.args(self.scenario.graph.family.map(|family| format!("--family={family}")));
         command.args(self.attackers.map(|(count, kind)| format!("--faulty={count}:{kind}")));
         if self.is_defended
+            && run.manifest.sparse.is_none()
             && self.attackers.is_none()
             && !self.flags.iter().any(|flag| flag.starts_with("--selection"))
         {

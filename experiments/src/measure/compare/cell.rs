@@ -10,6 +10,8 @@ use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
 use rumormill::fault::FaultKind;
 use rumormill::model::objective::{ModelSpec, TensorSpec};
+use rumormill::run::manifest;
+use rumormill::sparse::adamw::usual_rate;
 use rumormill::subspace::learning_rate::StepChoice;
 use rumormill_topology::family::Family;
 
@@ -46,7 +48,9 @@ impl LinkName {
 /// A method of the comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Method {
-    /// rumormill; all nodes run backward passes.
+    /// rumormill's sparse method.
+    Sparse,
+    /// rumormill's subspace method; all nodes run backward passes.
     Backprop,
     /// rumormill; every other node runs forward passes only.
     Mixed,
@@ -62,6 +66,14 @@ pub enum Method {
     DataParallel,
     /// DiLoCo.
     Diloco,
+    /// Synchronous data-parallel AdamW.
+    DataParallelAdamw,
+    /// DiLoCo with AdamW.
+    DilocoAdamw,
+    /// SparseLoCo.
+    Sparseloco,
+    /// AdamW on one machine.
+    Alone,
     /// FedAvg.
     Fedavg,
     /// FedBuff.
@@ -87,6 +99,11 @@ impl Method {
     /// The name in the table, and the algorithm that the nodes run.
     fn entry(self) -> (&'static str, Algorithm) {
         match self {
+            Method::Sparse => ("rumormill, sparse", Algorithm::Rumormill),
+            Method::DataParallelAdamw => ("data-parallel AdamW", Algorithm::DataParallelAdamw),
+            Method::DilocoAdamw => ("DiLoCo, AdamW", Algorithm::DilocoAdamw),
+            Method::Sparseloco => ("SparseLoCo", Algorithm::Sparseloco),
+            Method::Alone => ("one machine", Algorithm::DataParallelAdamw),
             Method::Backprop => ("rumormill", Algorithm::Rumormill),
             Method::Mixed => ("rumormill, mixed", Algorithm::Rumormill),
             Method::Probe => ("rumormill, probes", Algorithm::Rumormill),
@@ -116,9 +133,9 @@ impl Method {
 
     /// The color in the figure: rumormill, other methods that send projected gradients, and methods that send vectors.
     pub(crate) fn tone(self) -> Tone {
-        use Method::{Backprop, Decomfl, JustOneByte, Mixed, Probe, Seedflood};
+        use Method::{Backprop, Decomfl, JustOneByte, Mixed, Probe, Seedflood, Sparse};
         match self {
-            Backprop | Mixed | Probe => Tone::Blue,
+            Sparse | Backprop | Mixed | Probe => Tone::Blue,
             JustOneByte | Decomfl | Seedflood => Tone::Orange,
             _ => Tone::Gray,
         }
@@ -127,6 +144,7 @@ impl Method {
     /// Number of learning rates to try. The curvature gives DADAO's.
     pub fn steps(self) -> u16 {
         match self.algorithm() {
+            _ if self == Method::Sparse => 3,
             Algorithm::Rumormill | Algorithm::Dadao => 1,
             _ => 3,
         }
@@ -148,6 +166,12 @@ impl Method {
             Method::DataParallel => 1.5 * usual,
             _ => usual,
         }
+    }
+
+    /// Whether its optimizer is AdamW.
+    pub fn has_adamw(self) -> bool {
+        use Method::{Alone, DataParallelAdamw, DilocoAdamw, Sparse, Sparseloco};
+        matches!(self, Sparse | DataParallelAdamw | DilocoAdamw | Sparseloco | Alone)
     }
 
     /// Whether the method can train the model. DADAO needs a convex loss.
@@ -211,6 +235,22 @@ pub struct Cell {
     pub method: Method,
     /// Which of the method's learning rates it has.
     pub part: u16,
+    /// The settings of a method with AdamW.
+    pub fixed: Fixed,
+}
+
+/// What a cell of a method with AdamW fixes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, clap::Args)]
+pub struct Fixed {
+    /// Steps per node, instead of the same time. Only the methods with AdamW run then
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    pub steps: Option<u64>,
+    /// Steps per round of the methods with AdamW [default: 15; the sparse method follows the links]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    pub local_steps: Option<u16>,
+    /// Parameters per number that the sparse method and SparseLoCo send [default: 32; the sparse method follows the links]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=128))]
+    pub group: Option<u8>,
 }
 
 impl fmt::Display for Cell {
@@ -229,6 +269,17 @@ impl Cell {
     pub fn run(&self, loaded: &Workload) -> Result<Finished> {
         let scenario = self.scenario();
         let (step, outcome) = match scenario.algorithm {
+            _ if self.method.has_adamw() => {
+                let mut plan = plan(loaded, self.with_adamw(scenario))?;
+                let usual = match self.model {
+                    ModelSpec::Language(_) => 2e-3,
+                    _ => usual_rate(plan.base(self.seed).map_err(anyhow::Error::msg)?.layout()),
+                };
+                let rate = usual * 3f64.powi(i32::from(self.part) - 1);
+                (plan.scenario.vector.step, plan.scenario.run.step) =
+                    (rate, StepChoice::Size(rate));
+                (Some(rate), simulate_seed(&plan, self.seed)?)
+            }
             Algorithm::Rumormill => (None, self.timed(loaded, scenario)?),
             _ => {
                 let mut plan = plan(loaded, scenario)?;
@@ -241,11 +292,38 @@ impl Cell {
             }
         };
         let nodes = f64::from(self.nodes);
+        let loss = outcome.samples.last().map(|last| last.loss_max);
         let points = outcome.samples.iter();
         let points =
             points.map(|point| [point.bytes as f64 / nodes, point.time_s, point.accuracy_min]);
         let points = points.filter(|point| point[2].is_finite()).collect();
-        Ok(Finished { cell: self.clone(), step, wall_s: 0.0, points })
+        Ok(Finished { cell: self.clone(), step, wall_s: 0.0, points, loss })
+    }
+
+    /// The scenario of a method with AdamW.
+    fn with_adamw(&self, mut scenario: Scenario) -> Scenario {
+        let (Fixed { steps, local_steps, group }, seconds) = (self.fixed, f64::from(self.seconds));
+        let step_s = 12.0 * scenario.compute.pass_ms / 1000.0;
+        if let Some(steps) = steps {
+            scenario.sample_s = Some(steps as f64 * step_s / 3.0);
+            scenario.time_s = scenario.time_s.map(|_| 86_400.0);
+        }
+        let Scenario { run, vector, .. } = &mut scenario;
+        (vector.steps, vector.decay) = (steps, 0.0);
+        (vector.local_steps, vector.group) =
+            (local_steps.unwrap_or(vector.local_steps), group.unwrap_or(vector.group));
+        if self.method == Method::Sparse {
+            (run.method, run.local_steps, run.group) =
+                (manifest::Method::Sparse, local_steps, group);
+            (run.rounds, run.seconds) =
+                steps.map_or(((seconds / step_s) as u64, Some(seconds)), |steps| (steps, None));
+        }
+        scenario.graph.family = Some(Family::Complete);
+        if self.method == Method::Alone {
+            (scenario.nodes, scenario.fault, scenario.straggler) =
+                (Some(1), Vec::new(), Vec::new());
+        }
+        scenario
     }
 
     /// Runs rumormill for about the cell's time. The length of a run is set in rounds, so this tries several numbers of

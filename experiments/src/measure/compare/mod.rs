@@ -4,7 +4,7 @@
 //! - [`table`] holds the finished cells, and makes the table of them.
 //!
 //! All methods have the same data, model, links and machines, and the same model time. Each has three learning rates, and the
-//! best accuracy counts. rumormill finds its step itself.
+//! best accuracy counts. rumormill's subspace method finds its step itself.
 
 pub mod cell;
 pub mod table;
@@ -27,7 +27,7 @@ use rumormill::model::objective::Objective;
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::language::LanguageTask;
 
-use cell::{Cell, LinkName, Method};
+use cell::{Cell, Fixed, LinkName, Method};
 use table::{Finished, HEADER};
 
 use crate::scenario::plan::Workload;
@@ -52,7 +52,7 @@ pub struct CompareArgs {
     #[arg(long, value_name = "FOLDER")]
     pub weights: Option<PathBuf>,
     /// Number of nodes
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(4..=128))]
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(2..=128))]
     pub nodes: u16,
     /// Links: `home` (20 ms, 10 Mbit/s up, 1 % of packets lost), `lan` (0.2 ms, 1 Gbit/s)
     #[arg(long, value_delimiter = ',', default_value = "home,lan")]
@@ -69,6 +69,15 @@ pub struct CompareArgs {
     /// Model time per run, in seconds. A gradient takes 0.06 s
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(5..=86_400))]
     pub seconds: u32,
+    /// What the methods with AdamW fix.
+    #[command(flatten)]
+    pub fixed: Fixed,
+    /// Learning rates to try: 0 is a third of a method's usual one, 1 is that, and 2 three times as much
+    #[arg(long, value_delimiter = ',', default_value = "0,1,2", value_parser = clap::value_parser!(u16).range(0..=2))]
+    pub rates: Vec<u16>,
+    /// Held-out rows that a measurement uses [default: 2000, or 300 texts]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub test_rows: Option<u32>,
     /// Rows per minibatch
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub batch: u32,
@@ -141,7 +150,7 @@ fn loaded(args: &CompareArgs) -> Result<Workload> {
     let content = if is_classifier { Content::Texts } else { Content::Classes };
     let mut dataset = load(&args.data, args.test.as_deref(), args.format, content)?;
     let most = if args.weights.is_some() { TEST_TEXTS_MAX } else { TEST_ROWS_MAX };
-    thin(&mut dataset.test, most);
+    thin(&mut dataset.test, args.test_rows.map_or(most, |rows| rows as usize));
     let Some(weights) = &args.weights else {
         return Ok(Workload::new(args.model.clone(), dataset));
     };
@@ -188,10 +197,14 @@ fn cells(args: &CompareArgs, dataset: &Dataset) -> Vec<Cell> {
             for &straggler in &args.straggler {
                 let methods = Method::all().filter(|method| {
                     let is_asked = args.methods.is_empty() || args.methods.contains(method);
-                    is_asked && method.fits(&args.model)
+                    is_asked
+                        && method.fits(&args.model)
+                        && (method.has_adamw() || args.fixed.steps.is_none())
                 });
                 for method in methods {
-                    for part in 0..method.steps() {
+                    for part in (0..method.steps())
+                        .filter(|part| method.steps() == 1 || args.rates.contains(part))
+                    {
                         cells.push(Cell {
                             data: dataset.name.replace(',', " "),
                             model: args.model.clone(),
@@ -204,6 +217,7 @@ fn cells(args: &CompareArgs, dataset: &Dataset) -> Vec<Cell> {
                             seed: args.seed,
                             method,
                             part,
+                            fixed: if method.has_adamw() { args.fixed } else { Fixed::default() },
                         });
                     }
                 }

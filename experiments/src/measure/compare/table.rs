@@ -6,7 +6,7 @@ use std::fmt::{self, Write as _};
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
-use super::cell::{Cell, LinkName, Method};
+use super::cell::{Cell, Fixed, LinkName, Method};
 use crate::scenario::file::name_of;
 use crate::support::figure::{self, Condition, Curve};
 
@@ -21,11 +21,16 @@ pub struct Finished {
     pub wall_s: f64,
     /// Bytes sent per node, model seconds, and accuracy of the worst honest node, in [0, 1].
     pub points: Vec<[f64; 3]>,
+    /// The last held-out loss of the worst honest node. Older tables have none.
+    pub loss: Option<f64>,
 }
 
 /// The first line of the CSV file.
 pub const HEADER: &str = "data,model,links,liars_percent,straggler,nodes,seconds,batch,seed,method,part,\
-                          step,wall_s,accuracy,bytes_per_node,curve";
+                          step,wall_s,accuracy,bytes_per_node,curve,steps,local_steps,group,loss";
+
+/// Number of columns that every table has. Older ones lack the others.
+const COLUMNS_MIN: usize = 16;
 
 /// A comma in the name of a model. The table has no quotes.
 const COMMA: &str = "%2C";
@@ -37,7 +42,12 @@ impl fmt::Display for Finished {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [bytes, _, accuracy] = self.end();
         let (accuracy, sent) = (100.0 * accuracy, size(bytes));
-        write!(f, "{}: {accuracy:.2} %, {sent} per node, {:.1} s", self.cell, self.wall_s)
+        let loss = self.loss.unwrap_or(f64::NAN);
+        write!(
+            f,
+            "{}: {accuracy:.2} %, loss {loss:.4}, {sent} per node, {:.1} s",
+            self.cell, self.wall_s
+        )
     }
 }
 
@@ -49,7 +59,7 @@ impl Finished {
 
     /// Whether the run ended long before its time.
     fn has_diverged(&self) -> bool {
-        self.end()[1] < 0.5 * f64::from(self.cell.seconds)
+        self.cell.fixed.steps.is_none() && self.end()[1] < 0.5 * f64::from(self.cell.seconds)
     }
 
     /// The first point at which an accuracy was reached.
@@ -66,19 +76,32 @@ impl Finished {
         let [bytes, _, accuracy] = self.end();
         let point = |[bytes, time, accuracy]: &[f64; 3]| format!("{bytes:.0}:{time}:{accuracy}");
         let curve: Vec<String> = self.points.iter().map(point).collect();
+        let Fixed { steps, local_steps, group } = self.cell.fixed;
+        let more = [
+            steps.map(|steps| steps as f64),
+            local_steps.map(f64::from),
+            group.map(f64::from),
+            self.loss,
+        ];
         format!(
             "{data},{model},{links},{liars},{straggler},{nodes},{seconds},{batch},{seed},{method},{part},\
-             {step},{:.1},{accuracy},{bytes:.0},{}",
+             {step},{:.1},{accuracy},{bytes:.0},{},{}",
             self.wall_s,
-            curve.join(" ")
+            curve.join(" "),
+            more.map(|cell| cell.map_or(String::new(), |number| number.to_string())).join(",")
         )
     }
 
     fn parse(line: &str) -> Result<Finished> {
         let cells: Vec<&str> = line.split(',').collect();
-        ensure!(cells.len() == 16, "it has {} cells, not 16", cells.len());
+        let columns = HEADER.split(',').count();
+        ensure!(
+            [COLUMNS_MIN, columns].contains(&cells.len()),
+            "it has {} cells, not {columns}",
+            cells.len()
+        );
         let by_column: BTreeMap<&str, &str> = HEADER.split(',').zip(cells).collect();
-        let cell = |column: &str| by_column[column];
+        let cell = |column: &str| by_column.get(column).copied().unwrap_or_default();
         let choice = |problem: String| anyhow::anyhow!(problem);
         let point = |text: &str| -> Result<[f64; 3]> {
             let numbers = text.split(':').map(str::parse).collect::<Result<Vec<f64>, _>>()?;
@@ -97,7 +120,13 @@ impl Finished {
                 seed: cell("seed").parse()?,
                 method: Method::from_str(cell("method"), false).map_err(choice)?,
                 part: cell("part").parse()?,
+                fixed: Fixed {
+                    steps: cell("steps").parse().ok(),
+                    local_steps: cell("local_steps").parse().ok(),
+                    group: cell("group").parse().ok(),
+                },
             },
+            loss: cell("loss").parse().ok(),
             step: cell("step").parse().ok(),
             wall_s: cell("wall_s").parse()?,
             points: cell("curve").split_whitespace().map(point).collect::<Result<_>>()?,
@@ -111,7 +140,11 @@ impl Finished {
 /// If a line is not one of [`Finished::to_line`].
 pub fn parse(text: &str) -> Result<Vec<Finished>> {
     let mut lines = text.lines();
-    ensure!(lines.next() == Some(HEADER), "line 1 has other columns");
+    let mut found = lines.next().unwrap_or_default().split(',');
+    ensure!(
+        HEADER.split(',').take(COLUMNS_MIN).all(|column| found.next() == Some(column)),
+        "line 1 has other columns"
+    );
     let lines = (2..).zip(lines);
     lines
         .map(|(number, line)| Finished::parse(line).with_context(|| format!("line {number}")))
@@ -154,7 +187,8 @@ fn title(cell: &Cell) -> String {
         1 => String::new(),
         factor => format!(", one node {factor} times slower"),
     };
-    format!("{data}, {model}, {nodes} nodes, {links}, {liars}{straggler}, {seconds} s, seed {seed}")
+    let length = cell.fixed.steps.map_or(format!("{seconds} s"), |steps| format!("{steps} steps"));
+    format!("{data}, {model}, {nodes} nodes, {links}, {liars}{straggler}, {length}, seed {seed}")
 }
 
 /// A number of bytes with its unit.

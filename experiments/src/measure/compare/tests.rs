@@ -15,6 +15,9 @@ fn args(out: Option<PathBuf>, resume: bool) -> CompareArgs {
         straggler: vec![1],
         methods: vec![Method::Fedavg, Method::Backprop],
         seconds: 5,
+        fixed: Fixed::default(),
+        rates: vec![0, 1, 2],
+        test_rows: None,
         batch: 16,
         seed: 1,
         out,
@@ -60,4 +63,31 @@ fn the_table_has_the_best_step_and_says_who_is_first() {
     assert!(shown.contains(first), "{shown}");
     let wrong = table::parse(&format!("{HEADER}\na,b")).unwrap_err();
     assert_eq!(wrong.to_string(), "line 2");
+}
+
+#[test]
+fn in_equal_steps_all_methods_with_adamw_beat_one_machine() {
+    let folder = tempfile::tempdir().unwrap();
+    let (out, fixed) = (
+        folder.path().join("out"),
+        Fixed { steps: Some(200), local_steps: Some(5), group: Some(4) },
+    );
+    let model = ModelSpec::Mlp { hidden: vec![32], l2: 0.0 };
+    run(&CompareArgs {
+        methods: Vec::new(),
+        rates: vec![1],
+        batch: 4,
+        model,
+        fixed,
+        ..args(Some(out.clone()), false)
+    })
+    .unwrap();
+    let finished = table::parse(&fs::read_to_string(out.join("table.csv")).unwrap()).unwrap();
+    let (alone, together): (Vec<_>, Vec<_>) =
+        finished.iter().partition(|result| result.cell.method == Method::Alone);
+    assert_eq!(together.len(), 4);
+    assert!(
+        together.iter().all(|result| result.loss < alone[0].loss && result.cell.fixed == fixed),
+        "{finished:?}"
+    );
 }

@@ -229,10 +229,7 @@ fn trailing_models_are_those_of_a_round_two_heights_ago() {
                 let mut rounds = certified.saturating_sub(16)..certified;
                 let fits = rounds.any(|round| {
                     let mut model = network.trainer.models[node].clone();
-                    let changes = protocol
-                        .training()
-                        .take_back_from(protocol.rules(), Round(round))
-                        .unwrap_or_default();
+                    let changes = protocol.take_back_from(Round(round)).unwrap_or_default();
                     Bookkeeper::book(&mut model, &changes);
                     model == network.trainer.trailing[node]
                 });

@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use rumormill::base::keys::Keys;
-use rumormill::model::direction::Basis;
+use rumormill::learner::Change;
 use rumormill::model::params::{State, Update};
 use rumormill::protocol::{Config, Protocol};
-use rumormill::subspace::job::Change;
 
 use crate::cli::common::directory::existing_directory;
-use crate::config::prepared::Prepared;
+use crate::config::prepared::{Prepared, cores};
 use crate::config::run_file::RunFile;
 use crate::storage::checkpoint::{self, Checkpoint, CheckpointId, path_in};
 use crate::storage::file::newest;
 use crate::storage::identity::Identity;
 use crate::storage::log;
+use crate::storage::records::Records;
 use crate::storage::resume::{ModelUpdate, begins_at, resume};
 
 /// Where a model comes from.
@@ -70,19 +70,27 @@ impl Replayed {
         {
             checkpoints.push(checkpoint::read(&first, run, base)?.beyond(base));
         }
-        let mut waiting: Vec<Change> = Vec::new();
+        let mut waiting: Vec<Update> = Vec::new();
         let mut moves = |update: ModelUpdate| match update {
             ModelUpdate::Add(beyond) => state.add(&beyond),
             ModelUpdate::Apply(changes) => {
-                waiting.extend(changes);
+                waiting.extend(Change::apply_records(&changes, &frames, &mut state, cores()));
                 // Several changes at a time need only one pass over the model.
                 if waiting.len() >= REPLAYED_TOGETHER {
-                    apply(&mut state, &frames, &std::mem::take(&mut waiting));
+                    state.apply(&std::mem::take(&mut waiting));
                 }
             }
         };
-        let protocol = resume(&file.run, &keys, &Config::default(), &log, checkpoints, &mut moves)?;
-        apply(&mut state, &frames, &waiting);
+        let protocol = resume(
+            &file.run,
+            &keys,
+            &Config::default(),
+            &log,
+            &Records::of(directory),
+            checkpoints,
+            &mut moves,
+        )?;
+        state.apply(&waiting);
         let height = protocol.certified();
         let id = CheckpointId {
             run,
@@ -97,11 +105,6 @@ impl Replayed {
 
 /// Changes that are replayed in one call.
 const REPLAYED_TOGETHER: usize = 64;
-
-fn apply(state: &mut State, frames: &Basis, changes: &[Change]) {
-    let updates: Vec<Update> = changes.iter().map(|change| change.update(frames)).collect();
-    state.apply(&updates);
-}
 
 /// Loads the model for a command.
 pub(crate) fn model(source: &ModelSource) -> Result<(RunFile, Prepared, CheckpointId, State)> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
-use rumormill::run::manifest::{Admission, Founders, Manifest};
+use rumormill::run::manifest::{Admission, Founders, Manifest, Sparse};
 
 use crate::cli::model::replay::Replayed;
 use crate::config::node_settings::NodeSettings;
@@ -42,8 +42,13 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     }
     let Replayed { file, prepared, id, state, protocol, .. } =
         Replayed::read(&args.data_dir, false)?;
-    let left = protocol.state().rounds(&file.run) - id.round;
-    let steps = u64::from(file.run.subspace.local_steps);
+    let steps = u64::from(file.run.local_steps());
+    let left = match protocol.state().last_plan() {
+        Some(plan) if !protocol.is_finished() => {
+            plan.decay[1].saturating_sub(plan.first_step + u64::from(plan.steps)).div_ceil(steps)
+        }
+        _ => protocol.state().rounds(&file.run) - id.round,
+    };
     let asked = args.rounds.map(|gradients| gradients.div_ceil(steps));
     let Some(rounds) = asked.or((left > 0).then_some(left)) else {
         bail!(
@@ -58,6 +63,11 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     let step = (protocol.step_size() * f64::from(1 << 24)).round().max(1.0);
     let manifest = Manifest {
         rounds,
+        sparse: file
+            .run
+            .sparse
+            .clone()
+            .map(|sparse| Sparse { steps: rounds.saturating_mul(steps), ..sparse }),
         validation_rows: if asked.is_some() { 0 } else { file.run.validation_rows },
         time_limit_ms: 0,
         // The new run may be too short for the trials' score.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use rumormill::data::source::DIGITS;
 use rumormill::model::objective::Split;
-use rumormill::run::manifest::{Admission, Founders, Manifest, Method};
+use rumormill::run::manifest::{Admission, Founders, Manifest};
 
 use crate::config::gradient::GradientChoice;
 use crate::config::inputs::Inputs;
@@ -80,7 +80,7 @@ pub(crate) fn create(args: &InitArgs) -> Result<RunFile> {
     if let Some(problem) = prepared
         .manifest
         .cannot_compare(usize::MAX)
-        .filter(|_| args.run.selection.is_some() || run.method == Method::Spsa)
+        .filter(|_| args.run.selection.is_some() || run.is_spsa())
     {
         eprintln!("warning: {problem}");
     }
@@ -132,6 +132,7 @@ pub(crate) fn run(args: &InitArgs) -> Result<u8> {
         file.run.run_id().short(),
         crate::storage::run_key::path_of(&args.out).display()
     );
+    eprintln!("{}", crate::config::method::statement(&file.run));
     match args.admission {
         Admission::Invited => eprintln!(
             "start your node with `rumormill node --run {0}`; others join with the line that `rumormill invite --run {0}` \

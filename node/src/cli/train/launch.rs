@@ -154,6 +154,9 @@ async fn start(
     notes.iter().for_each(|note| tracing::info!("{note}"));
     let mut part = file.node.part.clone();
     args.part.put_into(&mut part);
+    if file.run.sparse.is_some() {
+        prepared.check_sparse(1)?;
+    }
     let (gradient, why) = part.gradient.within(file.run.method)?.decide(
         &*prepared.task.objective,
         file.run.batch as usize,
@@ -214,6 +217,7 @@ async fn start(
         identity.peer_id(),
         directory.display()
     );
+    tracing::info!("{}", crate::config::method::statement(&file.run));
     let limits = if args.with_parent { Limits::default() } else { Limits::new(&part, &file.run) };
     if !args.with_parent
         && (entries.is_empty() || limits.written_per_day.or(limits.sent_per_month).is_some())

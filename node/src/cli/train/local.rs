@@ -23,13 +23,14 @@ use crate::cli::common::directory::check_new_folder;
 use crate::cli::model::models::with_earlier_model;
 use crate::cli::train::local::args::{
     AlgorithmName, Cast, LocalArgs, config, edge_shares, exchanges_per_round, gradients, identity,
-    network, required, runtime, shares_of, topology,
+    method, network, required, runtime, shares_of, topology,
 };
 use crate::cli::train::local::report::Summary;
 use crate::cli::train::running::{AbortOnDrop, run_nodes};
 use crate::cli::train::save::{Keeper, report_failure};
 use crate::config::fault::{Lab, cast, sends_too_much};
 use crate::config::prepared::{Prepared, cores, round_s};
+use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
 use crate::console::{span, usage};
 use crate::daemon::Daemon;
@@ -68,10 +69,15 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
                                the vector algorithms",
             ));
         }
-        if args.run.method == Method::Spsa {
-            return Err(usage(
-                "--method spsa is not for the vector algorithms; leave --algorithm out",
-            ));
+        if let Some(method) = args
+            .run
+            .method
+            .or(args.run.group.map(|_| Method::Sparse))
+            .filter(|method| *method != Method::Subspace)
+        {
+            return Err(usage(format!(
+                "--method {method} is not for the vector algorithms; leave --algorithm out"
+            )));
         }
         if args.run.from.is_some() {
             return Err(usage("--from is not for the vector algorithms; see --algorithm"));
@@ -84,12 +90,12 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     let identities: Vec<Identity> =
         (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
-    let mut settings = args.run.clone();
+    let mut settings = RunArgs { method: method(args)?, ..args.run.clone() };
     if args.algorithm == AlgorithmName::Justonebyte {
         settings.staleness = Some(1);
     }
     let lies = args.faulty.iter().any(|cast| cast.fault.kind.is_value());
-    if lies && identities.len() >= 4 && settings.method != Method::Spsa {
+    if lies && identities.len() >= 4 && !settings.is_spsa() {
         settings = settings.defended();
     }
     let processes = if args.processes { identities.len() } else { 0 };
@@ -142,7 +148,9 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     prepared.works()?;
     let mut summary = Summary::new(args, &topology, started.elapsed().as_secs_f64(), lines);
     summary.measure = Measure::new(&prepared.manifest.model);
-    summary.slots_per_round = Some(prepared.manifest.subspace.slots_per_round);
+    summary.slots_per_round = Some(prepared.manifest.subspace.slots_per_round)
+        .filter(|_| prepared.manifest.sparse.is_none());
+    summary.method = Some(prepared.manifest.method);
     summary.rmse = prepared.dataset.target.map(|(scale, _)| summary.loss.mean.sqrt() / scale);
     (summary.baseline_accuracy, summary.loss.before) = (baseline, Some(before.loss));
     if args.json {
@@ -201,9 +209,11 @@ impl Results {
 
 fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
     let manifest = &prepared.manifest;
+    let length = manifest.sparse.as_ref().map_or(manifest.rounds_total(), |sparse| sparse.steps);
+    let slots = manifest.subspace.slots_per_round;
     eprintln!(
         "{} nodes, {} edges; {} on {} ({} parameters, {} rows to train on, {} held out, {} shards); \
-         {}rounds of {}{} slots",
+         {}{}",
         topology.node_count(),
         topology.edge_count(),
         manifest.model,
@@ -213,15 +223,15 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
         prepared.dataset.test.rows(),
         args.run.shards,
         match (manifest.time_limit_ms, manifest.validation_rows) {
-            (0, 0) => format!("{} ", manifest.rounds_total()),
-            (0, _) => format!("up to {} ", manifest.rounds_total()),
+            (0, 0) => format!("{length} "),
+            (0, _) => format!("up to {length} "),
             _ => String::new(),
         },
-        match manifest.subspace.local_steps {
-            1 => String::new(),
-            steps => format!("{steps} steps and "),
+        match (&manifest.sparse, manifest.subspace.local_steps) {
+            (Some(_), _) => format!("steps of {} rows", manifest.batch),
+            (None, 1) => format!("rounds of {slots} slots"),
+            (None, steps) => format!("rounds of {steps} steps and {slots} slots"),
         },
-        manifest.subspace.slots_per_round,
     );
     let notes = [prepared.dataset.notes(), prepared.task.objective.notes()].concat();
     notes.iter().for_each(|note| eprintln!("{note}"));
@@ -235,6 +245,8 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
                 manifest.subspace.selection.to_string()
             }
         );
+    } else {
+        eprintln!("{}", crate::config::method::statement(manifest));
     }
     manifest.cannot_compare(nodes).iter().for_each(|problem| eprintln!("warning: {problem}"));
     if manifest.validation_rows > 0 {
@@ -257,8 +269,9 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
         false => (sent, ""),
     };
     eprintln!(
-        "this {time}needs about {} MB of memory; each node sends about {:.1} MB{per_hour}",
+        "this {time}needs about {} MB of memory; each node sends {} {:.1} MB{per_hour}",
         prepared.memory(nodes) / 1_000_000,
+        if manifest.sparse.is_some() { "at most about" } else { "about" },
         sent / 1e6
     );
     let timeout_s = args.timeout_s(seconds);

@@ -18,12 +18,15 @@ use crate::cli::train::launch::{self, Launch};
 use crate::cli::train::options::Options;
 use crate::cli::train::share::contradiction::contradiction;
 use crate::config::data_files;
+use crate::config::gradient::GradientChoice;
+use crate::config::node_settings::Participation;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketSecret;
 use crate::daemon::report::api::{Handle, Status};
 use crate::net::{Reach, reach};
 use crate::storage::run_key;
+use rumormill::run::manifest::Method;
 
 /// Time for finding out how others reach this machine.
 const SEARCH_TIME: Duration = Duration::from_secs(6);
@@ -108,13 +111,19 @@ pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
 fn make_run(args: &ShareArgs) -> Result<RunFile> {
     let admission = args.admission.unwrap_or(Admission::Open);
     let members = args.members.unwrap_or(if admission == Admission::Invited { 1 } else { 2 });
+    let mut part = Participation::default();
+    args.options.part.put_into(&mut part);
+    let probes = part.gradient == GradientChoice::Probe;
     let file = create(&InitArgs {
         out: args.run.clone(),
         members: Some(members),
         admission,
         force: false,
         lab: false,
-        run: args.settings.clone(),
+        run: RunArgs {
+            method: args.settings.method.or(probes.then_some(Method::Subspace)),
+            ..args.settings.clone()
+        },
     })?;
     let start = match members {
         1 => "at once, and others join while it runs".into(),

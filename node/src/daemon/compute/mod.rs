@@ -64,10 +64,10 @@ impl Compute {
     /// Asks for the report on the best certified model. The node must not train after this.
     fn final_report(&mut self, protocol: &Protocol) -> oneshot::Receiver<ModelReport> {
         let manifest = protocol.manifest();
-        let best = protocol.state().stopping(manifest).earlier_best();
+        let best = protocol.state().stopping(manifest).earlier_best(manifest);
         let round = best.map_or(protocol.certified(), |best| best.heights)
             * u64::from(manifest.rounds_per_height);
-        if let Some(changes) = protocol.training().take_back_from(protocol.rules(), Round(round)) {
+        if let Some(changes) = protocol.take_back_from(Round(round)) {
             self.trainer.apply(changes);
         }
         let is_finished = protocol.is_finished();

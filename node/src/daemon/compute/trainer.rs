@@ -8,11 +8,12 @@ use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use rumormill::learner::{Learner, Task};
+use rumormill::learner::{Change, Learner, Task};
 use rumormill::model::objective::{Evaluation, Objective, Split};
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::job::{Assignment, Change, Trail};
+use rumormill::sparse::job::{Job, Trained};
+use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
@@ -34,6 +35,8 @@ const CHANGES_MAX: usize = 64;
 pub enum Measured {
     /// The projected gradients of an assignment.
     Gradients(Assignment, Vec<f64>),
+    /// A round of the sparse method.
+    Trained(Trained),
     /// The model's distance from the base model ([`Learner::distance`]).
     Distance(Distance),
     /// The validation loss ([`Learner::validate`]).
@@ -62,8 +65,13 @@ pub struct Quality {
     pub took: Duration,
 }
 
-/// Replaces [`Learner::measure`]. Injected faults use it.
-pub type Measurement = Box<dyn FnMut(&mut Learner, &Assignment) -> Vec<f64> + Send>;
+/// How a node works for the run. Injected faults replace it.
+pub trait Measurement: Send {
+    /// See [`Learner::measure`].
+    fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64>;
+    /// See [`Learner::train`].
+    fn train(&mut self, learner: &mut Learner, job: &Job) -> Trained;
+}
 
 /// Gets the model of a report, and its quality on the held-out rows.
 pub type Keep = Box<dyn FnOnce(&State, &Evaluation) + Send>;
@@ -71,12 +79,13 @@ pub type Keep = Box<dyn FnOnce(&State, &Evaluation) + Send>;
 enum TrainerJob {
     Apply(Vec<Change>),
     Measure(Assignment),
+    Train(Job),
     Trail(Trail),
     Repeat(Assignment),
     Distance,
     Validate(Vec<Change>),
     Rows(Arc<Vec<u32>>),
-    MeasureWith(Option<Measurement>),
+    MeasureWith(Option<Box<dyn Measurement>>),
     Report(oneshot::Sender<ModelReport>, Option<Keep>),
     Quality(oneshot::Sender<Quality>),
     Add(Box<State>),
@@ -117,7 +126,7 @@ impl Trainer {
         (Trainer { commands: Some(commands), thread: Some(thread), objective }, outbox)
     }
 
-    /// Changes coefficients.
+    /// Changes the agreed model.
     pub fn apply(&self, changes: Vec<Change>) {
         self.send(TrainerJob::Apply(changes));
     }
@@ -125,6 +134,11 @@ impl Trainer {
     /// Asks for the projected gradients of an assignment.
     pub fn measure(&self, assignment: Assignment) {
         self.send(TrainerJob::Measure(assignment));
+    }
+
+    /// Asks for a round of the sparse method.
+    pub fn train(&self, job: Job) {
+        self.send(TrainerJob::Train(job));
     }
 
     /// Moves the trailing model.
@@ -153,7 +167,7 @@ impl Trainer {
     }
 
     /// From now on, measures the node's own projected gradients in another way, or with `None` in the usual one.
-    pub fn measure_with(&self, measurement: Option<Measurement>) {
+    pub fn measure_with(&self, measurement: Option<Box<dyn Measurement>>) {
         self.send(TrainerJob::MeasureWith(measurement));
     }
 
@@ -245,7 +259,7 @@ fn within(_: usize, work: impl FnOnce()) {
 struct TrainerThread {
     learner: Learner,
     judge: FinalEvaluation,
-    measurement: Option<Measurement>,
+    measurement: Option<Box<dyn Measurement>>,
     /// Whether the members find the learning rate, instead of the user.
     finds_step: bool,
 }
@@ -273,7 +287,7 @@ impl TrainerThread {
                 TrainerJob::Measure(assignment) => {
                     let grads = match &mut self.measurement {
                         None => learner.measure(&assignment),
-                        Some(measure) => measure(learner, &assignment),
+                        Some(other) => other.measure(learner, &assignment),
                     };
                     if learner.shortened() < 1.0 {
                         SHORTENED.call_once(|| {
@@ -285,6 +299,10 @@ impl TrainerThread {
                     }
                     Measured::Gradients(assignment, grads)
                 }
+                TrainerJob::Train(job) => Measured::Trained(match &mut self.measurement {
+                    None => learner.train(&job),
+                    Some(other) => other.train(learner, &job),
+                }),
                 TrainerJob::Repeat(assignment) => {
                     let grads = learner.repeat(&assignment);
                     Measured::Gradients(assignment, grads)

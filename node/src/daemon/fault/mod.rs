@@ -14,12 +14,14 @@ use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{SIMULATED_MAX, ValueAttack};
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::fault::{Fault, FaultKind};
+use rumormill::learner::Learner;
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::Response;
-use rumormill::subspace::job::SimulatedMember;
+use rumormill::sparse::job::{Job, Trained};
+use rumormill::subspace::job::{Assignment, SimulatedMember};
 use tracing::warn;
 
-use crate::config::fault::Lab;
+use crate::config::fault::{Lab, fits};
 use crate::daemon::compute::Compute;
 use crate::daemon::compute::trainer::Measurement;
 use crate::daemon::fault::socket_attack::SocketAttack;
@@ -108,6 +110,7 @@ impl Faults {
         };
         let me = protocol.id();
         let manifest = protocol.manifest();
+        fits(fault, manifest)?;
         let place = lab.colluders.iter().position(|node| *node == me).unwrap_or(0);
         let rng = |context| KeyedRng::from_seed(context, manifest.seed, place as u64);
         let value_attack = match fault.kind.is_value() {
@@ -123,9 +126,9 @@ impl Faults {
             let run = protocol.rules().genesis_id;
             ProtocolAttack::new(fault.kind, manifest.clone(), run, self.keys.clone(), rng)
         });
-        compute.trainer.measure_with(value_attack.map(|mut attack| -> Measurement {
-            Box::new(move |learner, assignment| attack.measure(learner, assignment))
-        }));
+        compute
+            .trainer
+            .measure_with(value_attack.map(|attack| Box::new(attack) as Box<dyn Measurement>));
         self.saboteur = saboteur;
         self.besiege(protocol, peers);
         warn!(%fault, "this node misbehaves on request");
@@ -185,5 +188,18 @@ impl Faults {
             flipped,
             crowds: Arc::clone(&lab.crowds),
         })
+    }
+}
+
+impl Measurement for ValueAttack {
+    fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64> {
+        ValueAttack::measure(self, learner, assignment)
+    }
+
+    /// The node does not know the numbers of honest members, so its own stand for them.
+    fn train(&mut self, learner: &mut Learner, job: &Job) -> Trained {
+        let mut trained = ValueAttack::train(self, learner, job);
+        self.forge(learner, job, &[], &mut trained);
+        trained
     }
 }

@@ -350,6 +350,14 @@ impl Peers {
         !is_overdrawn || is_member
     }
 
+    /// Whether a piece of a large record fits a peer's budget. Then it is charged.
+    pub(crate) fn affords_piece(&mut self, protocol: &Protocol, to: NodeId, bytes: usize) -> bool {
+        let (is_member, now) = (protocol.state().roster().origin(&to).is_some(), Instant::now());
+        let fits = self.budget.wait(&to, is_member, now).is_zero();
+        self.budget.spend(to, is_member, if fits { bytes } else { 0 }, now);
+        fits
+    }
+
     /// Returns a request if it may be answered now. Otherwise keeps it until the peer's budget allows that.
     pub(crate) fn charge_request(
         &mut self,

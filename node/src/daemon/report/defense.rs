@@ -29,6 +29,7 @@ impl Defense {
             rule => format!("the rule {rule}"),
         });
         let by: Vec<String> = rule
+            .or(manifest.sparse.as_ref().filter(|sparse| sparse.monna).map(|_| "MoNNA".into()))
             .into_iter()
             .chain((manifest.subspace.audit_permille > 0).then(|| "audits".into()))
             .collect();

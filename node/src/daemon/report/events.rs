@@ -68,7 +68,10 @@ impl Reports {
             Event::Suspected { origins, from } => {
                 let names = origins.iter().map(name_of).collect::<Vec<String>>().join(", ");
                 let names = if names.is_empty() { "none".into() } else { names };
-                info!(from = from.0, "suspected after audits, without weight for now: {names}");
+                match protocol.manifest().sparse {
+                    Some(_) => info!(round = from.0 - 2, "left out by MoNNA: {names}"),
+                    None => info!(from = from.0, "suspected after audits, without weight for now: {names}"),
+                }
             }
             Event::RolledBack(rollback) => {
                 let round = rollback.to.heights * u64::from(protocol.manifest().rounds_per_height);
@@ -78,6 +81,12 @@ impl Reports {
                     rollback.loss.min(1e9)
                 ));
             }
+            Event::TooSlow(plan) => self.tell_once(&format!(
+                "the links are too slow for joining to pay: even with one byte per {} parameters, members need {} steps or more \
+                 between two exchanges, and the run is too short for that; train for longer, or with fewer parameters, or alone",
+                1_u32 << plan.group_log2,
+                plan.steps
+            )),
             Event::CatchingUp { certified, target, from } => {
                 let peer = peer_of(*from).map(|peer| peer.to_string()).unwrap_or_default();
                 // Each answer brings a part. The user is told now and then.

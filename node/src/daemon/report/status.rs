@@ -137,6 +137,9 @@ impl Reports {
 
 /// About how many gradients a member computes before this round. The first two heights have fewer steps.
 pub(crate) fn gradients(manifest: &Manifest, round: u64) -> f64 {
+    if let Some(sparse) = &manifest.sparse {
+        return round as f64 * f64::from(sparse.local_steps);
+    }
     let short = round.min(2 * u64::from(manifest.rounds_per_height));
     short as f64 * f64::from(Pace::first(manifest).usual)
         + (round - short) as f64 * f64::from(manifest.subspace.local_steps)

@@ -130,6 +130,18 @@ pub struct RunLength {
     pub stopped_early: bool,
     /// Rounds in the model that counts, if later ones were taken back.
     pub best_round: Option<u64>,
+    /// What members did in the last round, with the sparse method.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pace: Option<SparsePace>,
+}
+
+/// The size of a round of the sparse method.
+#[derive(Clone, Copy, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct SparsePace {
+    /// Steps of a member in all rounds so far.
+    pub steps: u64,
+    /// Parameters per byte in the last one.
+    pub group: u32,
 }
 
 impl RunLength {
@@ -140,6 +152,10 @@ impl RunLength {
             rounds: state.rounds(manifest),
             stopped_early: state.stopping(manifest).is_flat(),
             best_round: state.best_round(manifest),
+            pace: state.last_plan().map(|plan| SparsePace {
+                steps: plan.first_step + u64::from(plan.steps),
+                group: 1 << plan.group_log2,
+            }),
         }
     }
 

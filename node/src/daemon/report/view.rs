@@ -92,7 +92,8 @@ impl Inspector<'_> {
         let by_time = manifest
             .time_limit_s()
             .map(|limit_s| (limit_s - running_s.max(stopping.elapsed_s())).max(0.0));
-        let ends_by_time = rounds < manifest.rounds_total() && !stopping.is_flat();
+        let ends_by_time =
+            by_time.is_some() && rounds < manifest.rounds_total() && !stopping.is_flat();
         by_rounds.filter(|_| !ends_by_time).into_iter().chain(by_time).reduce(f64::min)
     }
 
@@ -112,6 +113,9 @@ impl Inspector<'_> {
             let (state, why) = match (line.excluded_from_round, line.cause) {
                 (Some(round), Some(cause)) => {
                     (MemberState::Excluded, Some(format!("from round {round} on, by {cause}")))
+                }
+                _ if line.suspected && manifest.sparse.is_some() => {
+                    (MemberState::Suspected, Some("left out by MoNNA".into()))
                 }
                 _ if line.suspected => (MemberState::Suspected, Some("after audits".into())),
                 _ if !active.contains(origin) => (MemberState::Away, None),

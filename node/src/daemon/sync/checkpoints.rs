@@ -55,7 +55,7 @@ impl StateSync {
         self.certified_then = protocol.certified();
         let per_height = u64::from(protocol.manifest().rounds_per_height);
         let round = protocol.certified() * per_height;
-        let beyond = protocol.training().take_back_from(protocol.rules(), Round(round));
+        let beyond = protocol.take_back_from(Round(round));
         let Some(beyond) = beyond else {
             return then(Err(anyhow::anyhow!(
                 "the model is still being restored; try again later"
@@ -98,8 +98,7 @@ impl StateSync {
         else {
             return;
         };
-        let Some(beyond) = protocol.training().take_back_from(protocol.rules(), Round(round))
-        else {
+        let Some(beyond) = protocol.take_back_from(Round(round)) else {
             return;
         };
         let Some(chain) = protocol.deciding().chain_after(certified) else { return };
@@ -141,7 +140,8 @@ impl StateSync {
         let base = base.and_then(|checkpoints| {
             Some((checkpoints.directory.clone(), protocol.deciding().chain_after(height)?))
         });
-        let handovers = protocol.deciding().handovers(height);
+        let (handovers, revocable) =
+            (protocol.deciding().handovers(height), protocol.rules().revocable());
         disk.run(move |store| {
             let done = match base.filter(|_| settled > store.first() + spared) {
                 Some((directory, chain)) => {
@@ -154,6 +154,7 @@ impl StateSync {
                 // Nothing is lost. The node tries again later.
                 warn!("the log was not shortened; the node tries again later: {error:#}");
             }
+            store.records.forget(store.first().saturating_sub(revocable));
             None
         });
     }

@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 
 use libp2p::PeerId;
 use rumormill::base::id::{Height, NodeId};
-use rumormill::consensus::block::{CertifiedBlock, ChainDigest, ModelDigest};
+use rumormill::consensus::blob::{Blob, BlobId};
+use rumormill::consensus::block::{CertifiedBlock, ChainDigest, MODEL_EVERY, ModelDigest};
 use rumormill::model::params::Layout;
 use rumormill::protocol::message::Response;
 use rumormill::run::manifest::Manifest;
+use rumormill::sparse::update::SENDERS_MAX;
 use tokio::sync::mpsc;
 
 use crate::daemon::sync::download::{Fetch, FetchError, VerifiedCheckpoint};
@@ -47,7 +49,9 @@ pub(crate) enum DiskResult {
     Past { certified: Height, heights: Vec<CertifiedBlock> },
     /// A model and its snapshot from a neighbor, or why they cannot be used.
     Fetched { from: NodeId, result: Result<VerifiedCheckpoint, FetchError> },
-    /// The log could not be begun anew.
+    /// A large record for a neighbor. `None` if it is not there.
+    Loaded { id: BlobId, blob: Option<Blob> },
+    /// The log could not be begun anew, or a record could not be stored.
     Failed(StoreError),
 }
 
@@ -60,6 +64,18 @@ pub(crate) struct NamedModel {
 
 /// Maximum number of digests that wait for the loop. If there are more, the newest one is dropped and not signed.
 pub(crate) const MODELS_MAX: usize = 4;
+
+/// The large records of the retained heights have at most this number of bytes, unless those between two checkpoints have more.
+const RETAINED_BYTES: u64 = 1 << 30;
+
+/// The interval at which a node drops old history, if its user has set this one.
+pub(crate) fn retained(heights: u64, manifest: &Manifest) -> u64 {
+    let fitting = manifest
+        .sparse
+        .as_ref()
+        .map(|sparse| RETAINED_BYTES / sparse.round_bytes(SENDERS_MAX).max(1));
+    fitting.map_or(heights, |fitting| heights.min(fitting.max(MODEL_EVERY)))
+}
 
 /// The checkpoints that the node keeps, and its downloads.
 pub(crate) struct StateSync {

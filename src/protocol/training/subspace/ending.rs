@@ -6,7 +6,7 @@ use crate::base::id::Round;
 use crate::base::time::Time;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
-use crate::subspace::job::Change;
+use crate::subspace::job::PageChange;
 
 /// A node takes the others' time if its own report was this part of the limit ahead. It has waited while they were away.
 const AHEAD_MAX: f64 = 0.2;
@@ -54,7 +54,7 @@ impl SubspaceTraining {
 
     /// The changes that lead to the model whose validation loss belongs into the report of a height, if that is due. Then
     /// it counts as measured. Records come first, so that a slow node still sends some.
-    pub(super) fn claim_validation(&mut self, run: &Run, height: u64) -> Option<Vec<Change>> {
+    pub(super) fn claim_validation(&mut self, run: &Run, height: u64) -> Option<Vec<PageChange>> {
         let rules = &run.rules;
         let model = Round(rules.first_round(height.checked_sub(1)?));
         let is_watched = rules.manifest.validation_rows > 0 || rules.manifest.guard;

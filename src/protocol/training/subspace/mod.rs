@@ -20,8 +20,9 @@ use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::block::Proposal;
 use crate::consensus::ledger::Segment;
+use crate::learner::Change;
 use crate::protocol::deciding::Deciding;
-use crate::protocol::method::{Context, Method, Notice, Progress};
+use crate::protocol::method::{Context, Method, Notice, Progress, View};
 use crate::protocol::run::Run;
 use crate::protocol::{Input, Output, Stats, Tempo};
 use crate::subspace::round::RoundUpdate;
@@ -32,7 +33,7 @@ use rounds::Rounds;
 use worker::Worker;
 
 /// This node's work, and the rounds in which it takes part.
-pub struct SubspaceTraining {
+pub(super) struct SubspaceTraining {
     rounds: Rounds,
     closing: Closing,
     worker: Worker,
@@ -52,10 +53,6 @@ impl SubspaceTraining {
             own: BTreeMap::new(),
             stats: Stats::default(),
         }
-    }
-
-    pub(in crate::protocol) fn stats(&self) -> &Stats {
-        &self.stats
     }
 
     /// How fast the run goes on at this node.
@@ -109,21 +106,9 @@ impl SubspaceTraining {
             && self.worker.is_on
             && self.worker.round < deciding.state().rounds(&run.rules.manifest)
     }
-
-    /// The first round that is not closed.
-    pub fn round(&self) -> Round {
-        Round(self.rounds.closed)
-    }
-
-    /// What this node waits for, if it cannot measure.
-    pub fn stalled(&self) -> Option<&str> {
-        self.worker.stalled.as_deref()
-    }
 }
 
 impl Method for SubspaceTraining {
-    type Applied = Vec<(u64, Arc<RoundUpdate>)>;
-
     fn handle(
         &mut self,
         node: Context<'_>,
@@ -131,7 +116,7 @@ impl Method for SubspaceTraining {
         now: Time,
         out: &mut Vec<Output>,
     ) -> bool {
-        let Context { run, deciding } = node;
+        let Context { run, deciding, neighbors, .. } = node;
         match notice {
             Notice::Input(Input::Gradients { assignment, grads }) => {
                 return self.on_gradients(run, deciding, assignment, &grads, now);
@@ -142,8 +127,8 @@ impl Method for SubspaceTraining {
             Notice::Input(_) => {}
             Notice::Started => self.closing.since = now,
             Notice::Clock { has_neighbors } => self.keep_time(run, deciding, has_neighbors, now),
-            Notice::Records(round_trip_s) => {
-                self.close_rounds(run, deciding, round_trip_s, now, out)
+            Notice::Records => {
+                self.close_rounds(run, deciding, || neighbors.round_trip_s(), now, out)
             }
             Notice::Extended { rounds, members } => {
                 rounds.iter().for_each(|round| self.note_late(*round, members))
@@ -190,8 +175,8 @@ impl Method for SubspaceTraining {
         block: &Proposal,
         now: Time,
         out: &mut Vec<Output>,
-    ) -> Self::Applied {
-        let (Context { run, deciding }, height) = (node, node.deciding.certified());
+    ) -> Vec<(u64, Arc<RoundUpdate>)> {
+        let (Context { run, deciding, .. }, height) = (node, node.deciding.certified());
         let own = deciding.origin(&run.me).and_then(|me| block.lens.get(me.index()));
         self.note_certified(height, own.map_or(0, |&len| len as usize));
         self.end_height(run, deciding, !block.equivocators.is_empty(), now, out);
@@ -204,11 +189,25 @@ impl Method for SubspaceTraining {
         [patience, complete, self.closing.grace_due, self.worker.due].into_iter().flatten().min()
     }
 
-    fn progress(&self, Context { run, deciding }: Context<'_>) -> Progress {
+    fn progress(&self, Context { run, deciding, .. }: Context<'_>) -> Progress {
         Progress {
-            round: self.round(),
             tempo: self.tempo(run, deciding),
+            skew_s: 0.0,
             is_idle: self.is_idle(run, deciding),
+        }
+    }
+
+    fn changes_to(&self, node: Context<'_>, round: Round) -> Option<Vec<Change>> {
+        self.take_back_from(&node.run.rules, round).map(Change::all)
+    }
+
+    fn view(&self) -> View<'_> {
+        View {
+            round: Round(self.rounds.closed),
+            stalled: self.worker.stalled.as_deref(),
+            awaited_fits: self.rounds.awaited_fits,
+            updates: &self.rounds.applied,
+            stats: &self.stats,
         }
     }
 }

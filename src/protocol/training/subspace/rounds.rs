@@ -11,13 +11,14 @@ use super::SubspaceTraining;
 use crate::aggregation::{RoundRecords, Rule};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, Origin, Round};
+use crate::learner::Change;
 use crate::model::params::scaled;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::protocol::run_state::{HeightSettings, Records};
 use crate::protocol::{Event, Output, Rules};
 use crate::run::guard::Rollback;
-use crate::subspace::job::Change;
+use crate::subspace::job::PageChange;
 use crate::subspace::lb8;
 use crate::subspace::outer_momentum::{MOMENTUM_ROUNDS, momentum_factor};
 use crate::subspace::projected_gradient::Gradient;
@@ -55,7 +56,7 @@ pub(super) struct Rounds {
     /// are certified here, changes of their rounds are not reported.
     awaited: Option<(u64, ChainDigest)>,
     /// Whether the digest chain was the same, once that height was reached.
-    awaited_fits: Option<bool>,
+    pub(super) awaited_fits: Option<bool>,
     /// Number of rounds in the caller's model, if the run has ended and later ones were taken back.
     best: Option<u64>,
     /// The rollbacks that are in the caller's model, from the oldest on.
@@ -116,7 +117,7 @@ impl Rounds {
 
     /// The changes that lead from the model after one number of closed rounds to that after another. `None` if some of
     /// the rounds are forgotten.
-    pub(super) fn between(&self, rules: &Rules, from: u64, to: u64) -> Option<Vec<Change>> {
+    pub(super) fn between(&self, rules: &Rules, from: u64, to: u64) -> Option<Vec<PageChange>> {
         let (earlier, later) = (from.min(to), from.max(to));
         let is_between = |rollback: &&Rollback| {
             (earlier + 1..=later).contains(&rules.first_round(rollback.height + 1))
@@ -127,7 +128,7 @@ impl Rounds {
         let rounds = first.saturating_sub(growing(rules))..later;
         let held = |round, closed| self.held(rules, round, closed);
         let changes = |round| Some(differences(round, &held(round, from)?, &held(round, to)?));
-        let changes: Option<Vec<Vec<Change>>> = rounds.map(changes).collect();
+        let changes: Option<Vec<Vec<PageChange>>> = rounds.map(changes).collect();
         Some(changes?.into_iter().flatten().collect())
     }
 
@@ -277,7 +278,7 @@ impl SubspaceTraining {
             changes.extend(differences(round, &before, &to));
         }
         if !changes.is_empty() {
-            out.push(Output::Apply(changes));
+            out.push(Output::Apply(Change::all(changes)));
         }
     }
 
@@ -372,14 +373,8 @@ impl SubspaceTraining {
         updates.map(|(&round, update)| (round, Arc::clone(update))).collect()
     }
 
-    /// The update of a closed round, with the weights and the trust of its origins. `None` if the round is not closed,
-    /// or was certified long ago.
-    pub fn update_of(&self, round: Round) -> Option<&RoundUpdate> {
-        self.rounds.applied.get(&round.0).map(Arc::as_ref)
-    }
-
     /// The changes that undo all closed rounds from `round` on. `None` if some of these rounds are forgotten.
-    pub fn take_back_from(&self, rules: &Rules, round: Round) -> Option<Vec<Change>> {
+    pub(super) fn take_back_from(&self, rules: &Rules, round: Round) -> Option<Vec<PageChange>> {
         let Rounds { closed, best, .. } = self.rounds;
         let from = if round.0 < closed { best.unwrap_or(closed) } else { round.0 };
         self.rounds.between(rules, from, round.0)
@@ -404,7 +399,7 @@ impl SubspaceTraining {
             changes.extend(differences(round, &before, &after));
             rounds.in_model.insert(round, after);
         }
-        out.push(Output::Apply(changes));
+        out.push(Output::Apply(Change::all(changes)));
         out.push(Output::Event(Event::RolledBack(rollback)));
     }
 
@@ -418,7 +413,7 @@ impl SubspaceTraining {
         let Some(best) = deciding.state().best_round(&rules.manifest) else { return };
         // A model that is still awaited is that of the end.
         if self.rounds.awaited.is_none() {
-            out.extend(self.take_back_from(rules, Round(best)).map(Output::Apply));
+            out.extend(self.take_back_from(rules, Round(best)).map(Change::all).map(Output::Apply));
         }
         self.rounds.best = Some(best);
     }
@@ -426,11 +421,6 @@ impl SubspaceTraining {
     /// Notes that the caller already has the model after `height` certified heights of the history with this chain.
     pub(super) fn await_model(&mut self, height: Height, chain: ChainDigest) {
         self.rounds.awaited = Some((height.0, chain));
-    }
-
-    /// Whether the awaited model belongs to this history. `None` while that is not known.
-    pub fn awaited_fits(&self) -> Option<bool> {
-        self.rounds.awaited_fits
     }
 
     /// Compares the chains when the awaited height is reached.
@@ -492,12 +482,12 @@ impl SubspaceTraining {
 }
 
 /// Changes that lead from a round's old coefficients to its new ones.
-fn differences(round: u64, before: &[Arc<[i64]>], after: &[Arc<[i64]>]) -> Vec<Change> {
+fn differences(round: u64, before: &[Arc<[i64]>], after: &[Arc<[i64]>]) -> Vec<PageChange> {
     let page = |pages: &[Arc<[i64]>], number: usize| pages.get(number).cloned().unwrap_or_default();
     let all = 0..before.len().max(after.len());
     let change = |number: usize| {
         let (from, to) = (page(before, number), page(after, number));
-        (from != to).then_some(Change { round: Round(round), page: number as u32, from, to })
+        (from != to).then_some(PageChange { round: Round(round), page: number as u32, from, to })
     };
     all.filter_map(change).collect()
 }
@@ -509,7 +499,7 @@ mod tests {
     #[test]
     fn differences_are_the_pages_that_differ() {
         let [a, b, none]: [Arc<[i64]>; 3] = [Arc::new([5, 7]), Arc::new([5, 9]), Arc::default()];
-        let change = |page, from: &Arc<[i64]>, to: &Arc<[i64]>| Change {
+        let change = |page, from: &Arc<[i64]>, to: &Arc<[i64]>| PageChange {
             round: Round(1),
             page,
             from: Arc::clone(from),

@@ -9,12 +9,13 @@ use super::SubspaceTraining;
 use crate::base::clock::PoissonClock;
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
+use crate::learner::Change;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::protocol::run_state::{HeightSettings, with_update};
 use crate::protocol::{Event, GradientClock, Output};
 use crate::run::manifest::PROBES;
-use crate::subspace::job::{Assignment, Change, LocalPath};
+use crate::subspace::job::{Assignment, LocalPath, PageChange};
 use crate::subspace::learning_rate::{self, Distance, Path};
 use crate::subspace::outer_momentum::CARRIED;
 use crate::subspace::projected_gradient::Gradient;
@@ -32,7 +33,7 @@ pub(super) enum Job {
     Measure(Assignment),
     Repeat(Assignment),
     Distance,
-    Validate(Vec<Change>),
+    Validate(Vec<PageChange>),
 }
 
 /// What this node measures.
@@ -149,7 +150,7 @@ impl SubspaceTraining {
                     Job::Measure(assignment) => Output::Measure(assignment.clone()),
                     Job::Repeat(assignment) => Output::Repeat(assignment.clone()),
                     Job::Distance => Output::Distance,
-                    Job::Validate(changes) => Output::Validate(changes.clone()),
+                    Job::Validate(changes) => Output::Validate(Change::all(changes.clone())),
                 });
                 self.worker.task = Some(task);
                 if self.worker.stalled.take().is_some() {

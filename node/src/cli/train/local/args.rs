@@ -242,9 +242,9 @@ pub(crate) fn edge_shares(args: &LocalArgs, topology: &Topology) -> Result<Vec<f
 
 /// Exchanges that a node begins per round. With SPSA, they are at least as many as DADAO needs on this graph.
 pub(crate) fn exchanges_per_round(args: &LocalArgs, topology: &Topology, shares: &[f64]) -> f64 {
-    match args.run.method {
-        Method::Spsa => args.exchanges_per_round.max(exchanges_per_gradient(topology, shares)),
-        Method::Subspace => args.exchanges_per_round,
+    match args.run.is_spsa() {
+        true => args.exchanges_per_round.max(exchanges_per_gradient(topology, shares)),
+        false => args.exchanges_per_round,
     }
 }
 
@@ -265,7 +265,7 @@ pub(crate) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
                 gradients.iter().filter(|gradient| **gradient == Gradient::Probe).count() as f64;
             GradientClock::Share((PROBERS_SHARE * cores() as f64 / probers).min(1.0))
         }
-        _ => GradientClock::of(args.run.method),
+        _ => GradientClock::of(args.run.method.unwrap_or_default()),
     };
     Config {
         catch_up: CatchUp::History,
@@ -279,7 +279,7 @@ pub(crate) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
 }
 
 fn asked(args: &LocalArgs) -> LocalGradient {
-    let is_spsa = args.run.method == Method::Spsa;
+    let is_spsa = args.run.is_spsa();
     let given = args
         .gradient
         .filter(|given| !is_spsa || *given != LocalGradient::All(GradientChoice::Auto));
@@ -293,10 +293,26 @@ fn asked(args: &LocalArgs) -> LocalGradient {
     })
 }
 
+/// The training method that the flags name or imply. `None` if the settings of the run decide.
+pub(crate) fn method(args: &LocalArgs) -> Result<Option<Method>> {
+    let probes =
+        args.gradient == Some(LocalGradient::Mixed) || args.algorithm == AlgorithmName::Justonebyte;
+    let needs_sparse = args.faulty.iter().any(|role| role.fault.kind.needs_sparse());
+    refuse_if(
+        probes && args.run.method == Some(Method::Sparse),
+        "--method sparse needs backward passes at all nodes; leave --gradient and --algorithm out",
+    )?;
+    Ok(args
+        .run
+        .method
+        .or(probes.then_some(Method::Subspace))
+        .or(needs_sparse.then_some(Method::Sparse)))
+}
+
 /// The gradient method that all nodes must be capable of.
 pub(crate) fn required(args: &LocalArgs) -> GradientChoice {
     match asked(args) {
-        LocalGradient::Mixed if args.run.method == Method::Spsa => GradientChoice::Backprop,
+        LocalGradient::Mixed if args.run.is_spsa() => GradientChoice::Backprop,
         LocalGradient::Mixed => GradientChoice::Auto,
         LocalGradient::All(choice) => choice,
     }
@@ -308,6 +324,9 @@ pub(crate) fn gradients(
     prepared: &Prepared,
     nodes: usize,
 ) -> Result<Vec<Gradient>> {
+    if prepared.manifest.sparse.is_some() {
+        return Ok(vec![Gradient::Backprop; nodes]);
+    }
     let asked = asked(args);
     let (choice, sharing) = match asked {
         LocalGradient::Mixed => (GradientChoice::Auto, nodes.div_ceil(2)),

@@ -6,7 +6,7 @@ use rumormill_topology::Topology;
 use serde::Serialize;
 
 use crate::cli::train::local::args::LocalArgs;
-use crate::daemon::report::summary::{NodeSummary, Passes, RunLength};
+use crate::daemon::report::summary::{NodeSummary, Passes, RunLength, SparsePace};
 use crate::daemon::report::view::Measure;
 
 /// Smallest, mean and largest of a quantity over the honest nodes.
@@ -114,6 +114,12 @@ pub(crate) struct Summary {
     /// Passes through the model by all nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passes: Option<Passes>,
+    /// Steps and groups of the sparse method.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pace: Option<SparsePace>,
+    /// The training method.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub method: Option<rumormill::run::manifest::Method>,
     /// Shared directions per round.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots_per_round: Option<u32>,
@@ -241,7 +247,7 @@ impl Summary {
             honest.iter().map(|node| value(node)).sum::<f64>() / honest.len() as f64
         };
         let first = honest.first().expect("a run has an honest node");
-        let RunLength { rounds, stopped_early, best_round } = first.length.unwrap_or_default();
+        let RunLength { rounds, stopped_early, best_round, pace } = first.length.unwrap_or_default();
         let (digest, state_hash) = (first.digest.clone(), first.state_hash.clone());
         let is_record_set = args.algorithm.is_record_set();
         let agrees = |node: &&NodeSummary| {
@@ -257,6 +263,7 @@ impl Summary {
             |value: fn(&NodeSummary) -> f64| if is_stopped { value(first) } else { mean(value) };
         let accuracies = || honest.iter().map(|node| node.accuracy);
         Summary {
+            pace,
             algorithm: args.algorithm.name().into(),
             nodes: per_node.len(),
             honest: honest.len(),
@@ -410,9 +417,12 @@ impl Summary {
             rate,
             100.0 * self.idle_fraction
         );
-        let Summary { rounds, best_round, .. } = *self;
+        let Summary { rounds, best_round, pace, .. } = *self;
+        if let Some(SparsePace { steps, group }) = pace {
+            text += &format!("each node took up to {steps} steps; in the last round, it sent one byte per {group} parameters\n");
+        }
         let stopped_early = self.stopped_early && self.stopped_at().is_none();
-        text.extend(RunLength { rounds, stopped_early, best_round }.note().map(|note| note + "\n"));
+        text.extend(RunLength { rounds, stopped_early, best_round, pace }.note().map(|note| note + "\n"));
         if let (Some(before), Some(step)) = (self.loss.before, self.step) {
             let change = match self.measure {
                 Measure::Reward => format!("it was {} before", self.measure.short(0.0 - before)),

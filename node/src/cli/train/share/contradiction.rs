@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use clap::Parser;
+use rumormill::aggregation::Rule;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageSpec};
 use rumormill::model::params::State;
@@ -113,7 +114,7 @@ fn in_base(args: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
 }
 
 fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Difference> {
-    let steps = u64::from(run.subspace.local_steps);
+    let steps = u64::from(run.local_steps());
     let step = f64::from(run.step_24) / f64::from(1 << 24);
     // Preparations may have used most of the time. Older programs turned it into rounds.
     let is_other_time = |asked: &f64| {
@@ -143,7 +144,15 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
             args.decay_from.map(|percent| (10.0 * percent).round() / 10.0),
             f64::from(run.decay_from_permille) / 10.0,
         ),
-        differs("method", (args.method != defaults.method).then_some(args.method), run.method),
+        differs("method", args.method, run.method),
+        differs(
+            "group",
+            args.group,
+            run.sparse
+                .as_ref()
+                .and_then(|sparse| sparse.group)
+                .map_or("none".into(), |group| group.to_string()),
+        ),
         differs("batch", args.batch, run.batch),
         differs("slots-per-round", args.slots_per_round, run.subspace.slots_per_round),
         differs("redundancy", args.redundancy, run.subspace.redundancy),
@@ -153,7 +162,15 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
             args.staleness.filter(|_| !run.has_local_steps()),
             run.subspace.staleness,
         ),
-        differs("selection", args.selection, run.subspace.selection),
+        differs(
+            "selection",
+            args.selection,
+            if run.sparse.as_ref().is_some_and(|sparse| sparse.monna) {
+                Rule::Nna
+            } else {
+                run.subspace.selection
+            },
+        ),
         differs("audits", args.audits, run.subspace.audit_permille),
         differs(
             "tolerate",

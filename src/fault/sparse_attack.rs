@@ -1,0 +1,139 @@
+//! A lying member of the sparse method. It trains like any other, and sends another record.
+//!
+//! Most lies change each number as they change a projected gradient ([`super::value`]). Three exist only here. They have the usual
+//! length, so clipping does not help against them:
+//!
+//! ```text
+//! against      the largest parts of the honest mean, reversed; all liars send the same
+//! apart        large parts that no honest record has, reversed; there, a liar is the only sender
+//! borderline   `apart`, with just enough of the honest mean to stay above MoNNA's threshold
+//! ```
+
+use super::FaultKind;
+use super::value::{HonestValues, Moment};
+use super::value_attack::ValueAttack;
+use crate::consensus::blob::Blob;
+use crate::learner::Learner;
+use crate::sparse::codec::Codec;
+use crate::sparse::job::{Job, Trained};
+
+/// The largest number in a record.
+const VALUE_MAX: f64 = 1e6;
+
+/// A borderline record has this part of the honest records' cosine with each other. The threshold is a half.
+const BORDERLINE: f32 = 0.6;
+
+impl ValueAttack {
+    /// Trains a round, perhaps on flipped labels.
+    pub fn train(&self, learner: &mut Learner, job: &Job) -> Trained {
+        learner.train_on(job, self.flipped.as_deref())
+    }
+
+    /// Replaces the record of a round. `honest` are the numbers from which honest members make theirs. If none are known, the liar's
+    /// own stand for them.
+    pub fn forge(
+        &mut self,
+        learner: &Learner,
+        job: &Job,
+        honest: &[&[f32]],
+        trained: &mut Trained,
+    ) {
+        let Some(record) = &mut trained.record else { return };
+        let (codec, own) = (learner.codec(job), learner.rest());
+        let honest = if honest.is_empty() { &[own] } else { honest };
+        let values = match self.attacker.lie.kind {
+            FaultKind::Against | FaultKind::Apart | FaultKind::Borderline => {
+                self.unnoticed(&codec, honest)
+            }
+            _ => {
+                let moment = Moment { round: job.round.0, rounds: self.rounds };
+                let known = if self.attacker.lie.needs_crowd() { honest } else { &[] };
+                let tell = |(index, own): (usize, &f32)| {
+                    let crowd = HonestValues::new(
+                        known.iter().map(|rest| rest[index].into()),
+                        self.honest,
+                        self.faulty,
+                    );
+                    self.attacker.tell((*own).into(), &crowd, moment).clamp(-VALUE_MAX, VALUE_MAX)
+                        as f32
+                };
+                own.iter().enumerate().map(tell).collect()
+            }
+        };
+        if let Some(bytes) = codec.encode(&values) {
+            *record = Blob::new(job.round.0, bytes);
+        }
+    }
+
+    /// The numbers of a record with the usual length.
+    fn unnoticed(&self, codec: &Codec, honest: &[&[f32]]) -> Vec<f32> {
+        let sent = |values: &[f32]| {
+            codec
+                .encode(values)
+                .map_or_else(|| vec![0.0; values.len()], |record| codec.decode(&record))
+        };
+        let records: Vec<Vec<f32>> = honest.iter().map(|rest| sent(rest)).collect();
+        let usual = records.iter().map(|record| dot(record, record).sqrt()).sum::<f32>()
+            / records.len() as f32;
+        let scaled = |values: Vec<f32>, length: f32| {
+            let factor = length / dot(&values, &values).sqrt().max(f32::MIN_POSITIVE);
+            Vec::from_iter(values.into_iter().map(|value| value * factor))
+        };
+        let mean = sent(&sum(records.iter().map(Vec::as_slice)));
+        if self.attacker.lie.kind == FaultKind::Against {
+            return scaled(mean, -usual);
+        }
+        // Each liar takes other parts.
+        let (mut unsent, mut taken) = (sum(honest.iter().copied()), records.clone());
+        for _ in 0..=self.attacker.lie.place {
+            for record in std::mem::take(&mut taken) {
+                unsent
+                    .iter_mut()
+                    .zip(record)
+                    .filter(|(_, sent)| *sent != 0.0)
+                    .for_each(|(value, _)| *value = 0.0);
+            }
+            taken.push(sent(&unsent));
+        }
+        let apart = scaled(taken.remove(0), -usual);
+        if self.attacker.lie.kind == FaultKind::Apart {
+            return apart;
+        }
+        let agreement = |values: &[f32], others: &[Vec<f32>]| {
+            others.iter().map(|other| dot(values, other)).sum::<f32>() / others.len() as f32
+        };
+        // A liar that knows only its own numbers guesses how well honest records agree.
+        let wanted = BORDERLINE
+            * if records.len() > 1 {
+                agreement(&records[0], &records[1..])
+            } else {
+                0.1 * usual * usual
+            };
+        let mean = scaled(mean, usual);
+        let mixed = |part: f32| {
+            scaled(
+                sent(&Vec::from_iter(
+                    apart.iter().zip(&mean).map(|(apart, mean)| apart + part * mean),
+                )),
+                usual,
+            )
+        };
+        let [_, part] = (0..8).fold([0.0, 4.0], |[low, high], _| match 0.5 * (low + high) {
+            middle if agreement(&mixed(middle), &records) < wanted => [middle, high],
+            middle => [low, middle],
+        });
+        mixed(part)
+    }
+}
+
+fn dot(a: &[f32], b: &[f32]) -> f32 {
+    a.iter().zip(b).map(|(a, b)| a * b).sum()
+}
+
+fn sum<'a>(vectors: impl Iterator<Item = &'a [f32]>) -> Vec<f32> {
+    vectors.fold(Vec::new(), |mut sum, vector| {
+        sum.resize(vector.len(), 0.0);
+        sum.iter_mut().zip(vector).for_each(|(sum, value)| *sum += value);
+        sum
+    })
+}

@@ -1,0 +1,310 @@
+//! Large records travel beside consensus: in pieces, from several holders at once, and passed on before they are whole.
+//!
+//! A node says which pieces it has, and its neighbors ask for those that they lack. It asks each neighbor for only as many as the
+//! link carries in about two round trips (`holder`). So votes wait behind few pieces, and fast neighbors send most of them.
+//!
+//! [`Deciding`] says which blobs are wanted, and keeps the whole ones. Those of older heights are on the caller's disk (`lending`).
+
+mod download;
+mod holder;
+mod lending;
+
+use std::collections::BTreeMap;
+
+use super::deciding::Deciding;
+use super::message::{Frame, Transfer};
+use super::run::Run;
+use super::{Offence, Output, Stats};
+use crate::base::id::NodeId;
+use crate::base::time::Time;
+use crate::consensus::blob::{Blob, BlobId, Piece};
+use download::Download;
+use holder::{Holder, WINDOW_MAX};
+use lending::Lending;
+
+/// Maximum number of blobs in a message. It suffices for all records of two heights.
+const BLOBS_MAX: usize = 32;
+
+/// With more neighbors, most of them are neighbors of a blob's author, too. Then they hear of its pieces in larger batches.
+const FEW_NEIGHBORS: usize = 4;
+const BATCH_BYTES: usize = 64 << 10;
+
+/// The shortest and the longest time between two looks at downloads that do not move.
+const TICKS: [Time; 2] = [Time::from_millis(50), Time::from_millis(5_000)];
+
+/// The blobs that are on their way to this node, and what its neighbors hold of them.
+#[derive(Default)]
+pub(super) struct Blobs {
+    downloads: BTreeMap<BlobId, Download>,
+    holders: BTreeMap<NodeId, Holder>,
+    lending: Lending,
+    /// How long the last downloads took, in seconds.
+    took_s: BTreeMap<BlobId, f64>,
+    /// When a download last began or moved.
+    moved_at: Time,
+    /// When downloads are looked at again, even without news.
+    tick: Option<Time>,
+    has_news: bool,
+    stats: Stats,
+}
+
+impl Blobs {
+    pub(super) fn stats(&self) -> &Stats {
+        &self.stats
+    }
+
+    pub(super) fn connect(&mut self, peer: NodeId) {
+        self.holders.entry(peer).or_default();
+    }
+
+    pub(super) fn disconnect(&mut self, peer: &NodeId) {
+        self.has_news |= self.holders.remove(peer).is_some();
+    }
+
+    /// When time alone gives this part something to do.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.tick
+    }
+
+    /// When a download last began or moved.
+    pub(super) fn moved_at(&self) -> Time {
+        self.moved_at
+    }
+
+    /// Whether blobs are on their way, and arriving.
+    pub(super) fn is_moving(&self, now: Time) -> bool {
+        !self.downloads.is_empty() && now.since(self.moved_at) < TICKS[1]
+    }
+
+    /// The time from the first news of a recent blob to its last piece, in seconds. `None` if it was not downloaded.
+    pub(super) fn took_s(&self, id: &BlobId) -> Option<f64> {
+        self.took_s.get(id).copied()
+    }
+
+    /// Takes a neighbor's message. Returns the blob that it completes.
+    ///
+    /// # Errors
+    /// It has a false piece.
+    pub(super) fn on_transfer(
+        &mut self,
+        deciding: &Deciding,
+        from: NodeId,
+        transfer: Transfer,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) -> Result<Option<Blob>, Offence> {
+        let Some(holder) = self.holders.get_mut(&from) else { return Ok(None) };
+        match transfer {
+            Transfer::Have(blobs) => {
+                blobs.into_iter().take(BLOBS_MAX).for_each(|(id, pieces)| holder.note(id, pieces));
+                self.has_news = true;
+            }
+            Transfer::Ask(ids) => self.answer(deciding, from, &ids, out),
+            Transfer::Want(wanted) => self.serve(deciding, from, wanted, out),
+            Transfer::Piece(piece) => return self.on_piece(from, piece, now),
+        }
+        Ok(None)
+    }
+
+    /// Tells a neighbor what is here of some blobs. Old ones are read from the disk first.
+    fn answer(&mut self, deciding: &Deciding, to: NodeId, ids: &[BlobId], out: &mut Vec<Output>) {
+        let mut have = Vec::new();
+        for id in ids.iter().take(BLOBS_MAX) {
+            match self.downloads.get(id) {
+                _ if deciding.blob(id).is_some() || self.lending.get(id).is_some() => {
+                    have.push((*id, Vec::new()))
+                }
+                Some(download) => have.extend(download.bitmap().map(|pieces| (*id, pieces))),
+                None if id.height < deciding.certified() => {
+                    out.extend(self.lending.load(*id, to).then_some(Output::Load(*id)))
+                }
+                None => {}
+            }
+        }
+        if !have.is_empty() {
+            self.send(to, Transfer::Have(have), out);
+        }
+    }
+
+    fn serve(
+        &mut self,
+        deciding: &Deciding,
+        to: NodeId,
+        wanted: Vec<(BlobId, Vec<u32>)>,
+        out: &mut Vec<Output>,
+    ) {
+        let (mut room, mut missing) = (WINDOW_MAX, Vec::new());
+        for (id, indices) in wanted.into_iter().take(BLOBS_MAX) {
+            let whole = deciding.blob(&id).or_else(|| self.lending.get(&id)).cloned();
+            if whole.is_none() && !self.downloads.contains_key(&id) {
+                missing.push(id);
+            }
+            for index in indices.into_iter().take(room / id.piece_len()) {
+                let partial = || self.downloads.get(&id)?.piece(index).cloned();
+                let Some(piece) = whole.as_ref().map_or_else(partial, |blob| blob.piece(index))
+                else {
+                    continue;
+                };
+                room -= id.piece_len();
+                let bytes = Frame::Transfer(Transfer::Piece(piece)).encode();
+                self.stats.bytes_sent += bytes.len() as u64;
+                out.push(Output::SendPiece { to, bytes });
+            }
+        }
+        self.answer(deciding, to, &missing, out);
+    }
+
+    fn on_piece(&mut self, from: NodeId, piece: Piece, now: Time) -> Result<Option<Blob>, Offence> {
+        let (id, index) = (piece.id, piece.index);
+        let download = self.downloads.get_mut(&id).filter(|download| download.lacks(index));
+        self.has_news = true;
+        if download.is_some() && !piece.is_valid() {
+            self.holders.entry(from).or_default().distrust();
+            return Err(Offence::InvalidStatement(
+                "a piece of a record does not fit its hash".into(),
+            ));
+        }
+        self.holders.entry(from).or_default().delivered(id, index, now);
+        let Some(download) = download else {
+            self.stats.duplicates += piece.bytes.len() as u64;
+            return Ok(None);
+        };
+        self.moved_at = now;
+        let Some(blob) = download.add(piece) else { return Ok(None) };
+        self.took_s.insert(id, now.since(download.since).as_secs_f64());
+        if self.took_s.len() > 2 * BLOBS_MAX {
+            self.took_s.pop_first();
+        }
+        self.stats.accepted += u64::from(id.len);
+        self.stats.accepted_bytes += u64::from(id.len);
+        Ok(Some(blob))
+    }
+
+    /// Takes what the caller has read from its disk, and tells the neighbors that wait for it.
+    pub(super) fn on_loaded(&mut self, id: BlobId, blob: Option<Blob>, out: &mut Vec<Output>) {
+        for to in self.lending.loaded(id, blob) {
+            self.send(to, Transfer::Have(vec![(id, Vec::new())]), out);
+        }
+    }
+
+    /// Tells the neighbors that lack it that a blob is here: whole, or these pieces of it.
+    pub(super) fn announce(&mut self, id: BlobId, pieces: Vec<u8>, out: &mut Vec<Output>) {
+        let lacking = self.holders.iter().filter(|(_, holder)| !holder.has_all(&id));
+        for to in lacking.map(|(peer, _)| *peer).collect::<Vec<NodeId>>() {
+            self.send(to, Transfer::Have(vec![(id, pieces.clone())]), out);
+        }
+    }
+
+    /// Begins and ends downloads, announces new pieces, and asks for more.
+    pub(super) fn step(
+        &mut self,
+        run: &Run,
+        deciding: &Deciding,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) {
+        let wanted = deciding.lacking_blobs();
+        self.downloads.retain(|id, _| wanted.contains(id));
+        let mut is_due = self.tick.is_some_and(|tick| tick <= now);
+        for id in wanted {
+            self.downloads.entry(id).or_insert_with(|| {
+                (self.has_news, self.moved_at) = (true, now);
+                // Nobody announces the blobs of a height that is decided.
+                is_due |= deciding.is_decided(id.height);
+                Download::new(id, now)
+            });
+        }
+        if !std::mem::take(&mut self.has_news) && !is_due && !self.downloads.is_empty() {
+            return;
+        }
+        let downloads = &self.downloads;
+        self.holders
+            .values_mut()
+            .for_each(|holder| holder.expire(|id| downloads.contains_key(id), now));
+        if self.downloads.is_empty() {
+            self.tick = None;
+            return;
+        }
+        let batch = if self.holders.len() > FEW_NEIGHBORS { BATCH_BYTES } else { 1 };
+        let news = self
+            .downloads
+            .iter_mut()
+            .filter_map(|(id, download)| Some((*id, download.news(batch)?)));
+        for (id, pieces) in news.filter(|_| !run.follows).collect::<Vec<_>>() {
+            self.announce(id, pieces, out);
+        }
+        self.request(run, now, out);
+        if is_due {
+            self.search(out);
+        }
+        let tick = now + Time(now.since(self.moved_at).0 / 2).clamp(TICKS[0], TICKS[1]);
+        self.tick = Some(self.tick.filter(|_| !is_due).map_or(tick, |before| before.min(tick)));
+    }
+
+    /// Asks each neighbor with room in its window for pieces, those of the rarest blobs first.
+    fn request(&mut self, run: &Run, now: Time, out: &mut Vec<Output>) {
+        let mut asked: BTreeMap<(BlobId, u32), Time> = BTreeMap::new();
+        for (piece, since) in self.holders.values().flat_map(Holder::waits) {
+            asked.entry(piece).and_modify(|known| *known = since.max(*known)).or_insert(since);
+        }
+        let mut ids: Vec<BlobId> = self.downloads.keys().copied().collect();
+        ids.sort_by_cached_key(|id| {
+            self.holders.values().filter(|holder| holder.has_all(id)).count()
+        });
+        let mut peers: Vec<NodeId> = self.holders.keys().copied().collect();
+        peers.sort_by_key(|peer| self.holders[peer].strikes());
+        // Nodes begin with different pieces, so that they can exchange them.
+        let turn = u32::from(u16::from_le_bytes([run.me.0[0], run.me.0[1]]));
+        for peer in peers {
+            let holder = self.holders.get_mut(&peer).expect("listed above");
+            let (overdue, mut wanted) = (holder.takes_over_after(), Vec::new());
+            for id in &ids {
+                let (download, mut indices) = (&self.downloads[id], Vec::new());
+                for index in (0..id.pieces()).map(|index| (index + turn) % id.pieces()) {
+                    if !holder.has_room(id) {
+                        break;
+                    }
+                    let is_free = asked
+                        .get(&(*id, index))
+                        .is_none_or(|since| overdue.is_some_and(|after| now.since(*since) > after));
+                    if is_free && download.lacks(index) && holder.has(id, index) {
+                        holder.ask(*id, index, now);
+                        asked.insert((*id, index), now);
+                        indices.push(index);
+                    }
+                }
+                wanted.extend((!indices.is_empty()).then_some((*id, indices)));
+            }
+            for wanted in wanted.chunks(BLOBS_MAX) {
+                self.send(peer, Transfer::Want(wanted.to_vec()), out);
+            }
+        }
+    }
+
+    /// Asks neighbors about the blobs of which no piece is on its way. Their announcements may be lost.
+    fn search(&mut self, out: &mut Vec<Output>) {
+        let is_coming = |id: &&BlobId| {
+            self.holders.values().any(|holder| holder.strikes() == 0 && holder.has_all(id))
+        };
+        let stuck: Vec<BlobId> =
+            self.downloads.keys().filter(|id| !is_coming(id)).copied().collect();
+        for peer in self.holders.keys().copied().collect::<Vec<NodeId>>() {
+            let unknown: Vec<BlobId> = stuck
+                .iter()
+                .rev()
+                .filter(|id| !self.holders[&peer].has_all(id))
+                .take(BLOBS_MAX)
+                .copied()
+                .collect();
+            if !unknown.is_empty() {
+                self.send(peer, Transfer::Ask(unknown), out);
+            }
+        }
+    }
+
+    fn send(&mut self, to: NodeId, transfer: Transfer, out: &mut Vec<Output>) {
+        let bytes = Frame::Transfer(transfer).encode();
+        self.stats.bytes_sent += bytes.len() as u64;
+        out.push(Output::Send { to, bytes });
+    }
+}

@@ -1,0 +1,170 @@
+//! The sparse method as a client of consensus. A round is a height, and nothing is tentative:
+//!
+//! ```text
+//! train ─► sign a commitment ─► records travel ─► enough are here ─► the voters decide ─► the model moves
+//!  `worker`                       `blobs`            `waiting`                               `model`
+//! ```
+
+mod model;
+mod waiting;
+mod worker;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::base::id::{Origin, Round};
+use crate::base::time::Time;
+use crate::consensus::block::Proposal;
+use crate::consensus::ledger::Segment;
+use crate::learner::Change;
+use crate::protocol::method::{Context, Method, Notice, Progress, View};
+use crate::protocol::{Event, Input, KEPT_HEIGHTS, Output, Tempo};
+use crate::sparse::update::WHOLE_SHARE;
+use crate::subspace::round::RoundUpdate;
+use model::Model;
+use waiting::Waiting;
+use worker::Worker;
+
+/// The time of a round until it is known, in seconds.
+const FIRST_ROUND_S: f64 = 0.1;
+
+/// Members end a round at most this part of its time apart.
+const SKEW: f64 = 0.0625;
+
+/// This node's part in a run of the sparse method.
+#[derive(Default)]
+pub(super) struct SparseTraining {
+    worker: Worker,
+    waiting: Waiting,
+    model: Model,
+    /// Number of certified rounds.
+    rounds: u64,
+    /// The members' weights and trust in the last rounds, for reports.
+    weights: BTreeMap<u64, Arc<RoundUpdate>>,
+    /// Whether the user was told that the links are too slow.
+    has_warned: bool,
+}
+
+impl SparseTraining {
+    /// Goes on after a height was certified.
+    fn commit(&mut self, node: Context<'_>, now: Time, out: &mut Vec<Output>) {
+        let (state, height) = (node.deciding.state(), node.deciding.certified() - 1);
+        self.rounds = height + 1;
+        self.model.follow(node, out);
+        self.worker.commit(node, self.waiting.exchange(node, now));
+        self.waiting.commit(node, now);
+        let trust: Vec<f64> =
+            state.trust().iter().map(|trust| trust.unwrap_or(0.0).into()).collect();
+        let mut weights = vec![0.0; trust.len()];
+        for (origin, _, weight) in state.counted(height) {
+            weights[origin.index()] = f64::from(weight.share) / f64::from(WHOLE_SHARE);
+        }
+        self.weights.insert(height, Arc::new(RoundUpdate { pages: Vec::new(), weights, trust }));
+        self.weights = self.weights.split_off(&height.saturating_sub(KEPT_HEIGHTS));
+        out.push(Output::Event(Event::Closed { round: Round(height), impatient: false }));
+        let rollback =
+            state.guard().and_then(|guard| guard.last()).filter(|last| last.height == height);
+        out.extend(rollback.map(|rollback| Output::Event(Event::RolledBack(rollback))));
+        if let Some(plan) = state.last_plan().filter(|plan| plan.is_too_slow && !self.has_warned) {
+            self.has_warned = true;
+            out.push(Output::Event(Event::TooSlow(plan)));
+        }
+    }
+
+    /// How long the steps of the present round take, in seconds.
+    fn round_s(&self, node: Context<'_>) -> f64 {
+        let settings = node.deciding.settings(node.deciding.certified());
+        let plan = settings.and_then(|settings| settings.sparse.as_ref()).map(|round| round.plan);
+        let step_s = plan
+            .map(|plan| f64::from(plan.timing.step_s))
+            .filter(|step_s| *step_s > 0.0)
+            .or(self.worker.step_s);
+        plan.zip(step_s)
+            .map_or(FIRST_ROUND_S, |(plan, step_s)| f64::from(plan.steps.max(1)) * step_s)
+    }
+}
+
+impl Method for SparseTraining {
+    fn handle(
+        &mut self,
+        node: Context<'_>,
+        notice: Notice<'_>,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        match notice {
+            Notice::Input(Input::Trained(trained)) => self.worker.on_trained(node, trained, now),
+            Notice::Input(Input::Validated(loss)) => self.worker.on_validated(loss),
+            Notice::Input(Input::StopMeasuring) => self.worker.is_on = false,
+            Notice::Started => self.waiting.begin(now),
+            Notice::Lost(height) => self.worker.lose(height),
+            Notice::Complete(_) => self.waiting.complete(now),
+            Notice::Committed => self.commit(node, now, out),
+            Notice::Snapshot => {
+                self.rounds = node.deciding.certified();
+                self.model.begin_after(node);
+            }
+            Notice::Checkpoint(height, chain) => self.model.await_checkpoint(node, height, chain),
+            // The ledger says all that is needed of these.
+            Notice::Input(_)
+            | Notice::Clock { .. }
+            | Notice::Records
+            | Notice::Extended { .. }
+            | Notice::Equivocation(_)
+            | Notice::Recovered(..) => {}
+        }
+        false
+    }
+
+    fn next_work(&mut self, node: Context<'_>, now: Time, out: &mut Vec<Output>) -> bool {
+        self.worker.work(node, self.round_s(node), now, out)
+    }
+
+    fn sign(&mut self, node: Context<'_>, height: u64, _: bool) -> Option<(Origin, Segment)> {
+        self.worker.sign(node, height)
+    }
+
+    fn is_complete(&mut self, node: Context<'_>, height: u64, now: Time) -> bool {
+        let (round_s, is_lowest) = (self.round_s(node), height == node.deciding.certified());
+        is_lowest && self.waiting.is_over(node, round_s, now)
+    }
+
+    /// The run's next state says which records count, so the model moves only with [`Notice::Committed`].
+    fn apply(
+        &mut self,
+        _: Context<'_>,
+        _: &Proposal,
+        _: Time,
+        _: &mut Vec<Output>,
+    ) -> Vec<(u64, Arc<RoundUpdate>)> {
+        Vec::new()
+    }
+
+    fn deadline(&self, _: Context<'_>, _: bool, is_recovering: bool) -> Option<Time> {
+        self.waiting.due.filter(|_| !is_recovering).into_iter().chain(self.worker.due()).min()
+    }
+
+    fn progress(&self, node: Context<'_>) -> Progress {
+        let (round_s, is_over) =
+            (self.round_s(node), node.deciding.settings(self.rounds).is_none());
+        Progress {
+            tempo: Tempo { round_s, is_waiting: is_over },
+            skew_s: SKEW * round_s,
+            is_idle: self.worker.is_idle() && !is_over,
+        }
+    }
+
+    fn changes_to(&self, node: Context<'_>, round: Round) -> Option<Vec<Change>> {
+        self.model.changes_to(node, round.0)
+    }
+
+    fn view(&self) -> View<'_> {
+        View {
+            round: Round(self.rounds),
+            stalled: self.worker.stalled.as_deref(),
+            awaited_fits: self.model.awaited_fits,
+            updates: &self.weights,
+            stats: &self.worker.stats,
+        }
+    }
+}

@@ -1,0 +1,318 @@
+//! This node's own rounds: how many steps it takes, and what it signs.
+//!
+//! A machine that is slower than the plan takes fewer steps. So does a node whose record has missed a round, perhaps on a slow
+//! line. Both are then done when the others are.
+
+use super::waiting::Exchange;
+use crate::base::id::{Origin, Round};
+use crate::base::time::Time;
+use crate::consensus::blob::BlobId;
+use crate::consensus::ledger::{Segment, Tag};
+use crate::protocol::method::Context;
+use crate::protocol::{Event, GradientClock, Output, Stats};
+use crate::run::stopping::Report;
+use crate::sparse::commitment::Commitment;
+use crate::sparse::job::{Fate, Job, Trained};
+use crate::sparse::plan::{Plan, Timing};
+
+/// A machine whose steps take up to this many times as long as planned still takes all of them.
+const SLOW: f64 = 1.2;
+
+/// After a missed round, a node takes this part of its steps. Each round in time gives it back a part of the whole.
+const AFTER_MISS: f64 = 0.75;
+const REGAINED: f64 = 0.0625;
+
+/// After this number of rounds without training, a member's rest and moments no longer fit the model.
+const STALE_ROUNDS: u64 = 8;
+
+/// The run's time advances by at most this multiple of a round's steps, and some seconds. The rest was an outage.
+const ROUND_GROWTH_MAX: f64 = 4.0;
+const ROUND_SLACK_S: f64 = 5.0;
+
+/// What the trainer is doing.
+enum Task {
+    Train {
+        since: Time,
+    },
+    /// The steps are taken, but the node's gradient rate does not allow them yet.
+    Hold {
+        since: Time,
+        until: Time,
+        trained: Trained,
+    },
+}
+
+/// The last round in which this node has trained.
+struct Last {
+    round: u64,
+    record: Option<BlobId>,
+    fate: Fate,
+}
+
+#[derive(smart_default::SmartDefault)]
+pub(super) struct Worker {
+    #[default(true)]
+    pub(super) is_on: bool,
+    pub(super) stalled: Option<String>,
+    pub(super) stats: Stats,
+    task: Option<Task>,
+    /// The first round that this node has not begun, and the last height of which it may have signed what it does not remember.
+    next_round: u64,
+    lost: Option<u64>,
+    last: Option<Last>,
+    /// A commitment that is not signed yet, and its height.
+    unsigned: Option<(u64, Commitment)>,
+    /// The loss of the model after a number of heights. It is `None` while it is being measured.
+    loss: Option<(u64, Option<f32>)>,
+    known_loss: Option<(u64, f32)>,
+    /// Mean time of a step, in seconds.
+    pub(super) step_s: Option<f64>,
+    exchange: Option<Exchange>,
+    /// The part of its steps that this node leaves out, so that its record is on time.
+    spared: f64,
+    /// When it last reported the run's time.
+    reported_at: Option<Time>,
+}
+
+impl Worker {
+    pub(super) fn is_idle(&self) -> bool {
+        self.is_on && self.task.is_none()
+    }
+
+    pub(super) fn due(&self) -> Option<Time> {
+        match self.task {
+            Some(Task::Hold { until, .. }) => Some(until),
+            _ => None,
+        }
+    }
+
+    pub(super) fn lose(&mut self, height: u64) {
+        self.lost = self.lost.max(Some(height));
+    }
+
+    /// Goes on with this node's round. Returns whether it has a new commitment.
+    pub(super) fn work(
+        &mut self,
+        node: Context<'_>,
+        round_s: f64,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        self.reported_at.get_or_insert(now);
+        if let Some(Task::Hold { since, trained, .. }) =
+            self.task.take_if(|task| matches!(task, Task::Hold { until, .. } if *until <= now))
+        {
+            let step_s = now.since(since).as_secs_f64() / f64::from(trained.steps.max(1));
+            self.step_s = Some(self.step_s.map_or(step_s, |mean| mean + (step_s - mean) / 3.0));
+            if trained.round.0 == node.deciding.certified() {
+                self.report(
+                    node,
+                    trained.record.map(|record| record.id().root),
+                    trained.steps,
+                    round_s,
+                    now,
+                );
+                return true;
+            }
+        }
+        if self.task.is_some() || !self.is_on || matches!(self.loss, Some((_, None))) {
+            return false;
+        }
+        let begun = self.begin(node, round_s, now, out);
+        match (&begun, self.stalled.is_some()) {
+            (Err(reason), _) if self.stalled != *reason => {
+                out.extend(reason.clone().map(|reason| Output::Event(Event::Stalled { reason })));
+            }
+            (Ok(_), true) => out.push(Output::Event(Event::Resumed)),
+            _ => {}
+        }
+        self.stalled = begun.clone().err().flatten();
+        begun.unwrap_or(false)
+    }
+
+    /// Begins the lowest open round. Returns whether it is done at once. The error is what this node waits for, if anything.
+    fn begin(
+        &mut self,
+        node: Context<'_>,
+        round_s: f64,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) -> Result<bool, Option<String>> {
+        let Context { run, deciding, .. } = node;
+        let height = deciding.certified();
+        let (settings, ledger) =
+            deciding.settings(height).zip(deciding.ledger(height)).ok_or(None)?;
+        let round = settings.sparse.as_ref().ok_or(None)?;
+        let Some(origin) = deciding.origin_at(&run.me, settings) else {
+            return Err(Some(
+                "this node is no member yet: its request to join is not certified".into(),
+            ));
+        };
+        if height < self.next_round
+            || self.lost >= Some(height)
+            || ledger.segment(origin).is_some()
+            || deciding.is_decided(height)
+        {
+            return Err(Some(match deciding.is_complete(height) {
+                true => format!("height {height} is not certified: {}", deciding.missing(height)),
+                false => format!("round {height} lacks records of others"),
+            }));
+        }
+        self.next_round = height + 1;
+        let is_void = deciding.state().guard().is_some_and(|guard| guard.undoing(height).is_some());
+        if run.follows || is_void || round.plan.steps == 0 {
+            self.report(node, None, 0, round_s, now);
+            return Ok(true);
+        }
+        let before = self.last.replace(Last { round: height, record: None, fate: Fate::Unsent });
+        out.push(Output::Train(Job {
+            round: Round(height),
+            owner: run.me,
+            plan: round.plan,
+            steps: self.steps(&round.plan),
+            rate: settings.step,
+            sends: round.senders.contains(&origin),
+            last: before
+                .filter(|last| height <= last.round + STALE_ROUNDS)
+                .map_or(Fate::Void, |last| last.fate),
+        }));
+        self.task = Some(Task::Train { since: now });
+        if run.rules.manifest.validation_rows > 0 || run.rules.manifest.guard {
+            // The trainer gets to this while the records travel.
+            self.known_loss = self
+                .loss
+                .replace((height, None))
+                .and_then(|(heights, loss)| Some((heights, loss?)));
+            out.push(Output::Validate(Vec::new()));
+        }
+        Ok(false)
+    }
+
+    fn steps(&self, plan: &Plan) -> u16 {
+        let speed = self.step_s.map(|own_s| f64::from(plan.timing.step_s) / own_s);
+        let speed = speed.filter(|speed| *speed > 0.0 && SLOW * speed < 1.0).unwrap_or(1.0);
+        ((f64::from(plan.steps) * speed * (1.0 - self.spared)).round() as u16).max(1)
+    }
+
+    pub(super) fn on_trained(&mut self, node: Context<'_>, trained: Trained, now: Time) {
+        let (Some(Task::Train { since }), Some(last)) = (&self.task, &mut self.last) else {
+            return;
+        };
+        if last.round != trained.round.0 {
+            return;
+        }
+        last.record = trained.record.as_ref().map(|record| record.id());
+        self.stats.forward += u64::from(trained.steps);
+        self.stats.backward += u64::from(trained.steps);
+        self.stats.slots += last.record.map_or(0, |id| id.len.into());
+        let until = match node.run.config.clock {
+            GradientClock::PerSecond(rate) => {
+                *since + Time::from_secs_f64(f64::from(trained.steps) / rate)
+            }
+            GradientClock::Auto | GradientClock::Share(_) => now,
+        };
+        self.task = Some(Task::Hold { since: *since, until, trained });
+    }
+
+    pub(super) fn on_validated(&mut self, loss: Option<f64>) {
+        if let Some((_, known @ None)) = &mut self.loss {
+            // A model that has diverged is worse than any other.
+            *known = Some(loss.map_or(f32::NAN, |loss| (loss as f32).min(f32::MAX)));
+        }
+    }
+
+    /// Makes the commitment of the lowest open round.
+    fn report(
+        &mut self,
+        node: Context<'_>,
+        root: Option<[u8; 32]>,
+        steps: u16,
+        round_s: f64,
+        now: Time,
+    ) {
+        let (height, manifest) = (node.deciding.certified(), &node.run.rules.manifest);
+        let passed_s = now.since(self.reported_at.replace(now).unwrap_or(now)).as_secs_f64();
+        let elapsed_s = node.deciding.state().stopping(manifest).elapsed_s()
+            + passed_s.min(ROUND_GROWTH_MAX * round_s + ROUND_SLACK_S);
+        let loss = self
+            .known_loss
+            .filter(|(heights, _)| heights + 1 == height)
+            .map_or(f32::NAN, |(_, loss)| loss);
+        // Zero would mean that a time is not known.
+        let [latency_s, byte_s] = self.exchange.map_or([0.0; 2], |times| {
+            [times.latency_s, times.byte_s].map(|time| (time as f32).max(1e-12))
+        });
+        let timing = Timing {
+            step_s: self.step_s.filter(|_| steps > 0).unwrap_or(0.0) as f32,
+            latency_s,
+            byte_s,
+        };
+        self.unsigned = Some((
+            height,
+            Commitment {
+                root,
+                steps,
+                timing,
+                report: Report { loss, elapsed_s: elapsed_s as f32 },
+            },
+        ));
+    }
+
+    /// Signs this node's commitment of a height, unless it may have signed another one there.
+    pub(super) fn sign(
+        &mut self,
+        Context { run, deciding, .. }: Context<'_>,
+        height: u64,
+    ) -> Option<(Origin, Segment)> {
+        let (_, commitment) = self.unsigned.take_if(|(of, _)| *of == height)?;
+        let (origin, ledger) =
+            (deciding.origin_at(&run.me, deciding.settings(height)?)?, deciding.ledger(height)?);
+        let is_free = self.lost < Some(height)
+            && ledger.segment(origin).is_none()
+            && !ledger.evidence().contains_key(&origin);
+        let (context, counts) = (run.rules.context(height), vec![Commitment::LEN as u16]);
+        is_free.then(|| {
+            (
+                origin,
+                Segment::sign(
+                    &context,
+                    &run.keys,
+                    Tag::default(),
+                    counts,
+                    commitment.encode(),
+                    true,
+                ),
+            )
+        })
+    }
+
+    /// Notes what became of this node's record in the round that was certified just now.
+    pub(super) fn commit(
+        &mut self,
+        Context { run, deciding, .. }: Context<'_>,
+        exchange: Option<Exchange>,
+    ) {
+        let (state, height) = (deciding.state(), deciding.certified() - 1);
+        self.exchange = exchange.or(self.exchange);
+        let Some(last) = &mut self.last else { return };
+        if last.round == height {
+            let is_on_time =
+                deciding.origin(&run.me).is_some_and(|origin| state.was_present(origin));
+            self.spared = if is_on_time {
+                (self.spared - REGAINED).max(0.0)
+            } else {
+                1.0 - AFTER_MISS * (1.0 - self.spared)
+            };
+            if state.counted(height).iter().any(|(origin, id, _)| {
+                Some(*id) == last.record && state.roster().id(*origin) == Some(&run.me)
+            }) {
+                last.fate = Fate::Counted;
+            } else if !is_on_time {
+                self.stats.dropped += last.record.map_or(0, |id| id.len.into());
+            }
+        }
+        if state.guard().is_some_and(|guard| guard.undoing(height).is_some()) {
+            last.fate = Fate::Void;
+        }
+    }
+}

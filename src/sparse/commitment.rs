@@ -1,0 +1,44 @@
+//! What a member signs in a round: the hash of its record, and what it has measured.
+
+use super::plan::Timing;
+use crate::run::stopping::Report;
+
+/// A member's segment of a height.
+#[derive(Clone, Copy, Debug)]
+pub struct Commitment {
+    /// The root hash of its record. `None` if it sends none in this round.
+    pub root: Option<[u8; 32]>,
+    /// The number of steps behind the record.
+    pub steps: u16,
+    /// Its times in the last rounds.
+    pub timing: Timing,
+    /// The loss of the model before the last round, and how long the run has lasted.
+    pub report: Report,
+}
+
+impl Commitment {
+    /// The number of its bytes.
+    pub const LEN: usize = 32 + 2 + 12 + Report::LEN;
+
+    /// Its bytes. Numbers are little endian, and a root of zeros stands for none.
+    pub fn encode(&self) -> Vec<u8> {
+        let Timing { step_s, latency_s, byte_s } = self.timing;
+        let times = [step_s, latency_s, byte_s].into_iter().flat_map(f32::to_le_bytes);
+        let root = self.root.unwrap_or_default().into_iter();
+        root.chain(self.steps.to_le_bytes()).chain(times).chain(self.report.encode()).collect()
+    }
+
+    /// `None` if the bytes have another length.
+    pub fn decode(bytes: &[u8]) -> Option<Commitment> {
+        let (root, rest) =
+            <&[u8; Commitment::LEN]>::try_from(bytes).ok()?.split_first_chunk::<32>()?;
+        let (steps, rest) = rest.split_first_chunk()?;
+        let [step_s, latency_s, byte_s] = rest.as_chunks().0.first_chunk()?.map(f32::from_le_bytes);
+        Some(Commitment {
+            root: Some(*root).filter(|root| *root != [0; 32]),
+            steps: u16::from_le_bytes(*steps),
+            timing: Timing { step_s, latency_s, byte_s },
+            report: Report::decode(&rest[12..])?,
+        })
+    }
+}

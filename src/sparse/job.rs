@@ -1,0 +1,46 @@
+//! What the protocol asks of a member in a round, and what it gets back.
+
+use super::plan::Plan;
+use crate::base::id::{NodeId, Round};
+use crate::consensus::blob::Blob;
+
+/// Train from the agreed model, and make a record.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Job {
+    /// The round. It determines the groups and the minibatches.
+    pub round: Round,
+    /// This node.
+    pub owner: NodeId,
+    /// The plan of the round.
+    pub plan: Plan,
+    /// The number of steps that this member takes.
+    pub steps: u16,
+    /// The learning rate, before the plan's schedule.
+    pub rate: f64,
+    /// Whether this member sends a record in this round.
+    pub sends: bool,
+    /// What became of its last round.
+    pub last: Fate,
+}
+
+/// What became of a member's last round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// Its record is in the agreed model.
+    Counted,
+    /// It is not, so the others still do not know what it said.
+    Unsent,
+    /// The agreed model has become another one, so the member begins anew.
+    Void,
+}
+
+/// The result of a [`Job`].
+#[derive(Clone, Debug, PartialEq)]
+pub struct Trained {
+    /// The job's round.
+    pub round: Round,
+    /// The number of steps that were taken.
+    pub steps: u16,
+    /// The record, if one was asked for and the member's numbers are finite.
+    pub record: Option<Blob>,
+}

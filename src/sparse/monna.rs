@@ -1,0 +1,157 @@
+//! MoNNA on records: which of them count, and how much (Farhadkhani et al. 2023).
+//!
+//! A member's *score* is the mean cosine between its record and the nearest two thirds of the others. Its *trust* is the momentum
+//! of its scores. Members below half of the median trust are left out, and the others are clipped to the median length. This needs
+//! only the records, so every node finds the same, without audits or common data.
+
+use super::update::{WHOLE_SHARE, Weight};
+
+/// The part of a new score in a member's trust.
+const NEW: f64 = 0.3;
+
+/// A member with a record in this round.
+#[derive(Clone, Copy, Debug)]
+pub struct Sender {
+    /// The number of steps that it claims.
+    pub steps: u16,
+    /// Its trust so far. `None` for its first record.
+    pub trust: Option<f32>,
+}
+
+/// What follows for a member.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Verdict {
+    /// `None` if its record does not count.
+    pub weight: Option<Weight>,
+    /// Its trust after this round.
+    pub trust: Option<f32>,
+    /// Whether its trust is too low. An empty record does not count either.
+    pub is_left_out: bool,
+}
+
+/// Weighs the records with this Gram matrix. Up to `faulty` of their senders may lie. If none may, nothing is left out or clipped.
+pub fn weigh(gram: &[Vec<f64>], senders: &[Sender], faulty: usize) -> Vec<Verdict> {
+    let lengths: Vec<f64> = (0..senders.len()).map(|index| gram[index][index].sqrt()).collect();
+    let trust: Vec<Option<f32>> = (0..senders.len())
+        .map(|index| {
+            let (score, before) = (score(gram, &lengths, index, faulty), senders[index].trust);
+            let after = |score| {
+                before.map_or(score, |before| f64::from(before) + NEW * (score - f64::from(before)))
+            };
+            score.map(|score| after(score) as f32).or(before)
+        })
+        .collect();
+    let known = || trust.iter().map(|trust| f64::from(trust.unwrap_or(0.0)));
+    let usual = nth_largest(known(), senders.len() / 2);
+    // Where honest records hardly agree, half of them could be below any threshold. So at most `faulty` are left out.
+    let least = (usual - 0.5 * usual.abs())
+        .min(nth_largest(known(), senders.len().saturating_sub(faulty + 1)));
+    // So many senders cannot make the others look slow.
+    let most_steps = nth_largest(senders.iter().map(|sender| sender.steps.into()), faulty).max(1.0);
+    let part = |sender: &Sender| {
+        (f64::from(sender.steps) / most_steps).clamp(1.0 / f64::from(WHOLE_SHARE), 1.0)
+    };
+    // The length of a path grows at least with the root of its steps.
+    let whole_lengths =
+        || lengths.iter().zip(senders).map(|(length, sender)| length / part(sender).sqrt());
+    let usual_length = nth_largest(whole_lengths(), senders.len().saturating_sub(1) / 2);
+    let verdict = |(index, (whole_length, known)): (usize, (f64, f64))| {
+        let (clip, part) = match faulty {
+            0 => (1.0, part(&senders[index])),
+            // A tiny record must not dilute the others.
+            _ => (
+                (usual_length / whole_length).min(1.0),
+                part(&senders[index]).min(2.0 * lengths[index] / usual_length),
+            ),
+        };
+        let share = ((part * f64::from(WHOLE_SHARE)).round() as u8).max(1);
+        let is_left_out = known < least;
+        let weight =
+            (lengths[index] > 0.0 && !is_left_out).then_some(Weight { clip: clip as f32, share });
+        Verdict { weight, trust: trust[index], is_left_out }
+    };
+    whole_lengths().zip(known()).enumerate().map(verdict).collect()
+}
+
+/// The mean cosine with the nearest records. `None` if there is no other record.
+fn score(gram: &[Vec<f64>], lengths: &[f64], own: usize, faulty: usize) -> Option<f64> {
+    let cosine = |other: usize| match lengths[own] * lengths[other] {
+        0.0 => 0.0,
+        both => gram[own][other] / both,
+    };
+    let mut cosines: Vec<f64> =
+        (0..lengths.len()).filter(|other| *other != own).map(cosine).collect();
+    cosines.sort_by(|a, b| b.total_cmp(a));
+    // The very nearest may be accomplices with the same record. So they count no more than the next one.
+    let most = *cosines.get(faulty)?;
+    let nearest = &cosines[..cosines.len() - faulty];
+    Some(nearest.iter().map(|cosine| cosine.min(most)).sum::<f64>() / nearest.len() as f64)
+}
+
+/// The value that has this number of larger ones. It is zero if there are too few.
+fn nth_largest(values: impl Iterator<Item = f64>, larger: usize) -> f64 {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(|a, b| b.total_cmp(a));
+    values.get(larger).copied().unwrap_or(0.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sparse::codec::tests::noise;
+
+    /// Five honest records with a common part, and two of `liar`.
+    fn verdicts(liar: impl Fn(&[f32], u64) -> Vec<f32>, steps: u16, faulty: usize) -> Vec<Verdict> {
+        let common = noise(4000, 99);
+        let honest = |seed| {
+            noise(4000, seed).iter().zip(&common).map(|(own, common)| own + 0.4 * common).collect()
+        };
+        let records: Vec<Vec<f32>> =
+            (0..5).map(honest).chain((5..7).map(|seed| liar(&common, seed))).collect();
+        let dot = |a: &Vec<f32>, b: &Vec<f32>| a.iter().zip(b).map(|(a, b)| f64::from(a * b)).sum();
+        let gram: Vec<Vec<f64>> =
+            records.iter().map(|a| records.iter().map(|b| dot(a, b)).collect()).collect();
+        let sender = |index| Sender { steps: if index < 5 { 10 } else { steps }, trust: None };
+        weigh(&gram, &(0..7).map(sender).collect::<Vec<_>>(), faulty)
+    }
+
+    fn times(factor: f32) -> impl Fn(&[f32], u64) -> Vec<f32> {
+        move |common, _| common.iter().map(|value| factor * value).collect()
+    }
+
+    fn counted(verdicts: &[Verdict]) -> Vec<bool> {
+        verdicts.iter().map(|verdict| verdict.weight.is_some()).collect()
+    }
+
+    #[test]
+    fn opposed_unrelated_equal_and_empty_records_are_left_out() {
+        let honest_only = [true, true, true, true, true, false, false];
+        assert_eq!(counted(&verdicts(times(-1.0), 10, 2)), honest_only);
+        assert_eq!(counted(&verdicts(|_, seed| noise(4000, seed), 10, 2)), honest_only);
+        assert_eq!(counted(&verdicts(|_, _| noise(4000, 5), 10, 2)), honest_only);
+        assert_eq!(counted(&verdicts(times(0.0), 10, 2)), honest_only);
+        assert_eq!(counted(&verdicts(times(-1.0), 10, 0)), [true; 7]);
+    }
+
+    #[test]
+    fn long_records_are_clipped_and_tiny_ones_dilute_nothing() {
+        let long = verdicts(times(100.0), 60_000, 2);
+        assert!(long[6].weight.unwrap().clip < 0.02);
+        assert!(long[..5].iter().all(|honest| {
+            honest.weight.is_some_and(|weight| weight.share == WHOLE_SHARE && weight.clip == 1.0)
+        }));
+        assert_eq!(verdicts(times(1e-4), 10, 2)[6].weight, Some(Weight { clip: 1.0, share: 1 }));
+    }
+
+    #[test]
+    fn one_good_round_does_not_restore_trust() {
+        let gram = vec![
+            vec![1.0, 0.2, 0.2, 0.2],
+            vec![0.2, 1.0, 0.2, 0.2],
+            vec![0.2, 0.2, 1.0, 0.2],
+            vec![0.2, 0.2, 0.2, 1.0],
+        ];
+        let senders = [0.2, 0.2, 0.2, -0.2].map(|trust| Sender { steps: 1, trust: Some(trust) });
+        assert_eq!(counted(&weigh(&gram, &senders, 1)), [true, true, true, false]);
+    }
+}

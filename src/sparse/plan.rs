@@ -1,0 +1,265 @@
+//! The plan of a round: how many steps members take, and how many parameters share a byte.
+//!
+//! Members report how long a step, a decision and a byte of their records take. For each group size `G`, the medians give the
+//! number of steps `H` with which members wait a sixth of the time. Both long rounds and large groups make members drift apart. So
+//! the plan has the lowest *staleness*:
+//!
+//! ```text
+//! H · (1 + (G/48)²)        fitted to a small GPT: groups of 32 cost as much as 1.4 times the steps, groups of 128 as 8 times
+//! ```
+
+use bincode::{Decode, Encode};
+
+use super::codec::{GROUP_LOG2_MAX, record_len};
+use crate::run::manifest::{Manifest, Sparse};
+
+/// Members compute this many times as long as they exchange. They also wait a little for slower ones, so a fifth in all.
+const WORK_PER_WAIT: f64 = 5.0;
+
+/// Rounds do not grow so long that a run has fewer.
+const ROUNDS_MIN: f64 = 12.0;
+
+/// Joining does not pay if a run has fewer steps than this multiple of the staleness. Measured on the same GPT.
+const PAYING_STALENESSES: f64 = 6.0;
+
+/// Steps in which the learning rate rises at the start, unless that is more than a tenth of the run.
+const WARMUP: u64 = 20;
+
+/// Binary logarithm of the group size until times are known.
+const FIRST_GROUP_LOG2: u8 = 4;
+
+/// How long things take. Zero stands for a time that is not known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Timing {
+    /// A step of the optimizer.
+    pub step_s: f32,
+    /// An exchange of tiny records, and the decision on them.
+    pub latency_s: f32,
+    /// What each byte in the length of a record adds to that.
+    pub byte_s: f32,
+}
+
+/// The longest time that counts.
+const TIME_MAX_S: f32 = 86_400.0;
+
+impl Timing {
+    /// Follows the members' reports, of which `faulty` may be false. The step is that of the fastest member that is surely honest.
+    pub fn next(self, reports: &[Timing], faulty: usize) -> Timing {
+        let follow = |field: fn(&Timing) -> f32, is_step: bool| {
+            let mut known: Vec<f32> = reports
+                .iter()
+                .map(field)
+                .filter(|time| *time > 0.0 && *time <= TIME_MAX_S)
+                .collect();
+            known.sort_by(f32::total_cmp);
+            let found = known
+                .get(if is_step { faulty } else { known.len() / 2 })
+                .filter(|_| known.len() > 2 * faulty);
+            match (field(&self), found) {
+                (before, None) => before,
+                (0.0, Some(&found)) => found,
+                // One round with a lost view or a lost link must not stretch the next ones much.
+                (before, Some(&found)) => 0.5 * (before + found.min(3.0 * before)),
+            }
+        };
+        Timing {
+            step_s: follow(|timing| timing.step_s, true),
+            latency_s: follow(|timing| timing.latency_s, false),
+            byte_s: follow(|timing| timing.byte_s, false),
+        }
+    }
+
+    fn is_plausible(&self) -> bool {
+        [self.step_s, self.latency_s, self.byte_s]
+            .iter()
+            .all(|time| (0.0..=TIME_MAX_S).contains(time))
+    }
+}
+
+/// What members do in a round.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub struct Plan {
+    /// The steps of all earlier rounds.
+    pub first_step: u64,
+    /// `H`. A slower member takes fewer steps.
+    pub steps: u16,
+    /// Binary logarithm of `G`.
+    pub group_log2: u8,
+    /// The learning rate falls from the first of these steps on, and is zero at the second.
+    pub decay: [u64; 2],
+    /// The times that it is made for.
+    pub timing: Timing,
+    /// Whether exchanges take so long that one machine alone would do as well.
+    pub is_too_slow: bool,
+}
+
+impl Plan {
+    /// The plan of one of the first two rounds, for which no times are known.
+    pub fn first(manifest: &Manifest, sparse: &Sparse, round: u64, senders: usize) -> Plan {
+        let first_step = (round * u64::from(sparse.local_steps)).min(sparse.steps);
+        let groups = sparse.group_log2s(senders);
+        Plan {
+            first_step,
+            steps: (sparse.steps - first_step).min(sparse.local_steps.into()) as u16,
+            group_log2: FIRST_GROUP_LOG2.clamp(*groups.start(), *groups.end()),
+            decay: decay(manifest, sparse.steps),
+            timing: Timing::default(),
+            is_too_slow: false,
+        }
+    }
+
+    /// The plan of the round after this one, as if the run had no end. [`Plan::ending`] completes it.
+    pub fn next(
+        &self,
+        manifest: &Manifest,
+        sparse: &Sparse,
+        timing: Timing,
+        senders: usize,
+    ) -> Plan {
+        let [step_s, latency_s, byte_s] =
+            [timing.step_s, timing.latency_s, timing.byte_s].map(f64::from);
+        let next = Plan { first_step: self.first_step + u64::from(self.steps), timing, ..*self };
+        if step_s == 0.0 || latency_s == 0.0 {
+            return Plan { steps: sparse.local_steps, ..next };
+        }
+        let run_steps = manifest
+            .time_limit_s()
+            .map_or(f64::INFINITY, |limit_s| limit_s / step_s)
+            .min(sparse.steps as f64);
+        let least = f64::from(sparse.local_steps);
+        let most = (run_steps / ROUNDS_MIN).floor().clamp(least, sparse.local_steps_max.into());
+        let choice = |group_log2: u8| {
+            let exchange_s = latency_s + byte_s * record_len(&sparse.tensors, group_log2) as f64;
+            let needed = (WORK_PER_WAIT * exchange_s / step_s).ceil().max(least);
+            let staleness = needed * (1.0 + f64::from(1_u32 << (2 * group_log2)) / (48.0 * 48.0));
+            let is_too_slow =
+                senders > 1 && needed > least && PAYING_STALENESSES * staleness > run_steps;
+            // Where rounds cannot be as long as needed, waiting counts, too.
+            (
+                staleness * (needed / most).max(1.0),
+                Plan { steps: needed.min(most) as u16, group_log2, is_too_slow, ..next },
+            )
+        };
+        sparse
+            .group_log2s(senders)
+            .map(choice)
+            .min_by(|a, b| a.0.total_cmp(&b.0))
+            .map_or(next, |(_, plan)| plan)
+    }
+
+    /// This plan in a run that has at most `rounds` more, with this one. If the loss `is_flat`, the learning rate falls from now on.
+    pub fn ending(self, manifest: &Manifest, sparse: &Sparse, rounds: u64, is_flat: bool) -> Plan {
+        let end = sparse
+            .steps
+            .min(self.first_step.saturating_add(rounds.saturating_mul(self.steps.into())));
+        let [from, end] = decay(manifest, end);
+        let from = if is_flat { from.min(self.decay[0]).min(self.first_step) } else { from };
+        Plan {
+            steps: end.saturating_sub(self.first_step).min(self.steps.into()) as u16,
+            decay: [from, end],
+            ..self
+        }
+    }
+
+    /// The exponent `p` of the outer step, in eighths: `log₂(H·G/16) / 5`, from 0 to 1. With few bytes per step, a number has grown
+    /// for long before a member sends it, and other members would send the same later. So it must not be divided by all members.
+    pub fn power_8(&self) -> u8 {
+        let steps_per_byte = u64::from(self.steps.max(1)) << self.group_log2;
+        // Four times the logarithm, in integers.
+        let quarters = u128::from(steps_per_byte).pow(4).ilog2().saturating_sub(16);
+        ((2 * quarters + 2) / 5).min(8) as u8
+    }
+
+    /// The part of the learning rate that applies after this part of the round.
+    pub fn rate_factor(&self, part: f64) -> f64 {
+        let step = self.first_step as f64 + part * f64::from(self.steps);
+        let [from, end] = self.decay.map(|step| step as f64);
+        let warmup = WARMUP.min(self.decay[1] / 10).max(1) as f64;
+        ((step + 1.0) / warmup).min((end - step) / (end - from).max(1.0)).clamp(0.0, 1.0)
+    }
+
+    /// Whether these numbers are possible in the run.
+    pub fn is_plausible(&self, sparse: &Sparse) -> bool {
+        self.first_step.saturating_add(self.steps.into()) <= sparse.steps
+            && self.steps <= sparse.local_steps_max
+            && self.group_log2 <= GROUP_LOG2_MAX
+            && sparse.group_log2s(1).contains(&self.group_log2)
+            && self.timing.is_plausible()
+    }
+}
+
+fn decay(manifest: &Manifest, end: u64) -> [u64; 2] {
+    [end * u64::from(manifest.decay_from_permille) / 1000, end]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The plan for a million parameters and four members, with steps of 0.1 s.
+    fn plan(latency_s: f32, mbit: f32, sparse: &Sparse) -> Plan {
+        let manifest = Manifest::template();
+        let timing = Timing { step_s: 0.1, latency_s, byte_s: 3.0 * 8e-6 / mbit };
+        Plan::first(&manifest, sparse, 1, 4).next(&manifest, sparse, timing, 4)
+    }
+
+    fn sparse() -> Sparse {
+        Sparse { local_steps: 4, ..Sparse::new(vec![1_000_000], 2000, false) }
+    }
+
+    #[test]
+    fn a_faster_link_gets_shorter_rounds_or_more_bytes_and_members_wait_a_sixth() {
+        let plans = [0.3, 1.0, 10.0, 100.0, 1000.0].map(|mbit| plan(0.05, mbit, &sparse()));
+        assert!(plans.is_sorted_by(
+            |slow, fast| slow.steps >= fast.steps && slow.group_log2 >= fast.group_log2
+        ));
+        assert_eq!([plans[0].group_log2, plans[4].group_log2], [5, 2]);
+        for Plan { steps, group_log2, timing, .. } in plans {
+            let exchange_s = timing.latency_s + timing.byte_s * (1_000_000 >> group_log2) as f32;
+            assert!(exchange_s / (exchange_s + 0.1 * f32::from(steps)) < 0.17);
+        }
+    }
+
+    #[test]
+    fn a_link_can_be_too_slow_to_pay() {
+        assert!(plan(0.05, 0.05, &sparse()).is_too_slow);
+        assert!(!plan(0.05, 1.0, &sparse()).is_too_slow);
+    }
+
+    #[test]
+    fn flags_fix_the_steps_or_the_groups() {
+        let fixed = Sparse { local_steps: 15, local_steps_max: 15, ..sparse() };
+        assert_eq!(
+            [0.5, 100.0]
+                .map(|mbit| (plan(0.05, mbit, &fixed).steps, plan(0.05, mbit, &fixed).group_log2)),
+            [(15, 6), (15, 2)]
+        );
+        assert_eq!(plan(0.05, 1.0, &Sparse { group: Some(1), ..sparse() }).group_log2, 0);
+    }
+
+    #[test]
+    fn false_times_move_nothing_beyond_the_honest_ones() {
+        let timing = |time| Timing { step_s: time, latency_s: time, byte_s: time };
+        for lie in [1e-9, 1e4, f32::NAN, -1.0] {
+            let found = Timing::default().next(&[1.0, 2.0, 3.0, lie].map(timing), 1);
+            assert!(
+                [found.step_s, found.latency_s].iter().all(|time| (1.0..=3.0).contains(time)),
+                "{lie}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_exponent_follows_the_steps_per_byte() {
+        let power_8 =
+            |steps, group_log2| Plan { steps, group_log2, ..plan(0.05, 1.0, &sparse()) }.power_8();
+        assert_eq!([power_8(15, 5), power_8(4, 4), power_8(15, 0), power_8(1024, 7)], [8, 3, 0, 8]);
+    }
+
+    #[test]
+    fn the_learning_rate_rises_stays_and_falls_to_zero() {
+        let plan =
+            Plan { first_step: 0, steps: 1000, decay: [700, 1000], ..plan(0.05, 1.0, &sparse()) };
+        assert_eq!([0.0, 0.5, 0.85, 1.0].map(|part| plan.rate_factor(part)), [0.05, 1.0, 0.5, 0.0]);
+    }
+}
