@@ -1,6 +1,6 @@
 //! Times the inner loops, compared with a plain `f32` stream over an array of the same size.
 //!
-//! `cargo bench --bench kernels [-- GROUP...]` runs the groups `parameters`, `replay`, `bytes` and `gradients`.
+//! `cargo bench --bench kernels [-- GROUP...]` runs the groups `parameters`, `replay`, `bytes`, `records` and `gradients`.
 //!
 //! The kernels of a group take turns: each runs once, then all run again. So a busy machine slows all of them alike,
 //! and the ratio to the first kernel holds. The usual harnesses time one function after the other, which is why this is
@@ -18,12 +18,16 @@ use std::time::{Duration, Instant};
 use multiversion::multiversion;
 use rumormill::base::id::{NodeId, Round, RunId, Slot};
 use rumormill::base::sample::{KeyedRng, minibatch};
+use rumormill::consensus::blob::Blob;
 use rumormill::data::{Dataset, Raw, Scaling, Values, digits};
 use rumormill::learner::{Learner, Task};
 use rumormill::model::direction::{Basis, Direction, PAGE_SLOTS, Page, different_slots};
 use rumormill::model::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::model::params::{End, State, TensorSpec, Update, coefficient};
 use rumormill::run::manifest::{LocalSteps, Manifest};
+use rumormill::sparse;
+use rumormill::sparse::codec::Codec;
+use rumormill::sparse::update::{WHOLE_SHARE, Weight};
 use rumormill::subspace::job::{Assignment, LocalPath};
 use rumormill::subspace::lb8;
 use rumormill::subspace::projected_gradient::{EPSILON_LOG2, Gradient};
@@ -58,6 +62,10 @@ fn main() {
     }
     if is_wanted("bytes") {
         bytes();
+    }
+    if is_wanted("records") {
+        records(1_000_000);
+        records(30_000_000);
     }
     if is_wanted("gradients") {
         gradients();
@@ -116,6 +124,37 @@ fn calls_needed(kernel: &mut dyn FnMut()) -> u32 {
         calls += 1;
     }
     calls
+}
+
+/// The kernels of the sparse method, with 32 parameters per byte.
+fn records(dim: usize) {
+    let (draws, round, mut rng) =
+        (RunId([1; 32]), Round(0), KeyedRng::from_seed("rumormill v1 bench", 0, 0));
+    let mut noise = || Vec::from_iter((0..dim).map(|_| rng.symmetric(0.01) + rng.symmetric(0.01)));
+    let (values, mut copy, codec) = (noise(), noise(), Codec::new(&[dim as u64], 5, &draws, round));
+    let weight = Weight { clip: 1.0, share: WHOLE_SHARE };
+    let records: Vec<_> =
+        (0..8).map(|_| (Blob::new(0, codec.encode(&noise()).expect("finite")), weight)).collect();
+    let update = sparse::update::Update {
+        draws,
+        round,
+        group_log2: 5,
+        power_8: 8,
+        is_robust: true,
+        records,
+    };
+    let bytes: Vec<&[u8]> = update.records.iter().map(|(record, _)| record.bytes()).collect();
+    let mut one =
+        State::from_base(vec![TensorSpec::new("weight", &[dim])], noise()).expect("finite");
+    let (mut two, per) = (one.clone(), dim as f64);
+    let kernels: Vec<Kernel<'_>> = vec![
+        ("memcpy", per, Box::new(|| black_box(&mut copy).copy_from_slice(&values))),
+        ("encode a record", per, Box::new(|| drop(black_box(codec.encode(&values))))),
+        ("add eight records", per, Box::new(|| update.apply(&mut one, false, 1))),
+        ("add eight records, two threads", per, Box::new(|| update.apply(&mut two, false, 2))),
+        ("cosines of eight records", per, Box::new(|| drop(black_box(codec.gram(&bytes))))),
+    ];
+    group(&format!("records of {dim} parameters"), "parameter", kernels);
 }
 
 fn parameters(dim: usize) {

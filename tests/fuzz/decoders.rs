@@ -6,18 +6,24 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use rumormill::base::codec;
-use rumormill::base::id::{Height, NodeId, RunId, Slot};
+use rumormill::base::id::{Height, NodeId, Round, RunId, Slot};
 use rumormill::base::keys::{Keys, Scheme};
 use rumormill::base::time::Time;
 use rumormill::baselines::peer;
+use rumormill::consensus::blob::Blob;
 use rumormill::consensus::block::{CertifiedBlock, Control};
 use rumormill::consensus::ledger::{Context, Segment, SegmentDelta, SegmentLimits};
 use rumormill::consensus::simplex::Question;
 use rumormill::data::cells::{Columns, Missing};
 use rumormill::data::{csv, idx, libsvm};
+use rumormill::model::params::{State, TensorSpec};
 use rumormill::protocol::message::{Frame, Part, Request, Response};
 use rumormill::protocol::{Config, Entry, Input, Output, Protocol};
-use rumormill::run::manifest::{Founders, Manifest, Subspace};
+use rumormill::run::manifest::{Founders, Manifest, Sparse, Subspace};
+use rumormill::sparse::codec::{Codec, record_len};
+use rumormill::sparse::job;
+use rumormill::sparse::monna::{Sender, weigh};
+use rumormill::sparse::update::Update;
 use rumormill::subspace::learning_rate::Distance;
 
 /// A decoder: its name, a check that runs it on bytes, and real encodings.
@@ -28,13 +34,23 @@ pub struct Target {
 }
 
 /// All decoders of bytes from peers or files, except files that only the node itself uses.
-pub const TARGETS: [Target; 13] = [
+pub const TARGETS: [Target; 15] = [
     Target { name: "frame", check: frame, samples: || trained().frames },
     Target { name: "request", check: request, samples: requests },
     Target { name: "response", check: response, samples: || trained().responses },
     Target { name: "entry", check: entry, samples: || packets(&trained().entries, 0) },
     Target { name: "restore", check: restore, samples: || vec![pack(&trained().entries)] },
-    Target { name: "protocol", check: protocol, samples: conversations },
+    Target {
+        name: "protocol",
+        check: |bytes| converse(closed_manifest(), bytes),
+        samples: || conversations(&closed_manifest()),
+    },
+    Target {
+        name: "sparse",
+        check: |bytes| converse(sparse_manifest(), bytes),
+        samples: || conversations(&sparse_manifest()),
+    },
+    Target { name: "record", check: record, samples: || vec![(0..=255).collect()] },
     Target { name: "vector", check: vector, samples: vector_frames },
     Target { name: "manifest", check: manifest, samples: || vec![manifest_text()] },
     Target { name: "idx", check: idx_file, samples: idx_files },
@@ -93,8 +109,8 @@ fn restore(bytes: &[u8]) {
 /// Gives a node any messages from its neighbors after the run has begun.
 ///
 /// Signatures are corrected, so that the search also finds defects behind the signature check.
-fn protocol(bytes: &[u8]) {
-    let mut node = node(0, closed_manifest());
+fn converse(manifest: Manifest, bytes: &[u8]) {
+    let mut node = node(0, manifest);
     let mut out = Vec::new();
     let mut now = Time::ZERO;
     for peer in 1..NODES {
@@ -144,6 +160,17 @@ fn measured(output: Output) -> Option<Input> {
                 |slot: &Slot| ((assignment.round.0 * 7 + u64::from(slot.0) * 3) % 11) as f64 / 10.0;
             let grads = assignment.slots.iter().map(grad).collect();
             Some(Input::Gradients { assignment, grads })
+        }
+        Output::Train(job) => {
+            let record = Blob::new(
+                job.round.0,
+                vec![job.owner.0[0] | 1; record_len(&TENSORS, job.plan.group_log2)],
+            );
+            Some(Input::Trained(job::Trained {
+                round: job.round,
+                steps: job.steps,
+                record: Some(record),
+            }))
         }
         Output::Distance => Some(Input::Distance(Distance {
             rms: 0.01,
@@ -202,6 +229,47 @@ fn signed_again(node: &Protocol, bytes: &[u8]) -> Vec<u8> {
         }
     }
     Frame::Exchange(exchange).encode()
+}
+
+/// Any bytes are records of the sparse method. MoNNA weighs them, and their update can be undone exactly.
+fn record(bytes: &[u8]) {
+    let Some((&[group, power_8, len], bytes)) =
+        bytes.split_first_chunk().filter(|(_, rest)| !rest.is_empty())
+    else {
+        return;
+    };
+    let (tensors, draws, round) = (
+        vec![TensorSpec::new("a", &[5 * usize::from(len)]), TensorSpec::new("b", &[3])],
+        RunId([0; 32]),
+        Round(0),
+    );
+    let base = State::from_base(tensors, vec![0.25; 5 * usize::from(len) + 3]).expect("finite");
+    let (codec, mut bytes) = (
+        Codec::new(&base.layout().sizes(), group % 8, &draws, round),
+        bytes.iter().copied().cycle(),
+    );
+    let blobs = [(); 4].map(|()| Blob::new(0, bytes.by_ref().take(codec.record_len()).collect()));
+    let verdicts = weigh(
+        &codec.gram(&blobs.each_ref().map(Blob::bytes)),
+        &[Sender { steps: 1, trust: None }; 4],
+        1,
+    );
+    assert!(
+        verdicts.iter().all(|verdict| verdict.trust.is_some_and(f32::is_finite)),
+        "{verdicts:?}"
+    );
+    let records = blobs
+        .into_iter()
+        .zip(verdicts)
+        .filter_map(|(blob, verdict)| Some((blob, verdict.weight?)))
+        .collect();
+    let (update, mut state) = (
+        Update { draws, round, group_log2: group % 8, power_8, is_robust: true, records },
+        base.clone(),
+    );
+    update.apply(&mut state, false, 1);
+    update.apply(&mut state, true, 1);
+    assert_eq!(state, base);
 }
 
 /// Gives a node of a vector algorithm any messages from its neighbor.
@@ -284,6 +352,12 @@ fn closed_manifest() -> Manifest {
     }
 }
 
+const TENSORS: [u64; 2] = [300, 7];
+
+fn sparse_manifest() -> Manifest {
+    closed_manifest().with_sparse(Sparse::new(TENSORS.into(), 3, false))
+}
+
 fn open_manifest() -> Manifest {
     let key = Some(Keys::simulated(RUN_KEY).id());
     Manifest { founders: Founders::Minimum(NODES as u16), key, ..closed_manifest() }
@@ -300,7 +374,7 @@ fn node(index: u64, manifest: Manifest) -> Protocol {
 pub struct Trained {
     /// All frames in the order in which they were sent.
     pub frames: Vec<Vec<u8>>,
-    /// Frames to the first node, each with its sender, for [`protocol`].
+    /// Frames to the first node, each with its sender, for [`converse`].
     pub packets: Vec<Vec<u8>>,
     /// One response of each kind.
     pub responses: Vec<Vec<u8>>,
@@ -384,8 +458,8 @@ fn requests() -> Vec<Vec<u8>> {
 }
 
 /// Messages to the first node of a run with named members, in pieces, and each response.
-fn conversations() -> Vec<Vec<u8>> {
-    let Trained { packets, responses, .. } = run(&closed_manifest());
+fn conversations(manifest: &Manifest) -> Vec<Vec<u8>> {
+    let Trained { packets, responses, .. } = run(manifest);
     let mut all: Vec<Vec<u8>> = packets.chunks(24).map(pack).collect();
     all.extend(responses.iter().map(|bytes| pack(&[[&[4][..], bytes].concat()])));
     all

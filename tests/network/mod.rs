@@ -6,4 +6,5 @@ pub(crate) mod hosts;
 pub(crate) mod limits;
 pub(crate) mod members;
 pub(crate) mod safety;
+pub(crate) mod sparse;
 pub(crate) mod trouble;

@@ -31,7 +31,10 @@ impl RunArgs {
             ("--staleness", self.staleness.is_some()),
             ("--window", self.window != Manifest::template().subspace.window),
             ("--audits", self.audits.is_some_and(|audits| audits > 0)),
-            ("this --selection", self.selection.is_some_and(|rule| !matches!(rule, Rule::Mean | Rule::Nna))),
+            (
+                "this --selection",
+                self.selection.is_some_and(|rule| !matches!(rule, Rule::Mean | Rule::Nna)),
+            ),
         ];
         flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag))
     }
@@ -42,14 +45,17 @@ impl RunArgs {
     /// They belong to different methods.
     pub(super) fn named_method(&self, choice: GradientChoice) -> Result<Option<Method>> {
         // These flags are older than the sparse method, and mean something else there.
-        let is_older = self.step != StepChoice::Auto || self.selection.is_some() || self.audits.is_some() || self.local_steps.is_some();
+        let is_older = self.step != StepChoice::Auto
+            || self.selection.is_some()
+            || self.audits.is_some()
+            || self.local_steps.is_some();
         match (self.method.or(self.group.map(|_| Method::Sparse)), self.subspace_flag(choice)) {
-            (Some(Method::Sparse), Some(flag)) => {
-                Err(usage(format!("{flag} is not for the sparse method; leave it out, or use --method subspace")))
-            }
-            (Some(method), _) if method != Method::Sparse && self.group.is_some() => {
-                Err(usage(format!("--group is for the sparse method; leave it out, or --method {method}")))
-            }
+            (Some(Method::Sparse), Some(flag)) => Err(usage(format!(
+                "{flag} is not for the sparse method; leave it out, or use --method subspace"
+            ))),
+            (Some(method), _) if method != Method::Sparse && self.group.is_some() => Err(usage(
+                format!("--group is for the sparse method; leave it out, or --method {method}"),
+            )),
             (None, flag) if flag.is_some() || is_older => Ok(Some(Method::Subspace)),
             (method, _) => Ok(method),
         }
@@ -59,25 +65,39 @@ impl RunArgs {
     ///
     /// # Errors
     /// The learning rate is out of range.
-    pub(super) fn with_sparse(&self, manifest: Manifest, spec: &ModelSpec, layout: &Layout) -> Result<Manifest> {
+    pub(super) fn with_sparse(
+        &self,
+        manifest: Manifest,
+        spec: &ModelSpec,
+        layout: &Layout,
+    ) -> Result<Manifest> {
         let rate = match (self.step, spec) {
             (StepChoice::Size(rate), _) if !(1e-7..=10.0).contains(&rate) => {
-                bail!("--step is {rate}, but the learning rate of AdamW must be between 1e-7 and 10; 0.001 is usual")
+                bail!(
+                    "--step is {rate}, but the learning rate of AdamW must be between 1e-7 and 10; 0.001 is usual"
+                )
             }
             (StepChoice::Size(rate), _) => rate,
-            (StepChoice::Auto, ModelSpec::Language(spec)) => PRETRAINED_RATES[usize::from(spec.lora > 0)],
+            (StepChoice::Auto, ModelSpec::Language(spec)) => {
+                PRETRAINED_RATES[usize::from(spec.lora > 0)]
+            }
             (StepChoice::Auto, _) => usual_rate(layout),
         };
         let sparse = Sparse::new(layout.sizes(), manifest.rounds, manifest.validation_rows > 0)
             .fixed(self.local_steps.and_then(LocalStepsChoice::most), self.group);
         let sparse = Sparse { monna: self.selection != Some(Rule::Mean), ..sparse };
-        Ok(Manifest { step_24: (rate * f64::from(1 << 24)).round() as u32, ..manifest }.with_sparse(sparse))
+        Ok(Manifest { step_24: (rate * f64::from(1 << 24)).round() as u32, ..manifest }
+            .with_sparse(sparse))
     }
 }
 
 /// The default method of a model.
 pub(super) fn usual(spec: &ModelSpec, layout: &Layout) -> Method {
-    if spec.is_built_in() && layout.dim() >= SPARSE_FROM { Method::Sparse } else { Method::Subspace }
+    if spec.is_built_in() && layout.dim() >= SPARSE_FROM {
+        Method::Sparse
+    } else {
+        Method::Subspace
+    }
 }
 
 /// Says which method a run has.
@@ -85,12 +105,15 @@ pub(crate) fn statement(manifest: &Manifest) -> String {
     let Some(sparse) = &manifest.sparse else {
         return format!("method {}: members send one byte per projected gradient", manifest.method);
     };
-    let group = sparse.group.map_or("group of parameters".into(), |group| format!("{group} parameters"));
+    let group =
+        sparse.group.map_or("group of parameters".into(), |group| format!("{group} parameters"));
     let follows = match (sparse.local_steps < sparse.local_steps_max, sparse.group) {
         (true, None) => "; steps per round and groups follow from the links",
         (true, Some(_)) => "; steps per round follow from the links",
         (false, None) => "; groups follow from the links",
         (false, Some(_)) => "",
     };
-    format!("method sparse: members train all parameters with AdamW, and send one byte per {group}{follows}")
+    format!(
+        "method sparse: members train all parameters with AdamW, and send one byte per {group}{follows}"
+    )
 }

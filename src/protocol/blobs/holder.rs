@@ -119,10 +119,14 @@ impl Holder {
     pub(super) fn expire(&mut self, is_needed: impl Fn(&BlobId) -> bool, now: Time) {
         self.asked.retain(|(id, _), _| is_needed(id));
         let wait = self.delays.map_or(WAIT_FIRST, |[_, usual]| WAIT_MIN.max(Time(4 * usual.0)));
-        let (before, heard_at, wait) =
-            (self.asked.len(), self.heard_at, Time(wait.0 << self.strikes));
-        self.asked.retain(|_, since| now.since(heard_at.max(*since)) <= wait);
-        if self.asked.len() < before {
+        let (heard_at, wait) = (self.heard_at, Time(wait.0 << self.strikes));
+        let (expired, waiting): (BTreeMap<_, _>, _) = std::mem::take(&mut self.asked)
+            .into_iter()
+            .partition(|(_, since)| now.since(heard_at.max(*since)) > wait);
+        self.asked = waiting;
+        if !expired.is_empty() {
+            // The neighbor may have dropped these blobs. Requests for them must not crowd out all others.
+            self.has.retain(|id, _| self.strikes == 0 || expired.keys().all(|(of, _)| of != id));
             self.strikes = (self.strikes + 1).min(STRIKES_MAX);
             self.window = Some(self.window.unwrap_or(WINDOW_FIRST) / 2);
         }

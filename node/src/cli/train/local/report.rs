@@ -247,7 +247,8 @@ impl Summary {
             honest.iter().map(|node| value(node)).sum::<f64>() / honest.len() as f64
         };
         let first = honest.first().expect("a run has an honest node");
-        let RunLength { rounds, stopped_early, best_round, pace } = first.length.unwrap_or_default();
+        let RunLength { rounds, stopped_early, best_round, pace } =
+            first.length.unwrap_or_default();
         let (digest, state_hash) = (first.digest.clone(), first.state_hash.clone());
         let is_record_set = args.algorithm.is_record_set();
         let agrees = |node: &&NodeSummary| {
@@ -419,10 +420,14 @@ impl Summary {
         );
         let Summary { rounds, best_round, pace, .. } = *self;
         if let Some(SparsePace { steps, group }) = pace {
-            text += &format!("each node took up to {steps} steps; in the last round, it sent one byte per {group} parameters\n");
+            text += &format!(
+                "each node took up to {steps} steps; in the last round, it sent one byte per {group} parameters\n"
+            );
         }
         let stopped_early = self.stopped_early && self.stopped_at().is_none();
-        text.extend(RunLength { rounds, stopped_early, best_round, pace }.note().map(|note| note + "\n"));
+        text.extend(
+            RunLength { rounds, stopped_early, best_round, pace }.note().map(|note| note + "\n"),
+        );
         if let (Some(before), Some(step)) = (self.loss.before, self.step) {
             let change = match self.measure {
                 Measure::Reward => format!("it was {} before", self.measure.short(0.0 - before)),

@@ -1,0 +1,114 @@
+//! Tests the sparse method over real sockets.
+
+use serde_json::Value;
+
+use crate::network::daemon::{address, all_identical, certified, node};
+use crate::support::{Home, folder, number, run, text};
+
+fn local(home: &Home, flags: &str) -> Value {
+    let summary = home.run(&format!("local --json --no-page {flags}"), 0).json();
+    assert_eq!(summary["agreement"]["identical"], true, "{summary}");
+    summary
+}
+
+#[test]
+fn four_members_learn_more_than_one_in_as_many_steps() {
+    let home = Home::new();
+    let [one, four] = [1, 4].map(|nodes| {
+        local(
+            &home,
+            &format!("--method sparse --rounds 400 --batch 8 --local-steps 5 --nodes {nodes}"),
+        )
+    });
+    assert!(number(&four["loss"]["mean"]) < 0.9 * number(&one["loss"]["mean"]), "{one}\n{four}");
+}
+
+#[test]
+fn the_model_and_the_flags_choose_the_method() {
+    let home = Home::new();
+    for (flags, method) in [
+        ("mlp:128", "sparse"),
+        ("mlp:8", "subspace"),
+        ("mlp:8 --group 16", "sparse"),
+        ("mlp:128 --redundancy 2", "subspace"),
+    ] {
+        assert_eq!(
+            local(&home, &format!("--nodes 2 --rounds 48 --batch 16 --model {flags}"))["method"],
+            method,
+            "{flags}"
+        );
+    }
+    for (flags, problem) in [
+        ("--method sparse --audits 50", "--audits is not for the sparse method"),
+        ("--method sparse --gradient mixed", "needs backward passes"),
+        ("--method spsa --group 4", "--group is for the sparse method"),
+        ("--group 3", "expected 1, 2, 4"),
+        ("--method subspace --faulty 1:apart", "needs --method sparse"),
+    ] {
+        let said = home.run(&format!("local --no-page --rounds 8 {flags}"), 2).stderr;
+        assert!(said.contains(problem), "{flags}: {said}");
+    }
+}
+
+#[test]
+fn without_monna_two_liars_of_seven_ruin_the_model() {
+    let home = Home::new();
+    let flags = "--method sparse --nodes 7 --family complete --rounds 200 --batch 32 --local-steps 10 --faulty 2:scaled-sign-flip";
+    let defended = local(&home, flags);
+    let mean = crate::support::run_command(
+        &mut home.command(&format!("local --json --no-page {flags} --selection mean")),
+    )
+    .json();
+    let [with, without] = [&defended, &mean].map(|summary| number(&summary["accuracy"]["mean"]));
+    assert!(with > 0.85 && without < with - 0.2, "{with} {without}");
+    let weights = defended["per_node"][0]["weights"].as_array().unwrap();
+    assert!(weights[5..].iter().all(|weight| number(weight) < 0.1), "{weights:?}");
+}
+
+#[test]
+fn a_run_ends_although_a_member_sends_no_pieces_or_false_ones() {
+    let home = Home::new();
+    for fault in ["lost-piece", "false-piece"] {
+        let summary = local(
+            &home,
+            &format!(
+                "--nodes 4 --family complete --rounds 200 --batch 32 --local-steps 10 --faulty 1:{fault}"
+            ),
+        );
+        assert!(number(&summary["accuracy"]["mean"]) > 0.8, "{summary}");
+    }
+}
+
+#[test]
+fn a_killed_node_and_a_late_one_end_identical_and_old_records_are_deleted() {
+    let folder = folder();
+    let (file, directory) = (folder.path().join("run.toml"), |name: &str| folder.path().join(name));
+    let settings = "init --model mlp:128 --method sparse --members 4 --rounds 400 --batch 16 --local-steps 4 --out";
+    assert_eq!(run(&Vec::from_iter(settings.split(' ').chain([text(&file)]))).code, 0);
+    let flags = ["--run", text(&file), "--gradient-rate", "40", "--retain-heights", "16"];
+    let first = node(&directory("a"), &flags);
+    let peer = address(&first);
+    let flags = [&flags[..], &["--peer", &peer]].concat();
+    let [second, third, killed] = ["b", "c", "killed"].map(|name| node(&directory(name), &flags));
+    killed.wait_for(&certified(6));
+    killed.signal("KILL");
+    killed.end();
+    let killed = node(&directory("killed"), &flags);
+    killed.wait_for("resumed from the log");
+    first.wait_for(&certified(52));
+    let late = node(&directory("late"), &flags);
+    late.wait_for("the history before it is left out");
+    let lines = all_identical(vec![first, second, third, killed, late]);
+    for name in ["a", "killed", "late"] {
+        let verified = run(&["verify", "--json", text(&directory(name))]).json();
+        assert_eq!(verified["state_hash"], lines[0]["state_hash"], "{name}");
+    }
+    let records: Vec<_> = std::fs::read_dir(directory("a").join("records"))
+        .unwrap()
+        .map(|file| file.unwrap().path())
+        .collect();
+    assert!(records.len() < 5 * 60, "{}", records.len());
+    records.iter().for_each(|path| std::fs::write(path, "damaged").unwrap());
+    let ended = run(&["verify", text(&directory("a"))]);
+    assert!(ended.code == 1 && ended.stderr.contains("in the folder `records`"), "{ended:#?}");
+}
