@@ -13,7 +13,7 @@ use crate::model::params::State;
 const KEPT: f32 = 0.97;
 
 /// The part of the rest that a member keeps in its own weights. With none, it would learn the same again in each round.
-const OWN: f32 = 0.5;
+const OWN: f32 = 0.6;
 
 /// A member's *rest*: one number per parameter.
 #[derive(Debug, Default)]

@@ -7,11 +7,11 @@
 //! record  ← the largest number of each group of G numbers of rest        `codec`
 //! rest    ← rest − record
 //! agreed  ← agreed + Σ records / (senders^p · N^(1−p))                   `update`; `senders` chose this number
-//! weights ← agreed + 0.5 · rest
+//! weights ← agreed + 0.6 · rest
 //! ```
 //!
 //! This is SparseLoCo (Sarfi et al. 2025, arXiv 2508.15706) with two changes: shared random groups replace the indices, and a member
-//! keeps half of what it could not send. [`monna`] says which records count, and [`plan`] chooses `H` and `G`. Consensus sees only
+//! keeps a part of what it could not send. [`monna`] says which records count, and [`plan`] chooses `H` and `G`. Consensus sees only
 //! a [`commitment`] of each record.
 
 pub mod adamw;

@@ -11,6 +11,7 @@
 use bincode::{Decode, Encode};
 
 use super::codec::{GROUP_LOG2_MAX, record_len};
+use super::update::DENSE_LOG2;
 use crate::run::manifest::{Manifest, Sparse};
 
 /// Members compute this many times as long as they exchange. They also wait a little for slower ones, so a fifth in all.
@@ -161,13 +162,14 @@ impl Plan {
         }
     }
 
-    /// The exponent `p` of the outer step, in eighths: `log₂(H·G/16) / 5`, from 0 to 1. With few bytes per step, a number has grown
+    /// The exponent `p` of the outer step, in eighths: `log₂(H·G/16) / 5`, from 0 to ¾. With few bytes per step, a number has grown
     /// for long before a member sends it, and other members would send the same later. So it must not be divided by all members.
     pub fn power_8(&self) -> u8 {
         let steps_per_byte = u64::from(self.steps.max(1)) << self.group_log2;
         // Four times the logarithm, in integers.
         let quarters = u128::from(steps_per_byte).pow(4).ilog2().saturating_sub(16);
-        ((2 * quarters + 2) / 5).min(8) as u8
+        // Small groups have a gain of their own.
+        ((2 * quarters + 2) / 5).min(if self.group_log2 <= DENSE_LOG2 { 3 } else { 6 }) as u8
     }
 
     /// The part of the learning rate that applies after this part of the round.
@@ -253,7 +255,7 @@ mod tests {
     fn the_exponent_follows_the_steps_per_byte() {
         let power_8 =
             |steps, group_log2| Plan { steps, group_log2, ..plan(0.05, 1.0, &sparse()) }.power_8();
-        assert_eq!([power_8(15, 5), power_8(4, 4), power_8(15, 0), power_8(1024, 7)], [8, 3, 0, 8]);
+        assert_eq!([power_8(15, 5), power_8(4, 4), power_8(15, 0), power_8(1024, 7)], [6, 3, 0, 6]);
     }
 
     #[test]

@@ -23,6 +23,10 @@ pub const SENDERS_MAX: usize = 16;
 /// The [`Weight::share`] of a member that took all steps. The shares of all senders fit a byte.
 pub const WHOLE_SHARE: u8 = 15;
 
+/// With groups up to this size, most numbers have several senders, and the update is nearly their mean. A mean has less noise than
+/// a member's own path, so it is lengthened by the fourth root of the members, up to √2. At 1.8, training on MNIST is unstable.
+pub(super) const DENSE_LOG2: u8 = 2;
+
 /// In a robust update, a record is in no block longer than this multiple of the median. Otherwise, an attacker could spend its
 /// whole length on one sensitive tensor.
 const BLOCK_CLIP: f32 = 3.0;
@@ -91,8 +95,9 @@ impl Update {
             (0..eighths).fold(1.0, |power, _| power * base.sqrt().sqrt().sqrt())
         };
         let all = members(self.records.iter().map(|(_, weight)| usize::from(weight.share)).sum());
+        let gain = if self.group_log2 <= DENSE_LOG2 { power(all.min(4.0), 2) } else { 1.0 };
         let (p, all) = (self.power_8.min(8), power(all, 8 - self.power_8.min(8)));
-        std::array::from_fn(|shares| (1.0 / (power(members(shares), p) * all)) as f32)
+        std::array::from_fn(|shares| (gain / (power(members(shares), p) * all)) as f32)
     }
 
     /// Adds the records to the values of some consecutive blocks.
@@ -227,7 +232,8 @@ mod tests {
         let fifth: Vec<f32> = path.iter().map(|value| value / 5.0).collect();
         let alone = applied(&update(0, 0, &[(path.clone(), WHOLE_SHARE)]).0);
         let both = applied(&update(0, 0, &[(path, WHOLE_SHARE), (fifth, WHOLE_SHARE / 5)]).0);
-        assert!(alone.iter().zip(both).all(|(alone, both)| (alone - both).abs() < 2e-4));
+        let gain = 1.2_f32.powf(0.25);
+        assert!(alone.iter().zip(both).all(|(alone, both)| (gain * alone - both).abs() < 2e-4));
     }
 
     #[test]

@@ -20,6 +20,7 @@ use rayon::prelude::*;
 use rumormill::aggregation::Rule;
 use rumormill::data::source::DIGITS;
 use rumormill::fault::Fault;
+use rumormill::run::manifest::Method;
 
 use crate::scenario::Usage;
 use crate::scenario::file::Gradients;
@@ -54,6 +55,15 @@ pub struct AttackTable {
     /// Length of a run, in gradients per node.
     #[arg(long, default_value_t = 152)]
     rounds: u64,
+    /// Training method: subspace, spsa or sparse. The sparse method has the rules mean and nna.
+    #[arg(long, default_value = "subspace")]
+    method: Method,
+    /// Rows per minibatch.
+    #[arg(long, default_value_t = 256)]
+    batch: u32,
+    /// Sparse method: parameters per byte (default: it follows from the links).
+    #[arg(long)]
+    group: Option<u8>,
     /// How nodes measure projected gradients.
     #[arg(long, value_enum, default_value_t = Gradients::Backprop)]
     gradient: Gradients,

@@ -23,9 +23,10 @@ pub(super) struct Simulator;
 fn plan(cell: &AttackCell<'_>, nodes: usize, fault: &str) -> Result<Plan> {
     let table = cell.table;
     let mut text = format!(
-        "nodes = {nodes}\nsample_s = {LOOK_S:?}\n[task]\ndata = {:?}\nmodel = {:?}\nshards = {:?}\n\
+        "nodes = {nodes}\nsample_s = {LOOK_S:?}\n[task]\nbatch = {}\ndata = {:?}\nmodel = {:?}\nshards = {:?}\n\
          [graph]\nfamily = {:?}\n[run]\nrounds = {}\ngradient = {:?}\nstep = {:?}\n\
          selection = \"{}\"\nredundancy = {}\nwindow = {}\n",
+        table.batch,
         table.data,
         table.model,
         table.shards,
@@ -37,6 +38,10 @@ fn plan(cell: &AttackCell<'_>, nodes: usize, fault: &str) -> Result<Plan> {
         table.redundancy.unwrap_or(cell.rule.usual_redundancy()),
         table.window,
     );
+    writeln!(text, "method = \"{}\"", table.method)?;
+    if let Some(group) = table.group {
+        writeln!(text, "group = {group}")?;
+    }
     if let Some(rounds) = table.rounds_per_height {
         writeln!(text, "rounds_per_height = {rounds}")?;
     }

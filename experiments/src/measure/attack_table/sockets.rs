@@ -37,7 +37,7 @@ impl Sockets {
     fn local(&self, cell: &AttackCell<'_>, nodes: usize) -> Command {
         let table = cell.table;
         let mut command = Command::new(&self.program);
-        let rows: [(&str, String); 11] = [
+        let rows: [(&str, String); 12] = [
             ("--nodes", nodes.to_string()),
             ("--family", table.family.clone()),
             ("--data", table.data.clone()),
@@ -45,7 +45,8 @@ impl Sockets {
             ("--shards", table.shards.clone()),
             ("--rounds", table.rounds.to_string()),
             ("--gradient", name_of(table.gradient)),
-            ("--redundancy", table.redundancy.unwrap_or(cell.rule.usual_redundancy()).to_string()),
+            ("--method", table.method.to_string()),
+            ("--batch", table.batch.to_string()),
             ("--window", table.window.to_string()),
             ("--step", table.step.clone()),
             ("--seed", cell.seed.to_string()),
@@ -54,6 +55,8 @@ impl Sockets {
         for (flag, value) in rows {
             command.arg(flag).arg(value);
         }
+        command.args(table.redundancy.map(|members| format!("--redundancy={members}")));
+        command.args(table.group.map(|group| format!("--group={group}")));
         if let Some(rounds) = table.rounds_per_height {
             command.arg("--rounds-per-height").arg(rounds.to_string());
         }
