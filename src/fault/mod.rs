@@ -221,7 +221,7 @@ mod tests {
             assert_eq!(kind.to_string().parse(), Ok(kind));
         }
         assert_eq!(FaultKind::Sybil as usize + 1, FaultKind::all().count());
-        assert_eq!(FaultKind::all().filter(|kind| kind.is_value()).count(), 12);
+        assert_eq!(FaultKind::all().filter(|kind| kind.is_value()).count(), 15);
     }
 
     #[test]

@@ -94,10 +94,10 @@ impl Protocol {
             return;
         }
         self.neighbors.greet(from);
-        self.blobs.connect(from);
         if answer {
             self.neighbors.send_hello(&self.run, self.start(), from, false, out);
         }
+        self.blobs.connect(&self.deciding, from, out);
     }
 
     fn on_exchange(

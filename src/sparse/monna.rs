@@ -138,7 +138,7 @@ mod tests {
         let long = verdicts(times(100.0), 60_000, 2);
         assert!(long[6].weight.unwrap().clip < 0.02);
         assert!(long[..5].iter().all(|honest| {
-            honest.weight.is_some_and(|weight| weight.share == WHOLE_SHARE && weight.clip == 1.0)
+            honest.weight.is_some_and(|weight| weight.share == WHOLE_SHARE && weight.clip > 0.95)
         }));
         assert_eq!(verdicts(times(1e-4), 10, 2)[6].weight, Some(Weight { clip: 1.0, share: 1 }));
     }

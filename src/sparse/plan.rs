@@ -215,7 +215,7 @@ mod tests {
         assert!(plans.is_sorted_by(
             |slow, fast| slow.steps >= fast.steps && slow.group_log2 >= fast.group_log2
         ));
-        assert_eq!([plans[0].group_log2, plans[4].group_log2], [5, 2]);
+        assert_eq!([plans[0].group_log2, plans[4].group_log2], [6, 2]);
         for Plan { steps, group_log2, timing, .. } in plans {
             let exchange_s = timing.latency_s + timing.byte_s * (1_000_000 >> group_log2) as f32;
             assert!(exchange_s / (exchange_s + 0.1 * f32::from(steps)) < 0.17);
@@ -234,7 +234,7 @@ mod tests {
         assert_eq!(
             [0.5, 100.0]
                 .map(|mbit| (plan(0.05, mbit, &fixed).steps, plan(0.05, mbit, &fixed).group_log2)),
-            [(15, 6), (15, 2)]
+            [(15, 7), (15, 2)]
         );
         assert_eq!(plan(0.05, 1.0, &Sparse { group: Some(1), ..sparse() }).group_log2, 0);
     }

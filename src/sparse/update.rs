@@ -270,6 +270,6 @@ mod tests {
             *record = Blob::new(2, bytes.collect());
         }
         update.apply(&mut state, false, 2);
-        assert_eq!(&hex::encode(state.hash())[..16], "GOLDEN");
+        assert_eq!(&hex::encode(state.hash())[..16], "43140f9e442a2546");
     }
 }

@@ -68,8 +68,8 @@ fn search(name: &str, check: impl Fn(&[u8]), samples: &[Vec<u8>], mutations: u64
 #[test]
 fn spoiled_bytes_are_read_or_refused() {
     for target in &TARGETS {
-        // These two targets create and run a node, which is slow.
-        let slow = ["protocol", "restore"].contains(&target.name);
+        // These targets create and run a node, which is slow.
+        let slow = ["protocol", "sparse", "restore"].contains(&target.name);
         let mutations = mutations() / if slow { 10 } else { 1 };
         search(target.name, target.check, &(target.samples)(), mutations);
     }

@@ -150,7 +150,7 @@ fn a_diverging_run_is_called_so_and_its_cells_are_numbers_or_empty() {
 
 #[test]
 fn every_lie_leaves_honest_nodes_agreed() {
-    let values = FaultKind::all().filter(|kind| kind.is_value());
+    let values = FaultKind::all().filter(|kind| kind.is_value() && !kind.needs_sparse());
     for kind in values.chain([FaultKind::Silent]) {
         let fault = format!("[[fault]]\ncount = 1\nkind = \"{kind}\"\n");
         let records = format!("nodes = 4\n{}selection = \"nnm\"\nredundancy = 3\n{fault}", SHORT);
@@ -373,4 +373,44 @@ fn keys_of_older_scenarios_are_read() {
     )
     .unwrap();
     assert_eq!(file::Scenario::read(&path).unwrap().compute.pass_ms, 15.0);
+}
+
+/// A run of the sparse method: `run` has more keys of that table, and `more` has other tables. Returns the loss and the time at its end.
+fn sparse(nodes: usize, run: &str, more: &str) -> [f64; 2] {
+    let text = format!(
+        "nodes = {nodes}\nsample_s = 60\n[graph]\nfamily = \"complete\"\n[run]\nmethod = \"sparse\"\nstep = \"auto\"\nrounds = 200\n{run}\n{more}"
+    );
+    let (_, outcomes) = ran(&text, "model = \"mlp:16\"\nbatch = 16");
+    assert_eq!(outcomes[0].verdict, Verdict::Agreed, "{text}");
+    [outcomes[0].last().loss, outcomes[0].last().time_s]
+}
+
+#[test]
+fn lies_that_fit_the_sparse_method_cost_little_only_with_monna() {
+    let loss = |kind: &str, rule: &str| {
+        sparse(
+            7,
+            &format!("group = 16\nlocal_steps = 10\nselection = \"{rule}\""),
+            &format!("[[fault]]\ncount = 2\nkind = \"{kind}\""),
+        )[0]
+    };
+    let silent = loss("silent", "nna");
+    for kind in ["against", "apart", "borderline", "zero", "mimic"] {
+        assert!(loss(kind, "nna") < 1.15 * silent, "{kind}: {} {silent}", loss(kind, "nna"));
+    }
+    assert!(loss("against", "mean") > 1.3 * silent, "{} {silent}", loss("against", "mean"));
+}
+
+#[test]
+fn a_slow_member_or_one_that_withholds_its_records_does_not_hold_the_sparse_method_up() {
+    let [loss, time_s] = sparse(4, "local_steps = 10", "");
+    for trouble in
+        ["[[straggler]]\nnode = 4\nfactor = 5", "[[fault]]\ncount = 1\nkind = \"lost-piece\""]
+    {
+        let [with_loss, with_s] = sparse(5, "local_steps = 10", trouble);
+        assert!(
+            with_loss < 1.05 * loss && with_s < 1.25 * time_s,
+            "{trouble}: {with_loss} {loss}, {with_s} {time_s}"
+        );
+    }
 }

@@ -100,7 +100,7 @@ impl Holder {
         let delay = now.since(asked);
         let [least, usual] = self.delays.unwrap_or([delay; 2]);
         // The shortest delay is forgotten slowly, because pieces become longer and routes change.
-        let least = delay.min(Time(least.0 + least.0 / 256));
+        let least = delay.min(Time(least.0 + least.0 / 1024));
         self.delays = Some([least, Time((3 * usual.0 + delay.0) / 4)]);
         let (window, len) = (self.window.unwrap_or(WINDOW_FIRST), id.range(index).len());
         self.window = Some(match delay > Time(2 * least.0) + QUEUE {

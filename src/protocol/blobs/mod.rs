@@ -53,8 +53,10 @@ impl Blobs {
         &self.stats
     }
 
-    pub(super) fn connect(&mut self, peer: NodeId) {
+    /// Takes a neighbor that has greeted, and tells it which blobs of the open heights are here.
+    pub(super) fn connect(&mut self, deciding: &Deciding, peer: NodeId, out: &mut Vec<Output>) {
         self.holders.entry(peer).or_default();
+        self.answer(deciding, peer, &deciding.open_blobs(), out);
     }
 
     pub(super) fn disconnect(&mut self, peer: &NodeId) {

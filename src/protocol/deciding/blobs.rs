@@ -25,6 +25,11 @@ impl Deciding {
         self.blobs.get(id)
     }
 
+    /// The blobs of the open heights that are here.
+    pub(in crate::protocol) fn open_blobs(&self) -> Vec<BlobId> {
+        self.blobs.keys().rev().take_while(|id| id.height >= self.certified()).copied().collect()
+    }
+
     /// Keeps a blob.
     pub(in crate::protocol) fn store(&mut self, blob: Blob) {
         self.past_blobs.remove(&blob.id());

@@ -113,7 +113,7 @@ impl Manifest {
         );
         let Some(sparse) = &self.sparse else { return Ok(()) };
         require!(
-            is_default(&self.subspace),
+            self.subspace == Subspace::unused(),
             "method",
             "is sparse, which has no slots, audits or selection: leave these settings out"
         );

@@ -23,6 +23,9 @@ const ROUNDS_MIN: u64 = 24;
 /// A record of this length costs nothing on any link. Longer ones have at least four parameters per byte, which teach as much as one.
 const SMALL_RECORD: u64 = 16 << 10;
 
+/// Groups do not grow so large that a record is shorter. The votes of a round have more bytes anyway.
+const TINY_RECORD: u64 = 1 << 10;
+
 /// The records of a round may have this number of bytes, or half a byte per parameter.
 const ROUND_BYTES: u64 = 16 << 20;
 
@@ -88,7 +91,8 @@ impl Sparse {
         let record_max = SMALL_RECORD
             .max(parameters / 4)
             .min(ROUND_BYTES.max(parameters / 2) / senders.max(1) as u64);
-        (0..most).find(|log2| parameters >> log2 <= record_max).unwrap_or(most)..=most
+        let least = (0..most).find(|log2| parameters >> log2 <= record_max).unwrap_or(most);
+        least..=((parameters / TINY_RECORD).max(1).ilog2() as u8).clamp(least, most)
     }
 
     /// The most bytes that the records of a round have, with this many senders or fewer.
@@ -107,7 +111,7 @@ impl Manifest {
             method: Method::Sparse,
             rounds: sparse.steps.div_ceil(sparse.local_steps.max(1).into()),
             rounds_per_height: 1,
-            subspace: Subspace::default(),
+            subspace: Subspace::unused(),
             sparse: Some(sparse),
             ..self
         }

@@ -86,6 +86,13 @@ impl Default for Subspace {
     }
 }
 
+impl Subspace {
+    /// The settings in a run of another method. A file without these keys has them.
+    pub(super) fn unused() -> Subspace {
+        Subspace { staleness: one(), ..Subspace::default() }
+    }
+}
+
 fn one<T: From<u8>>() -> T {
     T::from(1)
 }

@@ -23,6 +23,9 @@ const EMPTY_PATIENCE: Time = Time::from_millis(600_000);
 /// After its n-th miss, a member must be on time in 4ⁿ rounds. This is the largest n.
 const MISSES_MAX: u32 = 5;
 
+/// A transfer takes as long as if a record had this many more bytes. A short record is late because of other frames, or lost ones.
+const BYTES_BESIDES: f64 = 2048.0;
+
 /// The times of a round's exchange, in seconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Exchange {
@@ -137,11 +140,9 @@ impl Waiting {
         let latency_s = now.since(self.completed_at?).as_secs_f64()
             + transfer_s.min(round_trip_s)
             + 0.5 * round_trip_s;
-        Some(Exchange {
-            latency_s,
-            byte_s: (transfer_s - round_trip_s).max(0.0)
-                / f64::from(settings.sparse.as_ref()?.record_len),
-        })
+        let byte_s = (transfer_s - round_trip_s).max(0.0)
+            / (f64::from(settings.sparse.as_ref()?.record_len) + BYTES_BESIDES);
+        Some(Exchange { latency_s: latency_s + BYTES_BESIDES * byte_s, byte_s })
     }
 
     /// Notes who was on time in the round that was certified just now, and begins the next one.
