@@ -139,7 +139,8 @@ fn records(dim: usize) {
         draws,
         round,
         group_log2: 5,
-        power_8: 8,
+        power_8: 6,
+        gain: 1.0,
         is_robust: true,
         records,
     };

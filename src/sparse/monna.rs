@@ -29,8 +29,14 @@ pub struct Verdict {
     pub is_left_out: bool,
 }
 
-/// Weighs the records with this Gram matrix. Up to `faulty` of their senders may lie. If none may, nothing is left out or clipped.
-pub fn weigh(gram: &[Vec<f64>], senders: &[Sender], faulty: usize) -> Vec<Verdict> {
+/// Weighs the records with this Gram matrix. `absent` is the trust of the members whose records are missing in this round. Up to
+/// `faulty` of all these members may lie. If none may, nothing is left out or clipped.
+pub fn weigh(
+    gram: &[Vec<f64>],
+    senders: &[Sender],
+    absent: &[Option<f32>],
+    faulty: usize,
+) -> Vec<Verdict> {
     let lengths: Vec<f64> = (0..senders.len()).map(|index| gram[index][index].sqrt()).collect();
     let trust: Vec<Option<f32>> = (0..senders.len())
         .map(|index| {
@@ -41,39 +47,57 @@ pub fn weigh(gram: &[Vec<f64>], senders: &[Sender], faulty: usize) -> Vec<Verdic
             score.map(|score| after(score) as f32).or(before)
         })
         .collect();
-    let known = || trust.iter().map(|trust| f64::from(trust.unwrap_or(0.0)));
-    let usual = nth_largest(known(), senders.len() / 2);
+    let (members, known) =
+        (senders.len() + absent.len(), |trust: &Option<f32>| f64::from(trust.unwrap_or(0.0)));
+    let usual = nth_largest(trust.iter().chain(absent).map(known), members / 2);
     // Where honest records hardly agree, half of them could be below any threshold. So at most `faulty` are left out.
-    let least = (usual - 0.5 * usual.abs())
-        .min(nth_largest(known(), senders.len().saturating_sub(faulty + 1)));
+    let least =
+        nth_largest(trust.iter().chain(absent).map(known), members.saturating_sub(faulty + 1));
+    let is_left_out = |index: usize| known(&trust[index]) < least.min(usual - 0.5 * usual.abs());
+    let kept = || (0..senders.len()).filter(|index| !is_left_out(*index));
+    let middle = kept().count().saturating_sub(1) / 2;
     // So many senders cannot make the others look slow.
-    let most_steps = nth_largest(senders.iter().map(|sender| sender.steps.into()), faulty).max(1.0);
-    let part = |sender: &Sender| {
-        (f64::from(sender.steps) / most_steps).clamp(1.0 / f64::from(WHOLE_SHARE), 1.0)
+    let most_steps =
+        nth_largest(kept().map(|index| senders[index].steps.into()), faulty.min(middle)).max(1.0);
+    let part = |index: usize| {
+        (f64::from(senders[index].steps) / most_steps).clamp(1.0 / f64::from(WHOLE_SHARE), 1.0)
     };
     // The length of a path grows at least with the root of its steps.
-    let whole_lengths =
-        || lengths.iter().zip(senders).map(|(length, sender)| length / part(sender).sqrt());
-    let usual_length = nth_largest(whole_lengths(), senders.len().saturating_sub(1) / 2);
-    let verdict = |(index, (whole_length, known)): (usize, (f64, f64))| {
+    let whole_length = |index: usize| lengths[index] / part(index).sqrt();
+    let usual_length = nth_largest(kept().map(whole_length), kept().count() / 2);
+    let verdict = |index: usize| {
         let (clip, part) = match faulty {
-            0 => (1.0, part(&senders[index])),
+            0 => (1.0, part(index)),
             // A tiny record must not dilute the others.
             _ => (
-                (usual_length / whole_length).min(1.0),
-                part(&senders[index]).min(2.0 * lengths[index] / usual_length),
+                (usual_length / whole_length(index)).min(1.0),
+                part(index).min(2.0 * lengths[index] / usual_length),
             ),
         };
         let share = ((part * f64::from(WHOLE_SHARE)).round() as u8).max(1);
-        let is_left_out = known < least;
-        let weight =
-            (lengths[index] > 0.0 && !is_left_out).then_some(Weight { clip: clip as f32, share });
-        Verdict { weight, trust: trust[index], is_left_out }
+        let weight = (lengths[index] > 0.0 && !is_left_out(index))
+            .then_some(Weight { clip: clip as f32, share });
+        Verdict { weight, trust: trust[index], is_left_out: is_left_out(index) }
     };
-    whole_lengths().zip(known()).enumerate().map(verdict).collect()
+    (0..senders.len()).map(verdict).collect()
 }
 
-/// The mean cosine with the nearest records. `None` if there is no other record.
+/// How many independent records those that count are worth: 1 if they are equal, and their number if they are orthogonal.
+pub fn independent(gram: &[Vec<f64>], verdicts: &[Verdict]) -> f64 {
+    let counted = || {
+        verdicts
+            .iter()
+            .enumerate()
+            .filter_map(|(index, verdict)| Some((index, f64::from(verdict.weight?.clip))))
+    };
+    let lengths: f64 = counted().map(|(index, clip)| clip * gram[index][index].sqrt()).sum();
+    let square: f64 = counted()
+        .flat_map(|(a, clip)| counted().map(move |(b, other)| clip * other * gram[a][b]))
+        .sum();
+    (lengths * lengths / square).min(counted().count() as f64).max(1.0)
+}
+
+/// The mean cosine with the nearest records. `None` if there is no other record, or honest ones may be no majority.
 fn score(gram: &[Vec<f64>], lengths: &[f64], own: usize, faulty: usize) -> Option<f64> {
     let cosine = |other: usize| match lengths[own] * lengths[other] {
         0.0 => 0.0,
@@ -82,9 +106,10 @@ fn score(gram: &[Vec<f64>], lengths: &[f64], own: usize, faulty: usize) -> Optio
     let mut cosines: Vec<f64> =
         (0..lengths.len()).filter(|other| *other != own).map(cosine).collect();
     cosines.sort_by(|a, b| b.total_cmp(a));
+    let nearest =
+        &cosines[..cosines.len().checked_sub(faulty).filter(|nearest| *nearest >= faulty)?];
     // The very nearest may be accomplices with the same record. So they count no more than the next one.
-    let most = *cosines.get(faulty)?;
-    let nearest = &cosines[..cosines.len() - faulty];
+    let most = *nearest.get(faulty).or(nearest.last())?;
     Some(nearest.iter().map(|cosine| cosine.min(most)).sum::<f64>() / nearest.len() as f64)
 }
 
@@ -112,7 +137,7 @@ mod tests {
         let gram: Vec<Vec<f64>> =
             records.iter().map(|a| records.iter().map(|b| dot(a, b)).collect()).collect();
         let sender = |index| Sender { steps: if index < 5 { 10 } else { steps }, trust: None };
-        weigh(&gram, &(0..7).map(sender).collect::<Vec<_>>(), faulty)
+        weigh(&gram, &(0..7).map(sender).collect::<Vec<_>>(), &[], faulty)
     }
 
     fn times(factor: f32) -> impl Fn(&[f32], u64) -> Vec<f32> {
@@ -144,6 +169,23 @@ mod tests {
     }
 
     #[test]
+    fn a_liar_stays_out_while_honest_records_are_missing() {
+        let (gram, sender) =
+            ([vec![1.0, -0.5], vec![-0.5, 1.0]], |trust| Sender { steps: 10, trust: Some(trust) });
+        let verdicts = weigh(&gram, &[sender(0.4), sender(-0.4)], &[Some(0.4); 2], 1);
+        assert_eq!((counted(&verdicts), verdicts[0].trust), (vec![true, false], Some(0.4)));
+    }
+
+    #[test]
+    fn equal_records_are_worth_one_and_orthogonal_ones_their_number() {
+        let worth = |cosine: f64| {
+            let gram = [vec![1.0, cosine], vec![cosine, 1.0]];
+            independent(&gram, &weigh(&gram, &[Sender { steps: 1, trust: None }; 2], &[], 0))
+        };
+        assert_eq!([1.0, 0.0, -1.0].map(worth), [1.0, 2.0, 2.0]);
+    }
+
+    #[test]
     fn one_good_round_does_not_restore_trust() {
         let gram = vec![
             vec![1.0, 0.2, 0.2, 0.2],
@@ -152,6 +194,6 @@ mod tests {
             vec![0.2, 0.2, 0.2, 1.0],
         ];
         let senders = [0.2, 0.2, 0.2, -0.2].map(|trust| Sender { steps: 1, trust: Some(trust) });
-        assert_eq!(counted(&weigh(&gram, &senders, 1)), [true, true, true, false]);
+        assert_eq!(counted(&weigh(&gram, &senders, &[], 1)), [true, true, true, false]);
     }
 }

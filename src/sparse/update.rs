@@ -1,7 +1,7 @@
 //! The outer step: what the records of a round add to the agreed model.
 //!
 //! ```text
-//! agreed += Σ records / (senders^p · N^(1−p))
+//! agreed += gain · Σ records / (senders^p · N^(1−p))
 //! ```
 //!
 //! `N` members count, and `senders` of them chose this parameter. A member that took fewer steps counts as less than one in both
@@ -23,8 +23,7 @@ pub const SENDERS_MAX: usize = 16;
 /// The [`Weight::share`] of a member that took all steps. The shares of all senders fit a byte.
 pub const WHOLE_SHARE: u8 = 15;
 
-/// With groups up to this size, most numbers have several senders, and the update is nearly their mean. A mean has less noise than
-/// a member's own path, so it is lengthened by the fourth root of the members, up to √2. At 1.8, training on MNIST is unstable.
+/// With groups up to this size, most numbers have several senders, and the update is nearly their mean.
 pub(super) const DENSE_LOG2: u8 = 2;
 
 /// In a robust update, a record is in no block longer than this multiple of the median. Otherwise, an attacker could spend its
@@ -43,6 +42,12 @@ pub struct Weight {
     pub share: u8,
 }
 
+/// The [`Update::gain`] for this number of [independent](super::monna::independent) records. Their mean has less noise than a member's
+/// own path, so a nearly dense update is lengthened by the fourth root, up to √2. At 1.8, training on MNIST is unstable.
+pub fn gain(group_log2: u8, independent: f64) -> f32 {
+    if group_log2 <= DENSE_LOG2 { independent.min(4.0).sqrt().sqrt() as f32 } else { 1.0 }
+}
+
 /// The records of a round that count.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Update {
@@ -54,6 +59,8 @@ pub struct Update {
     pub group_log2: u8,
     /// The exponent `p`, in eighths.
     pub power_8: u8,
+    /// The factor of the whole update.
+    pub gain: f32,
     /// Whether records are clipped in each block.
     pub is_robust: bool,
     /// At most [`SENDERS_MAX`].
@@ -95,9 +102,10 @@ impl Update {
             (0..eighths).fold(1.0, |power, _| power * base.sqrt().sqrt().sqrt())
         };
         let all = members(self.records.iter().map(|(_, weight)| usize::from(weight.share)).sum());
-        let gain = if self.group_log2 <= DENSE_LOG2 { power(all.min(4.0), 2) } else { 1.0 };
         let (p, all) = (self.power_8.min(8), power(all, 8 - self.power_8.min(8)));
-        std::array::from_fn(|shares| (gain / (power(members(shares), p) * all)) as f32)
+        std::array::from_fn(|shares| {
+            (f64::from(self.gain) / (power(members(shares), p) * all)) as f32
+        })
     }
 
     /// Adds the records to the values of some consecutive blocks.
@@ -198,6 +206,7 @@ mod tests {
                 round: Round(2),
                 group_log2,
                 power_8,
+                gain: 1.0,
                 is_robust: false,
                 records,
             },
@@ -232,8 +241,7 @@ mod tests {
         let fifth: Vec<f32> = path.iter().map(|value| value / 5.0).collect();
         let alone = applied(&update(0, 0, &[(path.clone(), WHOLE_SHARE)]).0);
         let both = applied(&update(0, 0, &[(path, WHOLE_SHARE), (fifth, WHOLE_SHARE / 5)]).0);
-        let gain = 1.2_f32.powf(0.25);
-        assert!(alone.iter().zip(both).all(|(alone, both)| (gain * alone - both).abs() < 2e-4));
+        assert!(alone.iter().zip(both).all(|(alone, both)| (alone - both).abs() < 2e-4));
     }
 
     #[test]

@@ -252,6 +252,7 @@ fn record(bytes: &[u8]) {
     let verdicts = weigh(
         &codec.gram(&blobs.each_ref().map(Blob::bytes)),
         &[Sender { steps: 1, trust: None }; 4],
+        &[],
         1,
     );
     assert!(
@@ -264,7 +265,15 @@ fn record(bytes: &[u8]) {
         .filter_map(|(blob, verdict)| Some((blob, verdict.weight?)))
         .collect();
     let (update, mut state) = (
-        Update { draws, round, group_log2: group % 8, power_8, is_robust: true, records },
+        Update {
+            draws,
+            round,
+            group_log2: group % 8,
+            power_8,
+            gain: 1.4,
+            is_robust: true,
+            records,
+        },
         base.clone(),
     );
     update.apply(&mut state, false, 1);

@@ -15,9 +15,12 @@ use crate::run::manifest::Sparse;
 use crate::run::stopping::Report;
 use crate::sparse::codec::{Codec, record_len};
 use crate::sparse::commitment::Commitment;
-use crate::sparse::monna::{Sender, weigh};
+use crate::sparse::monna::{Sender, independent, weigh};
 use crate::sparse::plan::{Plan, Timing};
-use crate::sparse::update::{SENDERS_MAX, Update, WHOLE_SHARE, Weight};
+use crate::sparse::update::{SENDERS_MAX, Update, WHOLE_SHARE, Weight, gain};
+
+/// For this number of heights, MoNNA still counts on a member whose records are missing. So late records do not switch it off.
+const SEEN_HEIGHTS: usize = 8;
 
 /// The settings of a round.
 #[derive(Clone, Debug)]
@@ -36,6 +39,7 @@ pub(super) struct SparseOutcome {
     next: Plan,
     /// The records that are in the update.
     counted: Vec<(Origin, BlobId, Weight)>,
+    gain: f32,
     is_robust: bool,
     /// By origin.
     pub(super) trust: Vec<Option<f32>>,
@@ -196,17 +200,26 @@ impl RunState {
         };
         let (named, (senders, records)): (Vec<_>, (Vec<_>, Vec<_>)) =
             settings.blobs(certified.records.ledger).filter_map(sent).unzip();
-        let faulty = if sparse.monna { manifest.faulty_of(records.len()) } else { 0 };
+        let is_absent = |origin: &&Origin| {
+            named.iter().all(|(sender, _)| sender != *origin) && self.was_seen(**origin)
+        };
+        let drawn = settings.sparse.iter().flat_map(|round| &round.senders);
+        let absent: Vec<Option<f32>> =
+            drawn.filter(is_absent).map(|origin| trust[origin.index()]).collect();
+        let faulty =
+            if sparse.monna { manifest.faulty_of(records.len() + absent.len()) } else { 0 };
         let gram =
             Codec::new(&sparse.tensors, plan.group_log2, &manifest.draws(), Round(settings.height))
                 .gram(&records);
         let (mut counted, mut left_out) = (Vec::new(), Vec::new());
-        for ((origin, id), verdict) in named.into_iter().zip(weigh(&gram, &senders, faulty)) {
+        let verdicts = weigh(&gram, &senders, &absent, faulty);
+        let gain = gain(plan.group_log2, independent(&gram, &verdicts));
+        for ((origin, id), verdict) in named.into_iter().zip(verdicts) {
             trust[origin.index()] = verdict.trust;
             counted.extend(verdict.weight.map(|weight| (origin, id, weight)));
             left_out.extend(verdict.is_left_out.then_some(origin));
         }
-        (SparseOutcome { plan, next: plan, counted, is_robust: faulty > 0, trust }, left_out)
+        (SparseOutcome { plan, next: plan, counted, gain, is_robust: faulty > 0, trust }, left_out)
     }
 
     /// The records that counted in one of the last heights, with their members.
@@ -218,6 +231,16 @@ impl RunState {
     pub(in crate::protocol) fn was_present(&self, origin: Origin) -> bool {
         self.last()
             .is_none_or(|last| last.quotas.get(origin.index()).is_some_and(|quota| *quota > 0))
+    }
+
+    /// Whether a member has sent a commitment in one of the last heights, and is not excluded.
+    fn was_seen(&self, origin: Origin) -> bool {
+        let has_sent = |outcome: &HeightOutcome| {
+            outcome.quotas.get(origin.index()).is_some_and(|quota| *quota > 0)
+        };
+        let mut recent = self.outcomes.iter().rev().take(SEEN_HEIGHTS);
+        (self.certified < 2 || recent.any(|outcome| has_sent(outcome)))
+            && !self.is_excluded(origin, self.certified)
     }
 
     /// The members' trust after the last certified height, by origin.
@@ -251,7 +274,8 @@ impl RunState {
         let first =
             rollbacks.iter().map(|rollback| rollback.to.heights).fold(from.min(to), u64::min);
         let update = |height: u64| {
-            let SparseOutcome { plan, counted, is_robust, .. } = self.sparse_outcome(height)?;
+            let SparseOutcome { plan, counted, gain, is_robust, .. } =
+                self.sparse_outcome(height)?;
             let records = counted
                 .iter()
                 .map(|(_, id, weight)| Some((blob(id)?, *weight)))
@@ -264,6 +288,7 @@ impl RunState {
                     round,
                     group_log2,
                     power_8: plan.power_8(),
+                    gain: *gain,
                     is_robust: *is_robust,
                     records,
                 },
