@@ -16,6 +16,7 @@ use crate::consensus::blob::Blob;
 use crate::learner::Learner;
 use crate::sparse::codec::Codec;
 use crate::sparse::job::{Job, Trained};
+use crate::sparse::monna::Ratings;
 
 /// The largest number in a record.
 const VALUE_MAX: f64 = 1e6;
@@ -29,7 +30,7 @@ impl ValueAttack {
         learner.train_on(job, self.flipped.as_deref())
     }
 
-    /// Replaces the record of a round. `honest` are the numbers from which honest members make theirs. If none are known, the liar's
+    /// Replaces the record of a round, and gives all others the worst rating. `honest` are the numbers from which honest members make theirs. If none are known, the liar's
     /// own stand for them.
     pub fn forge(
         &mut self,
@@ -38,6 +39,7 @@ impl ValueAttack {
         honest: &[&[f32]],
         trained: &mut Trained,
     ) {
+        trained.ratings = Ratings::new(job.rated.iter().map(|_| Some(-1.0)));
         let Some(record) = &mut trained.record else { return };
         let (codec, own) = (learner.codec(job), learner.rest());
         let honest = if honest.is_empty() { &[own] } else { honest };
@@ -99,16 +101,17 @@ impl ValueAttack {
         if self.attacker.lie.kind == FaultKind::Apart {
             return apart;
         }
-        let agreement = |values: &[f32], others: &[Vec<f32>]| {
-            others.iter().map(|other| dot(values, other)).sum::<f32>() / others.len() as f32
+        let cosine = |a: &[f32], b: &[f32]| {
+            dot(a, b) / (dot(a, a) * dot(b, b)).sqrt().max(f32::MIN_POSITIVE)
+        };
+        // MoNNA's score and rating, against the honest members from one on.
+        let agreement = |values: &[f32], first: usize| {
+            let score: f32 = records[first..].iter().map(|record| cosine(values, record)).sum();
+            score.min(honest[first..].iter().map(|rest| cosine(values, rest)).sum())
+                / (records.len() - first) as f32
         };
         // A liar that knows only its own numbers guesses how well honest records agree.
-        let wanted = BORDERLINE
-            * if records.len() > 1 {
-                agreement(&records[0], &records[1..])
-            } else {
-                0.1 * usual * usual
-            };
+        let wanted = BORDERLINE * if records.len() > 1 { agreement(&records[0], 1) } else { 0.3 };
         let mean = scaled(mean, usual);
         let mixed = |part: f32| {
             scaled(
@@ -119,7 +122,7 @@ impl ValueAttack {
             )
         };
         let [_, part] = (0..8).fold([0.0, 4.0], |[low, high], _| match 0.5 * (low + high) {
-            middle if agreement(&mixed(middle), &records) < wanted => [middle, high],
+            middle if agreement(&mixed(middle), 0) < wanted => [middle, high],
             middle => [low, middle],
         });
         mixed(part)

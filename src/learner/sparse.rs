@@ -1,13 +1,16 @@
 //! A member's round of the sparse method, for the built-in models: steps of AdamW in all parameters, and the record of where they led.
 
 use super::{Learner, seed};
+use crate::base::id::Round;
 use crate::base::sample::minibatch;
+use crate::consensus::blob::Blob;
 use crate::model::objective::Objective;
 use crate::model::params::State;
 use crate::sparse::adamw::AdamW;
 use crate::sparse::codec::Codec;
 use crate::sparse::feedback::ErrorFeedback;
 use crate::sparse::job::{Fate, Job, Trained};
+use crate::sparse::monna::Ratings;
 
 /// What a member has besides the agreed model. It is lost in a restart, which costs a round or two.
 pub(super) struct Member {
@@ -24,6 +27,7 @@ impl Learner {
 
     /// Trains a round. A Byzantine member may use another objective.
     pub(crate) fn train_on(&mut self, job: &Job, objective: Option<&dyn Objective>) -> Trained {
+        let ratings = self.rate(job);
         let codec = job.sends.then(|| self.codec(job));
         let Learner { member, state, scratch, rows, frames, .. } = self;
         let objective = objective.unwrap_or(&*self.objective);
@@ -66,11 +70,32 @@ impl Learner {
         }
         scratch.gradient = gradient;
         feedback.end(state, weights);
+        if !job.sends {
+            feedback.fade();
+        }
         Trained {
             round: job.round,
             steps: job.steps,
+            ratings,
             record: codec.and_then(|codec| feedback.record(codec, job.round)),
         }
+    }
+
+    /// The cosines between the records of the last round and this member's numbers of that round.
+    fn rate(&self, job: &Job) -> Ratings {
+        let rest = self.rest();
+        if job.rated.is_empty() || rest.is_empty() {
+            return Ratings::default();
+        }
+        let (sizes, round) = (self.state.layout().sizes(), Round(job.round.0 - 1));
+        let codec = Codec::new(&sizes, job.rated_group_log2, &self.frames.draws, round);
+        let length = ndarray::ArrayView1::from(rest);
+        let length = f64::from(length.dot(&length)).sqrt();
+        let cosine = |record: &Option<Blob>| {
+            Some(codec.project(record.as_ref()?.bytes(), rest) / length)
+                .filter(|cosine| cosine.is_finite())
+        };
+        Ratings::new(job.rated.iter().map(cosine))
     }
 
     /// The groups of a job's round.

@@ -163,6 +163,22 @@ impl Codec {
         }
     }
 
+    /// The length of the part of some values, one per parameter, that lies along a record. It is zero for an empty record.
+    pub fn project(&self, record: &[u8], values: &[f32]) -> f64 {
+        let (mut decoded, mut product, mut square) = (Decoded::default(), 0.0, f64::MIN_POSITIVE);
+        for block in &self.blocks {
+            let (places, values) = (self.places(block), &values[block.offset..][..block.len]);
+            decoded.read(block, &places, record);
+            let groups = decoded.rows.iter().zip(&decoded.values).enumerate();
+            let term = |(group, (row, value)): (usize, (&u8, &f32))| {
+                Some(value * values.get(places.index(group, *row))?)
+            };
+            product += f64::from(groups.filter_map(term).sum::<f32>());
+            square += f64::from(dot(&decoded, &decoded));
+        }
+        product / square.sqrt()
+    }
+
     /// The values of a record, one per parameter.
     pub fn decode(&self, record: &[u8]) -> Vec<f32> {
         let mut values = vec![0.0; self.dim()];

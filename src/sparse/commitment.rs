@@ -1,6 +1,8 @@
 //! What a member signs in a round: the hash of its record, and what it has measured.
 
+use super::monna::Ratings;
 use super::plan::Timing;
+use super::update::SENDERS_MAX;
 use crate::run::stopping::Report;
 
 /// A member's segment of a height.
@@ -14,18 +16,25 @@ pub struct Commitment {
     pub timing: Timing,
     /// The loss of the model before the last round, and how long the run has lasted.
     pub report: Report,
+    /// How it rates the records of the last round.
+    pub ratings: Ratings,
 }
 
 impl Commitment {
     /// The number of its bytes.
-    pub const LEN: usize = 32 + 2 + 12 + Report::LEN;
+    pub const LEN: usize = 32 + 2 + 12 + Report::LEN + SENDERS_MAX;
 
     /// Its bytes. Numbers are little endian, and a root of zeros stands for none.
     pub fn encode(&self) -> Vec<u8> {
         let Timing { step_s, latency_s, byte_s } = self.timing;
         let times = [step_s, latency_s, byte_s].into_iter().flat_map(f32::to_le_bytes);
         let root = self.root.unwrap_or_default().into_iter();
-        root.chain(self.steps.to_le_bytes()).chain(times).chain(self.report.encode()).collect()
+        let ratings = self.ratings.0.map(i8::cast_unsigned);
+        root.chain(self.steps.to_le_bytes())
+            .chain(times)
+            .chain(self.report.encode())
+            .chain(ratings)
+            .collect()
     }
 
     /// `None` if the bytes have another length.
@@ -39,6 +48,7 @@ impl Commitment {
             steps: u16::from_le_bytes(*steps),
             timing: Timing { step_s, latency_s, byte_s },
             report: Report::decode(&rest[12..])?,
+            ratings: Ratings(rest.last_chunk()?.map(u8::cast_signed)),
         })
     }
 }

@@ -1,5 +1,6 @@
 //! What the protocol asks of a member in a round, and what it gets back.
 
+use super::monna::Ratings;
 use super::plan::Plan;
 use crate::base::id::{NodeId, Round};
 use crate::consensus::blob::Blob;
@@ -21,6 +22,10 @@ pub struct Job {
     pub sends: bool,
     /// What became of its last round.
     pub last: Fate,
+    /// The records of that round, by sender, if this member is to rate them. Its own is left out.
+    pub rated: Vec<Option<Blob>>,
+    /// The group size of these records.
+    pub rated_group_log2: u8,
 }
 
 /// What became of a member's last round.
@@ -43,4 +48,6 @@ pub struct Trained {
     pub steps: u16,
     /// The record, if one was asked for and the member's numbers are finite.
     pub record: Option<Blob>,
+    /// How the job's rated records agree with this member's own numbers.
+    pub ratings: Ratings,
 }

@@ -1,13 +1,43 @@
 //! MoNNA on records: which of them count, and how much (Farhadkhani et al. 2023).
 //!
-//! A member's *score* is the mean cosine between its record and the nearest two thirds of the others. Its *trust* is the momentum
-//! of its scores. Members below half of the median trust are left out, and the others are clipped to the median length. This needs
-//! only the records, so every node finds the same, without audits or common data.
+//! A record's *score* is its mean cosine with the nearest two thirds of the others. That misses lies about numbers which no other
+//! record has. So members also *rate* the last round's records, by the cosine with their own uncompressed numbers. The lower one of
+//! score and median rating counts, and a member's *trust* is its momentum. Members below half of the median trust are left out, and
+//! the others are clipped to the median length. All of this is in the decided block, so every node finds the same, without audits or
+//! common data.
 
-use super::update::{WHOLE_SHARE, Weight};
+use super::update::{SENDERS_MAX, WHOLE_SHARE, Weight};
 
 /// The part of a new score in a member's trust.
 const NEW: f64 = 0.3;
+
+/// A member's cosines with the records of a round, by sender, in 1/127. −128 stands for none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ratings(pub [i8; SENDERS_MAX]);
+
+impl Default for Ratings {
+    fn default() -> Ratings {
+        Ratings([i8::MIN; SENDERS_MAX])
+    }
+}
+
+impl Ratings {
+    /// The ratings with these cosines.
+    pub fn new(mut cosines: impl Iterator<Item = Option<f64>>) -> Ratings {
+        let rating = |cosine: f64| (127.0 * cosine.clamp(-1.0, 1.0)).round() as i8;
+        Ratings(std::array::from_fn(|_| cosines.next().flatten().map_or(i8::MIN, rating)))
+    }
+
+    /// The median of some members' cosines with one sender. `None` if `faulty` of them could have chosen it.
+    pub fn median(all: impl Iterator<Item = Ratings>, sender: usize, faulty: usize) -> Option<f64> {
+        let mut known: Vec<i8> = all
+            .filter_map(|ratings| ratings.0.get(sender).copied())
+            .filter(|rating| *rating != i8::MIN)
+            .collect();
+        known.sort_unstable();
+        (known.len() > 2 * faulty).then(|| f64::from(known[known.len() / 2]) / 127.0)
+    }
+}
 
 /// A member with a record in this round.
 #[derive(Clone, Copy, Debug)]
@@ -16,6 +46,8 @@ pub struct Sender {
     pub steps: u16,
     /// Its trust so far. `None` for its first record.
     pub trust: Option<f32>,
+    /// The median rating of its last record.
+    pub rating: Option<f64>,
 }
 
 /// What follows for a member.
@@ -44,7 +76,12 @@ pub fn weigh(
             let after = |score| {
                 before.map_or(score, |before| f64::from(before) + NEW * (score - f64::from(before)))
             };
-            score.map(|score| after(score) as f32).or(before)
+            score
+                .into_iter()
+                .chain(senders[index].rating)
+                .reduce(f64::min)
+                .map(|score| after(score) as f32)
+                .or(before)
         })
         .collect();
     let (members, known) =
@@ -136,7 +173,8 @@ mod tests {
         let dot = |a: &Vec<f32>, b: &Vec<f32>| a.iter().zip(b).map(|(a, b)| f64::from(a * b)).sum();
         let gram: Vec<Vec<f64>> =
             records.iter().map(|a| records.iter().map(|b| dot(a, b)).collect()).collect();
-        let sender = |index| Sender { steps: if index < 5 { 10 } else { steps }, trust: None };
+        let sender =
+            |index| Sender { steps: if index < 5 { 10 } else { steps }, trust: None, rating: None };
         weigh(&gram, &(0..7).map(sender).collect::<Vec<_>>(), &[], faulty)
     }
 
@@ -170,8 +208,11 @@ mod tests {
 
     #[test]
     fn a_liar_stays_out_while_honest_records_are_missing() {
-        let (gram, sender) =
-            ([vec![1.0, -0.5], vec![-0.5, 1.0]], |trust| Sender { steps: 10, trust: Some(trust) });
+        let (gram, sender) = ([vec![1.0, -0.5], vec![-0.5, 1.0]], |trust| Sender {
+            steps: 10,
+            trust: Some(trust),
+            rating: None,
+        });
         let verdicts = weigh(&gram, &[sender(0.4), sender(-0.4)], &[Some(0.4); 2], 1);
         assert_eq!((counted(&verdicts), verdicts[0].trust), (vec![true, false], Some(0.4)));
     }
@@ -180,9 +221,31 @@ mod tests {
     fn equal_records_are_worth_one_and_orthogonal_ones_their_number() {
         let worth = |cosine: f64| {
             let gram = [vec![1.0, cosine], vec![cosine, 1.0]];
-            independent(&gram, &weigh(&gram, &[Sender { steps: 1, trust: None }; 2], &[], 0))
+            independent(
+                &gram,
+                &weigh(&gram, &[Sender { steps: 1, trust: None, rating: None }; 2], &[], 0),
+            )
         };
         assert_eq!([1.0, 0.0, -1.0].map(worth), [1.0, 2.0, 2.0]);
+    }
+
+    #[test]
+    fn a_record_that_fits_the_others_but_not_their_members_numbers_is_left_out() {
+        let gram: Vec<Vec<f64>> =
+            (0..4).map(|a| (0..4).map(|b| if a == b { 1.0 } else { 0.2 }).collect()).collect();
+        // The last member lies, also in its ratings.
+        let rate = |judge: usize| {
+            Ratings::new((0..4).map(move |of| {
+                (of != judge).then_some(if judge == 3 || of == 3 { -0.3 } else { 0.3 })
+            }))
+        };
+        let sender =
+            |of| Sender { steps: 1, trust: None, rating: Ratings::median((0..4).map(rate), of, 1) };
+        assert_eq!(
+            counted(&weigh(&gram, &[0, 1, 2, 3].map(sender), &[], 1)),
+            [true, true, true, false]
+        );
+        assert_eq!(Ratings::median((2..4).map(rate), 0, 1), None);
     }
 
     #[test]
@@ -193,7 +256,11 @@ mod tests {
             vec![0.2, 0.2, 1.0, 0.2],
             vec![0.2, 0.2, 0.2, 1.0],
         ];
-        let senders = [0.2, 0.2, 0.2, -0.2].map(|trust| Sender { steps: 1, trust: Some(trust) });
+        let senders = [0.2, 0.2, 0.2, -0.2].map(|trust| Sender {
+            steps: 1,
+            trust: Some(trust),
+            rating: None,
+        });
         assert_eq!(counted(&weigh(&gram, &senders, &[], 1)), [true, true, true, false]);
     }
 }

@@ -169,6 +169,7 @@ fn measured(output: Output) -> Option<Input> {
             Some(Input::Trained(job::Trained {
                 round: job.round,
                 steps: job.steps,
+                ratings: Default::default(),
                 record: Some(record),
             }))
         }
@@ -251,7 +252,7 @@ fn record(bytes: &[u8]) {
     let blobs = [(); 4].map(|()| Blob::new(0, bytes.by_ref().take(codec.record_len()).collect()));
     let verdicts = weigh(
         &codec.gram(&blobs.each_ref().map(Blob::bytes)),
-        &[Sender { steps: 1, trust: None }; 4],
+        &[Sender { steps: 1, trust: None, rating: None }; 4],
         &[],
         1,
     );

@@ -110,6 +110,7 @@ impl Trainer for Bookkeeper {
         Trained {
             round: job.round,
             steps: job.steps,
+            ratings: Default::default(),
             record: job.sends.then(|| Blob::new(job.round.0, bytes.collect())),
         }
     }

@@ -15,7 +15,7 @@ use crate::run::manifest::Sparse;
 use crate::run::stopping::Report;
 use crate::sparse::codec::{Codec, record_len};
 use crate::sparse::commitment::Commitment;
-use crate::sparse::monna::{Sender, independent, weigh};
+use crate::sparse::monna::{Ratings, Sender, independent, weigh};
 use crate::sparse::plan::{Plan, Timing};
 use crate::sparse::update::{SENDERS_MAX, Update, WHOLE_SHARE, Weight, gain};
 
@@ -190,16 +190,14 @@ impl RunState {
             .and_then(|last| last.sparse.as_ref())
             .map_or(Vec::new(), |last| last.trust.clone());
         trust.resize(trust.len().max(settings.roster_len), None);
-        let sent = |(origin, id): (Origin, BlobId)| {
-            let sender =
-                Sender { steps: commitments[origin.index()]?.steps, trust: trust[origin.index()] };
-            Some((
-                (origin, id),
-                (sender, certified.blobs.get(&id).expect("a height ends with its blobs").bytes()),
-            ))
-        };
-        let (named, (senders, records)): (Vec<_>, (Vec<_>, Vec<_>)) =
-            settings.blobs(certified.records.ledger).filter_map(sent).unzip();
+        let named: Vec<_> = settings
+            .blobs(certified.records.ledger)
+            .filter(|(origin, _)| commitments[origin.index()].is_some())
+            .collect();
+        let records: Vec<_> = named
+            .iter()
+            .map(|(_, id)| certified.blobs.get(id).expect("a height ends with its blobs").bytes())
+            .collect();
         let is_absent = |origin: &&Origin| {
             named.iter().all(|(sender, _)| sender != *origin) && self.was_seen(**origin)
         };
@@ -208,6 +206,23 @@ impl RunState {
             drawn.filter(is_absent).map(|origin| trust[origin.index()]).collect();
         let faulty =
             if sparse.monna { manifest.faulty_of(records.len() + absent.len()) } else { 0 };
+        let rated =
+            settings.height.checked_sub(1).and_then(|before| self.settings(rules, before)?.sparse);
+        let rating = |origin: Origin| {
+            let place = rated.as_ref()?.senders.binary_search(&origin).ok()?;
+            let others = (0..).map(Origin).zip(commitments).filter(|(judge, _)| *judge != origin);
+            Ratings::median(
+                others.filter_map(|(_, commitment)| Some(commitment.as_ref()?.ratings)),
+                place,
+                faulty,
+            )
+        };
+        let sender = |&(origin, _): &(Origin, BlobId)| Sender {
+            steps: commitments[origin.index()].map_or(0, |commitment| commitment.steps),
+            trust: trust[origin.index()],
+            rating: rating(origin),
+        };
+        let senders: Vec<Sender> = named.iter().map(sender).collect();
         let gram =
             Codec::new(&sparse.tensors, plan.group_log2, &manifest.draws(), Round(settings.height))
                 .gram(&records);

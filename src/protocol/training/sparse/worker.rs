@@ -6,7 +6,7 @@
 use super::waiting::Exchange;
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
-use crate::consensus::blob::BlobId;
+use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ledger::{Segment, Tag};
 use crate::protocol::method::Context;
 use crate::protocol::{Event, GradientClock, Output, Stats};
@@ -105,13 +105,7 @@ impl Worker {
             let step_s = now.since(since).as_secs_f64() / f64::from(trained.steps.max(1));
             self.step_s = Some(self.step_s.map_or(step_s, |mean| mean + (step_s - mean) / 3.0));
             if trained.round.0 == node.deciding.certified() {
-                self.report(
-                    node,
-                    trained.record.map(|record| record.id().root),
-                    trained.steps,
-                    round_s,
-                    now,
-                );
+                self.report(node, Some(trained), round_s, now);
                 return true;
             }
         }
@@ -161,11 +155,17 @@ impl Worker {
         self.next_round = height + 1;
         let is_void = deciding.state().guard().is_some_and(|guard| guard.undoing(height).is_some());
         if run.follows || is_void || round.plan.steps == 0 {
-            self.report(node, None, 0, round_s, now);
+            self.report(node, None, round_s, now);
             return Ok(true);
         }
         let before = self.last.replace(Last { round: height, record: None, fate: Fate::Unsent });
+        let is_fresh =
+            before.as_ref().is_some_and(|last| last.round + 1 == height && last.fate != Fate::Void);
+        let (rated, rated_group_log2) =
+            is_fresh.then(|| rated(node, origin)).flatten().unwrap_or_default();
         out.push(Output::Train(Job {
+            rated,
+            rated_group_log2,
             round: Round(height),
             owner: run.me,
             plan: round.plan,
@@ -222,14 +222,10 @@ impl Worker {
     }
 
     /// Makes the commitment of the lowest open round.
-    fn report(
-        &mut self,
-        node: Context<'_>,
-        root: Option<[u8; 32]>,
-        steps: u16,
-        round_s: f64,
-        now: Time,
-    ) {
+    fn report(&mut self, node: Context<'_>, trained: Option<Trained>, round_s: f64, now: Time) {
+        let (root, steps, ratings) = trained.map_or_else(Default::default, |trained| {
+            (trained.record.map(|record| record.id().root), trained.steps, trained.ratings)
+        });
         let (height, manifest) = (node.deciding.certified(), &node.run.rules.manifest);
         let passed_s = now.since(self.reported_at.replace(now).unwrap_or(now)).as_secs_f64();
         let elapsed_s = node.deciding.state().stopping(manifest).elapsed_s()
@@ -253,6 +249,7 @@ impl Worker {
                 root,
                 steps,
                 timing,
+                ratings,
                 report: Report { loss, elapsed_s: elapsed_s as f32 },
             },
         ));
@@ -315,4 +312,25 @@ impl Worker {
             last.fate = Fate::Void;
         }
     }
+}
+
+/// The others' records of the last certified round, by sender, and their group size. `None` if MoNNA has nothing to do.
+fn rated(
+    Context { run, deciding, .. }: Context<'_>,
+    me: Origin,
+) -> Option<(Vec<Option<Blob>>, u8)> {
+    let (manifest, height) = (&run.rules.manifest, deciding.certified() - 1);
+    let (settings, ledger) = deciding.settings(height).zip(deciding.ledger(height))?;
+    let round =
+        settings.sparse.as_ref().filter(|round| manifest.faulty_of(round.senders.len()) > 0)?;
+    let record = |sender: &Origin| {
+        let (_, id) =
+            settings.blobs(ledger).find(|(origin, _)| origin == sender && *origin != me)?;
+        deciding.blob(&id).cloned()
+    };
+    manifest
+        .sparse
+        .as_ref()?
+        .monna
+        .then(|| (round.senders.iter().map(record).collect(), round.plan.group_log2))
 }
