@@ -153,7 +153,7 @@ impl RunState {
             rules,
             height,
             Report::median(&reports, faulty),
-            [plan.steps, next.steps],
+            [plan, next].map(|plan| plan.duration(sparse, next.timing)),
         );
         let rounds_left = (sparse.steps - next.first_step).div_ceil(next.steps.max(1).into());
         let stopping = stopping.at_most(height + 2 + rounds_left);
