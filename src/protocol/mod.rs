@@ -198,10 +198,12 @@ impl Protocol {
         self.training.0.progress(self.node())
     }
 
-    /// Keeps a whole blob, and tells the neighbors.
+    /// Keeps a whole blob, and tells the neighbors. A follower tells only those that ask.
     fn keep_blob(&mut self, blob: Blob, out: &mut Vec<Output>) {
         out.push(Output::Store(blob.clone()));
-        self.blobs.announce(blob.id(), Vec::new(), out);
+        if !self.run.follows {
+            self.blobs.announce(blob.id(), Vec::new(), out);
+        }
         self.deciding.store(blob);
     }
 

@@ -232,6 +232,9 @@ pub struct Stats {
     /// Signatures of other nodes that were checked.
     #[serde(skip)]
     pub signatures: u64,
+    /// Bytes of blobs that were read from the disk for neighbors.
+    #[serde(skip)]
+    pub loaded: u64,
 }
 
 /// News for people, logs and metrics.

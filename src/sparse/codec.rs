@@ -97,15 +97,29 @@ pub(super) struct Decoded {
 /// Finds the parameter that a group's row stands for.
 pub(super) struct Places {
     groups: usize,
-    turns: [u16; 1 << GROUP_LOG2_MAX],
+    turns: [u32; 1 << GROUP_LOG2_MAX],
 }
 
 impl Places {
     /// The index within the block. It is beyond the block for a row that the group does not have.
     #[inline(always)]
     pub(super) fn index(&self, group: usize, row: u8) -> usize {
-        let turned = group + usize::from(self.turns[usize::from(row) % self.turns.len()]);
+        let turned = group + self.turns[usize::from(row) % self.turns.len()] as usize;
         usize::from(row) * self.groups + turned.min(turned.wrapping_sub(self.groups))
+    }
+
+    /// [`Places::index`] for all groups.
+    pub(super) fn indices(&self, rows: &[u8], indices: &mut Vec<u32>) {
+        indices.resize(rows.len(), 0);
+        indices_of(&self.turns, self.groups as u32, rows, indices);
+    }
+}
+
+#[multiversion(targets("x86_64+avx512f+avx512bw+avx512vl", "x86_64+avx2+bmi2", "aarch64+neon"))]
+fn indices_of(turns: &[u32; 1 << GROUP_LOG2_MAX], groups: u32, rows: &[u8], indices: &mut [u32]) {
+    for (group, (index, &row)) in indices.iter_mut().zip(rows).enumerate() {
+        let turned = group as u32 + turns[usize::from(row) % turns.len()];
+        *index = u32::from(row) * groups + turned.min(turned.wrapping_sub(groups));
     }
 }
 
@@ -129,7 +143,7 @@ impl Codec {
 
     pub(super) fn places(&self, block: &Block) -> Places {
         let groups = block.groups();
-        let turns = self.turns.map(|turn| ((u64::from(turn) * groups as u64) >> 32) as u16);
+        let turns = self.turns.map(|turn| ((u64::from(turn) * groups as u64) >> 32) as u32);
         Places { groups, turns }
     }
 
@@ -287,7 +301,7 @@ fn encode_block(
     keys.clear();
     keys.resize(groups.next_multiple_of(LANES), 0);
     for (row, values) in values.chunks(groups).enumerate() {
-        let turn = usize::from(places.turns[row]);
+        let turn = places.turns[row] as usize;
         let (wrapped, straight) = values.split_at(turn.min(values.len()));
         for (first, values) in [(0, straight), (groups - turn, wrapped)] {
             for (key, value) in keys[first..].iter_mut().zip(values) {

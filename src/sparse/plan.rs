@@ -164,8 +164,13 @@ impl Plan {
 
     /// How long this round takes with these times, exchange included, in steps.
     pub fn duration(&self, sparse: &Sparse, timing: Timing) -> u16 {
-        let exchange_s = timing.latency_s + timing.byte_s * record_len(&sparse.tensors, self.group_log2) as f32;
-        self.steps.saturating_add(if timing.step_s > 0.0 { (exchange_s / timing.step_s) as u16 } else { 0 })
+        let exchange_s =
+            timing.latency_s + timing.byte_s * record_len(&sparse.tensors, self.group_log2) as f32;
+        self.steps.saturating_add(if timing.step_s > 0.0 {
+            (exchange_s / timing.step_s) as u16
+        } else {
+            0
+        })
     }
 
     /// The exponent `p` of the outer step, in eighths: `log₂(H·G/16) / 5`, from 0 to ¾. With few bytes per step, a number has grown

@@ -11,7 +11,7 @@
 use bincode::{Decode, Encode};
 use multiversion::multiversion;
 
-use super::codec::{Block, Codec, Decoded, dot};
+use super::codec::{Block, Codec, Decoded, ROUNDER, dot};
 use crate::base::float::pow2_f64;
 use crate::base::id::{Round, RunId};
 use crate::consensus::blob::Blob;
@@ -119,7 +119,8 @@ impl Update {
         mut values: &mut [i32],
     ) {
         let mut decoded = vec![Decoded::default(); self.records.len()];
-        let (mut senders, mut ahead) = (Vec::new(), 0);
+        let (mut senders, mut changes, mut indices, mut ahead) =
+            (Vec::new(), Vec::new(), Vec::new(), 0);
         for block in blocks {
             let (places, values) =
                 (codec.places(block), values.split_off_mut(..block.len).expect("as long"));
@@ -136,13 +137,12 @@ impl Update {
                 for (other, (_, weight)) in decoded.iter().zip(&self.records) {
                     count_senders(&own.rows, &other.rows, weight.share, &mut senders);
                 }
-                let (scale, groups) = (unit * clip, own.rows.iter().zip(&own.values).zip(&senders));
-                for (group, ((&row, value), &senders)) in groups.enumerate() {
-                    if let Some(sum) = values.get_mut(places.index(group, row)) {
-                        // Through `i64`, the largest changes wrap alike in both directions.
-                        let change =
-                            (value * factors[usize::from(senders)] * scale).clamp(-1e18, 1e18);
-                        *sum = sum.wrapping_add(change as i64 as i32);
+                changes.resize(own.rows.len(), 0);
+                round_changes(&own.values, &senders, factors, unit * clip, &mut changes);
+                places.indices(&own.rows, &mut indices);
+                for (&index, &change) in indices.iter().zip(&changes) {
+                    if let Some(sum) = values.get_mut(index as usize) {
+                        *sum = sum.wrapping_add(change);
                     }
                 }
             }
@@ -168,6 +168,25 @@ impl Update {
             .zip(lengths)
             .map(|(clip, length)| if length > most { clip * most / length } else { clip })
             .collect()
+    }
+}
+
+/// A record's part of the update, in the state's integers. The opposite `scale` gives exactly the opposite numbers.
+#[multiversion(targets("x86_64+avx512f+avx512bw+avx512vl", "x86_64+avx2+bmi2", "aarch64+neon"))]
+fn round_changes(
+    values: &[f32],
+    senders: &[u8],
+    factors: &[f32; 256],
+    scale: f32,
+    changes: &mut [i32],
+) {
+    let rounded =
+        |value: f32| (value + ROUNDER).to_bits().wrapping_sub(ROUNDER.to_bits()).cast_signed();
+    for ((change, value), senders) in changes.iter_mut().zip(values).zip(senders) {
+        let exact = (value * factors[usize::from(*senders)] * scale).clamp(-2e9, 2e9);
+        // A cast would not become vector instructions, and one rounding does not reach so far.
+        let high = rounded(exact / 2048.0);
+        *change = (high << 11).wrapping_add(rounded(exact - 2048.0 * high as f32));
     }
 }
 
@@ -278,6 +297,6 @@ mod tests {
             *record = Blob::new(2, bytes.collect());
         }
         update.apply(&mut state, false, 2);
-        assert_eq!(&hex::encode(state.hash())[..16], "43140f9e442a2546");
+        assert_eq!(&hex::encode(state.hash())[..16], "b1c5247eceb975d6");
     }
 }

@@ -61,12 +61,14 @@ impl Daemon {
 
     fn on_frame(&mut self, peer: PeerId, bytes: Vec<u8>) -> Result<(), DaemonError> {
         let Some(from) = node_of(peer) else { return Ok(()) };
-        // Most bytes of the sparse method are pieces, which are only hashed.
-        let len =
-            if self.protocol.manifest().sparse.is_some() { bytes.len() / 16 } else { bytes.len() };
-        let before = self.protocol.stats().signatures;
+        let (len, before) = (bytes.len(), self.protocol.stats());
         self.feed(Input::Frame { from, bytes })?;
-        let signatures = self.protocol.stats().signatures.saturating_sub(before);
+        let after = self.protocol.stats();
+        let signatures = after.signatures.saturating_sub(before.signatures);
+        // Pieces, and the records that are read for the neighbor, are only hashed.
+        let loaded = after.loaded.saturating_sub(before.loaded) as usize;
+        let len =
+            if self.protocol.manifest().sparse.is_some() { len / 16 + loaded / 4 } else { len };
         self.peers.afford(
             &self.protocol,
             &mut self.network,

@@ -117,8 +117,9 @@ impl Blobs {
                     have.push((*id, Vec::new()))
                 }
                 Some(download) => have.extend(download.bitmap().map(|pieces| (*id, pieces))),
-                None if id.height < deciding.certified() => {
-                    out.extend(self.lending.load(*id, to).then_some(Output::Load(*id)))
+                None if id.height < deciding.certified() && self.lending.load(*id, to) => {
+                    self.stats.loaded += u64::from(id.len);
+                    out.push(Output::Load(*id));
                 }
                 None => {}
             }

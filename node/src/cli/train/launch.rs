@@ -343,13 +343,18 @@ fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
     } else if outcome.ending == Ending::Certified {
         crate::console::print(&format!(
             "certified: {} rounds, {} members, digest {}\nmodel {}, held-out {}, \
-             {} projected gradients measured here\n",
+             {} {} here\n",
             status.round,
             status.members,
             line.digest.as_deref().unwrap_or_default(),
             line.state_hash.as_deref().unwrap_or_default(),
             measure.quality(line.accuracy, line.loss),
-            line.probes
+            line.probes,
+            if line.length.is_some_and(|length| length.pace.is_some()) {
+                "bytes of records made"
+            } else {
+                "projected gradients measured"
+            }
         ))?;
         eprintln!(
             "`rumormill export` writes the model for PyTorch, and `rumormill eval` measures it"

@@ -31,6 +31,9 @@ const FIRST_ROUND_S: f64 = 0.1;
 /// Members end a round at most this part of its time apart.
 const SKEW: f64 = 0.0625;
 
+/// Earlier plans follow from the times of the start, which are too long.
+const WARNED_FROM: u64 = 5;
+
 /// This node's part in a run of the sparse method.
 #[derive(Default)]
 pub(super) struct SparseTraining {
@@ -65,7 +68,10 @@ impl SparseTraining {
         let rollback =
             state.guard().and_then(|guard| guard.last()).filter(|last| last.height == height);
         out.extend(rollback.map(|rollback| Output::Event(Event::RolledBack(rollback))));
-        if let Some(plan) = state.last_plan().filter(|plan| plan.is_too_slow && !self.has_warned) {
+        if let Some(plan) = state
+            .last_plan()
+            .filter(|plan| plan.is_too_slow && height >= WARNED_FROM && !self.has_warned)
+        {
             self.has_warned = true;
             out.push(Output::Event(Event::TooSlow(plan)));
         }

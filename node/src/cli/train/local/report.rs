@@ -407,6 +407,8 @@ impl Summary {
         let rate = self.probes as f64 / self.seconds;
         let what = if self.exchanges.is_some() {
             "gradients"
+        } else if self.pace.is_some() {
+            "bytes of records"
         } else {
             "projected gradients, a byte each,"
         };
