@@ -70,9 +70,6 @@ impl Learner {
         }
         scratch.gradient = gradient;
         feedback.end(state, weights);
-        if !job.sends {
-            feedback.fade();
-        }
         Trained {
             round: job.round,
             steps: job.steps,

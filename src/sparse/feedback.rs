@@ -15,9 +15,6 @@ const KEPT: f32 = 0.97;
 /// The part of the rest that a member keeps in its own weights. With none, it would learn the same again in each round.
 const OWN: f32 = 0.6;
 
-/// The part of the rest that outlasts a round without a record. The drawn members have sent much of the same.
-const UNDRAWN: f32 = 0.5;
-
 /// A member's *rest*: one number per parameter.
 #[derive(Debug, Default)]
 pub struct ErrorFeedback {
@@ -67,11 +64,6 @@ impl ErrorFeedback {
                 lsb,
             );
         }
-    }
-
-    /// Shortens the rest after a round in which this member was not drawn to send.
-    pub fn fade(&mut self) {
-        self.rest.iter_mut().for_each(|rest| *rest *= UNDRAWN);
     }
 
     /// Makes the record of a round. If the rest has grown beyond all bounds, it is dropped instead.
