@@ -21,6 +21,10 @@ fn friends_train_in_the_background_until_they_are_stopped() {
         |code| run_command(&mut home.command("status --check --data-dir b")).code == code;
     wait_until("the friend trains", || is_checked(0));
     assert_eq!(home.run("list", 0).stdout.matches("on clean.csv").count(), 2);
+    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let mut arguments = processes
+        .filter_map(|process| std::fs::read_to_string(process.path().join("cmdline")).ok());
+    assert_eq!(arguments.find(|arguments| arguments.contains(ticket)), None);
     assert!(home.run("stop", 2).stderr.contains("2 nodes run"));
     home.run("stop --data-dir a", 0);
     wait_until("the friend waits", || is_checked(4));

@@ -66,3 +66,15 @@ fn a_command_that_cannot_run_is_not_installed() {
     }
     assert!(!home.path("calls").exists());
 }
+
+#[test]
+fn only_a_user_that_is_not_root_tries_the_program_of_a_service() {
+    use std::os::unix::fs::MetadataExt;
+    let home = Home::new();
+    home.run("init --members 1 --data clean.csv --rounds 8", 0);
+    // This run has no program. So it is refused if it is prepared.
+    let is_root = home.path("clean.csv").metadata().unwrap().uid() == 0;
+    let said =
+        service(&home, "install node --program /bin/false", if is_root { 0 } else { 1 }).stderr;
+    assert_eq!(said.contains("not tried as root"), is_root, "{said}");
+}

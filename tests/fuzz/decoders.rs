@@ -418,7 +418,7 @@ fn run(manifest: &Manifest) -> Trained {
         nodes.get_mut(&to).expect("a node").handle(input, now, &mut out);
         for output in out {
             match output {
-                Output::Send { to: there, bytes } => {
+                Output::Send { to: there, bytes } | Output::SendPiece { to: there, bytes } => {
                     let from = ids.iter().position(|id| *id == to).expect("a node") as u8;
                     if there == ids[0] {
                         trained.packets.push([&[from.wrapping_sub(1) & 3][..], &bytes].concat());

@@ -380,7 +380,9 @@ fn sparse(nodes: usize, run: &str, more: &str) -> [f64; 2] {
     let text = format!(
         "nodes = {nodes}\nsample_s = 60\n[graph]\nfamily = \"complete\"\n[run]\nmethod = \"sparse\"\nstep = \"auto\"\nrounds = 200\n{run}\n{more}"
     );
-    let (_, outcomes) = ran(&text, "model = \"mlp:16\"\nbatch = 16");
+    let text = text + "\n[task]\nmodel = \"mlp:16\"\nbatch = 16";
+    let (plan, seeds) = prepared(folder().path(), &text).unwrap();
+    let outcomes = simulate(&plan, &seeds).unwrap();
     assert_eq!(outcomes[0].verdict, Verdict::Agreed, "{text}");
     [outcomes[0].last().loss, outcomes[0].last().time_s]
 }

@@ -146,11 +146,11 @@ impl Prepared {
         let Task { objective, base, .. } = &self.task;
         let pass = objective.grads_memory(self.manifest.batch as usize);
         let (parameter, records) = match &self.manifest.sparse {
-            // The agreed model, the weights, the rest, and AdamW's two moments.
+            // The agreed model, the weights, the rest and AdamW's moments take 20 bytes. The others are copies, as measured.
             Some(sparse) => {
                 let rounds =
                     (self.manifest.reach().iter().sum::<u64>() + 3).min(self.manifest.rounds);
-                (20, (rounds * sparse.round_bytes(members.clamp(4, SENDERS_MAX))) as usize)
+                (44, (rounds * sparse.round_bytes(members.clamp(4, SENDERS_MAX))) as usize)
             }
             None => (12, SLOT_MEMORY * self.manifest.subspace.slots_per_round as usize),
         };

@@ -758,6 +758,24 @@ async fn a_relay_introduces_two_nodes() {
     .await;
 }
 
+#[tokio::test]
+async fn a_node_that_may_not_relay_any_more_drops_those_that_it_relays_for() {
+    let announce = vec!["/ip4/127.0.0.1/tcp/1".parse().unwrap()];
+    let (mut relay, address) = Node::start(NetworkConfig { nat: true, announce, ..tcp() }).await;
+    let relays = vec![with_peer(address, relay.id())];
+    let (mut a, _) = Node::start(NetworkConfig { nat: true, relays, ..tcp() }).await;
+    a.until_among(&mut [&mut relay], |event| match event {
+        NetworkEvent::Listening(address) if reach(&address) == Reach::Relayed => Ok(()),
+        other => Err(other),
+    })
+    .await;
+    // The relay may not have noted the reservation yet.
+    let _ =
+        tokio::time::timeout(Duration::from_millis(300), drive(&mut [&mut relay, &mut a])).await;
+    relay.network.allow_relaying(false);
+    a.until_among(&mut [&mut relay], disconnected).await;
+}
+
 /// A relay tests whether others reach the node. For that it opens a second connection.
 #[tokio::test]
 async fn a_second_connection_with_a_relay_ends_no_reservation() {
