@@ -8,6 +8,9 @@
 
 use super::update::{SENDERS_MAX, WHOLE_SHARE, Weight};
 
+/// With fewer members, none can be outvoted.
+pub const COMPARED_MIN: usize = 4;
+
 /// The part of a new score in a member's trust.
 const NEW: f64 = 0.3;
 

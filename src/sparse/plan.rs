@@ -26,8 +26,8 @@ const PAYING_STALENESSES: f64 = 6.0;
 /// Steps in which the learning rate rises at the start, unless that is more than a tenth of the run.
 const WARMUP: u64 = 20;
 
-/// Binary logarithm of the group size until times are known.
-const FIRST_GROUP_LOG2: u8 = 4;
+/// Binary logarithm of the group size until times are known. With more than eight senders, groups are twice as large.
+const FIRST_GROUP_LOG2: u8 = 5;
 
 /// How long things take. Zero stands for a time that is not known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
@@ -40,13 +40,17 @@ pub struct Timing {
     pub byte_s: f32,
 }
 
+/// Times may rise this far at once. A member that was alone has measured nearly none.
+const SMALL_LATENCY_S: f32 = 0.02;
+const SMALL_BYTE_S: f32 = 1e-7;
+
 /// The longest time that counts.
 const TIME_MAX_S: f32 = 86_400.0;
 
 impl Timing {
     /// Follows the members' reports, of which `faulty` may be false. The step is that of the fastest member that is surely honest.
     pub fn next(self, reports: &[Timing], faulty: usize) -> Timing {
-        let follow = |field: fn(&Timing) -> f32, is_step: bool| {
+        let follow = |field: fn(&Timing) -> f32, is_step: bool, small: f32| {
             let mut known: Vec<f32> = reports
                 .iter()
                 .map(field)
@@ -60,13 +64,13 @@ impl Timing {
                 (before, None) => before,
                 (0.0, Some(&found)) => found,
                 // One round with a lost view or a lost link must not stretch the next ones much.
-                (before, Some(&found)) => 0.5 * (before + found.min(3.0 * before)),
+                (before, Some(&found)) => 0.5 * (before + found.min(small.max(3.0 * before))),
             }
         };
         Timing {
-            step_s: follow(|timing| timing.step_s, true),
-            latency_s: follow(|timing| timing.latency_s, false),
-            byte_s: follow(|timing| timing.byte_s, false),
+            step_s: follow(|timing| timing.step_s, true, 0.0),
+            latency_s: follow(|timing| timing.latency_s, false, SMALL_LATENCY_S),
+            byte_s: follow(|timing| timing.byte_s, false, SMALL_BYTE_S),
         }
     }
 
@@ -102,7 +106,8 @@ impl Plan {
         Plan {
             first_step,
             steps: (sparse.steps - first_step).min(sparse.local_steps.into()) as u16,
-            group_log2: FIRST_GROUP_LOG2.clamp(*groups.start(), *groups.end()),
+            group_log2: (FIRST_GROUP_LOG2 + u8::from(senders > 8))
+                .clamp(*groups.start(), *groups.end()),
             decay: decay(manifest, sparse.steps),
             timing: Timing::default(),
             is_too_slow: false,
@@ -260,6 +265,16 @@ mod tests {
                 "{lie}"
             );
         }
+    }
+
+    #[test]
+    fn a_slow_link_shows_within_some_rounds_after_a_member_was_alone() {
+        let (alone, linked) = (
+            Timing { step_s: 0.1, latency_s: 1e-12, byte_s: 1e-12 },
+            Timing { step_s: 0.1, latency_s: 0.2, byte_s: 1e-6 },
+        );
+        let found = (0..7).fold(alone, |timing, _| timing.next(&[linked], 0));
+        assert!(found.latency_s > 0.15 && found.byte_s > 7e-7, "{found:?}");
     }
 
     #[test]

@@ -68,7 +68,7 @@ impl Daemon {
         // Pieces, and the records that are read for the neighbor, are only hashed.
         let loaded = after.loaded.saturating_sub(before.loaded) as usize;
         let len =
-            if self.protocol.manifest().sparse.is_some() { len / 16 + loaded / 4 } else { len };
+            if self.protocol.manifest().sparse.is_some() { len / 16 + loaded / 8 } else { len };
         self.peers.afford(
             &self.protocol,
             &mut self.network,

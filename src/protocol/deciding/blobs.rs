@@ -12,12 +12,10 @@ use crate::base::id::Origin;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::block::Proposal;
 use crate::consensus::ledger::Ledger;
+use crate::sparse::monna::COMPARED_MIN;
 
 /// Number of heights whose blobs stay in memory beyond those that may be taken back. Checkpoints are made a little later.
 const SPARE_HEIGHTS: u64 = 1;
-
-/// With fewer records, a round is not robust anyway.
-const COMPARED_MIN: usize = 4;
 
 impl Deciding {
     /// A blob of an open height or of one of the last, if it is here.
@@ -105,14 +103,14 @@ impl Deciding {
     /// Byzantine leader could leave out honest records until its accomplices are the majority.
     pub(super) fn is_fair(&self, state: &HeightState, set: &Proposal) -> bool {
         let Some(round) = &state.settings.sparse else { return true };
-        let is_enough = |all: usize| {
-            all < COMPARED_MIN
-                || 3 * counted(&state.settings, &state.ledger, set).count() >= 2 * all
-        };
-        let expected = round.senders.iter().filter(|origin| state.settings.active.contains(origin));
+        let is_enough =
+            |all: usize| 3 * counted(&state.settings, &state.ledger, set).count() >= 2 * all;
+        let expected = round.senders.iter().filter(|origin| self.state.was_seen(**origin)).count();
         let held =
             state.settings.blobs(&state.ledger).filter(|(_, id)| self.blobs.contains_key(id));
-        is_enough(expected.count()) || (state.complete_at.is_some() && is_enough(held.count()))
+        expected < COMPARED_MIN
+            || is_enough(expected)
+            || (state.complete_at.is_some() && is_enough(held.count()))
     }
 }
 

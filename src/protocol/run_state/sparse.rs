@@ -145,8 +145,11 @@ impl RunState {
                 commitment.map(|commitment| (commitment.timing, commitment.report))
             })
             .unzip();
-        let (before, faulty) =
-            (self.plan(rules, sparse, height + 1), manifest.faulty_of(reports.len()));
+        let recent =
+            (0..settings.roster_len as u16).filter(|origin| self.was_seen(Origin(*origin))).count();
+        let faulty =
+            manifest.faulty_of(recent.max(reports.len())).min(reports.len().saturating_sub(1) / 2);
+        let before = self.plan(rules, sparse, height + 1);
         let senders = commitments.iter().flatten().count().min(SENDERS_MAX);
         let next = before.next(manifest, sparse, before.timing.next(&timings, faulty), senders);
         let Watched { stopping, guard, step_max, .. } = self.watch_loss(
@@ -249,7 +252,7 @@ impl RunState {
     }
 
     /// Whether a member has sent a commitment in one of the last heights, and is not excluded.
-    fn was_seen(&self, origin: Origin) -> bool {
+    pub(in crate::protocol) fn was_seen(&self, origin: Origin) -> bool {
         let has_sent = |outcome: &HeightOutcome| {
             outcome.quotas.get(origin.index()).is_some_and(|quota| *quota > 0)
         };

@@ -350,11 +350,13 @@ impl Peers {
         !is_overdrawn || is_member
     }
 
-    /// Whether a piece of a large record fits a peer's budget. Then it is charged.
+    /// Whether a piece of a large record fits a peer's budget. Then it is charged, at a discount: a late node is a stranger until it
+    /// has caught up with the run.
     pub(crate) fn affords_piece(&mut self, protocol: &Protocol, to: NodeId, bytes: usize) -> bool {
         let (is_member, now) = (protocol.state().roster().origin(&to).is_some(), Instant::now());
+        const PIECE_DISCOUNT: usize = 8;
         let fits = self.budget.wait(&to, is_member, now).is_zero();
-        self.budget.spend(to, is_member, if fits { bytes } else { 0 }, now);
+        self.budget.spend(to, is_member, if fits { bytes / PIECE_DISCOUNT } else { 0 }, now);
         fits
     }
 

@@ -132,7 +132,7 @@ impl Method for SparseTraining {
 
     fn is_complete(&mut self, node: Context<'_>, height: u64, now: Time) -> bool {
         let (round_s, is_lowest) = (self.round_s(node), height == node.deciding.certified());
-        is_lowest && self.waiting.is_over(node, round_s, now)
+        is_lowest && self.waiting.is_over(node, round_s, self.worker.is_training(), now)
     }
 
     /// The run's next state says which records count, so the model moves only with [`Notice::Committed`].

@@ -1,7 +1,7 @@
 //! How long a round waits for records.
 //!
 //! It expects those of the members that were in the last round. It ends when all of them are here, or a *grace time* after two
-//! thirds. A member that has missed a round must be on time for a while before anybody waits for it again. So one that withholds its
+//! thirds. In a run of four or more, these are two thirds of all recent members, so that a fast liar cannot end rounds alone. A member that has missed a round must be on time for a while before anybody waits for it again. So one that withholds its
 //! record, or sends it slowly, delays the run once.
 
 use std::collections::BTreeMap;
@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::protocol::method::Context;
+use crate::sparse::monna::COMPARED_MIN;
 
 /// The grace time, as a part of the round's time so far. Two round trips and the shortest time of a busy machine are added.
 const GRACE: f64 = 0.25;
@@ -31,6 +32,8 @@ const BYTES_BESIDES: f64 = 2048.0;
 pub(super) struct Exchange {
     pub(super) latency_s: f64,
     pub(super) byte_s: f64,
+    /// Of the whole records.
+    pub(super) transfer_s: f64,
 }
 
 #[derive(Default)]
@@ -63,8 +66,15 @@ impl Waiting {
         (self.completed_at, self.due) = (Some(now), None);
     }
 
-    /// Whether the lowest open height has waited long enough. Its steps take `round_s` seconds.
-    pub(super) fn is_over(&mut self, node: Context<'_>, round_s: f64, now: Time) -> bool {
+    /// Whether the lowest open height has waited long enough. Its steps take `round_s` seconds. While this node `is_training`,
+    /// time alone ends neither a round without any record, nor one whose time is not known yet.
+    pub(super) fn is_over(
+        &mut self,
+        node: Context<'_>,
+        round_s: f64,
+        is_training: bool,
+        now: Time,
+    ) -> bool {
         let Context { run, deciding, blobs, neighbors } = node;
         let round_trip_s = || neighbors.round_trip_s();
         let (state, height) = (deciding.state(), deciding.certified());
@@ -103,7 +113,12 @@ impl Waiting {
         let has_work = is_void
             || named.iter().any(|(origin, _)| !lacks_blob(*origin))
             || (deciding.has_newcomer() && here > 0);
-        let is_enough = has_work && 3 * here >= 2 * expected.count();
+        let recent = round.senders.iter().filter(|origin| state.was_seen(**origin)).count();
+        let is_enough = has_work
+            && 3 * here >= 2 * if recent >= COMPARED_MIN { recent } else { expected.count() };
+        if is_training && (!has_work || (!is_enough && round.plan.timing.step_s == 0.0)) {
+            return false;
+        }
         if is_enough && self.awaited.iter().all(|origin| is_here(&origin)) {
             return true;
         }
@@ -121,7 +136,7 @@ impl Waiting {
             () if has_work || deciding.has_newcomer() => {
                 self.news.0.max(blobs.moved_at()) + patience
             }
-            () => self.since + EMPTY_PATIENCE,
+            () => self.since + EMPTY_PATIENCE.max(patience),
         };
         (self.grace_due, self.due) = (is_enough.then_some(due), Some(due));
         due <= now
@@ -142,7 +157,7 @@ impl Waiting {
             + 0.5 * round_trip_s;
         let byte_s = (transfer_s - round_trip_s).max(0.0)
             / (f64::from(settings.sparse.as_ref()?.record_len) + BYTES_BESIDES);
-        Some(Exchange { latency_s: latency_s + BYTES_BESIDES * byte_s, byte_s })
+        Some(Exchange { latency_s: latency_s + BYTES_BESIDES * byte_s, byte_s, transfer_s })
     }
 
     /// Notes who was on time in the round that was certified just now, and begins the next one.

@@ -25,7 +25,7 @@ const REGAINED: f64 = 0.0625;
 /// After this number of rounds without training, a member's rest and moments no longer fit the model.
 const STALE_ROUNDS: u64 = 8;
 
-/// The run's time advances by at most this multiple of a round's steps, and some seconds. The rest was an outage.
+/// The run's time advances by at most this multiple of a round's steps and transfers, and some seconds. The rest was an outage.
 const ROUND_GROWTH_MAX: f64 = 4.0;
 const ROUND_SLACK_S: f64 = 5.0;
 
@@ -77,6 +77,10 @@ pub(super) struct Worker {
 impl Worker {
     pub(super) fn is_idle(&self) -> bool {
         self.is_on && self.task.is_none()
+    }
+
+    pub(super) fn is_training(&self) -> bool {
+        self.task.is_some()
     }
 
     pub(super) fn due(&self) -> Option<Time> {
@@ -229,7 +233,10 @@ impl Worker {
         let (height, manifest) = (node.deciding.certified(), &node.run.rules.manifest);
         let passed_s = now.since(self.reported_at.replace(now).unwrap_or(now)).as_secs_f64();
         let elapsed_s = node.deciding.state().stopping(manifest).elapsed_s()
-            + passed_s.min(ROUND_GROWTH_MAX * round_s + ROUND_SLACK_S);
+            + passed_s.min(
+                ROUND_GROWTH_MAX * (round_s + self.exchange.map_or(0.0, |last| last.transfer_s))
+                    + ROUND_SLACK_S,
+            );
         let loss = self
             .known_loss
             .filter(|(heights, _)| heights + 1 == height)
