@@ -15,6 +15,9 @@ use crate::console::usage;
 /// Built-in models of this size have the sparse method by default. A round of the subspace method has as many directions.
 const SPARSE_FROM: usize = 1 << 14;
 
+/// The manifest allows this number of rows per member and round. So rounds of large minibatches grow less.
+const ROUND_ROWS_MAX: u32 = 1 << 22;
+
 /// The usual learning rates of AdamW for pretrained models: in all parameters, and in adapters.
 const PRETRAINED_RATES: [f64; 2] = [1e-4, 2e-3];
 
@@ -85,7 +88,10 @@ impl RunArgs {
         };
         let sparse = Sparse::new(layout.sizes(), manifest.rounds, manifest.validation_rows > 0)
             .fixed(self.local_steps.and_then(LocalStepsChoice::most), self.group);
-        let sparse = Sparse { monna: self.selection != Some(Rule::Mean), ..sparse };
+        let fitting = u16::try_from(ROUND_ROWS_MAX / manifest.batch.max(1)).unwrap_or(u16::MAX);
+        let local_steps_max = sparse.local_steps_max.min(fitting).max(sparse.local_steps);
+        let sparse =
+            Sparse { local_steps_max, monna: self.selection != Some(Rule::Mean), ..sparse };
         Ok(Manifest { step_24: (rate * f64::from(1 << 24)).round() as u32, ..manifest }
             .with_sparse(sparse))
     }
