@@ -7,6 +7,7 @@
 //! | [`storage`] | the data directory: log, checkpoints, identity |
 //! | [`net`] | libp2p: links, frames, requests |
 //! | [`program`] | programs of the user that compute a model |
+//! | [`script`] | training scripts that keep their own loop |
 //! | [`config`] | the run file and flags become a model, data and settings |
 //! | [`daemon`] | a node: one loop around a `Protocol` value |
 //! | [`cli`] | a file per command |
@@ -17,4 +18,5 @@ mod console;
 pub mod daemon;
 pub mod net;
 pub mod program;
+pub mod script;
 pub mod storage;

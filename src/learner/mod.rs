@@ -1,11 +1,13 @@
 //! A member's model, and everything that is measured on it. The daemon and the simulator share this code.
 
 mod change;
+mod own_loop;
 mod path;
 mod sparse;
 mod validation;
 
 pub use change::Change;
+pub use own_loop::{OpenRound, Unfit};
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -17,6 +19,7 @@ use crate::model::direction::Basis;
 use crate::model::objective::{Evaluation, Minibatch, Objective, Scratch, Split};
 use crate::model::params::{Mark, State, Update};
 use crate::run::manifest::Manifest;
+use crate::sparse::feedback::ErrorFeedback;
 use crate::subspace::job::{Assignment, SimulatedMember, Trail};
 use crate::subspace::learning_rate::Distance;
 use crate::subspace::projected_gradient::Gradient;
@@ -71,6 +74,7 @@ pub struct Learner {
     shortened: f64,
     /// This member's own weights and optimizer, in runs of the sparse method.
     member: Option<sparse::Member>,
+    feedback: ErrorFeedback,
 }
 
 /// The usual size of a mean projected gradient along a path, with RMSProp.
@@ -104,6 +108,7 @@ impl Learner {
             base_loss: f64::INFINITY,
             shortened: 1.0,
             member: None,
+            feedback: ErrorFeedback::default(),
         };
         if manifest.has_local_steps() {
             learner.base_loss = learner.train_loss();
@@ -170,7 +175,8 @@ impl Learner {
 
     /// Whether a parameter is near the end of its integer range.
     pub fn is_out_of_range(&self) -> bool {
-        self.state.values().iter().any(|value| value.unsigned_abs() > STATE_MAX)
+        let parameters = &self.state.values()[..self.state.layout().buffers().start];
+        parameters.iter().any(|value| value.unsigned_abs() > STATE_MAX)
     }
 
     /// Replaces the model.

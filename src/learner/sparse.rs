@@ -8,15 +8,13 @@ use crate::model::objective::Objective;
 use crate::model::params::State;
 use crate::sparse::adamw::AdamW;
 use crate::sparse::codec::Codec;
-use crate::sparse::feedback::ErrorFeedback;
 use crate::sparse::job::{Fate, Job, Trained};
 use crate::sparse::monna::Ratings;
 
-/// What a member has besides the agreed model. It is lost in a restart, which costs a round or two.
+/// What a member has besides the agreed model and its rest. It is lost in a restart, which costs a round or two.
 pub(super) struct Member {
     weights: State,
     optimizer: AdamW,
-    feedback: ErrorFeedback,
 }
 
 impl Learner {
@@ -29,13 +27,10 @@ impl Learner {
     pub(crate) fn train_on(&mut self, job: &Job, objective: Option<&dyn Objective>) -> Trained {
         let ratings = self.rate(job);
         let codec = job.sends.then(|| self.codec(job));
-        let Learner { member, state, scratch, rows, frames, .. } = self;
+        let Learner { member, feedback, state, scratch, rows, frames, .. } = self;
         let objective = objective.unwrap_or(&*self.objective);
-        let Member { weights, optimizer, feedback } = member.get_or_insert_with(|| Member {
-            weights: state.clone(),
-            optimizer: AdamW::default(),
-            feedback: ErrorFeedback::default(),
-        });
+        let Member { weights, optimizer } = member
+            .get_or_insert_with(|| Member { weights: state.clone(), optimizer: AdamW::default() });
         if job.last == Fate::Void {
             *optimizer = AdamW::default();
         }
@@ -74,12 +69,13 @@ impl Learner {
             round: job.round,
             steps: job.steps,
             ratings,
-            record: codec.and_then(|codec| feedback.record(codec, job.round)),
+            record: codec.and_then(|codec| feedback.record(codec, job.round, &[])),
+            own_loop: None,
         }
     }
 
     /// The cosines between the records of the last round and this member's numbers of that round.
-    fn rate(&self, job: &Job) -> Ratings {
+    pub(super) fn rate(&self, job: &Job) -> Ratings {
         let rest = self.rest();
         if job.rated.is_empty() || rest.is_empty() {
             return Ratings::default();
@@ -102,7 +98,7 @@ impl Learner {
 
     /// The numbers from which this member has made its last record. There are none before its first round.
     pub fn rest(&self) -> &[f32] {
-        self.member.as_ref().map_or(&[], |member| member.feedback.rest())
+        self.feedback.rest()
     }
 }
 

@@ -28,6 +28,7 @@ use crate::base::float::pow2_f64;
 use crate::model::direction::{Direction, PAGE_SLOTS, Page};
 use crate::model::hadamard;
 
+pub mod buffer;
 mod kernel;
 
 /// Binary logarithm of a coefficient's unit.
@@ -107,6 +108,18 @@ pub struct Layout {
 }
 
 impl Layout {
+    /// These tensors, as if all their values were zero.
+    pub fn new(specs: Vec<TensorSpec>) -> Layout {
+        let mut dim = 0;
+        let tensor = |spec: TensorSpec| {
+            let (offset, len, TensorSpec { name, shape }) = (dim, spec.len(), spec);
+            dim += len;
+            Tensor { name, shape, offset, len, lsb_log2: lsb_log2(&[]), scale_log2: 0 }
+        };
+        let tensors = specs.into_iter().map(tensor).collect();
+        Layout { tensors, dim }
+    }
+
     /// The same tensors with the LSBs of another base model. `None` if no base model has these.
     pub fn with_lsbs(&self, lsbs_log2: &[i32]) -> Option<Layout> {
         let possible = lsb_log2(&[f32::MIN_POSITIVE])..=lsb_log2(&[MAGNITUDE_MAX]);
@@ -115,8 +128,9 @@ impl Layout {
             .iter()
             .zip(lsbs_log2)
             .map(|(tensor, &lsb_log2)| Tensor { lsb_log2, ..tensor.clone() });
+        let parameters = lsbs_log2.iter().rev().skip_while(|lsb| **lsb == buffer::MARK);
         let fits = lsbs_log2.len() == self.tensors.len()
-            && lsbs_log2.iter().all(|lsb| possible.contains(lsb));
+            && parameters.into_iter().all(|lsb| possible.contains(lsb));
         fits.then(|| Layout { tensors: tensors.collect(), dim: self.dim })
     }
 
@@ -125,9 +139,13 @@ impl Layout {
         &self.tensors
     }
 
-    /// The number of parameters of each tensor.
+    /// The number of parameters of each tensor, without the buffers.
     pub fn sizes(&self) -> Vec<u64> {
-        self.tensors.iter().map(|tensor| tensor.len as u64).collect()
+        self.tensors
+            .iter()
+            .filter(|tensor| !tensor.is_buffer())
+            .map(|tensor| tensor.len as u64)
+            .collect()
     }
 
     /// The number of parameters of all tensors together.
@@ -225,35 +243,25 @@ impl State {
         if dim != base.len() {
             return Err(StateError::Length { values: base.len(), parameters: dim });
         }
-        let mut tensors = Vec::with_capacity(specs.len());
-        let mut offset = 0;
-        for spec in specs {
-            let len = spec.len();
-            let base = &base[offset..offset + len];
+        let mut layout = Layout::new(specs);
+        for tensor in &mut layout.tensors {
+            let base = &base[tensor.offset..][..tensor.len];
             let unfit = |value: &f32| value.is_nan() || value.abs() > MAGNITUDE_MAX;
             if let Some(index) = base.iter().position(unfit) {
                 let value = base[index];
-                return Err(StateError::Value { tensor: spec.name, index, value });
+                return Err(StateError::Value { tensor: tensor.name.clone(), index, value });
             }
-            let lsb_log2 = lsb_log2(base);
-            tensors.push(Tensor {
-                name: spec.name,
-                shape: spec.shape,
-                offset,
-                len,
-                lsb_log2,
-                scale_log2: 0,
-            });
-            offset += len;
+            tensor.lsb_log2 = lsb_log2(base);
         }
-        let units = tensors
+        let units = layout
+            .tensors
             .iter()
             .flat_map(|tensor| std::iter::repeat_n(pow2_f64(-tensor.lsb_log2), tensor.len));
         let value =
             |(value, inverse): (f32, f64)| (f64::from(value) * inverse).round_ties_even() as i32;
         // This reuses the memory of `base`, because a model may nearly fill the memory.
         let values = base.into_iter().zip(units).map(value).collect();
-        Ok(State::with_values(Layout { tensors, dim }, values))
+        Ok(State::with_values(layout, values))
     }
 
     /// A state from the values of another one of the same layout, such as a checkpoint's.
@@ -289,7 +297,7 @@ impl State {
 
     /// This model with room for parameters of at least ±128 in each tensor. With AdamW, small tensors grow as much as large ones.
     pub fn widened(mut self) -> State {
-        for tensor in &mut self.layout.tensors {
+        for tensor in self.layout.tensors.iter_mut().filter(|tensor| !tensor.is_buffer()) {
             let shift = (MAGNITUDE_LOG2_ZERO - RESOLUTION_LOG2 - tensor.lsb_log2).max(0);
             for value in &mut self.values[tensor.offset..][..tensor.len] {
                 *value = value.saturating_add((1 << shift) / 2) >> shift;
@@ -436,9 +444,12 @@ impl State {
     /// If the tensor does not have these parameters, or ε is not a normal `f32`.
     pub fn write_part(&self, tensor: usize, first: usize, end: Option<End<'_>>, out: &mut [f32]) {
         let Tensor { offset, len, .. } = self.layout.tensors[tensor];
-        let lsb = self.lsb(tensor);
         assert!(first + out.len() <= len, "parameters of one tensor");
         let values = &self.values[offset + first..offset + first + out.len()];
+        if self.layout.tensors[tensor].is_buffer() {
+            return out.iter_mut().zip(values).for_each(|(out, key)| *out = buffer::value(*key));
+        }
+        let lsb = self.lsb(tensor);
         let Some(end) = end else { return kernel::view(values, lsb, out) };
         let step = end.step(self.layout.tensors[tensor].scale_log2);
         by_period(offset + first, values.len(), |range, period, first| {

@@ -109,6 +109,9 @@ pub struct Config {
     /// height counts in the end.
     #[default(Time::from_millis(1_500))]
     pub patience: Time,
+    /// Whether all members share this machine, and none withholds records. With the sparse method, each then takes all steps of a
+    /// round, and a round waits for all for [`Config::patience`].
+    pub is_lockstep: bool,
     /// How long a node that has certified the whole run waits for neighbors that have not. It waits equally long for
     /// members whose links were lost.
     #[default(Time::from_millis(10_000))]

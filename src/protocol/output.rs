@@ -316,6 +316,8 @@ pub enum Event {
     RolledBack(Rollback),
     /// Exchanges take so long that one machine alone would do as well. This is the plan of the last round.
     TooSlow(Plan),
+    /// This member trains on the same minibatches as this node, so it adds little.
+    SameMinibatches(NodeId),
     /// This node fetches certified history from a neighbor.
     CatchingUp {
         /// Heights certified here.

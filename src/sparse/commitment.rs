@@ -16,13 +16,15 @@ pub struct Commitment {
     pub timing: Timing,
     /// The loss of the model before the last round, and how long the run has lasted.
     pub report: Report,
+    /// See [`LoopReport::minibatch`](super::job::LoopReport::minibatch).
+    pub minibatch: u32,
     /// How it rates the records of the last round.
     pub ratings: Ratings,
 }
 
 impl Commitment {
     /// The number of its bytes.
-    pub const LEN: usize = 32 + 2 + 12 + Report::LEN + SENDERS_MAX;
+    pub const LEN: usize = 32 + 2 + 12 + Report::LEN + 4 + SENDERS_MAX;
 
     /// Its bytes. Numbers are little endian, and a root of zeros stands for none.
     pub fn encode(&self) -> Vec<u8> {
@@ -33,6 +35,7 @@ impl Commitment {
         root.chain(self.steps.to_le_bytes())
             .chain(times)
             .chain(self.report.encode())
+            .chain(self.minibatch.to_le_bytes())
             .chain(ratings)
             .collect()
     }
@@ -48,6 +51,7 @@ impl Commitment {
             steps: u16::from_le_bytes(*steps),
             timing: Timing { step_s, latency_s, byte_s },
             report: Report::decode(&rest[12..])?,
+            minibatch: u32::from_le_bytes(*rest[12 + Report::LEN..].first_chunk()?),
             ratings: Ratings(rest.last_chunk()?.map(u8::cast_signed)),
         })
     }

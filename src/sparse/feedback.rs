@@ -29,16 +29,44 @@ impl ErrorFeedback {
         &self.rest
     }
 
-    /// Sets the weights with which a round begins.
-    pub fn begin(&mut self, last: Fate, agreed: &State, weights: &mut State) {
-        self.rest.resize(agreed.layout().dim(), 0.0);
+    /// Takes the last record out of the rest, if it has counted.
+    pub fn settle(&mut self, last: Fate, agreed: &State) {
+        self.rest.resize(agreed.layout().buffers().start, 0.0);
         match (last, self.sent.take()) {
             (Fate::Counted, Some((codec, record))) => {
                 codec.add_to(record.bytes(), -1.0, &mut self.rest)
             }
-            (Fate::Void, _) => self.rest.fill(0.0),
+            (Fate::Void, _) => self.scale(0.0),
             _ => {}
         }
+    }
+
+    /// Turns agreed weights, from this place in the flat arrays on, into those with which a round begins.
+    pub fn add_own(&self, offset: usize, weights: &mut [f32]) {
+        weights
+            .iter_mut()
+            .zip(&self.rest[offset..])
+            .for_each(|(weight, rest)| *weight += OWN * rest);
+    }
+
+    /// Adds how far the weights from this place on have moved in a round. Returns the new numbers of the rest.
+    pub fn add_moves(&mut self, offset: usize, moves: &[f32]) -> &[f32] {
+        let rest = &mut self.rest[offset..][..moves.len()];
+        rest.iter_mut().zip(moves).for_each(|(rest, moved)| *rest = KEPT * *rest + moved);
+        rest
+    }
+
+    /// Multiplies the rest by a factor. Zero also drops numbers that are not finite.
+    pub fn scale(&mut self, factor: f32) {
+        match factor {
+            0.0 => self.rest.fill(0.0),
+            _ => self.rest.iter_mut().for_each(|rest| *rest *= factor),
+        }
+    }
+
+    /// Sets the weights with which a round begins.
+    pub fn begin(&mut self, last: Fate, agreed: &State, weights: &mut State) {
+        self.settle(last, agreed);
         let weights = weights.values_mut();
         for tensor in agreed.layout().tensors() {
             let (range, own) = (
@@ -66,12 +94,15 @@ impl ErrorFeedback {
         }
     }
 
-    /// Makes the record of a round. If the rest has grown beyond all bounds, it is dropped instead.
-    pub fn record(&mut self, codec: Codec, round: Round) -> Option<Blob> {
-        let Some(bytes) = codec.encode(&self.rest) else {
-            self.rest.fill(0.0);
+    /// Makes the record of a round, which ends with the bytes of the `buffers`. If the rest has grown beyond all bounds, it is
+    /// dropped instead.
+    pub fn record(&mut self, codec: Codec, round: Round, buffers: &[u8]) -> Option<Blob> {
+        let Some(mut bytes) = codec.encode(&self.rest) else {
+            self.scale(0.0);
             return None;
         };
+        bytes.reserve_exact(buffers.len());
+        bytes.extend(buffers);
         Some(self.sent.insert((codec, Blob::new(round.0, bytes))).1.clone())
     }
 }
@@ -103,7 +134,7 @@ mod tests {
             let (mut feedback, mut weights) = (ErrorFeedback::default(), agreed.clone());
             feedback.begin(Fate::Void, &agreed, &mut weights);
             feedback.end(&agreed, &state(moved.clone()));
-            let sent = codec.decode(feedback.record(codec.clone(), Round(0)).unwrap().bytes());
+            let sent = codec.decode(feedback.record(codec.clone(), Round(0), &[]).unwrap().bytes());
             feedback.begin(fate, &agreed, &mut weights);
             // A round without steps.
             feedback.end(&agreed, &weights);

@@ -26,6 +26,10 @@ pub struct Job {
     pub rated: Vec<Option<Blob>>,
     /// The group size of these records.
     pub rated_group_log2: u8,
+    /// The median length of the other members' last records.
+    pub usual_length: Option<f32>,
+    /// This member's number in the roster.
+    pub member: u16,
 }
 
 /// What became of a member's last round.
@@ -50,4 +54,15 @@ pub struct Trained {
     pub record: Option<Blob>,
     /// How the job's rated records agree with this member's own numbers.
     pub ratings: Ratings,
+    /// What only a member with a loop of its own knows.
+    pub own_loop: Option<LoopReport>,
+}
+
+/// What a member's own loop says about a round.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct LoopReport {
+    /// How long its steps took. For the rest of the job's time, it has waited for the node.
+    pub seconds: f64,
+    /// A hash of a minibatch, by which members notice that they train on the same ones. Zero if it is not known.
+    pub minibatch: u32,
 }

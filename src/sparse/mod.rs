@@ -15,6 +15,7 @@
 //! a [`commitment`] of each record.
 
 pub mod adamw;
+pub mod buffers;
 pub mod codec;
 pub mod commitment;
 pub mod feedback;

@@ -10,7 +10,7 @@
 
 use bincode::{Decode, Encode};
 
-use super::codec::{GROUP_LOG2_MAX, record_len};
+use super::codec::GROUP_LOG2_MAX;
 use super::update::DENSE_LOG2;
 use crate::run::manifest::{Manifest, Sparse};
 
@@ -74,6 +74,11 @@ impl Timing {
         }
     }
 
+    /// How long an exchange of records of this length takes, in seconds.
+    pub fn exchange_s(&self, record_len: usize) -> f32 {
+        self.latency_s + self.byte_s * record_len as f32
+    }
+
     fn is_plausible(&self) -> bool {
         [self.step_s, self.latency_s, self.byte_s]
             .iter()
@@ -135,7 +140,7 @@ impl Plan {
         let least = f64::from(sparse.local_steps);
         let most = (run_steps / ROUNDS_MIN).floor().clamp(least, sparse.local_steps_max.into());
         let choice = |group_log2: u8| {
-            let exchange_s = latency_s + byte_s * record_len(&sparse.tensors, group_log2) as f64;
+            let exchange_s = latency_s + byte_s * sparse.record_len(group_log2) as f64;
             let needed = (WORK_PER_WAIT * exchange_s / step_s).ceil().max(least);
             let staleness = needed * (1.0 + f64::from(1_u32 << (2 * group_log2)) / (48.0 * 48.0));
             let is_too_slow =
@@ -169,8 +174,7 @@ impl Plan {
 
     /// How long this round takes with these times, exchange included, in steps.
     pub fn duration(&self, sparse: &Sparse, timing: Timing) -> u16 {
-        let exchange_s =
-            timing.latency_s + timing.byte_s * record_len(&sparse.tensors, self.group_log2) as f32;
+        let exchange_s = timing.exchange_s(sparse.record_len(self.group_log2));
         self.steps.saturating_add(if timing.step_s > 0.0 {
             (exchange_s / timing.step_s) as u16
         } else {

@@ -11,6 +11,7 @@
 use bincode::{Decode, Encode};
 use multiversion::multiversion;
 
+use super::buffers::add_median;
 use super::codec::{Block, Codec, Decoded, ROUNDER, dot};
 use crate::base::float::pow2_f64;
 use crate::base::id::{Round, RunId};
@@ -77,7 +78,10 @@ impl Update {
         let codec = Codec::new(&state.layout().sizes(), self.group_log2, &self.draws, self.round);
         let parts =
             (codec.record_len() * self.records.len() / THREAD_BYTES_MIN).clamp(1, threads.max(1));
-        let (factors, mut rest) = (self.factors(), state.values_mut());
+        let (mut rest, buffers) = state.values_mut().split_at_mut(codec.dim());
+        let records = Vec::from_iter(self.records.iter().map(|(record, _)| record.bytes()));
+        add_median(&records, is_undone, buffers);
+        let factors = self.factors();
         let mut parts =
             codec.blocks.chunks(codec.blocks.len().div_ceil(parts).max(1)).map(|blocks| {
                 let len = blocks.iter().map(|block| block.len).sum();

@@ -170,6 +170,7 @@ fn measured(output: Output) -> Option<Input> {
                 round: job.round,
                 steps: job.steps,
                 ratings: Default::default(),
+                own_loop: None,
                 record: Some(record),
             }))
         }

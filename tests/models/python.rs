@@ -33,3 +33,13 @@ fn programs_train_and_their_mistakes_are_named() {
 fn pytorch_modules_and_the_examples_train() {
     pytest("tests/test_torch.py", "pytest, peft");
 }
+
+#[test]
+fn unchanged_scripts_train_behind_the_commands() {
+    pytest("tests/test_command.py", "pytest, torch, safetensors");
+}
+
+#[test]
+fn loops_train_together() {
+    pytest("tests/test_together.py", "pytest, peft, lightning");
+}

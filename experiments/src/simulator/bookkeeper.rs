@@ -70,8 +70,10 @@ fn book_page(model: &mut BTreeMap<(Round, Slot), i64>, change: &PageChange) {
 }
 
 fn add(model: &mut BTreeMap<(Round, Slot), i64>, key: (Round, Slot), difference: i64) {
+    if difference == 0 {
+        return;
+    }
     match model.entry(key) {
-        _ if difference == 0 => {}
         btree_map::Entry::Vacant(sum) => _ = sum.insert(difference),
         btree_map::Entry::Occupied(sum) if *sum.get() == -difference => _ = sum.remove(),
         btree_map::Entry::Occupied(mut sum) => *sum.get_mut() += difference,
@@ -111,6 +113,7 @@ impl Trainer for Bookkeeper {
             round: job.round,
             steps: job.steps,
             ratings: Default::default(),
+            own_loop: None,
             record: job.sends.then(|| Blob::new(job.round.0, bytes.collect())),
         }
     }

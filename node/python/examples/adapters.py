@@ -19,7 +19,7 @@ def train(name: str, path: str, **flags: Any) -> dict[str, Any]:
     tokenizer = AutoTokenizer.from_pretrained(name)
     torch.manual_seed(1)  # PEFT keeps a frozen copy of the random head, and friends need the same one.
     base = AutoModelForSequenceClassification.from_pretrained(name, num_labels=len(classes))
-    model = get_peft_model(base, LoraConfig(task_type="SEQ_CLS", r=2))
+    model = get_peft_model(base, LoraConfig(task_type="SEQ_CLS", r=2)).train()
 
     def evaluate(rows: Tensor) -> tuple[Tensor, Tensor]:
         texts = [table[row]["text"] for row in rows]

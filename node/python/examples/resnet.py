@@ -1,7 +1,11 @@
-"""A ResNet with GroupNorm on CIFAR-10 in its binary format: python resnet.py TRAIN.bin TEST.bin"""
+"""A ResNet learns CIFAR-10 from its binary files. One line makes the loop a member of a run.
 
-import sys
-from typing import Any
+python resnet.py TRAIN.bin TEST.bin             prints a ticket, and waits for a friend
+python resnet.py TRAIN.bin TEST.bin TICKET      joins
+rumormill local --nodes 4 --max-steps 500 -- python resnet.py TRAIN.bin TEST.bin
+"""
+
+import argparse
 
 import numpy as np
 import rumormill
@@ -24,30 +28,34 @@ class Block(nn.Module):
         return (self.second(self.first(x).relu()) + self.shortcut(x)).relu()
 
 
-def resnet() -> nn.Module:
-    blocks = Block(32, 32, 1), Block(32, 56, 2), Block(56, 120, 2)
-    return nn.Sequential(
-        convolution(3, 32, 3, 2), nn.ReLU(), *blocks, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(120, 10)
-    )
-
-
 def read(path: str) -> tuple[Tensor, Tensor]:
     records = torch.from_numpy(np.fromfile(path, np.uint8)).view(-1, 3073)
     return (records[:, 1:].reshape(-1, 3, 32, 32) - 120.0) / 64, records[:, 0].long()
 
 
-def train(train_path: str, test_path: str, **flags: Any) -> dict[str, Any]:
-    model, (x, y), (test_x, test_y) = resnet(), read(train_path), read(test_path)
+parser = argparse.ArgumentParser()
+parser.add_argument("files", nargs=2)
+parser.add_argument("ticket", nargs="?")
+parser.add_argument("--steps", type=int, default=500)
+args = parser.parse_args()
 
-    def loss(rows: Tensor) -> Tensor:
-        return cross_entropy(model(x[rows]), y[rows])
+torch.manual_seed(1)
+(x, y), (test_x, test_y) = map(read, args.files)
+layers = convolution(3, 32, 3, 2), nn.ReLU(), Block(32, 32, 1), Block(32, 56, 2), Block(56, 120, 2)
+model = nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(120, 10))
+optimizer = torch.optim.AdamW(model.parameters(), betas=(0.9, 0.99), weight_decay=0.1, fused=True)
 
-    def evaluate(rows: Tensor) -> tuple[Tensor, Tensor]:
-        logits = model(test_x[rows])
-        return cross_entropy(logits, test_y[rows]), (logits.argmax(1) == test_y[rows]).float().mean()
+with rumormill.together(model, optimizer, ticket=args.ticket, max_steps=args.steps) as run:
+    # The schedule follows the run's step. So a member that comes late, or is slow, has the others' learning rate.
+    while not run.is_finished:
+        part = run.step / args.steps
+        optimizer.param_groups[0]["lr"] = 3e-3 * min(20 * (part + 1 / args.steps), 1, 2 - 2 * part)
+        rows = torch.randint(len(x), (64,))
+        optimizer.zero_grad()
+        loss = cross_entropy(model(x[rows]), y[rows])
+        loss.backward()
+        nn.utils.clip_grad_norm_(model.parameters(), 1.0, foreach=True)
+        optimizer.step()
 
-    return rumormill.local(model, loss, rows=len(x), evaluate=evaluate, test_rows=len(test_x), **flags)
-
-
-if __name__ == "__main__":
-    train(sys.argv[1], sys.argv[2], nodes=4, rounds=500)
+with torch.no_grad():
+    print(f"held-out accuracy {(model(test_x).argmax(1) == test_y).float().mean():.2%}")

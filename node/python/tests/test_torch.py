@@ -1,9 +1,9 @@
-"""PyTorch modules, and the examples on small data."""
+"""PyTorch modules behind `loss(rows)`."""
 
 import runpy
+import socket
 from pathlib import Path
 
-import numpy as np
 import pytest
 import rumormill
 import torch
@@ -99,19 +99,65 @@ def test_a_policy_learns_from_rewards():
     assert rumormill.local(model, loss, rows=500, rounds=200, **SHORT)["loss"]["mean"] < -0.7
 
 
-def test_the_resnet_example_tells_red_from_green():
-    records = np.random.RandomState(1).randint(0, 128, (64, 3073), np.uint8)
-    for label in 0, 1:
-        records[label::2, 0] = label
-        records[label::2, 1 + 1024 * label : 1025 + 1024 * label] += 100
-    records.tofile("images.bin")
-    assert example("resnet.py")("images.bin", "images.bin", rounds=32, batch=8, **SHORT)["accuracy"]["mean"] > 0.9
+def test_the_same_row_gets_new_random_numbers_in_each_step():
+    model, draws = nn.Linear(1, 1), set()
+
+    def loss(rows):
+        draws.add(float(noise := torch.randn(1)))
+        return (model(noise) - 1).square().mean()
+
+    rumormill.local(model, loss, rows=5, batch=1, rounds=100, **SHORT)
+    assert len(draws) > 100
 
 
-def test_the_gpt_example_learns_a_sentence():
-    Path("text.txt").write_text("all work and no play. " * 300)
-    loss = example("gpt.py")("text.txt", rounds=48, **SHORT)["loss"]
-    assert loss["mean"] < loss["before"] / 2
+@pytest.mark.filterwarnings("ignore:the buffers")
+def test_the_export_of_a_wrapped_module_is_its_whole_state_and_starts_a_new_run():
+    def module():
+        return nn.Sequential(nn.Linear(8, 8).requires_grad_(False), nn.BatchNorm1d(8), nn.Linear(8, 2))
+
+    model, loaded = module(), module()
+    train(nn.DataParallel(model), rounds=8, export="out")
+    loaded.load_state_dict({name: torch.tensor(value) for name, value in load_file("out/model.safetensors").items()})
+    assert all(map(torch.equal, model.state_dict().values(), loaded.state_dict().values()))
+    train(loaded, rounds=2, from_="out")
+
+
+def test_padding_stays_and_a_loop_around_the_call_changes_nothing():
+    model, words = nn.Sequential(nn.Embedding(9, 4, padding_idx=0), nn.Linear(4, 9)), torch.arange(200) % 8 + 1
+    socket.setdefaulttimeout(5)
+    try:
+        with torch.autocast("cpu"), torch.inference_mode():
+            loss = rumormill.local(
+                model,
+                lambda rows: {"loss": nn.functional.cross_entropy(model(words[rows]), words[rows])},
+                rows=200,
+                rounds=200,
+                **SHORT,
+            )["loss"]
+    finally:
+        socket.setdefaulttimeout(None)
+    assert loss["mean"] < loss["before"] / 2 and not model[0].weight[0].any()
+
+
+def test_likely_mistakes_are_named():
+    model, outside = nn.Linear(1, 1), nn.Parameter(torch.ones(3))
+
+    def unpacking(batch):
+        x, y = batch
+
+    def backward(rows):
+        (loss := model(torch.ones(1)).sum()).backward()
+        return loss
+
+    for loss, flags, says in [
+        (unpacking, {}, "row numbers, not a minibatch"),
+        (backward, {}, "calls backward"),
+        (backward, {"optimizer": "adam"}, "rumormill.together"),
+    ]:
+        with pytest.raises((TypeError, ValueError, RuntimeError), match=says):
+            rumormill.local(model, loss, rows=90, **SHORT, **flags)
+    with pytest.warns(UserWarning, match="outside the model"):
+        rumormill.local(model, lambda rows: (model(torch.ones(1)) * outside).square().sum(), rows=90, rounds=2, **SHORT)
 
 
 def test_the_adapters_example_tells_good_from_bad():

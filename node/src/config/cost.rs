@@ -30,7 +30,8 @@ pub struct Limits {
 impl Limits {
     /// The limits of a node in a run.
     pub fn new(part: &Participation, run: &Manifest) -> Limits {
-        let is_endless = run.rounds.saturating_mul(run.local_steps().into()) >= ENDLESS_GRADIENTS
+        let is_endless = !run.has_scripts()
+            && run.rounds.saturating_mul(run.local_steps().into()) >= ENDLESS_GRADIENTS
             && run.time_limit_s().is_none_or(|limit_s| limit_s >= ENDLESS_S);
         let finite = |limit: f64| limit.is_finite().then_some(limit);
         Limits {

@@ -128,6 +128,9 @@ pub fn cast(
 
 /// Checks that the method of a run has a fault.
 pub(crate) fn fits(fault: Fault, manifest: &Manifest) -> Result<(), String> {
+    if fault.kind == FaultKind::LabelFlip && manifest.has_scripts() {
+        return Err("label-flip needs labels, which only the script has; let it flip them, or use sign-flip".into());
+    }
     match fault.kind.needs_sparse() && manifest.sparse.is_none() {
         true => Err(format!(
             "the fault {} needs --method sparse, but this run has the method {}",

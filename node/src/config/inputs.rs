@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::path::Path;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use rumormill::data::cells::{Columns, Missing};
 use rumormill::data::kind::DecimalMark;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smart_default::SmartDefault;
 
 use crate::program::Program;
+use crate::script::Session;
 
 /// An answer to a question about a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -74,6 +76,16 @@ pub struct Inputs {
     #[arg(long, value_name = "SECONDS", requires = "program", value_parser = clap::value_parser!(u32).range(1..))]
     #[serde(skip)]
     pub program_timeout: Option<u32>,
+    /// A training script with its own loop, optimizer and data, such as `python train.py`. {member} stands for its number on this
+    /// machine. `-` is the script that has started this program, as `rumormill.together` does
+    // It comes from the command line alone, as `reward` does.
+    #[arg(last = true, value_name = "SCRIPT", conflicts_with_all = ["data", "test", "weights", "reward", "device", "program"])]
+    #[serde(skip)]
+    pub script: Vec<String>,
+    /// The connection to this script, once it has taken its first step.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub session: Option<Arc<Session>>,
     /// Column of the texts, by name or by number from 1
     #[arg(long, value_name = "COLUMN")]
     #[serde(with = "text")]
@@ -109,6 +121,7 @@ impl Inputs {
         self.reward.clone_from(&from.reward);
         self.program.clone_from(&from.program);
         self.program_timeout = from.program_timeout;
+        self.session.clone_from(&from.session);
     }
 
     /// Looks for missing files in this folder. They may have moved there with their run file.

@@ -23,7 +23,7 @@ const PRETRAINED_RATES: [f64; 2] = [1e-4, 2e-3];
 
 impl RunArgs {
     /// The first given flag that the sparse method does not have.
-    fn subspace_flag(&self, choice: GradientChoice) -> Option<&'static str> {
+    pub(super) fn subspace_flag(&self, choice: GradientChoice) -> Option<&'static str> {
         let flags = [
             ("--program", self.inputs.program.is_some()),
             ("--reward", self.inputs.reward.is_some()),
@@ -120,6 +120,7 @@ pub(crate) fn statement(manifest: &Manifest) -> String {
         (false, Some(_)) => "",
     };
     format!(
-        "method sparse: members train all parameters with AdamW, and send one byte per {group}{follows}"
+        "method sparse: members train {}, and send one byte per {group}{follows}",
+        if manifest.has_scripts() { "with their own scripts" } else { "all parameters with AdamW" }
     )
 }

@@ -22,4 +22,5 @@ pub mod run_args;
 pub mod run_file;
 #[cfg(feature = "language")]
 pub mod scorer;
+pub(crate) mod script;
 pub mod ticket;

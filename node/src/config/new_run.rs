@@ -57,6 +57,9 @@ impl RunArgs {
         if self.seconds.is_some_and(|seconds| !(seconds > 0.0 && seconds.is_finite())) {
             bail!("--seconds must be positive");
         }
+        if let Some(session) = &self.inputs.session {
+            return self.prepare_script(founders, session);
+        }
         let method = self.named_method(choice)?;
         let choice = choice.within(method.unwrap_or_default())?;
         let (mut loaded, trial_score) = match program::session(&self.inputs)? {
@@ -71,23 +74,16 @@ impl RunArgs {
         }
         let length = Length::new(self, &loaded.spec, &loaded.task);
         let manifest = self.manifest(method, founders, &loaded, &length)?;
-        let Loaded { dataset, spec, task, .. } = loaded;
         // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
-        let usual =
-            Length::new(&RunArgs { rounds: None, seconds: None, ..self.clone() }, &spec, &task);
+        let usual = Length::new(
+            &RunArgs { rounds: None, seconds: None, ..self.clone() },
+            &loaded.spec,
+            &loaded.task,
+        );
         let is_short = self.seconds.is_some() || length.gradients < usual.gradients;
         let trial_score = trial_score.filter(|_| !is_short && choice != GradientChoice::Probe);
-        let (shards, measuring_s, evaluation_s) = (self.shards, 0.0, None);
-        let mut run = Prepared {
-            manifest,
-            dataset,
-            spec,
-            task,
-            shards,
-            measuring_s,
-            evaluation_s,
-            trial_score,
-        };
+        let mut run =
+            Prepared { trial_score, ..Prepared::new(manifest, loaded, self.shards, None) };
         if method == Method::Sparse {
             run.manifest = self.with_sparse(run.manifest, &run.spec, run.task.base.layout())?;
             run.manifest.check()?;

@@ -12,11 +12,11 @@ use rumormill::model::objective::{Evaluation, ModelSpec, Objective, Scratch, Spl
 use rumormill::model::params::State;
 use rumormill::run::failure::Baseline;
 use rumormill::run::manifest::Manifest;
-use rumormill::sparse::codec::record_len;
 use rumormill::sparse::update::SENDERS_MAX;
 
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
+use crate::script::Session;
 
 /// A run that is ready to start.
 #[derive(Clone)]
@@ -37,6 +37,8 @@ pub struct Prepared {
     pub evaluation_s: Option<f64>,
     /// Accuracy or R² that a new run should reach, by the trials of its creator.
     pub trial_score: Option<f64>,
+    /// The script that trains for this node, if the run has scripts.
+    pub script: Option<Arc<Session>>,
 }
 
 /// The data and the model of a run.
@@ -60,6 +62,28 @@ pub fn cores() -> usize {
 }
 
 impl Prepared {
+    /// A run of which nothing is measured yet.
+    pub(super) fn new(
+        manifest: Manifest,
+        loaded: Loaded,
+        shards: Shards,
+        script: Option<Arc<Session>>,
+    ) -> Prepared {
+        let Loaded { dataset, spec, task, .. } = loaded;
+        let (measuring_s, evaluation_s, trial_score) = (0.0, None, None);
+        Prepared {
+            manifest,
+            dataset,
+            spec,
+            task,
+            shards,
+            measuring_s,
+            evaluation_s,
+            trial_score,
+            script,
+        }
+    }
+
     /// Checks that the model can still be computed.
     ///
     /// # Errors
@@ -128,7 +152,7 @@ impl Prepared {
             // This is the most. Slow links get larger groups.
             let senders = members.min(SENDERS_MAX);
             return (senders.saturating_sub(1)
-                * record_len(&sparse.tensors, *sparse.group_log2s(senders).start()))
+                * sparse.record_len(*sparse.group_log2s(senders).start()))
                 as f64;
         }
         let times = usize::from(self.manifest.subspace.redundancy).min(members);

@@ -9,7 +9,7 @@ use ndarray::Array2;
 use rumormill::data::shard::Shards;
 use rumormill::data::{Dataset, Features, Table};
 use rumormill::model::objective::{ModelSpec, Objective};
-use rumormill::model::params::{State, TensorSpec};
+use rumormill::model::params::{Layout, State, TensorSpec};
 use rumormill::run::manifest::Manifest;
 
 use crate::config::busy::busy;
@@ -23,6 +23,9 @@ use crate::storage::{checkpoint, weights};
 
 /// Default rows per minibatch.
 pub(super) const BATCH: u32 = 64;
+
+/// Beyond this size, a round has too few directions: four members with a ResNet of 264,698 parameters learn as much as one machine.
+const SUBSPACE_PARAMETERS_MAX: usize = 250_000;
 
 /// Default time for an answer, in seconds.
 const TIMEOUT_S: u32 = 300;
@@ -42,19 +45,36 @@ pub(super) fn session(inputs: &Inputs) -> Result<Option<Arc<Session>>> {
 /// The model and the data of a new run.
 pub(super) fn load_new(args: &RunArgs, session: &Arc<Session>) -> Result<Loaded> {
     let (description, batch) = (&session.description, args.batch.unwrap_or(BATCH));
-    let objective = ProgramObjective::new(description.tensors(), Some(Arc::clone(session)), batch);
+    let objective = ProgramObjective::new(
+        description.tensors(),
+        Some(Arc::clone(session)),
+        &Manifest { batch, ..Manifest::template() },
+    );
     let parameters = match &args.from {
         Some(earlier) => {
             let (tensors, parameters) = weights::read(earlier).context("--from")?;
-            check_tensors(&description.tensors(), &tensors).context("--from")?;
+            check_tensors(&description.tensors(), &tensors, "program").context("--from")?;
             parameters
         }
         None => objective.base(args.seed),
     };
     let base =
         State::from_base(description.tensors(), parameters).context("your program's model")?;
+    if base.layout().dim() > SUBSPACE_PARAMETERS_MAX {
+        eprintln!(
+            "warning: with {} parameters, members that only answer for a loss may learn less than one of them alone; put the \
+             command before your training script instead, as in `rumormill local -- python train.py`",
+            base.layout().dim()
+        );
+    }
+    if batch > description.rows {
+        eprintln!(
+            "warning: a minibatch has {batch} rows, but there are only {} to train on; count rows, not minibatches",
+            description.rows
+        );
+    }
     let (fingerprint, has_score) = try_out(description, &objective, &base, batch, args.shards)?;
-    let dataset = Arc::new(dataset(Some(description)));
+    let dataset = Arc::new(described(Some(description)));
     let task = task(Arc::new(objective), &dataset, base);
     Ok(Loaded {
         dataset,
@@ -67,28 +87,31 @@ pub(super) fn load_new(args: &RunArgs, session: &Arc<Session>) -> Result<Loaded>
 /// The model and the data of an existing run. If this node has a program, it must be like that of the run's creator.
 pub(super) fn load(file: &RunFile, shards: Shards) -> Result<Loaded> {
     let RunFile { run, node, .. } = file;
-    let path = Path::new(
-        node.inputs
-            .base
-            .as_ref()
-            .context("node.base must name the file of the run's base model")?,
+    let base = read_base(file)?;
+    let tensors = Vec::from_iter(
+        base.layout().tensors().iter().map(|own| TensorSpec::new(&own.name, &own.shape)),
     );
-    let tensors = weights::tensors(path).context("node.base")?;
-    let zeros = vec![0.0; tensors.iter().map(TensorSpec::len).sum()];
-    let layout = State::from_base(tensors.clone(), zeros)?.layout().clone();
-    let mut base = checkpoint::read_base(path, run, &layout).context("node.base")?;
-    base.set_scales(&run.subspace.scales).map_err(|wrong| anyhow!("run.scales {wrong}"))?;
     let session = session(&node.inputs)?;
     let description = session.as_ref().map(|session| &session.description);
-    let objective = ProgramObjective::new(tensors.clone(), session.clone(), run.batch);
+    let objective = ProgramObjective::new(tensors.clone(), session.clone(), run);
     if let Some(description) = description {
-        check_tensors(&description.tensors(), &tensors)?;
+        check_tensors(&description.tensors(), &tensors, "program")?;
         let (own, _) = try_out(description, &objective, &base, run.batch, shards)?;
         own.check(&serde_json::from_str(&run.data_hash).context("run.data_hash")?)?;
     }
-    let dataset = Arc::new(dataset(description));
+    let dataset = Arc::new(described(description));
     let task = task(Arc::new(objective), &dataset, base);
     Ok(Loaded { dataset, data_hash: run.data_hash.clone(), spec: run.model.parse()?, task })
+}
+
+/// The base model of a run, from the file that the node names.
+pub(super) fn read_base(RunFile { run, node, .. }: &RunFile) -> Result<State> {
+    let path = node.inputs.base.as_ref();
+    let path = Path::new(path.context("node.base must name the file of the run's base model")?);
+    let layout = Layout::new(weights::tensors(path).context("node.base")?);
+    let mut base = checkpoint::read_base(path, run, &layout).context("node.base")?;
+    base.set_scales(&run.subspace.scales).map_err(|wrong| anyhow!("run.scales {wrong}"))?;
+    Ok(base)
 }
 
 /// The hash of a run's data, for a run that goes on with another base model.
@@ -121,8 +144,15 @@ fn try_out(
     })
 }
 
-/// Rows without features: only the program has these.
-fn dataset(description: Option<&Description>) -> Dataset {
+fn described(description: Option<&Description>) -> Dataset {
+    match description {
+        Some(own) => dataset(own.name.as_deref(), own.labels.clone(), [own.rows, own.held_out]),
+        None => dataset(None, Vec::new(), [0; 2]),
+    }
+}
+
+/// Training rows and held-out ones without features: only the program has these.
+pub(super) fn dataset(name: Option<&str>, labels: Vec<u16>, [rows, held_out]: [u32; 2]) -> Dataset {
     let table = |mut labels: Vec<u16>, rows: u32| {
         labels.resize(rows as usize, 0);
         Table {
@@ -131,9 +161,7 @@ fn dataset(description: Option<&Description>) -> Dataset {
             targets: Vec::new(),
         }
     };
-    let (labels, rows, held_out) =
-        description.map(|own| (own.labels.clone(), own.rows, own.held_out)).unwrap_or_default();
-    let name = description.and_then(|own| own.name.as_deref()).unwrap_or("own rows");
+    let name = name.unwrap_or("own rows");
     Dataset {
         name: name.chars().filter(|letter| !letter.is_control()).take(60).collect(),
         features: 0,

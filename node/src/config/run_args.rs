@@ -46,8 +46,8 @@ pub struct RunArgs {
     #[arg(long, default_value = "public")]
     pub shards: Shards,
     /// Length of the run, in gradients per node. A round has several of them (--local-steps), so a run has fewer rounds
-    /// [default: follows from the data; the run ends early if its validation loss no longer falls]
-    #[arg(long, conflicts_with = "seconds")]
+    /// [default: follows from the data; the run ends early if its validation loss no longer falls. Scripts train until they end]
+    #[arg(long, visible_alias = "max-steps", conflicts_with = "seconds")]
     pub rounds: Option<u64>,
     /// Time limit, including preparations. The wait for the first friends does not count [default: none; for language
     /// models two minutes, or the time of 100 gradients if that is longer]

@@ -40,7 +40,10 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ("version", "Version of the protocol and of this table."),
     ("name", "Name of the run, for display."),
     ("seed", "Seed of the base model and of the shards."),
-    ("model", "softmax, linear[:L2], logistic[:L2[:no-bias]], mlp:H[,H2…], cnn or language:…"),
+    (
+        "model",
+        "softmax, linear[:L2], logistic[:L2[:no-bias]], mlp:H[,H2…], cnn, language:…, program or script",
+    ),
     ("data", "Name of the dataset, for display. [node] says where each node has its copy."),
     (
         "data_hash",
@@ -265,19 +268,23 @@ impl RunFile {
             DataMode::Public => Shards::Public,
             DataMode::Private => self.run.shards.parse()?,
         };
-        let Loaded { dataset, spec, task, .. } = match spec {
+        let session = self.node.inputs.session.clone();
+        let loaded = match spec {
+            ModelSpec::Script => crate::config::script::load(self)?,
+            _ if session.is_some() => bail!(
+                "this run trains {spec}, not the model of a script; take part without the script, or name another run"
+            ),
             ModelSpec::Program { .. } => crate::config::program::load(self, shards)?,
             _ if self.node.inputs.program.is_some() => bail!(
                 "this run trains {spec}, not the model of a program; take part without --program, or name another run"
             ),
             _ => self.load_files(spec)?,
         };
-        if self
-            .run
-            .sparse
-            .as_ref()
-            .is_some_and(|sparse| sparse.tensors != task.base.layout().sizes())
-        {
+        let Loaded { spec, task, .. } = &loaded;
+        if self.run.sparse.as_ref().is_some_and(|sparse| {
+            sparse.tensors != task.base.layout().sizes()
+                || sparse.buffers as usize != task.base.layout().buffers().len()
+        }) {
             bail!(
                 "run.sparse.tensors are not those of the model {spec}: the file was changed by hand; make a new run"
             );
@@ -295,16 +302,7 @@ impl RunFile {
                 self.run.base_hash
             );
         }
-        Ok(Prepared {
-            manifest: self.run.clone(),
-            dataset,
-            spec,
-            task,
-            shards,
-            measuring_s: 0.0,
-            evaluation_s: None,
-            trial_score: None,
-        })
+        Ok(Prepared::new(self.run.clone(), loaded, shards, session))
     }
 }
 

@@ -9,6 +9,7 @@ use rumormill::protocol::{CatchUp, Entry, Input, Offence, Protocol};
 use tracing::{debug, error, info, warn};
 
 use crate::daemon::Daemon;
+use crate::daemon::compute::script::ScriptEvent;
 use crate::daemon::compute::trainer::Measured;
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::presence::heir;
@@ -133,7 +134,10 @@ impl Daemon {
             Ok(Request::Pass(pass)) => self.peers.on_pass(&self.protocol, node, &pass),
             Ok(_) if !self.peers.admits(&self.protocol, &node) => Response::Private,
             Ok(Request::Addresses) => self.peers.member_addresses(&self.protocol),
-            Ok(Request::Manifest) => Response::Manifest(Box::new(self.protocol.manifest().clone())),
+            Ok(Request::Manifest) => {
+                self.reports.note_visitor(&self.protocol);
+                Response::Manifest(Box::new(self.protocol.manifest().clone()))
+            }
             Ok(Request::Founders) => Response::Founders(self.protocol.state().founding().cloned()),
             Ok(Request::Headers { from }) => {
                 Response::Headers(self.protocol.deciding().headers(Height(from)))
@@ -244,6 +248,16 @@ impl Daemon {
             Measured::Distance(distance) => Input::Distance(distance),
             Measured::Validated(loss) => Input::Validated(loss),
         })
+    }
+
+    pub(super) fn on_script(&mut self, event: ScriptEvent) -> Result<(), DaemonError> {
+        let leaves = matches!(event, ScriptEvent::Left) && self.life.leaves_with_script;
+        self.compute.trainer.tell_script(event);
+        if !leaves || self.protocol.is_finished() {
+            return Ok(());
+        }
+        self.life.leaving = Some(Instant::now());
+        self.feed(Input::Leave(None))
     }
 
     pub(super) fn on_command(&mut self, command: Call) {

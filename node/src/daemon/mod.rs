@@ -83,6 +83,8 @@ struct Life {
     started: Instant,
     timeout: Option<Duration>,
     stay: bool,
+    /// Whether the node leaves the run when its script does.
+    leaves_with_script: bool,
     stop: mpsc::Receiver<()>,
     /// When the node began to give up its vote. It stops afterwards.
     leaving: Option<Instant>,
@@ -113,6 +115,7 @@ impl Daemon {
             setup.shards,
             setup.labels,
             setup.on_model,
+            setup.script,
         );
         let restored = setup.entries.len();
         let resumed = Instant::now();
@@ -183,6 +186,7 @@ impl Daemon {
                 started: Instant::now(),
                 timeout: setup.timeout,
                 stay: setup.stay,
+                leaves_with_script: setup.leaves_with_script,
                 stop,
                 leaving: None,
                 instance: setup.instance,
@@ -227,6 +231,11 @@ impl Daemon {
         self.life.started = Instant::now();
         // A node that is started again after the end need not wait for others.
         let was_finished = self.protocol.is_finished();
+        if was_finished {
+            warn!(
+                "this run has ended before, so nothing is trained; for a new run, name a new file, as in `share --run new.toml`"
+            );
+        }
         self.throttle()?;
         self.feed(Input::Wake)?;
         let ending = loop {
@@ -271,6 +280,7 @@ impl Daemon {
                     Some(measured) => self.on_measured(measured)?,
                     None => return Err(DaemonError::Compute(self.compute.trainer.failure())),
                 },
+                event = self.compute.said.next() => self.on_script(event)?,
                 done = self.disk.next() => self.on_disk(done)?,
                 Some(NamedModel { certified, chain, digest }) = self.sync.digests.recv() => {
                     self.protocol.tell_model(certified, chain, digest);

@@ -20,6 +20,7 @@ use crate::daemon::report::history::HistoryFiles;
 use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::sync::{Checkpoints, Next};
 use crate::net::NetworkConfig;
+use crate::script::Session;
 use crate::storage::checkpoint::CheckpointDelta;
 use crate::storage::identity::Identity;
 use crate::storage::log::{Logged, Store};
@@ -39,6 +40,10 @@ pub struct Setup {
     pub neighbors: Peering,
     /// What to train on.
     pub task: Task,
+    /// The script that takes the steps, if the run has scripts.
+    pub script: Option<Arc<Session>>,
+    /// Whether the node leaves the run when its script does. Otherwise it goes on voting and relaying.
+    pub leaves_with_script: bool,
     /// The dataset, for the names of its classes and the unit of its targets.
     pub dataset: Arc<Dataset>,
     /// What gets the model as soon as the run is finished, or when the node ends before.
@@ -100,6 +105,8 @@ impl Setup {
             network,
             neighbors,
             task: prepared.task,
+            script: prepared.script,
+            leaves_with_script: false,
             dataset: prepared.dataset,
             on_model: None,
             shards: prepared.shards,

@@ -60,13 +60,13 @@ fn check_gradient(base: &State, gradient: &[f32]) -> Result<()> {
     Ok(())
 }
 
-/// Compares the tensors of a program with those of a run.
+/// Compares the tensors of a program or a script with those of a run. `owner` is the word for it.
 ///
 /// # Errors
 /// The first difference.
-pub fn check_tensors(own: &[TensorSpec], run: &[TensorSpec]) -> Result<()> {
-    let Some(index) =
-        (0..own.len().max(run.len())).find(|index| own.get(*index) != run.get(*index))
+pub fn check_tensors(own: &[TensorSpec], run: &[TensorSpec], owner: &str) -> Result<()> {
+    let Some(index) = (0..own.len().max(run.len()))
+        .find(|index| own.get(*index).map(plain) != run.get(*index).map(plain))
     else {
         return Ok(());
     };
@@ -75,7 +75,12 @@ pub fn check_tensors(own: &[TensorSpec], run: &[TensorSpec]) -> Result<()> {
         None => "missing".into(),
     });
     bail!(
-        "trained tensor {} is {own} in your program, but {run} in the run: same model? same frozen parameters?",
+        "tensor {} is {own} in your {owner}, but {run} in the run: same model? same frozen parameters?",
         index + 1
     )
+}
+
+/// A tensor's name without PyTorch's wrappers, and its shape. Runs of release 0.2.0 may have such names.
+fn plain(tensor: &TensorSpec) -> (String, &[usize]) {
+    (tensor.name.replace("_orig_mod.", "").trim_start_matches("module.").into(), &tensor.shape)
 }

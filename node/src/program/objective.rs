@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
 use parking_lot::Mutex;
-use rumormill::model::objective::{Evaluation, Objective, Scratch, Split};
+use rumormill::model::objective::{Evaluation, Minibatch, Objective, Scratch, Split};
 use rumormill::model::params::{End, State, TensorSpec};
+use rumormill::run::manifest::Manifest;
 
 use super::Session;
 use super::message::{Query, Reply};
@@ -25,6 +26,8 @@ pub struct ProgramObjective {
     session: Option<Arc<Session>>,
     /// Maximum number of rows in a question.
     batch: usize,
+    /// Whether the same rows get other random numbers in each step. In runs of release 0.2.0, they do not.
+    seeds_steps: bool,
     /// The last evaluations, by the hash of model and rows. All nodes of a process ask for the same ones.
     known: Mutex<VecDeque<(blake3::Hash, Reply)>>,
 }
@@ -34,9 +37,10 @@ impl ProgramObjective {
     pub fn new(
         tensors: Vec<TensorSpec>,
         session: Option<Arc<Session>>,
-        batch: u32,
+        run: &Manifest,
     ) -> ProgramObjective {
-        ProgramObjective { tensors, session, batch: batch.max(1) as usize, known: Mutex::default() }
+        let (batch, seeds_steps) = (run.batch.max(1) as usize, run.is_hardened());
+        ProgramObjective { tensors, session, batch, seeds_steps, known: Mutex::default() }
     }
 
     /// [`Objective::failure`] as an error.
@@ -89,9 +93,14 @@ impl ProgramObjective {
     }
 }
 
-/// The seed for dropout and other random numbers of a minibatch. An auditor draws the same rows, so it has the same seed.
-fn seed(rows: &[u32]) -> u32 {
-    let bytes: Vec<u8> = rows.iter().flat_map(|row| row.to_le_bytes()).collect();
+/// The seed of the member, round and step that a thread measures.
+struct StepSeed(u64);
+
+/// The seed for dropout and other random numbers of a minibatch. An auditor repeats the same step, so it has the same seed.
+fn seed(rows: &[u32], scratch: &mut Scratch) -> u32 {
+    let step = scratch.room.get_mut::<StepSeed>().map(|StepSeed(seed)| seed.to_le_bytes());
+    let bytes: Vec<u8> =
+        rows.iter().flat_map(|row| row.to_le_bytes()).chain(step.into_iter().flatten()).collect();
     u32::from_le_bytes(blake3::hash(&bytes).as_bytes().as_chunks().0[0])
 }
 
@@ -110,15 +119,15 @@ impl Objective for ProgramObjective {
         state: &State,
         ends: &[Option<End<'_>>],
         batch: &[u32],
-        _: &mut Scratch,
+        scratch: &mut Scratch,
     ) -> Vec<f64> {
-        let question = || Query::Loss { rows: batch, seed: seed(batch) };
-        let loss = |&end| self.ask(question(), ModelPoint { state, end }, &mut []).loss;
+        let question = Query::Loss { rows: batch, seed: seed(batch, scratch) };
+        let loss = |&end| self.ask(question, ModelPoint { state, end }, &mut []).loss;
         ends.iter().map(|end| loss(end).unwrap_or(f64::NAN)).collect()
     }
 
-    fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], _: &mut Scratch) -> f64 {
-        let question = Query::Gradient { rows: batch, seed: seed(batch) };
+    fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
+        let question = Query::Gradient { rows: batch, seed: seed(batch, scratch) };
         self.ask(question, ModelPoint { state, end: None }, out).loss.unwrap_or(f64::NAN)
     }
 
@@ -132,6 +141,13 @@ impl Objective for ProgramObjective {
 
     fn validation_loss(&self, state: &State, rows: &[u32], _: usize, _: &mut Scratch) -> f64 {
         self.mean_at(state, rows).loss.unwrap_or(f64::NAN)
+    }
+
+    fn minibatch(&self, _: &State, _: &[u32], seed: u64, scratch: &mut Scratch) -> Minibatch {
+        if self.seeds_steps {
+            scratch.room.put(Box::new(StepSeed(seed)));
+        }
+        Minibatch::Drawn
     }
 
     fn held_out_rows(&self) -> Option<usize> {

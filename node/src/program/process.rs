@@ -8,6 +8,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::time::{Duration, Instant};
 
+/// Time between two looks at a program that says nothing.
+const LOOK: Duration = Duration::from_secs(1);
+
 /// The process. It ends when this is dropped, with all processes that it has started. If the node is killed, the process
 /// sees the end of its input.
 pub(crate) struct Process {
@@ -95,10 +98,31 @@ impl Process {
 
     /// The program's next line. `None` if it has written none in time.
     pub(crate) fn line(&self, wait: Duration) -> Result<Option<String>, String> {
-        match self.lines.recv_timeout(wait) {
-            Err(RecvTimeoutError::Disconnected) => Err("has ended".into()),
-            line => Ok(line.ok()),
+        let started = Instant::now();
+        loop {
+            match self.lines.recv_timeout(wait.saturating_sub(started.elapsed()).min(LOOK)) {
+                Ok(line) => return Ok(Some(line)),
+                Err(RecvTimeoutError::Disconnected) => return Err("has ended".into()),
+                _ if self.wants_terminal() => {
+                    return Err("asks at the terminal, which it does not have; give it passwords through its environment".into());
+                }
+                _ if started.elapsed() >= wait => return Ok(None),
+                _ => {}
+            }
         }
+    }
+
+    /// Whether the system has stopped the program, because its process group may not use the terminal.
+    fn wants_terminal(&self) -> bool {
+        #[cfg(unix)]
+        if let Some(child) = &self.child {
+            use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
+            let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+            let status = waitid(WaitId::Pid(Pid::from_child(child)), options).ok().flatten();
+            let signal = status.and_then(|status| status.stopping_signal());
+            return [Signal::TTIN, Signal::TTOU].iter().any(|stop| signal == Some(stop.as_raw()));
+        }
+        false
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use parking_lot::FairMutex;
+use rumormill::model::objective::PARAMETERS_MAX;
 use rumormill::model::params::{End, State, TensorSpec};
 use tracing::warn;
 
@@ -144,7 +145,8 @@ impl Pipe {
             _ => Process::start(command, LINE_LEN_MAX)?,
         };
         // The name is removed as soon as the program has opened the file. So no `kill -9` leaves the file behind.
-        let (file, path) = new_file().map_err(|error| file_problem(&error))?.into_parts();
+        let (file, path) =
+            new_file(4 * PARAMETERS_MAX as u64).map_err(|error| file_problem(&error))?.into_parts();
         let link = Pipe { process, file, has_trained: false };
         let description = Description::parse(
             &link.exchange(Query::Describe { protocol: 1, file: &path }, timeout)?,
@@ -217,19 +219,41 @@ impl Pipe {
     }
 }
 
-/// A file in memory if the largest model fits there, and otherwise in the temporary folder. Containers have only 64 MB.
-fn new_file() -> io::Result<tempfile::NamedTempFile> {
-    let mut builder = tempfile::Builder::new();
-    builder.prefix("rumormill-");
+/// A file in memory if this number of bytes fits there, and otherwise in the temporary folder. Containers have only 64 MB.
+pub(crate) fn new_file(len: u64) -> io::Result<tempfile::NamedTempFile> {
+    let (mut builder, prefix) =
+        (tempfile::Builder::new(), format!("{FILE_PREFIX}{}-", std::process::id()));
+    builder.prefix(&prefix);
+    #[cfg(unix)]
+    remove_stale_files();
     #[cfg(unix)]
     if let Ok(room) = rustix::fs::statvfs("/dev/shm")
-        && room.f_bavail.saturating_mul(room.f_frsize)
-            >= 4 * rumormill::model::objective::PARAMETERS_MAX as u64
+        && room.f_bavail.saturating_mul(room.f_frsize) >= len
         && let Ok(file) = builder.tempfile_in("/dev/shm")
     {
         return Ok(file);
     }
     builder.tempfile()
+}
+
+/// How the name of such a file begins. The number of its process follows.
+const FILE_PREFIX: &str = "rumormill-weights-";
+
+/// Removes the files of nodes that were ended while their programs started. They would hold memory until the next boot.
+#[cfg(unix)]
+fn remove_stale_files() {
+    use rustix::process::{Pid, test_kill_process};
+    for entry in std::fs::read_dir("/dev/shm").into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let owner = name.to_str().and_then(|name| {
+            name.strip_prefix(FILE_PREFIX)?.split_once('-')?.0.parse::<u32>().ok()
+        });
+        let owner = owner.and_then(|number| Pid::from_raw(number.try_into().ok()?));
+        if owner.is_some_and(|owner| test_kill_process(owner) == Err(rustix::io::Errno::SRCH)) {
+            // That of another user stays.
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
 }
 
 fn file_problem(error: &io::Error) -> String {

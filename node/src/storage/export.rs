@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use ndarray::{ArrayD, IxDyn};
@@ -28,6 +28,8 @@ pub struct Provenance {
     pub round: u64,
     /// What kind of model it is, as `--model` names it.
     pub model: String,
+    /// For a script: the file of the tensors that are not trained.
+    pub fixed: Option<PathBuf>,
 }
 
 impl Provenance {
@@ -44,7 +46,7 @@ impl Provenance {
 
     /// Whether only a program of the user knows the model's layers.
     fn is_program(&self) -> bool {
-        matches!(self.model.parse(), Ok(ModelSpec::Program { .. }))
+        matches!(self.model.parse(), Ok(ModelSpec::Program { .. } | ModelSpec::Script))
     }
 }
 

@@ -79,7 +79,7 @@ impl Exported {
             );
         };
         ensure!(
-            !model.starts_with("program"),
+            !model.starts_with("program") && model != rumormill::model::objective::SCRIPT,
             "is the model of a program; load it there, in PyTorch with load_state_dict"
         );
         let mut layers: Vec<(usize, Layer)> = Vec::new();
@@ -314,7 +314,12 @@ mod tests {
                 objective.quality(&state, Split::Test, &mut scratch);
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("model.safetensors");
-            let origin = export::Provenance { run: "run".into(), round: 1, model: model.into() };
+            let origin = export::Provenance {
+                run: "run".into(),
+                round: 1,
+                model: model.into(),
+                fixed: None,
+            };
             export::write(&path, &origin, &dataset, &state).unwrap();
             let exported = Exported::read(folder.path()).unwrap();
             let predictions = exported.predict(&dataset.test.features).unwrap();

@@ -240,7 +240,8 @@ mod tests {
             let spec = model.parse().unwrap();
             let objective = TableModel::new(&spec, Arc::clone(&first)).unwrap();
             let state = State::from_base(objective.tensors(), objective.base(3)).unwrap();
-            let origin = Provenance { run: String::new(), round: 0, model: model.into() };
+            let origin =
+                Provenance { run: String::new(), round: 0, model: model.into(), fixed: None };
             let earlier = Exported::raw(&origin, &first, &state).unwrap();
             let objective = TableModel::new(&spec, Arc::clone(&second)).unwrap();
             let base = parameters(&earlier, &second, state.layout()).unwrap();
@@ -268,7 +269,8 @@ mod tests {
             table(format!("tree,x,y\n{}", (0..60).map(row).collect::<String>()), Content::Classes)
         };
         let (first, second) = (trees(&["ash", "elm", "fir"]), trees(&["elm", "oak"]));
-        let origin = Provenance { run: String::new(), round: 0, model: "mlp:5".into() };
+        let origin =
+            Provenance { run: String::new(), round: 0, model: "mlp:5".into(), fixed: None };
         let earlier = Exported::raw(&origin, &first, &base_model("mlp:5", &first)).unwrap();
         let base = parameters(&earlier, &second, base_model("mlp:5", &second).layout()).unwrap();
         let tensors =

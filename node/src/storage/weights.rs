@@ -1,30 +1,72 @@
-//! The model of a program as a safetensors file, with the program's own names and shapes.
+//! The model of a program or a script as a safetensors file, with its own names and shapes.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
+use std::ops::Range;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use rumormill::model::params::{State, TensorSpec};
-use rumormill::model::safetensors::{Dtype, TensorsFile, header};
+use rumormill::model::safetensors::{Announced, Dtype, Stored, TensorsFile, header};
 
 use crate::storage::checkpoint::announced;
 use crate::storage::export::Provenance;
 use crate::storage::file::write_atomically_with;
 use crate::storage::models::MODEL;
 
-/// Writes the trained tensors.
+/// Where the numbers of an exported tensor are.
+enum Source {
+    /// In this tensor of the state.
+    State(usize),
+    /// In this range of the file of fixed tensors.
+    Fixed(Range<u64>),
+}
+
+/// Writes the agreed tensors. With the fixed ones of a script, and the other names of tied ones, they are its whole `state_dict`.
 ///
 /// # Errors
-/// The system refused.
+/// The system refused, or the file of fixed tensors is damaged.
 pub fn write(path: &Path, origin: &Provenance, state: &State) -> Result<()> {
     let mut metadata = origin.metadata(state);
     metadata.insert("format".into(), "pt".into());
+    let agreed = announced(state.layout(), Dtype::F32);
+    let mut tensors: BTreeMap<String, (Announced, Source)> = BTreeMap::new();
+    let mut fixed = origin.fixed.as_deref().map(open).transpose()?;
+    if let Some(fixed) = &fixed {
+        for name in fixed.names() {
+            let Stored { dtype, shape, range } = fixed.tensor(&name).context("it has this name")?;
+            tensors.insert(name.clone(), (Announced { name, dtype, shape }, Source::Fixed(range)));
+        }
+        let tied: BTreeMap<String, String> =
+            serde_json::from_str(fixed.about("tied").unwrap_or("{}"))
+                .context("the tied tensors of your script")?;
+        for (name, first) in tied {
+            let index = agreed.iter().position(|tensor| tensor.name == first);
+            let index = index.with_context(|| {
+                format!("{name:?} is tied to {first:?}, which the run does not have")
+            })?;
+            tensors.insert(
+                name.clone(),
+                (Announced { name, ..agreed[index].clone() }, Source::State(index)),
+            );
+        }
+    }
+    tensors.retain(|name, _| agreed.iter().all(|tensor| tensor.name != *name));
+    let agreed =
+        agreed.into_iter().enumerate().map(|(index, tensor)| (tensor, Source::State(index)));
+    let mut tensors = Vec::from_iter(agreed.chain(tensors.into_values()));
+    // Readers expect aligned numbers.
+    tensors.sort_by_key(|(tensor, _)| Reverse(tensor.dtype.bitsize()));
+    let (tensors, sources): (Vec<Announced>, Vec<Source>) = tensors.into_iter().unzip();
     write_atomically_with(path, |file| {
-        file.write_all(&header(&announced(state.layout(), Dtype::F32), &metadata))?;
-        let mut tensors = 0..state.layout().tensors().len();
-        Ok(tensors
-            .try_for_each(|tensor| state.weight_bytes(tensor, |bytes| file.write_all(bytes)))?)
+        file.write_all(&header(&tensors, &metadata))?;
+        Ok(sources.into_iter().try_for_each(|source| match (source, &mut fixed) {
+            (Source::State(tensor), _) => state.weight_bytes(tensor, |bytes| file.write_all(bytes)),
+            (Source::Fixed(range), Some(fixed)) => fixed.read(range, |bytes| file.write_all(bytes)),
+            (Source::Fixed(_), None) => unreachable!("the range is from that file"),
+        })?)
     })
 }
 
@@ -44,13 +86,16 @@ pub fn tensors(path: &Path) -> Result<Vec<TensorSpec>> {
     file.names().into_iter().map(tensor).collect()
 }
 
-/// Reads the tensors and their values from such a file, or from its folder.
+/// Reads the trained tensors and their values from such a file, or from its folder.
 ///
 /// # Errors
 /// It cannot be read, or has other numbers than `F32`.
 pub fn read(path: &Path) -> Result<(Vec<TensorSpec>, Vec<f32>)> {
     let path = &if path.is_dir() { path.join(MODEL) } else { path.to_owned() };
-    let (mut file, tensors, mut values) = (open(path)?, tensors(path)?, Vec::new());
+    let (mut file, mut tensors, mut values) = (open(path)?, tensors(path)?, Vec::new());
+    // The Python package adds the module's other tensors.
+    let trained = file.about("rumormill_trained").and_then(|count| count.parse().ok());
+    tensors.truncate(trained.unwrap_or(usize::MAX));
     for TensorSpec { name, .. } in &tensors {
         let stored = file.tensor(name).context("the file has changed")?;
         ensure!(

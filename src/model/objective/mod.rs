@@ -29,7 +29,7 @@ mod spec;
 mod table_model;
 
 pub use confusion::Confusion;
-pub use spec::{DEPTH_MAX, HIDDEN_MAX, ModelSpec, ModelSpecError};
+pub use spec::{DEPTH_MAX, HIDDEN_MAX, ModelSpec, ModelSpecError, SCRIPT};
 pub use table_model::{BuildError, Sparse, TableModel};
 
 /// Maximum number of parameters: 1 GiB as `f32`.

@@ -49,12 +49,17 @@ pub enum ModelSpec {
         /// Whether it gives a score of held-out rows besides their loss.
         has_score: bool,
     },
+    /// `script`: a model that each member trains in a loop of its own.
+    Script,
 }
+
+/// The name of [`ModelSpec::Script`].
+pub const SCRIPT: &str = "script";
 
 impl ModelSpec {
     /// Whether it is one of the small models for tables and images.
     pub fn is_built_in(&self) -> bool {
-        !matches!(self, ModelSpec::Language(_) | ModelSpec::Program { .. })
+        !matches!(self, ModelSpec::Language(_) | ModelSpec::Program { .. } | ModelSpec::Script)
     }
 
     /// Whether there are layers between the rows and the output. The loss of a model without them is convex.
@@ -64,7 +69,10 @@ impl ModelSpec {
             ModelSpec::Regression { hidden, .. } | ModelSpec::Mlp { hidden, .. } => {
                 !hidden.is_empty()
             }
-            ModelSpec::Cnn | ModelSpec::Language(_) | ModelSpec::Program { .. } => true,
+            ModelSpec::Cnn
+            | ModelSpec::Language(_)
+            | ModelSpec::Program { .. }
+            | ModelSpec::Script => true,
         }
     }
 }
@@ -114,6 +122,7 @@ impl FromStr for ModelSpec {
             ("program", None | Some("score")) => {
                 Ok(ModelSpec::Program { has_score: rest.is_some() })
             }
+            (SCRIPT, None) => Ok(ModelSpec::Script),
             ("cnn", None) => Ok(ModelSpec::Cnn),
             ("language", Some(spec)) => Ok(ModelSpec::Language(spec.parse()?)),
             ("linear", None) => Ok(ModelSpec::Linear { l2: 0.0 }),
@@ -167,6 +176,7 @@ impl fmt::Display for ModelSpec {
             ModelSpec::Program { has_score } => {
                 f.write_str(if *has_score { "program:score" } else { "program" })
             }
+            ModelSpec::Script => f.write_str(SCRIPT),
             ModelSpec::Cnn => f.write_str("cnn"),
             ModelSpec::Language(spec) => write!(f, "language:{spec}"),
             ModelSpec::Linear { l2: 0.0 } => f.write_str("linear"),

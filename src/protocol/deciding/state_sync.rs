@@ -19,7 +19,6 @@ use crate::consensus::block::{ChainDigest, MODEL_EVERY, ModelDigest};
 use crate::consensus::header::{Header, KnownVoters, named};
 use crate::consensus::simplex::Decision;
 use crate::run::guard;
-use crate::sparse::codec::record_len;
 use crate::sparse::update::SENDERS_MAX;
 
 /// Where the model of a node that is far behind comes from.
@@ -208,8 +207,8 @@ impl Deciding {
                 .state
                 .last_plan()
                 .map_or(*sparse.group_log2s(1).start(), |plan| plan.group_log2);
-            let round = (self.state.roster().len().min(SENDERS_MAX)
-                * record_len(&sparse.tensors, group_log2)) as f64;
+            let round =
+                (self.state.roster().len().min(SENDERS_MAX) * sparse.record_len(group_log2)) as f64;
             // Each height also takes two round trips.
             let round = round + ROUND_TRIPS_S * LINK_BYTES_PER_S;
             return (heights - run.rules.revocable().min(guard::REACH) as f64) * round

@@ -13,7 +13,7 @@ use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ledger::Ledger;
 use crate::run::manifest::Sparse;
 use crate::run::stopping::Report;
-use crate::sparse::codec::{Codec, record_len};
+use crate::sparse::codec::Codec;
 use crate::sparse::commitment::Commitment;
 use crate::sparse::monna::{Ratings, Sender, independent, weigh};
 use crate::sparse::plan::{Plan, Timing};
@@ -39,6 +39,8 @@ pub(super) struct SparseOutcome {
     next: Plan,
     /// The records that are in the update.
     counted: Vec<(Origin, BlobId, Weight)>,
+    /// Their Euclidean lengths.
+    lengths: Vec<f32>,
     gain: f32,
     is_robust: bool,
     /// By origin.
@@ -66,7 +68,7 @@ fn commitment(ledger: &Ledger, origin: Origin) -> Option<Commitment> {
 
 impl SparseOutcome {
     pub(super) fn is_plausible(&self, sparse: &Sparse, roster_len: usize) -> bool {
-        let len = || record_len(&sparse.tensors, self.plan.group_log2);
+        let len = || sparse.record_len(self.plan.group_log2);
         let fits = |(origin, id, weight): &(Origin, BlobId, Weight)| {
             origin.index() < roster_len && id.len as usize == len() && weight.share <= WHOLE_SHARE
         };
@@ -114,11 +116,7 @@ impl RunState {
         senders.sort_by_key(|origin| active.binary_search(origin).is_err());
         senders.truncate(SENDERS_MAX);
         senders.sort_unstable();
-        Some(SparseRound {
-            plan,
-            senders,
-            record_len: record_len(&sparse.tensors, plan.group_log2) as u32,
-        })
+        Some(SparseRound { plan, senders, record_len: sparse.record_len(plan.group_log2) as u32 })
     }
 
     /// What a certified height means for later ones.
@@ -232,12 +230,24 @@ impl RunState {
         let (mut counted, mut left_out) = (Vec::new(), Vec::new());
         let verdicts = weigh(&gram, &senders, &absent, faulty);
         let gain = gain(plan.group_log2, independent(&gram, &verdicts));
+        let lengths = verdicts.iter().enumerate().filter(|(_, verdict)| verdict.weight.is_some());
+        let lengths = lengths.map(|(index, _)| gram[index][index].sqrt() as f32).collect();
         for ((origin, id), verdict) in named.into_iter().zip(verdicts) {
             trust[origin.index()] = verdict.trust;
             counted.extend(verdict.weight.map(|weight| (origin, id, weight)));
             left_out.extend(verdict.is_left_out.then_some(origin));
         }
-        (SparseOutcome { plan, next: plan, counted, gain, is_robust: faulty > 0, trust }, left_out)
+        let is_robust = faulty > 0;
+        (SparseOutcome { plan, next: plan, counted, lengths, gain, is_robust, trust }, left_out)
+    }
+
+    /// The median length of the other members' records in the last certified round, if any has counted.
+    pub(in crate::protocol) fn usual_length(&self, own: Origin) -> Option<f32> {
+        let SparseOutcome { counted, lengths, .. } = self.last()?.sparse.as_ref()?;
+        let others = counted.iter().zip(lengths).filter(|((origin, ..), _)| *origin != own);
+        let mut lengths: Vec<f32> = others.map(|(_, length)| *length).collect();
+        lengths.sort_by(f32::total_cmp);
+        lengths.get(lengths.len().checked_sub(1)? / 2).copied()
     }
 
     /// The records that counted in one of the last heights, with their members.

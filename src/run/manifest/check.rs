@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::released::{LOCAL_STEPS_VERSION, VERSIONS};
 use super::{
-    Admission, DataMode, Founders, GROUP_MAX, HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, MODEL_LEN_MAX,
-    Manifest, Method, OLDEST_VERSION, PROTOCOL_VERSION, SEGMENT_LEN_MAX, SLOTS_MAX,
+    Admission, BUFFERS_MAX, DataMode, Founders, GROUP_MAX, HEIGHT_LEN_MAX, LOCAL_STEPS_MAX,
+    MODEL_LEN_MAX, Manifest, Method, OLDEST_VERSION, PROTOCOL_VERSION, SEGMENT_LEN_MAX, SLOTS_MAX,
     SPARSE_PARAMETERS_MAX, Subspace, TENSORS_MAX, is_default,
 };
 use crate::consensus::roster::{FOUNDERS_MAX, ROSTER_LEN_MAX};
@@ -111,6 +111,12 @@ impl Manifest {
             "method",
             "must be sparse if there is a table of that name, and only then: rumormill init --method writes both"
         );
+        require!(
+            !self.has_scripts()
+                || (self.sparse.is_some() && !self.guard && self.validation_rows == 0),
+            "model",
+            "is a script, which needs the sparse method without guard and validation_rows"
+        );
         let Some(sparse) = &self.sparse else { return Ok(()) };
         require!(
             self.subspace == Subspace::unused(),
@@ -122,6 +128,7 @@ impl Manifest {
         check_ranges(&[
             ("sparse.tensors", sparse.tensors.len() as u64, 1, TENSORS_MAX as u64),
             ("sparse.tensors", sparse.parameters(), 1, SPARSE_PARAMETERS_MAX),
+            ("sparse.buffers", sparse.buffers.into(), 0, BUFFERS_MAX.into()),
             ("sparse.steps", sparse.steps, 1, 1 << 40),
             ("sparse.local_steps", least, 1, LOCAL_STEPS_MAX.into()),
             (

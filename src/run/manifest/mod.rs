@@ -10,7 +10,9 @@ mod subspace;
 
 pub use check::ManifestError;
 pub use released::OLDEST_VERSION;
-pub use sparse::{GROUP_MAX, SPARSE_PARAMETERS_MAX, Sparse, TENSORS_MAX};
+pub use sparse::{
+    BUFFERS_MAX, ENDLESS_STEPS, GROUP_MAX, SPARSE_PARAMETERS_MAX, Sparse, TENSORS_MAX,
+};
 pub use subspace::{LOCAL_STEPS_MAX, LocalSteps, PROBES, SLOTS_MAX, Subspace};
 
 use bincode::{Decode, Encode};
@@ -18,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::id::{NodeId, RunId};
 use crate::base::keys::Scheme;
+use crate::model::objective::SCRIPT;
 use crate::run::continuation::{Continuation, Succession};
 use crate::run::failure::Baseline;
 
@@ -249,6 +252,11 @@ impl Manifest {
     /// The time after which the run ends, if it has a limit.
     pub fn time_limit_s(&self) -> Option<f64> {
         (self.time_limit_ms > 0).then(|| self.time_limit_ms as f64 / 1000.0)
+    }
+
+    /// Whether each member trains in a loop of its own, with its own optimizer and data.
+    pub fn has_scripts(&self) -> bool {
+        self.model == SCRIPT
     }
 
     /// Whether members report a loss and the time in each height.

@@ -6,12 +6,19 @@ use serde::{Deserialize, Serialize};
 
 use super::{LOCAL_STEPS_MAX, Manifest, Method, Subspace};
 use crate::run::{guard, stopping};
+use crate::sparse::{buffers, codec};
 
 /// Maximum number of parameters. A record has less than 4 GiB even with a byte for each.
 pub const SPARSE_PARAMETERS_MAX: u64 = 4_000_000_000;
 
 /// Maximum number of tensors.
 pub const TENSORS_MAX: usize = 16_384;
+
+/// Maximum number of values in buffers.
+pub const BUFFERS_MAX: u32 = 1 << 22;
+
+/// The [`Sparse::steps`] of a run that lasts as long as its members train.
+pub const ENDLESS_STEPS: u64 = 1 << 32;
 
 /// The largest number of parameters per byte.
 pub const GROUP_MAX: u8 = 128;
@@ -41,6 +48,9 @@ const PAST_ROUNDS_MIN: u64 = 3;
 pub struct Sparse {
     /// The number of parameters in each tensor.
     pub tensors: Vec<u64>,
+    /// The number of values in all buffers. They travel whole.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub buffers: u32,
     /// The length of the run, in steps of a member.
     pub steps: u64,
     /// The fewest steps in a round.
@@ -62,6 +72,7 @@ impl Sparse {
             (steps / ROUNDS_MIN).clamp(1, FEWEST_STEPS[usize::from(is_validated)]) as u16;
         Sparse {
             tensors,
+            buffers: 0,
             steps,
             local_steps,
             local_steps_max: LOCAL_STEPS_MAX,
@@ -95,10 +106,16 @@ impl Sparse {
         least..=((parameters / TINY_RECORD).max(1).ilog2() as u8).clamp(least, most)
     }
 
+    /// The length of a record with groups of `2^group_log2` parameters, in bytes.
+    pub fn record_len(&self, group_log2: u8) -> usize {
+        codec::record_len(&self.tensors, group_log2) + buffers::LEN * self.buffers as usize
+    }
+
     /// The most bytes that the records of a round have, with this many senders or fewer.
     pub fn round_bytes(&self, senders: usize) -> u64 {
         let bytes = |senders: usize| {
-            senders as u64 * (self.parameters() >> self.group_log2s(senders).start())
+            let groups = self.parameters() >> self.group_log2s(senders).start();
+            senders as u64 * (groups + buffers::LEN as u64 * u64::from(self.buffers))
         };
         (1..=senders).map(bytes).max().unwrap_or(0)
     }

@@ -1,6 +1,9 @@
-"""Train any PyTorch or numpy model on many machines that do not trust each other.
+"""Train one model on many machines that do not trust each other.
 
-All functions take a model, its loss, and the number of rows:
+`together` goes around a PyTorch training loop, which keeps its own optimizer and data.
+
+`local`, `share`, `join` and `serve` are for audited runs on common data. They take a model, its loss, and the number
+of rows:
 
 * `model` is a `torch.nn.Module`, or a dict of numpy arrays. It holds the trained weights afterwards.
 * `loss(rows)` gets row numbers and returns their mean loss. With numpy it may return `(loss, dict of gradients)`.
@@ -9,20 +12,49 @@ All functions take a model, its loss, and the number of rows:
   the rows is held out, and at most 2,000.
 * `labels` has the class of each row. Only `shards="dirichlet:ALPHA"` needs it.
 
-Other keywords are flags of the commands: `local_steps=10` is `--local-steps 10`. The node takes the optimizer steps,
-so there is no optimizer to pass.
+Other keywords are flags of the commands: `local_steps=10` is `--local-steps 10`.
 """
 
 import os
 import sys
 from collections.abc import Callable
-from typing import Any
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Any
 
 from ._command import Error, run
 from ._model import Function
 from ._server import Server
 
-__all__ = ["Error", "join", "local", "serve", "share"]
+if TYPE_CHECKING:
+    from ._member import Member
+
+__all__ = ["Error", "join", "local", "member", "serve", "share", "together"]
+
+
+def together(
+    model: Any,
+    optimizer: Any = None,
+    *,
+    ticket: str | None = None,
+    on_ticket: Callable[[str], None] | None = None,
+    **flags: Any,
+) -> "AbstractContextManager[Member]":
+    """Makes the training loop within its `with` block a member of a run. Afterwards, `model` has the agreed weights.
+
+    With a ticket, it joins that run. Without one, it starts a run, and prints the ticket or passes it to `on_ticket`.
+    In a script that the command `rumormill` has started, the command's run and flags count instead.
+
+    Any optimizer of the model's parameters counts. Pass it, or a list, only if it has parameters outside the model.
+    """
+    from ._together import together
+
+    return together(model, optimizer, ticket, on_ticket, flags)
+
+
+def member() -> "Member | None":
+    """The member of a script that the command `rumormill` has started, from its first step on. Otherwise None."""
+    launched = sys.modules.get(f"{__name__}._launched")
+    return launched.member if launched else None
 
 
 def local(
@@ -36,7 +68,7 @@ def local(
     **flags: Any,
 ) -> dict[str, Any]:
     """Trains with several nodes on this machine. Returns what `rumormill local --json` prints."""
-    return run(["local"], flags, Server(model, loss, rows, evaluate, test_rows, labels))
+    return run("local", flags, Server(model, loss, rows, evaluate, test_rows, labels))
 
 
 def share(
@@ -57,7 +89,7 @@ def share(
     after the run until it is interrupted.
     """
     server = Server(model, loss, rows, evaluate, test_rows, labels)
-    return run(["share"], {"no_stay": not stay, **flags}, server, on_ticket)
+    return run("share", {"no_stay": not stay, **flags}, server, on_ticket)
 
 
 def join(
@@ -72,9 +104,7 @@ def join(
     **flags: Any,
 ) -> dict[str, Any]:
     """Takes part in a friend's run, from the friend's first weights on. Returns what `rumormill join --json` prints."""
-    if not ticket.strip():
-        raise ValueError("the ticket is empty; rumormill.share prints one")
-    return run(["join"], flags, Server(model, loss, rows, evaluate, test_rows, labels), ticket=ticket)
+    return run("join", flags, Server(model, loss, rows, evaluate, test_rows, labels), ticket=ticket)
 
 
 def serve(

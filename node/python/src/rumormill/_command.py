@@ -1,4 +1,4 @@
-"""Runs the program `rumormill`, with this process as its model."""
+"""Runs the program `rumormill`, with this process as its model or its script."""
 
 import importlib.metadata
 import json
@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 import threading
+import traceback
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -18,56 +19,105 @@ from ._server import Server
 
 # The exit code of a local run that was stopped before its end.
 STOPPED = 5
+# How long a node may take to end after an exception.
+END_WAIT_S = 40
+# Keywords that only the friend who starts a run needs. The others may pass them, too.
+OF_SHARE = {"members", "admission", "uses", "run"}
+# Keywords that people expect, and that only a loop of their own can have.
+OF_LOOP = {"optimizer", "scheduler", "weight_decay", "momentum", "device"}
 
 
 class Error(RuntimeError):
     """The program `rumormill` has failed. The text is its message."""
 
 
+class Node:
+    """A command of the program. It is connected to this process, and ends with its `with` block."""
+
+    def __init__(
+        self,
+        command: str,
+        flags: dict[str, Any],
+        last: list[str],
+        ticket: str | None,
+        on_ticket: Callable[[str], None],
+    ) -> None:
+        if ticket is not None and not ticket.strip():
+            raise ValueError("the ticket is empty; the friend who starts the run gets one")
+        if command == "join":
+            flags = {name: value for name, value in flags.items() if name not in OF_SHARE}
+        self.connection, theirs = socket.socketpair()
+        # `socket.setdefaulttimeout` makes both ends non-blocking.
+        self.connection.settimeout(None)
+        theirs.settimeout(None)
+        with theirs:
+            # In a session of its own it gets Ctrl-C only from here, so once, in a terminal as in a notebook.
+            self.process = subprocess.Popen(
+                [binary(), command, "--json", *arguments(flags), *last],
+                # All users of the machine could read a ticket among the arguments.
+                env={**os.environ, "RUMORMILL_TICKET": ticket} if ticket else None,
+                stdin=theirs.fileno(),
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                encoding="utf-8",
+                errors="replace",
+                start_new_session=True,
+            )
+        assert self.process.stdout and self.process.stderr
+        self.readers = ThreadPoolExecutor(2)
+        self.output = self.readers.submit(read_result, self.process.stdout, on_ticket)
+        self.message = self.readers.submit(show_progress, self.process.stderr)
+
+    def failure(self) -> str | None:
+        """Waits for the end of the command, and returns why it has failed, if it has."""
+        code = self.process.wait()
+        if code in (0, STOPPED) and self.output.result() is not None:
+            return None
+        return self.message.result() or f"rumormill has ended with code {code}; its last lines are above"
+
+    def __enter__(self) -> "Node":
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with self.process, self.readers, self.connection:
+            try:
+                # The node notices this, gives up its vote, and keeps the model so far under a name.
+                with suppress(OSError):
+                    self.connection.shutdown(socket.SHUT_RDWR)
+                with suppress(subprocess.TimeoutExpired):
+                    self.process.wait(timeout=None if kind is None else END_WAIT_S)
+            finally:
+                self.process.kill()
+        if kind is None and self.process.returncode == -signal.SIGINT:
+            raise KeyboardInterrupt
+        if kind is None and (failure := self.failure()):
+            raise Error(failure)
+
+
 def run(
-    command: list[str],
+    command: str,
     flags: dict[str, Any],
     server: Server,
     on_ticket: Callable[[str], None] | None = None,
     ticket: str | None = None,
 ) -> dict[str, Any]:
     """Answers a command's questions until it ends, and returns its result."""
-    ours, theirs = socket.socketpair()
-    with theirs:
-        # In a session of its own it gets Ctrl-C only from here, so once, in a terminal as in a notebook.
-        node = subprocess.Popen(
-            [binary(), *command, "--json", "--program=-", *arguments(flags)],
-            # All users of the machine could read a ticket among the arguments.
-            env={**os.environ, "RUMORMILL_TICKET": ticket} if ticket else None,
-            stdin=theirs.fileno(),
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            encoding="utf-8",
-            errors="replace",
-            start_new_session=True,
+    if names := [name for name in flags if name in OF_LOOP]:
+        raise TypeError(
+            f"there is no {names[0]}=, because the node takes these steps; "
+            "to keep your own optimizer and device, put `with rumormill.together(model):` around your loop"
         )
-    assert node.stdout and node.stderr
-    with ours, node, ThreadPoolExecutor(2) as readers:
-        output = readers.submit(read_result, node.stdout, on_ticket or print_ticket)
-        message = readers.submit(show_progress, node.stderr)
-        try:
-            with passing_interrupts(node), ours.makefile("rb") as questions, ours.makefile("wb", 0) as answers:
-                server.serve(questions, answers)
-                node.wait()
-        except Exception:
-            # The node notices this, and keeps the model so far under a name.
-            with suppress(OSError, subprocess.TimeoutExpired):
-                ours.shutdown(socket.SHUT_RDWR)
-                node.wait(timeout=30)
-            raise
-        finally:
-            node.kill()
-    if node.returncode == -signal.SIGINT:
-        raise KeyboardInterrupt
-    result = output.result()
-    if result is None or node.returncode not in (0, STOPPED):
-        raise Error(message.result() or f"rumormill has ended with code {node.returncode}; its last lines are above")
-    return result
+    with (
+        Node(command, flags, ["--program=-"], ticket, on_ticket or print_ticket) as node,
+        passing_interrupts(node.process),
+        node.connection.makefile("rb") as questions,
+        node.connection.makefile("wb", 0) as answers,
+    ):
+        server.serve(questions, answers)
+        node.process.wait()
+    if flags.get("export") and os.path.exists(path := os.path.join(flags["export"], "model.safetensors")):
+        server.model.complete_export(path)
+    return node.output.result() or {}
 
 
 def binary() -> str:
@@ -118,7 +168,11 @@ def read_result(lines: Iterable[str], on_ticket: Callable[[str], None]) -> dict[
         if line.startswith("{"):
             result = json.loads(line)
         elif line.startswith("rumormill join "):
-            on_ticket(line.split()[-1])
+            try:
+                on_ticket(line.split()[-1])
+            except Exception:
+                traceback.print_exc()
+                print(f"on_ticket has failed, so send this line yourself: {line}", end="", file=sys.stderr, flush=True)
     return result
 
 

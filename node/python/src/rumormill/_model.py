@@ -1,6 +1,6 @@
 """What the server needs of a model, and how numbers pass through the node's file."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from typing import IO, Any, Literal, Protocol
 
@@ -32,8 +32,18 @@ class Model(Protocol):
     def finish(self, loss: Function, batches: list[Array]) -> None:
         """Makes what is not trained fit the final parameters."""
 
+    def complete_export(self, path: str) -> None:
+        """Adds what is not trained to the node's safetensors file."""
+
     def call(self, function: Function, rows: Array, seed: int, mode: Mode) -> Any:
         """Calls a function of the user on these rows, without a gradient."""
+
+
+def bare(value: Any) -> Any:
+    """The loss in what a function of the user returns: the first of several things, or the one that is called so."""
+    if isinstance(value, Mapping) and "loss" in value:
+        return value["loss"]
+    return value[0] if isinstance(value, tuple | list) and value else value
 
 
 def write_arrays(file: IO[bytes], arrays: Iterable[Any]) -> None:

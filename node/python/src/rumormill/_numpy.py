@@ -44,5 +44,8 @@ class NumpyModel:
     def finish(self, loss: Function, batches: list[Array]) -> None:
         pass
 
+    def complete_export(self, path: str) -> None:
+        pass
+
     def call(self, function: Function, rows: Array, seed: int, mode: Mode) -> Any:
         return function(rows)

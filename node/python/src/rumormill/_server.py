@@ -12,7 +12,7 @@ from typing import IO, Any
 
 import numpy as np
 
-from ._model import Function, Model
+from ._model import Function, Model, bare
 from ._numpy import NumpyModel
 
 # Without a test set, a fifth of the rows is held out, up to this number.
@@ -39,7 +39,7 @@ class Server:
             raise ValueError("test_rows needs evaluate=, a function of the test set's row numbers")
         if labels is not None and len(labels) != rows:
             raise ValueError(f"there are {len(labels)} labels for {rows} rows; give one for each")
-        self.model, self.loss, self.evaluate, self.labels = wrap(model), loss, evaluate, labels
+        self.model, self.loss, self.evaluate, self.labels = wrap(model), explained(loss), evaluate, labels
         # All members need the same order. Only this generator is the same in every version of numpy.
         self.order = np.concatenate([np.random.RandomState(0).permutation(count) for count in (rows, test_rows or 0)])
         self.training_rows = int(rows if test_rows else rows - min(math.ceil(rows / 5), HELD_OUT_MAX))
@@ -97,7 +97,7 @@ class Server:
         if question["rows"][0] < self.training_rows:
             return {"loss": number(self.model.call(self.loss, rows, seed, "validate"))}
         value = self.model.call(self.evaluate or self.loss, rows, seed, "test")
-        if self.evaluate and isinstance(value, tuple):
+        if self.evaluate and isinstance(value, tuple | list):
             return {"loss": number(value[0]), "score": number(value[1])}
         return {"loss": number(value)}
 
@@ -113,9 +113,24 @@ def wrap(model: Any) -> Model:
     raise TypeError(f"the model is a {type(model).__name__}; pass a torch.nn.Module, or a dict of numpy arrays")
 
 
+def explained(loss: Function) -> Function:
+    """The loss, with a hint for those who take its argument for a minibatch."""
+
+    def call(rows: Any) -> Any:
+        try:
+            return loss(rows)
+        except ValueError as error:
+            if "values to unpack" not in str(error):
+                raise
+            hint = "loss gets row numbers, not a minibatch; use `x, y = default_collate([data[row] for row in rows])`"
+            raise ValueError(f"{error}: {hint}") from error
+
+    return call
+
+
 def number(value: Any) -> float:
     """The loss in what a function of the user returns."""
-    value = value[0] if isinstance(value, tuple) else value
+    value = bare(value)
     shape = tuple(getattr(value, "shape", ()))
     if math.prod(shape) != 1 or not hasattr(value, "__float__"):
         found = f"numbers of shape {shape}" if shape else f"a {type(value).__name__}"

@@ -2,10 +2,11 @@
 
 #[cfg(unix)]
 use std::sync::LazyLock;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Whether a command waits for signals, to end in its own way.
 static IS_AWAITED: AtomicBool = AtomicBool::new(false);
+static SCRIPTS_RUN: OnceLock<Box<dyn Fn() -> bool + Send + Sync>> = OnceLock::new();
 
 /// Lets signals end the first process of a container before its command waits for them. The system would ignore them.
 pub(crate) fn obey_as_first_process() {
@@ -17,7 +18,7 @@ pub(crate) fn obey_as_first_process() {
     };
     std::thread::spawn(move || {
         runtime.block_on(interrupt());
-        if !IS_AWAITED.load(Ordering::Relaxed) {
+        if !is_awaited() && SCRIPTS_RUN.get().is_none() {
             std::process::exit(143);
         }
     });
@@ -26,10 +27,26 @@ pub(crate) fn obey_as_first_process() {
 /// Waits until the user or the system wants this program to end, or its terminal is closed.
 pub(crate) async fn signal() {
     IS_AWAITED.store(true, Ordering::Relaxed);
-    tokio::select! {
-        () = interrupt() => {}
-        () = hangup() => {}
+    loop {
+        tokio::select! {
+            () = interrupt() => {}
+            () = hangup() => {}
+        }
+        if !SCRIPTS_RUN.get().is_some_and(|run| run()) {
+            return;
+        }
     }
+}
+
+/// Whether a command waits for signals, to end in its own way.
+pub(crate) fn is_awaited() -> bool {
+    IS_AWAITED.load(Ordering::Relaxed)
+}
+
+/// While the user's scripts `run`, they decide what a signal means.
+#[cfg(unix)]
+pub(crate) fn leave_to_scripts(run: impl Fn() -> bool + Send + Sync + 'static) {
+    SCRIPTS_RUN.get_or_init(|| Box::new(run));
 }
 
 /// Waits until the user or the system wants this program to end.

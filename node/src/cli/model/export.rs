@@ -9,6 +9,7 @@ use rumormill::model::params::State;
 
 use crate::cli::model::replay::{ModelSource, model};
 use crate::config::run_file::RunFile;
+use crate::config::script::fixed_file;
 use crate::console::usage;
 use crate::storage::export;
 
@@ -47,7 +48,8 @@ pub(crate) fn export_folder(
         return crate::config::language::export(weights, &spec, dataset, state, folder);
     }
     let (run, model) = (file.run.run_id().to_string(), file.run.model.clone());
-    export::write_folder(folder, &export::Provenance { run, round, model }, dataset, state)
+    let fixed = fixed_file(&file.node.inputs);
+    export::write_folder(folder, &export::Provenance { run, round, model, fixed }, dataset, state)
 }
 
 /// Runs `rumormill export`.
@@ -63,13 +65,21 @@ pub(crate) fn run(args: &ExportArgs) -> Result<u8> {
         (ExportFormat::Safetensors, ModelSpec::Language(_)) => {
             export_folder(out, &file, &prepared.dataset, id.round, &state)?;
         }
-        (ExportFormat::Onnx, ModelSpec::Language(_) | ModelSpec::Program { .. }) => {
-            let problem = "--format onnx: a language model, or that of a program, is exported as safetensors only";
+        (
+            ExportFormat::Onnx,
+            ModelSpec::Language(_) | ModelSpec::Program { .. } | ModelSpec::Script,
+        ) => {
+            let problem = "--format onnx: a language model, or that of a program or a script, is exported as safetensors only";
             return Err(usage(problem));
         }
         (format, _) => {
             let (run, model) = (id.run.to_string(), file.run.model.clone());
-            let origin = export::Provenance { run, round: id.round, model };
+            let origin = export::Provenance {
+                run,
+                round: id.round,
+                model,
+                fixed: fixed_file(&file.node.inputs),
+            };
             let write = match format {
                 ExportFormat::Safetensors => export::write,
                 ExportFormat::Onnx => export::write_onnx,

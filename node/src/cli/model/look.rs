@@ -15,6 +15,8 @@ use crate::config::language::look;
 
 /// Show how a data file is read: its columns, what they hold, and the labels. The flags are those of training
 #[derive(Clone, Debug, clap::Args)]
+// After `--` comes the file here.
+#[command(mut_arg("script", |script| script.last(false).long("script").hide(true)))]
 pub(crate) struct LookArgs {
     /// The file
     file: String,

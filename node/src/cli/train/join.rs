@@ -1,6 +1,9 @@
 //! `rumormill join`: takes part in a friend's run, with one line of text.
 
+use std::path::Path;
+
 use anyhow::{Result, anyhow, bail};
+use clap::Args;
 use libp2p::Multiaddr;
 use rumormill::data::source::DIGITS;
 use rumormill::run::manifest::{Admission, Manifest};
@@ -10,27 +13,39 @@ use crate::cli::common::visit::{Joined, runs_nearby, visit};
 use crate::cli::runtime;
 use crate::cli::train::launch::{self, Launch};
 use crate::cli::train::options::Options;
+use crate::cli::train::share::contradiction::contradiction;
 use crate::config::address;
 use crate::config::data_files;
-use crate::config::given::Given;
 use crate::config::inputs::Inputs;
 use crate::config::node_settings::NodeSettings;
+use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
-use crate::console::{Unreachable, usage};
+use crate::console::{Unreachable, refuse_if, usage};
 
 /// Take part in a run: with the ticket that `rumormill share` or `invite` prints, or with a node's address. Without
 /// both, list the runs of the local network
 #[derive(Clone, Debug, clap::Args)]
+#[command(mut_args = hide_settings)]
 pub(crate) struct JoinArgs {
     /// Ticket, or address of a node of the run
     #[arg(value_name = "TICKET|ADDRESS", env = TICKET_VARIABLE, hide_env_values = true)]
     pub from: Vec<String>,
-    /// What this node reads, if it should not be what the other node says.
+    /// What this node reads, if it should not be what the other node says. The run's own settings are only compared.
     #[command(flatten)]
-    pub inputs: Given<Inputs>,
+    pub settings: RunArgs,
     #[command(flatten)]
     pub options: Options,
+}
+
+/// `join` takes the settings of a run, so that one command line can serve all friends. They decide nothing, so its help leaves them out.
+fn hide_settings(arg: clap::Arg) -> clap::Arg {
+    let has = |command: clap::Command| {
+        command.get_arguments().any(|other| other.get_id() == arg.get_id())
+    };
+    let is_setting = has(RunArgs::augment_args(clap::Command::new("")))
+        && !has(Inputs::augment_args(clap::Command::new("")));
+    if is_setting { arg.hide(true) } else { arg }
 }
 
 /// The variable that has the ticket. All users of a machine can see a process's arguments, but not its environment.
@@ -46,7 +61,9 @@ impl JoinArgs {
     /// Takes the words of the ticket out of the arguments from which these were read. Returns the value for [`TICKET_VARIABLE`].
     pub(crate) fn take_ticket<T: PartialEq<str>>(&self, arguments: &mut Vec<T>) -> Option<String> {
         for word in self.from.iter().rev() {
-            let place = arguments.iter().rposition(|argument| *argument == **word)?;
+            let own =
+                arguments.iter().position(|argument| *argument == *"--").unwrap_or(arguments.len());
+            let place = arguments[..own].iter().rposition(|argument| *argument == **word)?;
             arguments.remove(place);
         }
         Some(self.from.join(" ")).filter(|words| !words.is_empty())
@@ -71,6 +88,17 @@ impl JoinArgs {
 
 /// Runs the command.
 pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
+    // Scripts that call this program may put `--` before the ticket.
+    let after = JoinArgs { from: args.settings.inputs.script.clone(), ..args.clone() };
+    if args.from.is_empty() && !after.from.is_empty() {
+        refuse_if(
+            after.target().is_err(),
+            "name a ticket before --, as in `rumormill join TICKET -- python train.py`",
+        )?;
+        let mut args = after;
+        args.settings.inputs.script.clear();
+        return run(&args);
+    }
     let Some(Destination { ticket, addresses }) = args.target()? else {
         if args.options.no_mdns {
             return Err(usage(
@@ -85,11 +113,18 @@ pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
         Some(plan) => plan,
         None => join(&addresses, ticket.as_ref(), args)?,
     };
-    args.inputs.put_into(&mut plan.file.node.inputs);
+    args.settings.inputs.put_into(&mut plan.file.node.inputs);
+    let settings = RunArgs { from: None, ..args.settings.clone() };
+    if let Some(contradiction) = contradiction(&settings, None, &plan.file, Path::new("the run"))? {
+        bail!("{contradiction}; leave it out");
+    }
     plan.ticket = ticket;
     let mut options = args.options.clone();
     options.peer.extend(addresses);
-    launch::run(plan, &options, None)
+    super::with_scripts(&settings.inputs, 1, options.json, |sessions| {
+        plan.file.node.inputs.session = sessions.first().cloned();
+        launch::run(plan, &options, None)
+    })
 }
 
 /// The run in the data directory, if this machine has joined before. Then no other node is needed. `expected` is the short
@@ -117,7 +152,7 @@ fn join(addresses: &[Multiaddr], ticket: Option<&TicketLine>, args: &JoinArgs) -
     let (expected, guest) =
         (ticket.map(TicketLine::run), ticket.and_then(|ticket| Some(ticket.secret?.guest())));
     eprintln!("asking the node that invites about its run…");
-    let has_data = args.inputs.has("data");
+    let has_data = args.settings.inputs.has("data");
     let Joined { manifest, base, data } =
         runtime()?.block_on(visit(addresses, guest.as_ref(), !has_data))?;
     let found = manifest.run_id().short();
@@ -138,7 +173,7 @@ fn join(addresses: &[Multiaddr], ticket: Option<&TicketLine>, args: &JoinArgs) -
     if !has_data && plan.file.node.inputs.data == DIGITS {
         check_data(&plan.file.run)?;
     }
-    if plan.file.run.model.starts_with("language") && args.inputs.weights.is_none() {
+    if plan.file.run.model.starts_with("language") && args.settings.inputs.weights.is_none() {
         bail!(
             "this run tunes a pretrained model, which every node needs: ask for its folder or its name on the hub, \
              and start with --weights PATH"
@@ -149,7 +184,7 @@ fn join(addresses: &[Multiaddr], ticket: Option<&TicketLine>, args: &JoinArgs) -
 
 /// Says which file is missing.
 fn check_data(run: &Manifest) -> Result<()> {
-    if run.data != DIGITS && !run.model.starts_with("program") {
+    if run.data != DIGITS && !run.model.starts_with("program") && !run.has_scripts() {
         bail!(
             "this run trains on '{}', which this machine does not have: ask for the file and start with --data PATH, \
              or let your friend start with `rumormill share --with-data`",

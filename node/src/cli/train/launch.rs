@@ -23,6 +23,7 @@ use crate::config::data_files;
 use crate::config::fault::Lab;
 use crate::config::prepared::cores;
 use crate::config::run_file::RunFile;
+use crate::config::script::FIXED_NAME;
 use crate::config::ticket::TicketLine;
 use crate::console::{Unreachable, usage};
 use crate::daemon::Daemon;
@@ -33,7 +34,7 @@ use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::view::Measure;
 use crate::daemon::setup::{Ending, NodeEnd, Setup};
 use crate::daemon::sync::Checkpoints;
-use crate::storage::file::{make_private, newest, remove_parts};
+use crate::storage::file::{make_private, newest, remove_parts, write_atomically_with};
 use crate::storage::identity::{DirectoryLock, Identity, node_of};
 use crate::storage::log::{self, LOG_NAME, Store, StoreError};
 use crate::storage::running::Registration;
@@ -112,6 +113,10 @@ pub(crate) fn run(
         if let Some(code) = runtime.block_on(start(plan, options, timeout, on_started.take()))? {
             return Ok(code);
         }
+        anyhow::ensure!(
+            inputs.session.is_none(),
+            "the run goes on in a new one; start the same command again to follow it"
+        );
         // The node continues in the new run. A later start of the same command does so, too.
         plan = Launch::followed(&directory)?
             .context("the run that this node follows was not saved")?;
@@ -149,12 +154,17 @@ async fn start(
     )?;
     let mut prepared = file.prepare()?;
     prepared.works()?;
+    if let Some(fixed) = prepared.script.as_ref().and_then(|session| session.fixed.as_ref()) {
+        write_atomically_with(&directory.join(FIXED_NAME), |file| {
+            Ok(std::io::copy(&mut std::fs::File::open(fixed)?, file).map(drop)?)
+        })?;
+    }
     prepared.task.threads = cores();
     let notes = [prepared.dataset.notes(), prepared.task.objective.notes()].concat();
     notes.iter().for_each(|note| tracing::info!("{note}"));
     let mut part = file.node.part.clone();
     args.part.put_into(&mut part);
-    if file.run.sparse.is_some() {
+    if file.run.sparse.is_some() && !file.run.has_scripts() {
         prepared.check_sparse(1)?;
     }
     let (gradient, why) = part.gradient.within(file.run.method)?.decide(
@@ -162,7 +172,7 @@ async fn start(
         file.run.batch as usize,
         1,
     )?;
-    why.iter().for_each(|why| tracing::info!("{why}"));
+    why.iter().filter(|_| !file.run.has_scripts()).for_each(|why| tracing::info!("{why}"));
     if !directory.join(LOG_NAME).exists() {
         check_run_file(&directory, &file)?;
     } else if args.rejoin {
@@ -220,6 +230,7 @@ async fn start(
     tracing::info!("{}", crate::config::method::statement(&file.run));
     let limits = if args.with_parent { Limits::default() } else { Limits::new(&part, &file.run) };
     if !args.with_parent
+        && !file.run.has_scripts()
         && (entries.is_empty() || limits.written_per_day.or(limits.sent_per_month).is_some())
     {
         prepared.time_gradient(gradient);
@@ -282,6 +293,7 @@ async fn start(
         retain_heights: part.retain_heights,
         timeout,
         stay: args.stay,
+        leaves_with_script: true,
         limits,
         lab,
         ..Setup::new(prepared, identity, config, network, neighbors)
@@ -340,6 +352,12 @@ fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
     let measure = Measure::new(model);
     if args.json {
         crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;
+    } else if let Some(steps) = status.steps {
+        // Stdout is the script's.
+        eprintln!(
+            "the run is at {steps}; model {}, which `rumormill export` writes",
+            line.state_hash.as_deref().unwrap_or_default()
+        );
     } else if outcome.ending == Ending::Certified {
         crate::console::print(&format!(
             "certified: {} rounds, {} members, digest {}\nmodel {}, held-out {}, \

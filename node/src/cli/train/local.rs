@@ -4,6 +4,7 @@ pub(crate) mod args;
 pub(crate) mod baselines;
 pub(crate) mod processes;
 pub(crate) mod report;
+mod scripts;
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -27,7 +28,7 @@ use crate::cli::train::local::args::{
 };
 use crate::cli::train::local::report::Summary;
 use crate::cli::train::running::{AbortOnDrop, run_nodes};
-use crate::cli::train::save::{Keeper, report_failure};
+use crate::cli::train::save::Keeper;
 use crate::config::fault::{Lab, cast, sends_too_much};
 use crate::config::prepared::{Prepared, cores, round_s};
 use crate::config::run_args::RunArgs;
@@ -87,6 +88,11 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     if args.vector.trace.is_some() {
         return Err(usage("--trace is for the vector algorithms; see --algorithm"));
     }
+    if !args.run.inputs.script.is_empty() {
+        args.run.check_for_script()?;
+        let work = |sessions: &[_]| scripts::run(args, &topology, sessions);
+        return super::with_scripts(&args.run.inputs, topology.node_count(), args.json, work);
+    }
     let identities: Vec<Identity> =
         (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
@@ -127,7 +133,12 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
         let nodes = Cast { args, topology: &topology, shares: &shares, gradients, faults };
         match args.processes {
             true => crate::cli::train::local::processes::run(&nodes, &identities, &prepared),
-            false => runtime.block_on(tasks(&nodes, &identities, &prepared, results)),
+            false => runtime.block_on(tasks(
+                &nodes,
+                &identities,
+                vec![prepared.clone(); identities.len()],
+                results,
+            )),
         }
     };
     let baseline = match args.baseline {
@@ -174,11 +185,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     for warning in summary.warnings(args) {
         eprintln!("warning: {warning}");
     }
-    Ok(match summary.agreement.identical {
-        Some(true) => summary.failure.map_or(0, |failure| report_failure(failure, summary.measure)),
-        _ if summary.stopped_at().is_some() => 5,
-        _ => 3,
-    })
+    Ok(summary.exit_code())
 }
 
 /// Where the results of this run are: its curve, its numbers and its model.
@@ -284,20 +291,20 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
     }
 }
 
-/// Runs all nodes as tasks of this process.
+/// Runs all nodes as tasks of this process. Each has its own copy of the prepared run.
 async fn tasks(
     cast: &Cast<'_>,
     identities: &[Identity],
-    prepared: &Prepared,
+    prepared: Vec<Prepared>,
     results: Option<&Arc<Results>>,
 ) -> Result<Vec<NodeSummary>> {
     let &Cast { args, topology, shares, gradients, faults } = cast;
     let nodes = identities.len();
     let ids: Vec<_> = identities.iter().map(Identity::node_id).collect();
     let faulty = ids.iter().zip(faults).filter(|(_, fault)| fault.is_some());
-    let lab = Lab::new(prepared, faulty.map(|(id, _)| *id).collect());
+    let lab = Lab::new(&prepared[0], faulty.map(|(id, _)| *id).collect());
     let started = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    let curves = format!("{}-{}", prepared.manifest.name, started.unwrap_or_default().as_secs());
+    let curves = format!("{}-{}", prepared[0].manifest.name, started.unwrap_or_default().as_secs());
     let (written, was_written) = std::sync::mpsc::channel();
     let mut on_model = results.cloned().map(|results| -> OnModel {
         Box::new(move |model: FinalModel<'_>| {
@@ -307,7 +314,8 @@ async fn tasks(
     let mut daemons = Vec::with_capacity(nodes);
     let mut handles = Vec::with_capacity(nodes);
     let mut addresses = Vec::with_capacity(nodes);
-    for (index, identity) in identities.iter().enumerate() {
+    let sessions = Vec::from_iter(prepared.iter().filter_map(|prepared| prepared.script.clone()));
+    for (index, (identity, prepared)) in identities.iter().zip(prepared).enumerate() {
         let fault = faults[index];
         let mut network = network_limits(network(args, topology, &ids, index)?);
         if sends_too_much(fault) {
@@ -323,12 +331,18 @@ async fn tasks(
         let identity = Identity::from_seed(*identity.seed());
         // The others are known once they listen.
         let neighbors = Peering::Only(BTreeMap::new());
+        let timeout_s = if sessions.is_empty() {
+            Some(args.timeout_s(prepared.expected_s(nodes)))
+        } else {
+            args.timeout
+        };
         let setup = Setup {
             on_model: on_model.take_if(|_| is_first_honest),
-            timeout: Some(Duration::from_secs_f64(args.timeout_s(prepared.expected_s(nodes)))),
+            timeout: timeout_s.map(Duration::from_secs_f64),
             lab: fault.map(|fault| Lab { fault: Some(fault), ..lab.clone() }),
             follows_history: is_first_honest,
-            gradient_s: Some(round_s(&prepared.spec, prepared.measuring_s, nodes)),
+            gradient_s: Some(round_s(&prepared.spec, prepared.measuring_s, nodes))
+                .filter(|_| sessions.is_empty()),
             history_files: match is_first_honest {
                 true => HistoryFiles {
                     metrics: results.and_then(|results| {
@@ -338,7 +352,7 @@ async fn tasks(
                 },
                 false => HistoryFiles::default(),
             },
-            ..Setup::new(prepared.clone(), identity, config, network, neighbors)
+            ..Setup::new(prepared, identity, config, network, neighbors)
         };
         let (mut daemon, handle) = Daemon::new(setup)?;
         addresses.push(daemon.listening().await);
@@ -360,7 +374,10 @@ async fn tasks(
     if let Some(page) = &page {
         eprintln!("watch it at http://{}/", page.local_addr()?);
     }
-    let watcher = (!args.show.ui).then(|| AbortOnDrop::spawn(watch(honest.clone())));
+    let watcher =
+        (!args.show.ui).then(|| AbortOnDrop::spawn(watch(honest.clone(), !sessions.is_empty())));
+    let _end = (!sessions.is_empty())
+        .then(|| AbortOnDrop::spawn(scripts::end_with(sessions, honest.clone(), handles.clone())));
     let lies = faults.iter().any(Option::is_some);
     let ender = lies.then(|| AbortOnDrop::spawn(end_together(honest, handles)));
     let outcomes = run_nodes(daemons, all, &args.show, page).await?;
@@ -384,9 +401,11 @@ async fn end_together(honest: Vec<Handle>, all: Vec<Handle>) {
     }
 }
 
-/// Shows progress on stderr until it is aborted: a bar on a terminal, otherwise a line every few seconds.
-async fn watch(handles: Vec<Handle>) {
-    let terminal = std::io::stderr().is_terminal();
+/// Shows progress on stderr until it is aborted: a bar on a terminal, otherwise a line every few seconds. A script's own output
+/// gets no bar in its way, and few lines.
+async fn watch(handles: Vec<Handle>, has_scripts: bool) {
+    let terminal = std::io::stderr().is_terminal() && !has_scripts;
+    let pause = Duration::from_secs(if has_scripts { 20 } else { 2 });
     let bar = if terminal { ProgressBar::new(1) } else { ProgressBar::hidden() };
     let style = "{bar:32} {msg}  {elapsed}";
     bar.set_style(ProgressStyle::with_template(style).expect("a valid template"));
@@ -409,7 +428,7 @@ async fn watch(handles: Vec<Handle>) {
             view.seconds_left.map(|left| format!(", {} left", span(left))).unwrap_or_default();
         let message = format!("{}  {quality}{rate:.0} records/s{left}", view.progress());
         bar.set_message(message.clone());
-        if !terminal && printed_at.elapsed() > Duration::from_secs(2) {
+        if !terminal && printed_at.elapsed() > pause {
             printed_at = Instant::now();
             eprintln!("{message}");
         }

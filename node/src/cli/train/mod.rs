@@ -11,4 +11,29 @@ pub(crate) mod options;
 pub(crate) mod progress;
 pub(crate) mod running;
 pub(crate) mod save;
+#[cfg(unix)]
+mod scripts;
 pub(crate) mod share;
+
+use std::sync::Arc;
+
+use anyhow::Result;
+
+use crate::config::inputs::Inputs;
+use crate::script::Session;
+
+/// Does the work of a command with the sessions of `count` scripts, or with none if the command line names no script.
+fn with_scripts(
+    inputs: &Inputs,
+    count: usize,
+    is_json: bool,
+    work: impl FnOnce(&[Arc<Session>]) -> Result<u8>,
+) -> Result<u8> {
+    if inputs.script.is_empty() {
+        return work(&[]);
+    }
+    #[cfg(unix)]
+    return scripts::around(&inputs.script, count, is_json, work);
+    #[cfg(not(unix))]
+    anyhow::bail!("scripts need Unix sockets; on Windows, use WSL")
+}

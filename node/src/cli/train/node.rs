@@ -34,5 +34,8 @@ pub(crate) fn run(args: &NodeArgs) -> Result<u8> {
         None => Launch::new(RunFile::read(run)?, Some(run.clone()), options)?,
     };
     inputs.put_into(&mut plan.file.node.inputs);
-    launch::run(plan, options, None)
+    super::with_scripts(inputs, 1, options.json, |sessions| {
+        plan.file.node.inputs.session = sessions.first().cloned();
+        launch::run(plan, options, None)
+    })
 }

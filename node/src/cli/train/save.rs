@@ -18,7 +18,7 @@ use crate::config::run_file::RunFile;
 use crate::daemon::compute::{FinalModel, OnModel};
 use crate::daemon::report::view::Measure;
 use crate::storage::file::write_atomically;
-use crate::storage::models::{About, RunFolder};
+use crate::storage::models::{About, MODEL, RunFolder};
 
 /// Language models with more bytes are only exported.
 const KEPT_BYTES_MAX: u64 = 600_000_000;
@@ -106,11 +106,13 @@ impl Keeper {
                 export_folder(path, &self.file, &self.dataset, round, state)
             })
         };
-        // The folder must still be new when the node goes on.
+        // The folder must still be new when the node goes on. But the run of a script may have no other end.
         let goes_on = !(model.is_finished || self.is_local);
-        let exported = self.export.iter().filter(|_| !goes_on).try_for_each(|path| {
-            write(path).map(|()| eprintln!("the model is in {}", path.display()))
-        });
+        let has_scripts = self.file.run.has_scripts();
+        let exported =
+            self.export.iter().filter(|_| !goes_on || has_scripts).try_for_each(|path| {
+                write(path).map(|()| eprintln!("the model is in {}", path.display()))
+            });
         let Some(folder) = folder else { return exported };
         let run = &self.file.run;
         let quality = Measure::new(&run.model).quality(test.accuracy, test.loss);
@@ -122,7 +124,8 @@ impl Keeper {
             ended: 0,
             has_failed: model.failure.is_some(),
             unfinished_run: goes_on.then(|| run.run_id().to_string()),
-            held_out: self.is_local.then(|| describe(&rows, &self.dataset, &run.model, model)),
+            held_out: (self.is_local && !has_scripts)
+                .then(|| describe(&rows, &self.dataset, &run.model, model)),
         };
         if !self.is_kept() {
             return exported.and(folder.finish(about));
@@ -142,6 +145,10 @@ impl Keeper {
                 "{why}the model is kept as {:?}, but `rumormill predict` uses it only with --model",
                 folder.name()
             );
+            return exported;
+        }
+        if has_scripts {
+            eprintln!("the agreed model is in {}", folder.path.join(MODEL).display());
             return exported;
         }
         let users =

@@ -51,7 +51,7 @@ pub(crate) struct ShareArgs {
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
     pub uses: u16,
     /// Send your data files to nodes that join. In an open run, every node that can connect can then download them
-    #[arg(long, conflicts_with = "program")]
+    #[arg(long, conflicts_with_all = ["program", "script"])]
     pub with_data: bool,
     /// End with the run, instead of staying for friends who come late
     #[arg(long, conflicts_with = "stay")]
@@ -66,6 +66,13 @@ pub(crate) struct ShareArgs {
 
 /// Runs the command.
 pub(crate) fn run(args: &ShareArgs) -> Result<u8> {
+    args.settings.check_for_script()?;
+    super::with_scripts(&args.settings.inputs, 1, args.options.json, |sessions| {
+        share(&ShareArgs { settings: args.settings.with_session(sessions), ..args.clone() })
+    })
+}
+
+fn share(args: &ShareArgs) -> Result<u8> {
     let file = match args.run.exists() {
         true => existing(args)?,
         false => make_run(args)?,
@@ -80,12 +87,15 @@ pub(crate) fn run(args: &ShareArgs) -> Result<u8> {
     }
     let relays = kept_relays(&plan.directory, &args.options.relay)?;
     let has_relay = !relays.is_empty() || !plan.file.node.part.relays.is_empty();
-    // Friends may come late, or may have been away at the end.
-    let options = Options { stay: !args.no_stay, ..args.options.clone() };
+    // Friends may come late, or may have been away at the end. But a command with a script ends as the script would.
+    let stay = !args.no_stay && (args.options.stay || !plan.file.run.has_scripts());
+    let options = Options { stay, ..args.options.clone() };
+    let script =
+        shlex::try_join(args.settings.inputs.script.iter().map(String::as_str)).unwrap_or_default();
     let exposed = exposure(&plan.file.run, args.with_data);
     let on_started = move |handle: Handle| {
         tokio::spawn(async move {
-            if let Err(error) = tell(handle, run, secret, has_relay, exposed).await {
+            if let Err(error) = tell(handle, run, secret, has_relay, exposed, script).await {
                 tracing::error!("no ticket: {error:#}");
             }
         });
@@ -145,6 +155,7 @@ async fn tell(
     secret: Option<TicketSecret>,
     has_relay: bool,
     exposed: String,
+    script: String,
 ) -> Result<()> {
     let is_ipv6 = |address: &Multiaddr| address.to_string().starts_with("/ip6/");
     // An IPv6 address is there at once, but many friends cannot use it.
@@ -164,6 +175,9 @@ async fn tell(
     let line = command(&run, &addresses, secret)?;
     eprintln!("\nSend this line to your friends:\n");
     crate::console::print(&line)?;
+    if !["", "-"].contains(&script.as_str()) {
+        eprintln!("\nThey add their own script to it, such as: -- {script}");
+    }
     const RELAY: &str =
         "run `rumormill relay` on any server, then `rumormill share --relay ADDRESS` here";
     eprintln!(

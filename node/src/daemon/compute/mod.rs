@@ -13,9 +13,13 @@ use rumormill::run::manifest::Manifest;
 use rumormill::subspace::projected_gradient::Gradient;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::daemon::compute::script::ScriptEvent;
 use crate::daemon::compute::trainer::{Keep, Measured, ModelReport, Trainer};
 use crate::daemon::error::DaemonError;
+use crate::script::Session;
+use crate::script::message::Said;
 pub(crate) mod evaluation;
+pub(crate) mod script;
 pub mod trainer;
 
 impl Compute {
@@ -27,9 +31,11 @@ impl Compute {
         shards: Shards,
         labels: Arc<Vec<u16>>,
         on_model: Option<OnModel>,
+        script: Option<Arc<Session>>,
     ) -> Compute {
-        let (trainer, measured) = Trainer::start(task, manifest);
-        Compute { trainer, measured, gradient, shards, labels, on_model, report: None }
+        let said = ScriptLines(script.as_ref().and_then(|session| session.take_lines()));
+        let (trainer, measured) = Trainer::start(task, manifest, script);
+        Compute { trainer, measured, said, gradient, shards, labels, on_model, report: None }
     }
 
     /// With private data, takes the shard for this node's position among the members.
@@ -71,6 +77,10 @@ impl Compute {
             self.trainer.apply(changes);
         }
         let is_finished = protocol.is_finished();
+        if let Some(plan) = protocol.state().last_plan().filter(|_| is_finished) {
+            self.trainer
+                .tell_script(ScriptEvent::RunEnded(plan.first_step + u64::from(plan.steps)));
+        }
         let keep = self.on_model.take().map(|on_model| -> Keep {
             let baseline = manifest.baseline.filter(|_| is_finished);
             Box::new(move |state, test| {
@@ -78,6 +88,9 @@ impl Compute {
                 on_model(FinalModel { state, test, round, is_finished, failure });
             })
         });
+        if keep.is_some() && round > 0 {
+            self.trainer.finish();
+        }
         self.trainer.report(keep)
     }
 }
@@ -103,6 +116,7 @@ pub type OnModel = Box<dyn FnOnce(FinalModel<'_>) + Send>;
 pub(crate) struct Compute {
     pub(crate) trainer: Trainer,
     pub(crate) measured: mpsc::Receiver<Measured>,
+    pub(crate) said: ScriptLines,
     /// How this node measures.
     pub(crate) gradient: Gradient,
     pub(crate) shards: Shards,
@@ -110,4 +124,17 @@ pub(crate) struct Compute {
     on_model: Option<OnModel>,
     /// The report on the final model, once it was asked for.
     report: Option<oneshot::Receiver<ModelReport>>,
+}
+
+/// What the node's script says, while it has one.
+pub(crate) struct ScriptLines(Option<mpsc::Receiver<Said>>);
+
+impl ScriptLines {
+    /// Waits for the script's next line, or for its end. Without a script, this never returns.
+    pub(crate) async fn next(&mut self) -> ScriptEvent {
+        let Some(lines) = &mut self.0 else { return std::future::pending().await };
+        let event = lines.recv().await.map(ScriptEvent::Said);
+        self.0.take_if(|_| event.is_none());
+        event.unwrap_or(ScriptEvent::Left)
+    }
 }

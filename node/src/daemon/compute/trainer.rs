@@ -20,6 +20,8 @@ use tracing::{info, warn};
 
 use crate::config::prepared::EVALUATION_SHARE;
 use crate::daemon::compute::evaluation::FinalEvaluation;
+use crate::daemon::compute::script::{ScriptEvent, ScriptMember};
+use crate::script::Session;
 
 /// Maximum number of waiting commands. One measurement is under way at a time, and a round brings one list of changes.
 const COMMANDS_MAX: usize = 1024;
@@ -71,6 +73,8 @@ pub trait Measurement: Send {
     fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64>;
     /// See [`Learner::train`].
     fn train(&mut self, learner: &mut Learner, job: &Job) -> Trained;
+    /// Changes the result of a round, after the node or its script has trained.
+    fn forge(&mut self, learner: &Learner, job: &Job, trained: &mut Trained);
 }
 
 /// Gets the model of a report, and its quality on the held-out rows.
@@ -80,6 +84,7 @@ enum TrainerJob {
     Apply(Vec<Change>),
     Measure(Assignment),
     Train(Job),
+    Script(ScriptEvent),
     Trail(Trail),
     Repeat(Assignment),
     Distance,
@@ -102,7 +107,11 @@ pub struct Trainer {
 
 impl Trainer {
     /// Starts the thread. The receiver gives the results in the order of the requests.
-    pub fn start(task: Task, manifest: &Manifest) -> (Trainer, mpsc::Receiver<Measured>) {
+    pub fn start(
+        task: Task,
+        manifest: &Manifest,
+        script: Option<Arc<Session>>,
+    ) -> (Trainer, mpsc::Receiver<Measured>) {
         let (manifest, objective) = (manifest.clone(), Arc::clone(&task.objective));
         let (commands, inbox) = sync_channel(COMMANDS_MAX);
         let (results, outbox) = mpsc::channel(RESULTS_MAX);
@@ -117,8 +126,8 @@ impl Trainer {
                         FinalEvaluation { objective: Arc::downgrade(&task.objective), limit };
                     let learner = Learner::new(task, &manifest);
                     let finds_step = manifest.subspace.step_auto;
-                    let measurement = None;
-                    TrainerThread { learner, judge, measurement, finds_step }
+                    let (measurement, script) = (None, script.map(ScriptMember::new));
+                    TrainerThread { learner, script, judge, measurement, finds_step }
                         .work(&inbox, &results);
                 });
             })
@@ -139,6 +148,11 @@ impl Trainer {
     /// Asks for a round of the sparse method.
     pub fn train(&self, job: Job) {
         self.send(TrainerJob::Train(job));
+    }
+
+    /// Passes on what has happened to the node's script.
+    pub(crate) fn tell_script(&self, event: ScriptEvent) {
+        self.send(TrainerJob::Script(event));
     }
 
     /// Moves the trailing model.
@@ -169,6 +183,12 @@ impl Trainer {
     /// From now on, measures the node's own projected gradients in another way, or with `None` in the usual one.
     pub fn measure_with(&self, measurement: Option<Box<dyn Measurement>>) {
         self.send(TrainerJob::MeasureWith(measurement));
+    }
+
+    /// Tells the objective that the present model is the one that counts.
+    pub fn finish(&self) {
+        let objective = Arc::clone(&self.objective);
+        self.show(Vec::new(), move |state| objective.finish(state));
     }
 
     /// Asks for a report on the model, after everything that was sent so far.
@@ -258,6 +278,7 @@ fn within(_: usize, work: impl FnOnce()) {
 
 struct TrainerThread {
     learner: Learner,
+    script: Option<ScriptMember>,
     judge: FinalEvaluation,
     measurement: Option<Box<dyn Measurement>>,
     /// Whether the members find the learning rate, instead of the user.
@@ -299,10 +320,16 @@ impl TrainerThread {
                     }
                     Measured::Gradients(assignment, grads)
                 }
-                TrainerJob::Train(job) => Measured::Trained(match &mut self.measurement {
-                    None => learner.train(&job),
-                    Some(other) => other.train(learner, &job),
-                }),
+                TrainerJob::Train(job) => match self.train(job) {
+                    Some(trained) => Measured::Trained(trained),
+                    None => continue,
+                },
+                TrainerJob::Script(event) => {
+                    let Some(script) = &mut self.script else { continue };
+                    let Some((job, trained)) = script.handle(learner, event) else { continue };
+                    next = script.take_next().map(TrainerJob::Train);
+                    Measured::Trained(self.forged(&job, trained))
+                }
                 TrainerJob::Repeat(assignment) => {
                     let grads = learner.repeat(&assignment);
                     Measured::Gradients(assignment, grads)
@@ -325,10 +352,8 @@ impl TrainerThread {
                 }
                 TrainerJob::Report(reply, keep) => {
                     let report = self.report();
-                    let (objective, state) = (self.learner.objective(), self.learner.state());
                     if let Some(keep) = keep {
-                        objective.finish(state);
-                        keep(state, &report.test);
+                        keep(self.learner.state(), &report.test);
                     }
                     let _ = reply.send(report);
                     continue;
@@ -360,6 +385,21 @@ impl TrainerThread {
         }
     }
 
+    /// Trains a round. `None` if a script does that, and has not answered yet.
+    fn train(&mut self, job: Job) -> Option<Trained> {
+        let trained = match (&mut self.script, &mut self.measurement) {
+            (Some(script), _) => return script.train(&mut self.learner, job),
+            (None, Some(other)) => other.train(&mut self.learner, &job),
+            (None, None) => self.learner.train(&job),
+        };
+        Some(self.forged(&job, trained))
+    }
+
+    fn forged(&mut self, job: &Job, mut trained: Trained) -> Trained {
+        self.measurement.iter_mut().for_each(|other| other.forge(&self.learner, job, &mut trained));
+        trained
+    }
+
     fn report(&mut self) -> ModelReport {
         let state_hash = self.learner.state().hash();
         let test = self.judge.judge(&mut self.learner, state_hash);
@@ -383,7 +423,7 @@ mod tests {
         let objective: Arc<dyn Objective> = Arc::new(TableModel::mlp(dataset, &[], 0.0));
         let base = State::from_base(objective.tensors(), objective.base(1)).unwrap();
         let task = Task { objective, rows: None, population, base, threads: 1 };
-        let (mut trainer, mut results) = Trainer::start(task, &Manifest::template());
+        let (mut trainer, mut results) = Trainer::start(task, &Manifest::template(), None);
         let (gradient, slots) = (Gradient::Backprop, [Slot(3)].into());
         let owner = NodeId([2; 32]);
         let assignment =

@@ -196,10 +196,12 @@ impl Measurement for ValueAttack {
         ValueAttack::measure(self, learner, assignment)
     }
 
-    /// The node does not know the numbers of honest members, so its own stand for them.
     fn train(&mut self, learner: &mut Learner, job: &Job) -> Trained {
-        let mut trained = ValueAttack::train(self, learner, job);
-        self.forge(learner, job, &[], &mut trained);
-        trained
+        ValueAttack::train(self, learner, job)
+    }
+
+    /// The node does not know the numbers of honest members, so its own stand for them.
+    fn forge(&mut self, learner: &Learner, job: &Job, trained: &mut Trained) {
+        ValueAttack::forge(self, learner, job, &[], trained);
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::config::amount::Bytes;
 use crate::daemon::report::defense::Defense;
 use crate::daemon::report::status_report::StatusReport;
-use crate::daemon::report::view::RunView;
+use crate::daemon::report::view::{RunView, StepCount};
 use crate::net::LinkStatus;
 
 /// What other tasks wait for. It is cheap, and stays readable while the node ends.
@@ -167,6 +167,9 @@ pub struct Status {
     pub round: u64,
     /// Rounds of the run.
     pub rounds: u64,
+    /// The steps of a member, if the run has scripts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub steps: Option<StepCount>,
     /// Heights certified.
     pub certified: u64,
     /// Heights of the run.
@@ -215,15 +218,17 @@ pub(crate) enum Call {
 
 impl Status {
     pub(crate) fn to_text(&self) -> String {
+        let progress = match self.steps {
+            Some(steps) => format!("round     {}\ntraining  {steps}", self.round),
+            None => format!(
+                "round     {} of {}\ncertified {} of {} heights",
+                self.round, self.rounds, self.certified, self.heights
+            ),
+        };
         let mut text = format!(
-            "run       {}\nnode      {}\nround     {} of {}\ncertified {} of {} heights\nrecords   \
-             {}\nmembers   {}\npeers     {}\n",
+            "run       {}\nnode      {}\n{progress}\nrecords   {}\nmembers   {}\npeers     {}\n",
             self.run,
             self.node,
-            self.round,
-            self.rounds,
-            self.certified,
-            self.heights,
             self.probes,
             self.members,
             self.peers.len()

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 use rumormill::protocol::{Event, Protocol};
 use tracing::{debug, error, info, warn};
 
+use crate::config::amount::Bytes;
 use crate::daemon::error::{DaemonError, TWO_HISTORIES};
 use crate::daemon::report::status::Reports;
 use crate::daemon::report::summary::RunLength;
-use crate::storage::identity::{name_of, peer_of};
+use crate::storage::identity::{name_of, peer_of, short_name};
 impl Reports {
     /// Tells the user about an event of the protocol.
     pub(crate) fn log_event(&mut self, protocol: &Protocol, age: Duration, event: &Event) {
@@ -27,6 +28,9 @@ impl Reports {
                     );
                 }
                 self.weigh(protocol, *round);
+                if self.weighed == PRICED_ROUND {
+                    round_cost(protocol).iter().for_each(|cost| info!("{cost}"));
+                }
             }
             Event::Certified { height, view, records, digest } => {
                 debug!(height = height.0, view, records, %digest, "certified");
@@ -87,6 +91,11 @@ impl Reports {
                 1_u32 << plan.group_log2,
                 plan.steps
             )),
+            Event::SameMinibatches(member) => self.tell_once(&format!(
+                "{} trains on the same minibatches as this member, so it adds little; let the scripts shuffle, after \
+                 `torch.manual_seed(os.getpid())`, or give each another seed, as in `local -- python train.py --seed {{member}}`",
+                short_name(member)
+            )),
             Event::CatchingUp { certified, target, from } => {
                 let peer = peer_of(*from).map(|peer| peer.to_string()).unwrap_or_default();
                 // Each answer brings a part. The user is told now and then.
@@ -116,3 +125,21 @@ impl Reports {
 
 /// Minimum time between two messages about catching up.
 const CATCH_UP_NEWS: Duration = Duration::from_secs(5);
+
+/// The cost of a round is told after this number of rounds, when its times have settled.
+const PRICED_ROUND: u64 = 8;
+
+/// What a round of the sparse method costs on these links, if that is known.
+fn round_cost(protocol: &Protocol) -> Option<String> {
+    let (plan, sparse) = (protocol.state().last_plan()?, protocol.manifest().sparse.as_ref()?);
+    let (len, steps_s) =
+        (sparse.record_len(plan.group_log2), f32::from(plan.steps) * plan.timing.step_s);
+    (steps_s > 0.0).then(|| {
+        format!(
+            "a round has {} steps in {steps_s:.2} s, and then members exchange records of {} in {:.2} s",
+            plan.steps,
+            Bytes(len as f64),
+            plan.timing.exchange_s(len)
+        )
+    })
+}

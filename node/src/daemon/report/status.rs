@@ -36,6 +36,8 @@ pub(crate) struct Reports {
     pub(super) weighed: u64,
     /// When the user was last told that the node catches up.
     pub(super) told_catching_up: Option<Instant>,
+    /// Whether the user was told that a node has asked for the run.
+    has_visitor: bool,
     /// The node's addresses, as the user was told them.
     pub(super) addresses: Vec<Multiaddr>,
     /// Where scripts find them.
@@ -60,6 +62,7 @@ impl Reports {
             trust: Vec::new(),
             weighed: 0,
             told_catching_up: None,
+            has_visitor: false,
             addresses: Vec::new(),
             addresses_file: directory.map(|directory| directory.join("addresses")),
         }
@@ -118,6 +121,15 @@ impl Reports {
             disk.save(path, text);
         }
         self.addresses = addresses;
+    }
+
+    /// Tells the user that a node has asked for the run, if it is the first one and the run waits for it.
+    pub(crate) fn note_visitor(&mut self, protocol: &Protocol) {
+        if !protocol.is_started() && !std::mem::replace(&mut self.has_visitor, true) {
+            info!(
+                "a node has asked for this run, so the network works; if it does not join, its model or data differ, and it says how"
+            );
+        }
     }
 
     /// Adds the weights and the trust of a closed round to the sums.

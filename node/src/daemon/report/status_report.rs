@@ -15,7 +15,7 @@ use crate::daemon::report::api::{Cause, MemberLine, Status};
 use crate::daemon::report::defense::Defense;
 use crate::daemon::report::status::Reports;
 use crate::daemon::report::summary::{NodeSummary, Passes, RunLength};
-use crate::daemon::report::view::RunView;
+use crate::daemon::report::view::{RunView, StepCount};
 use crate::daemon::sync::StateSync;
 use crate::daemon::throttle::Throttle;
 use crate::net::Network;
@@ -73,6 +73,7 @@ impl Inspector<'_> {
             node: name_of(&self.protocol.id()),
             round: self.protocol.training().round().0,
             rounds: RunLength::of(self.protocol).rounds,
+            steps: StepCount::of(self.protocol),
             certified: self.protocol.certified(),
             heights: self.protocol.state().heights(self.protocol.manifest()),
             probes: self.protocol.stats().slots,

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use rumormill::base::id::Origin;
+use rumormill::model::objective::SCRIPT;
+use rumormill::protocol::{Protocol, Stats};
 use rumormill::run::failure::Failure;
+use rumormill::run::manifest::ENDLESS_STEPS;
 use serde::{Deserialize, Serialize};
 
 use crate::daemon::report::api::{MemberLine, Status};
@@ -11,6 +14,7 @@ use crate::daemon::report::classes::ClassReport;
 use crate::daemon::report::history::{History, Point};
 use crate::daemon::report::status::gradients;
 use crate::daemon::report::status_report::Inspector;
+use crate::daemon::report::summary::RunLength;
 
 /// A run, as a node sees it now.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -25,6 +29,9 @@ pub struct RunView {
     pub round: u64,
     /// Rounds of the run, as far as they are known. Zero if they are not.
     pub rounds: u64,
+    /// The steps of a member, if the run has scripts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<StepCount>,
     /// Seconds since the node was started.
     pub seconds: f64,
     /// Seconds until the end, at the present speed.
@@ -48,6 +55,38 @@ pub struct RunView {
     pub defense: String,
     /// Whether all rounds are certified.
     pub is_finished: bool,
+}
+
+/// How far the scripts of a run are.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StepCount {
+    /// The steps of all certified rounds.
+    pub done: u64,
+    /// Those of the whole run, if it has a limit.
+    pub all: Option<u64>,
+    /// The part of its time in which this node's script has waited, from 0 to 1.
+    pub waiting: f64,
+}
+
+impl StepCount {
+    /// `None` if the run has no scripts.
+    pub(crate) fn of(protocol: &Protocol) -> Option<StepCount> {
+        let sparse =
+            protocol.manifest().sparse.as_ref().filter(|_| protocol.manifest().has_scripts())?;
+        let Stats { idle, running, .. } = protocol.stats();
+        Some(StepCount {
+            done: RunLength::of(protocol).pace.map_or(0, |pace| pace.steps),
+            all: Some(sparse.steps).filter(|steps| *steps < ENDLESS_STEPS),
+            waiting: (idle.as_secs_f64() / running.as_secs_f64().max(1e-9)).min(1.0),
+        })
+    }
+}
+
+impl std::fmt::Display for StepCount {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let all = self.all.map(|all| format!(" of {all}")).unwrap_or_default();
+        write!(f, "step {}{all}, {:.0} % of the time waiting", self.done, 100.0 * self.waiting)
+    }
 }
 
 /// A member of the run.
@@ -101,10 +140,12 @@ impl Inspector<'_> {
         let (manifest, roster) = (self.protocol.manifest(), self.protocol.state().roster());
         let Status { round, rounds, certified, counts, .. } = *status;
         let seconds = self.age.as_secs_f64();
-        let left = self.seconds_left(round, rounds);
+        let is_endless =
+            manifest.time_limit_ms == 0 && status.steps.is_some_and(|steps| steps.all.is_none());
+        let left = self.seconds_left(round, rounds).filter(|_| !is_endless);
         // Before the first height, only the time says how long such a run is.
         let is_known = manifest.time_limit_ms == 0 || certified > 0;
-        let rounds = if is_known { rounds } else { 0 };
+        let rounds = if is_known && !is_endless { rounds } else { 0 };
         let here = members.iter().position(|line| line.node == status.node);
         let places: Vec<Origin> = roster.ids().map(|(origin, _)| origin).collect();
 
@@ -135,6 +176,7 @@ impl Inspector<'_> {
             data: manifest.data.clone(),
             round,
             rounds,
+            steps: status.steps,
             seconds,
             seconds_left: left.filter(|_| !self.protocol.is_finished()),
             points: self
@@ -172,9 +214,10 @@ impl RunView {
 
     /// How far the run is.
     pub(crate) fn progress(&self) -> String {
-        match self.rounds {
-            0 => format!("round {}", self.round),
-            rounds => format!("round {} of {rounds}", self.round),
+        match (self.steps, self.rounds) {
+            (Some(steps), _) => steps.to_string(),
+            (None, 0) => format!("round {}", self.round),
+            (None, rounds) => format!("round {} of {rounds}", self.round),
         }
     }
 
@@ -199,6 +242,8 @@ pub(crate) enum Measure {
     Score,
     /// Only the loss. Its negative stands for the accuracy, so people do not see that.
     Loss,
+    /// The loss of a script on its last minibatch, if it is known.
+    TrainingLoss,
 }
 
 /// What a panel of the metrics history shows: its title, and the value of a point.
@@ -212,6 +257,7 @@ impl Measure {
             () if model.starts_with("language:") && model.contains(";reward=") => Measure::Reward,
             () if model == "program:score" => Measure::Score,
             () if model == "program" => Measure::Loss,
+            () if model == SCRIPT => Measure::TrainingLoss,
             () => Measure::Accuracy,
         }
     }
@@ -221,7 +267,7 @@ impl Measure {
             Measure::Accuracy => "accuracy",
             Measure::Determination => "R²",
             Measure::Reward => "reward",
-            Measure::Score | Measure::Loss => "score",
+            Measure::Score | Measure::Loss | Measure::TrainingLoss => "score",
         }
     }
 
@@ -236,6 +282,10 @@ impl Measure {
                 ("loss on training rows", |point| point.train_loss),
                 ("loss on held-out rows", |point| point.loss),
             ],
+            Measure::TrainingLoss => [
+                ("training loss", |point| point.train_loss),
+                ("MB sent", |point| point.bytes_sent as f64 / 1e6),
+            ],
             _ => [
                 ("loss on held-out rows", |point| point.loss),
                 (self.name(), |point| point.accuracy),
@@ -246,7 +296,7 @@ impl Measure {
     /// How good a model is, in a sentence.
     pub(crate) fn quality(self, value: f64, loss: f64) -> String {
         match self {
-            Measure::Reward => self.text(value),
+            Measure::Reward | Measure::TrainingLoss => self.text(value),
             Measure::Loss => format!("loss {loss:.4}"),
             _ => format!("{}, loss {loss:.4}", self.text(value)),
         }
@@ -282,7 +332,7 @@ impl Measure {
         match self {
             Measure::Accuracy => format!("{:.2}%", 100.0 * value),
             Measure::Determination | Measure::Reward | Measure::Score => format!("{value:.4}"),
-            Measure::Loss => "-".into(),
+            Measure::Loss | Measure::TrainingLoss => "-".into(),
         }
     }
 
@@ -291,6 +341,8 @@ impl Measure {
         match self {
             Measure::Accuracy => format!("accuracy {:.2} %", 100.0 * value),
             Measure::Loss => format!("loss {:.4}", -value),
+            Measure::TrainingLoss if value.is_nan() => "training loss unknown".into(),
+            Measure::TrainingLoss => format!("training loss {:.4}", -value),
             _ => format!("{} {value:.4}", self.name()),
         }
     }

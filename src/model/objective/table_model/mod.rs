@@ -97,7 +97,7 @@ impl TableModel {
             _ if matches!(spec, ModelSpec::Regression { .. }) != dataset.target.is_some() => {
                 return Err(BuildError::Goal(spec.to_string()));
             }
-            ModelSpec::Program { .. } => return Err(BuildError::Program),
+            ModelSpec::Program { .. } | ModelSpec::Script => return Err(BuildError::Program),
             ModelSpec::Logistic { .. } if dataset.classes != 2 => {
                 return Err(BuildError::Classes(dataset.classes));
             }

@@ -12,13 +12,14 @@ mod worker;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::id::{Origin, Round};
+use crate::base::id::{NodeId, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::block::Proposal;
 use crate::consensus::ledger::Segment;
 use crate::learner::Change;
 use crate::protocol::method::{Context, Method, Notice, Progress, View};
 use crate::protocol::{Event, Input, KEPT_HEIGHTS, Output, Tempo};
+use crate::sparse::commitment::Commitment;
 use crate::sparse::update::WHOLE_SHARE;
 use crate::subspace::round::RoundUpdate;
 use model::Model;
@@ -46,6 +47,17 @@ pub(super) struct SparseTraining {
     weights: BTreeMap<u64, Arc<RoundUpdate>>,
     /// Whether the user was told that the links are too slow.
     has_warned: bool,
+    /// Whether the user was told that another member has the same minibatches.
+    has_twin: bool,
+}
+
+/// Another member that has reported the same minibatch as this node in a certified height.
+fn twin(Context { run, deciding, .. }: Context<'_>, height: u64) -> Option<NodeId> {
+    let ledger = deciding.ledger(height)?;
+    let minibatch = |origin| Some(Commitment::decode(&ledger.segment(origin)?.bytes)?.minibatch);
+    let own = minibatch(deciding.origin(&run.me)?).filter(|own| *own != 0)?;
+    let mut others = deciding.state().roster().ids().filter(|(_, id)| **id != run.me);
+    others.find(|(origin, _)| minibatch(*origin) == Some(own)).map(|(_, id)| *id)
 }
 
 impl SparseTraining {
@@ -68,6 +80,10 @@ impl SparseTraining {
         let rollback =
             state.guard().and_then(|guard| guard.last()).filter(|last| last.height == height);
         out.extend(rollback.map(|rollback| Output::Event(Event::RolledBack(rollback))));
+        if let Some(other) = twin(node, height).filter(|_| !self.has_twin) {
+            self.has_twin = true;
+            out.push(Output::Event(Event::SameMinibatches(other)));
+        }
         if let Some(plan) = state
             .last_plan()
             .filter(|plan| plan.is_too_slow && height >= WARNED_FROM && !self.has_warned)

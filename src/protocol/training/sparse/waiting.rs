@@ -107,12 +107,13 @@ impl Waiting {
         if here > self.news.1 {
             self.news = (now, here);
         }
-        // After a rollback, or with a newcomer that may be the only one to train, a round need not have a record.
+        // A round need not have a record after a rollback, or if a node comes or leaves that may be the only one to train.
+        let changes_members = deciding.has_newcomer() || deciding.has_leaving_voter();
         let is_void = state.guard().is_some_and(|guard| guard.undoing(height).is_some())
             || round.plan.steps == 0;
         let has_work = is_void
             || named.iter().any(|(origin, _)| !lacks_blob(*origin))
-            || (deciding.has_newcomer() && here > 0);
+            || (changes_members && here > 0);
         let recent = round.senders.iter().filter(|origin| state.was_seen(**origin)).count();
         let is_enough = has_work
             && 3 * here >= 2 * if recent >= COMPARED_MIN { recent } else { expected.count() };
@@ -125,7 +126,11 @@ impl Waiting {
         let grace_s = || {
             GRACE * now.since(self.since).as_secs_f64().min(4.0 * round_s + 1.0)
                 + 2.0 * round_trip_s()
-                + GRACE_MIN_S
+                + if run.config.is_lockstep {
+                    run.config.patience.as_secs_f64()
+                } else {
+                    GRACE_MIN_S
+                }
         };
         let patience =
             run.config.patience.max(Time::from_secs_f64(PATIENCE * round_s + 8.0 * round_trip_s()));
@@ -133,9 +138,7 @@ impl Waiting {
             () if is_enough => {
                 self.grace_due.unwrap_or_else(|| now + Time::from_secs_f64(grace_s()))
             }
-            () if has_work || deciding.has_newcomer() => {
-                self.news.0.max(blobs.moved_at()) + patience
-            }
+            () if has_work || changes_members => self.news.0.max(blobs.moved_at()) + patience,
             () => self.since + EMPTY_PATIENCE.max(patience),
         };
         (self.grace_due, self.due) = (is_enough.then_some(due), Some(due));

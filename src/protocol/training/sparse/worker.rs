@@ -18,6 +18,9 @@ use crate::sparse::plan::{Plan, Timing};
 /// A machine whose steps take up to this many times as long as planned still takes all of them.
 const SLOW: f64 = 1.2;
 
+/// A round of a member's own loop counts as at most this many times as slow as the last ones. It may have paused for an evaluation.
+const PAUSE_GROWTH_MAX: f64 = 1.5;
+
 /// After a missed round, a node takes this part of its steps. Each round in time gives it back a part of the whole.
 const AFTER_MISS: f64 = 0.75;
 const REGAINED: f64 = 0.0625;
@@ -68,6 +71,8 @@ pub(super) struct Worker {
     /// Mean time of a step, in seconds.
     pub(super) step_s: Option<f64>,
     exchange: Option<Exchange>,
+    /// How long a member's own loop has waited in the last round, while this node encoded and added records. In seconds.
+    overhead_s: f64,
     /// The part of its steps that this node leaves out, so that its record is on time.
     spared: f64,
     /// When it last reported the run's time.
@@ -106,8 +111,7 @@ impl Worker {
         if let Some(Task::Hold { since, trained, .. }) =
             self.task.take_if(|task| matches!(task, Task::Hold { until, .. } if *until <= now))
         {
-            let step_s = now.since(since).as_secs_f64() / f64::from(trained.steps.max(1));
-            self.step_s = Some(self.step_s.map_or(step_s, |mean| mean + (step_s - mean) / 3.0));
+            self.time_steps(&trained, now.since(since).as_secs_f64() - self.overhead_s);
             if trained.round.0 == node.deciding.certified() {
                 self.report(node, Some(trained), round_s, now);
                 return true;
@@ -126,6 +130,17 @@ impl Worker {
         }
         self.stalled = begun.clone().err().flatten();
         begun.unwrap_or(false)
+    }
+
+    /// Notes that the steps of a round took this time.
+    fn time_steps(&mut self, trained: &Trained, seconds: f64) {
+        if trained.steps == 0 {
+            return;
+        }
+        let step_s = seconds.max(0.0) / f64::from(trained.steps);
+        let growth_max = if trained.own_loop.is_some() { PAUSE_GROWTH_MAX } else { f64::INFINITY };
+        let follow = |mean: f64| mean + (step_s.min(growth_max * mean.max(1e-6)) - mean) / 3.0;
+        self.step_s = Some(self.step_s.map_or(step_s, follow));
     }
 
     /// Begins the lowest open round. Returns whether it is done at once. The error is what this node waits for, if anything.
@@ -156,6 +171,10 @@ impl Worker {
                 false => format!("round {height} lacks records of others"),
             }));
         }
+        // A script may set its schedule by its first round. That must not be one that the others have ended long ago.
+        if run.rules.manifest.has_scripts() && node.neighbors.is_recalling() {
+            return Err(Some("the other members are being asked how far the run is".into()));
+        }
         self.next_round = height + 1;
         let is_void = deciding.state().guard().is_some_and(|guard| guard.undoing(height).is_some());
         if run.follows || is_void || round.plan.steps == 0 {
@@ -173,7 +192,9 @@ impl Worker {
             round: Round(height),
             owner: run.me,
             plan: round.plan,
-            steps: self.steps(&round.plan),
+            steps: if run.config.is_lockstep { round.plan.steps } else { self.steps(&round.plan) },
+            usual_length: deciding.state().usual_length(origin),
+            member: origin.0,
             rate: settings.step,
             sends: round.senders.contains(&origin),
             last: before
@@ -206,6 +227,10 @@ impl Worker {
             return;
         }
         last.record = trained.record.as_ref().map(|record| record.id());
+        let took_s = now.since(*since).as_secs_f64();
+        self.overhead_s =
+            trained.own_loop.map_or(0.0, |own| (took_s - own.seconds).clamp(0.0, took_s));
+        self.stats.idle = self.stats.idle + Time::from_secs_f64(self.overhead_s);
         self.stats.forward += u64::from(trained.steps);
         self.stats.backward += u64::from(trained.steps);
         self.stats.slots += last.record.map_or(0, |id| id.len.into());
@@ -227,6 +252,7 @@ impl Worker {
 
     /// Makes the commitment of the lowest open round.
     fn report(&mut self, node: Context<'_>, trained: Option<Trained>, round_s: f64, now: Time) {
+        let own_loop = trained.as_ref().and_then(|trained| trained.own_loop).unwrap_or_default();
         let (root, steps, ratings) = trained.map_or_else(Default::default, |trained| {
             (trained.record.map(|record| record.id().root), trained.steps, trained.ratings)
         });
@@ -234,7 +260,10 @@ impl Worker {
         let passed_s = now.since(self.reported_at.replace(now).unwrap_or(now)).as_secs_f64();
         let elapsed_s = node.deciding.state().stopping(manifest).elapsed_s()
             + passed_s.min(
-                ROUND_GROWTH_MAX * (round_s + self.exchange.map_or(0.0, |last| last.transfer_s))
+                ROUND_GROWTH_MAX
+                    * (round_s
+                        + self.overhead_s
+                        + self.exchange.map_or(0.0, |last| last.transfer_s))
                     + ROUND_SLACK_S,
             );
         let loss = self
@@ -243,7 +272,7 @@ impl Worker {
             .map_or(f32::NAN, |(_, loss)| loss);
         // Zero would mean that a time is not known.
         let [latency_s, byte_s] = self.exchange.map_or([0.0; 2], |times| {
-            [times.latency_s, times.byte_s].map(|time| (time as f32).max(1e-12))
+            [times.latency_s + self.overhead_s, times.byte_s].map(|time| (time as f32).max(1e-12))
         });
         let timing = Timing {
             step_s: self.step_s.filter(|_| steps > 0).unwrap_or(0.0) as f32,
@@ -257,6 +286,7 @@ impl Worker {
                 steps,
                 timing,
                 ratings,
+                minibatch: own_loop.minibatch,
                 report: Report { loss, elapsed_s: elapsed_s as f32 },
             },
         ));

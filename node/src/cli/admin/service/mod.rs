@@ -104,7 +104,9 @@ fn job(line: &[String]) -> Result<ServiceJob> {
                 if may_prepare(&inputs) {
                     crate::cli::train::share::existing(args)?;
                 }
-            } else if args.settings.inputs.program.is_none() {
+            } else if args.settings.inputs.program.is_none()
+                && args.settings.inputs.script.is_empty()
+            {
                 let settings = crate::cli::model::models::with_earlier_model(&args.settings);
                 settings.inputs.source(&settings.spec()?).load(&crate::config::language::look)?;
             }
@@ -119,7 +121,7 @@ fn job(line: &[String]) -> Result<ServiceJob> {
         ));
     }
     if !options.stay && !matches!(command, Command::Share(_)) {
-        job.arguments.push("--stay".into());
+        job.arguments.insert(1, "--stay".into());
     }
     Ok(job)
 }

@@ -29,17 +29,17 @@ pub(crate) const NODES_MAX: usize = 256;
 /// Train on this machine, with N nodes that have their own sockets on the loopback interface.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LocalArgs {
-    /// Number of nodes (default: 8, or the number in the topology file; 2 for a language model without --rounds, --family or
-    /// --faulty)
+    /// Number of nodes (default: 8, or the number in the topology file; 2 for a script, and for a language model without
+    /// --rounds, --family or --faulty)
     #[arg(long)]
     pub nodes: Option<usize>,
     #[command(flatten)]
     pub show: ShowArgs,
     /// Algorithm: rumormill, or a baseline to compare it with: justonebyte (its ancestor), or one that averages vectors: dadao,
     /// one-byte-dadao, acid, gossip, monna. For SPSA with DADAO's clocks and MoNNA together, see --method
-    #[arg(long, default_value = "rumormill")]
+    #[arg(long, default_value = "rumormill", conflicts_with = "script")]
     pub algorithm: AlgorithmName,
-    /// Graph: complete, ring, line, star, grid, … (default: ring; complete for monna)
+    /// Graph: complete, ring, line, star, grid, … (default: ring; complete for monna and for scripts)
     #[arg(long, conflicts_with = "topology")]
     pub family: Option<Family>,
     /// Graph from a file: petgraph JSON, edge list, …
@@ -60,7 +60,7 @@ pub(crate) struct LocalArgs {
     /// How nodes measure projected gradients: backprop, probe (they only run the model forwards), auto (backprop if the model and
     /// the memory allow it), mixed (half of the nodes by backprop, the other half by probes) [default: mixed; auto with --program, and where
     /// the default is 2 nodes]
-    #[arg(long)]
+    #[arg(long, conflicts_with = "script")]
     pub gradient: Option<LocalGradient>,
     /// Gradient events per second and node (default: as fast as the nodes compute)
     #[arg(long, value_name = "RATE")]
@@ -76,12 +76,12 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "SPEC", value_delimiter = ',')]
     pub faulty: Vec<Role>,
     /// Run without faults first, for comparison
-    #[arg(long, requires = "faulty")]
+    #[arg(long, requires = "faulty", conflicts_with = "script")]
     pub baseline: bool,
     /// Run every node as a child process instead of a task
-    #[arg(long)]
+    #[arg(long, conflicts_with = "script")]
     pub processes: bool,
-    /// Give up after this number of seconds [default: 900, plus three times the expected time]
+    /// Give up after this number of seconds [default: 900, plus three times the expected time; none for scripts]
     #[arg(long)]
     pub timeout: Option<f64>,
     /// Write the model to a new folder at the end, for PyTorch or transformers
@@ -167,6 +167,7 @@ rumormill::base::named!(AlgorithmName, "algorithm");
 pub(crate) fn family(args: &LocalArgs) -> Family {
     args.family.unwrap_or(match args.algorithm {
         AlgorithmName::Monna => Family::Complete,
+        _ if !args.run.inputs.script.is_empty() => Family::Complete,
         _ => Family::Ring,
     })
 }
@@ -195,7 +196,9 @@ pub(crate) fn topology(args: &LocalArgs) -> Result<Topology> {
             topology
         }
         None => {
-            let nodes = args.nodes.unwrap_or(if is_lean(args) { 2 } else { 8 });
+            let nodes = args
+                .nodes
+                .unwrap_or(if is_lean(args) || !args.run.inputs.script.is_empty() { 2 } else { 8 });
             refuse_if(nodes == 0, "--nodes is 0, at least one node is needed")?;
             let family = family(args);
             match generate(family, nodes, Parameters::default(), args.run.seed) {
@@ -267,13 +270,17 @@ pub(crate) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
         }
         _ => GradientClock::of(args.run.method.unwrap_or_default()),
     };
+    // Scripts count their own steps, so all should take as many. On one machine, none is slower for long.
+    let is_lockstep = !args.run.inputs.script.is_empty()
+        && args.faulty.iter().all(|role| role.fault.kind.is_value());
     Config {
+        is_lockstep,
         catch_up: CatchUp::History,
         clock_seed: blake3::derive_key("rumormill v1 local clock", &seed),
         gradient,
         clock,
         edge_rate: args.edge_rate.map_or(automatic, EdgeRate::PerSecond),
-        patience: Time::from_millis(3_000),
+        patience: Time::from_millis(if is_lockstep { 600_000 } else { 3_000 }),
         ..Config::default()
     }
 }

@@ -6,6 +6,7 @@ use rumormill_topology::Topology;
 use serde::Serialize;
 
 use crate::cli::train::local::args::LocalArgs;
+use crate::cli::train::save::report_failure;
 use crate::daemon::report::summary::{NodeSummary, Passes, RunLength, SparsePace};
 use crate::daemon::report::view::Measure;
 
@@ -363,6 +364,15 @@ impl Summary {
             100.0 * share(worst),
             if self.exchanges.is_some() { "larger --unit-ms" } else { "lower --edge-rate" }
         ))
+    }
+
+    /// The exit code of the command. If training has failed, this says how.
+    pub(crate) fn exit_code(&self) -> u8 {
+        match self.agreement.identical {
+            Some(true) => self.failure.map_or(0, |failure| report_failure(failure, self.measure)),
+            _ if self.stopped_at().is_some() => 5,
+            _ => 3,
+        }
     }
 
     /// The round up to which all honest nodes came, if the run was stopped before its end.

@@ -65,6 +65,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
             .context("the model cannot be represented")?;
         let model = args.run.spec()?.to_string();
         let origin = export::Provenance {
+            fixed: None,
             run: args.algorithm.name().into(),
             round: plan.duration as u64,
             model,

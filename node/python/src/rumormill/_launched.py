@@ -1,0 +1,58 @@
+"""A script that the command `rumormill` has started. It becomes a member at its first step."""
+
+import os
+import socket
+import sys
+
+import torch
+
+from ._discover import discover
+from ._member import Member, is_first_rank
+
+member: Member | None = None
+# Whether this process has used its node, or has found that it has none.
+is_spent = False
+has_warned = False
+
+
+def is_launched() -> bool:
+    return "RUMORMILL_SOCKET" in os.environ
+
+
+def connect() -> socket.socket | None:
+    """The connection to the node. In a `torchrun` group, only the first rank has one."""
+    global is_spent
+    is_spent = True
+    if not is_first_rank():
+        return None
+    connection = socket.socket(socket.AF_UNIX)
+    connection.connect(os.environ["RUMORMILL_SOCKET"])
+    return connection
+
+
+def before_step(optimizer: torch.optim.Optimizer) -> None:
+    global member
+    if not is_spent:
+        try:
+            connection = connect()
+        except FileNotFoundError:
+            return warn_alone()
+        member = Member(discover(optimizer), connection)
+    if member is not None and not member.before_step(optimizer):
+        warn_alone()
+
+
+def after_step(optimizer: torch.optim.Optimizer) -> None:
+    if member is not None:
+        member.after_step(optimizer)
+
+
+def warn_alone() -> None:
+    global has_warned
+    if not has_warned:
+        has_warned = True
+        print(
+            "warning: only the first model that a script trains is shared, and this one trains alone; "
+            "`with rumormill.together(model):` chooses another",
+            file=sys.stderr,
+        )

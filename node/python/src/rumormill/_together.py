@@ -1,0 +1,53 @@
+"""`with together(model):` makes the training loop within it a member of a run."""
+
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import torch
+from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
+
+from . import _launched
+from ._command import Error, Node
+from ._member import Member, is_first_rank
+from ._weights import Weights
+
+
+@contextmanager
+def together(
+    model: torch.nn.Module,
+    optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None,
+    ticket: str | None,
+    on_ticket: Callable[[str], None] | None,
+    flags: dict[str, Any],
+) -> Iterator[Member]:
+    if not isinstance(model, torch.nn.Module):
+        raise TypeError(f"the model is a {type(model).__name__}; pass a torch.nn.Module, or a ModuleDict of several")
+    optimizers = optimizer if isinstance(optimizer, Sequence) else [optimizer] if optimizer else []
+    weights = Weights({"": model}, optimizers)
+    with ExitStack() as stack:
+        if _launched.is_launched():
+            if _launched.is_spent:
+                raise Error("this script has trained with its node before; only one loop can, from its first step on")
+            member = Member(weights, _launched.connect())
+        elif is_first_rank():
+            ticket = os.environ.get("RUMORMILL_TICKET") if ticket is None else ticket
+            command = "share" if ticket is None else "join"
+            node = stack.enter_context(Node(command, flags, ["--", "-"], ticket, on_ticket or print_ticket))
+            member = Member(weights, node.connection, node.failure)
+        else:
+            member = Member(weights, None)
+        stack.callback(member.close)
+
+        def before_step(stepping: torch.optim.Optimizer, *_: object) -> None:
+            member.before_step(stepping)
+
+        stack.callback(register_optimizer_step_pre_hook(before_step).remove)
+        stack.callback(register_optimizer_step_post_hook(lambda stepping, *_: member.after_step(stepping)).remove)
+        yield member
+        member.leave()
+
+
+def print_ticket(ticket: str) -> None:
+    print(f'with rumormill.together(model, optimizer, ticket="{ticket}"):', flush=True)

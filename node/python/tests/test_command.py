@@ -1,0 +1,171 @@
+"""Unchanged scripts behind the commands: `rumormill local -- python train.py`."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import torch
+from loop import accuracy, make_model
+from rumormill._command import binary
+from safetensors.torch import load_file
+
+LOOP = [sys.executable, str(Path(__file__).with_name("loop.py"))]
+EXAMPLES = Path(__file__).parent.parent / "examples"
+NODE = "--no-page --no-mdns --listen 127.0.0.1:0"
+
+
+def start(line, *script, **variables):
+    # The script's Python needs no package.
+    env = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | variables
+    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    return subprocess.Popen([binary(), *line.split(), *(["--"] * bool(script)), *script], env=env, text=True, **pipes)
+
+
+def end(process, code=0):
+    try:
+        out, err = process.communicate(timeout=240)
+    finally:
+        process.kill()
+    assert process.returncode == code, err
+    return out, err
+
+
+def local(flags, *statements, code=0, **variables):
+    saved = str(Path("{member}.pt").absolute())
+    return end(start(f"local --no-page {flags}", *LOOP, saved, *statements, **variables), code)
+
+
+def are_equal(first, second):
+    return first.keys() == second.keys() and all(
+        torch.equal(first[name], second[name].to(first[name])) for name in first
+    )
+
+
+def test_members_end_with_one_model_and_only_the_first_is_seen():
+    Path("log.txt").write_text("")
+    out, err = local("--max-steps 100 --export out", "open('log.txt', 'a').write('.')")
+    assert float(out) > 0.85 and "IDENTICAL" in err and "same minibatches" not in err
+    assert Path("log.txt").read_text() == "." * 120
+    first, exported = torch.load("0.pt"), load_file("out/model.safetensors")
+    assert are_equal(first, torch.load("1.pt")) and are_equal(first, exported)
+    assert first["1.num_batches_tracked"] == 100 and first["1.running_var"].median() > 300
+    make_model().load_state_dict(exported, strict=True)
+
+
+def test_monna_leaves_a_liar_out():
+    flags = "--nodes 4 --max-steps 120 --faulty 1:sign-flip:10 --json"
+    out, _ = local(flags)
+    assert json.loads(out)["faulty"][0]["selected_fraction"] < 0.2
+    defended = torch.load("0.pt")
+    local(f"{flags} --selection mean")
+
+    def judged(state):
+        model = make_model()
+        model.load_state_dict(state)
+        return accuracy(model)
+
+    assert judged(defended) > 0.85 > 0.7 > judged(torch.load("0.pt"))
+
+
+def test_weights_that_are_not_finite_stay_where_they_are_and_a_script_may_fail():
+    spoil = "if '1.pt' in sys.argv[1] and step == 20: model[0].bias.data[3] = float('nan')"
+    fail = "if '1.pt' in sys.argv[1] and step == 60: raise KeyError('no such column')"
+    out, err = local("", spoil, fail, code=1)
+    assert "of your script is not finite" in err and "member 1 has ended with code 1" in err and "no such column" in err
+    assert float(out) > 0.85 and "IDENTICAL" in err
+
+
+def test_members_with_the_same_minibatches_are_told():
+    assert "trains on the same minibatches" in local("", "torch.manual_seed(step)", STEPS="30")[1]
+
+
+def test_ctrl_c_reaches_the_scripts_once_and_their_exit_code_counts():
+    catch = "try: print(flush=True) or time.sleep(60)\nexcept KeyboardInterrupt: time.sleep(1) or sys.exit(7)"
+    process = start("local --no-page --nodes 1", *LOOP, "unused.pt", catch)
+    process.stdout.readline()
+    process.send_signal(signal.SIGINT)
+    assert "Traceback" not in end(process, 7)[1]
+
+
+@pytest.mark.parametrize(
+    ("flags", "script", "code", "says"),
+    [
+        ("", [sys.executable, "-c", "pass"], 1, "has ended without a step"),
+        ("", [sys.executable, "-c", "exit('no data')"], 1, "no data"),
+        ("", ["no-such-python"], 1, 'cannot start "no-such-python"'),
+        ("--batch 8", ["true"], 2, "--batch is not for a script"),
+        ("--max-steps 0", ["true"], 2, "must be at least 1"),
+    ],
+)
+def test_a_wrong_command_gets_one_sentence(flags, script, code, says):
+    assert says in end(start(f"local --no-page {flags}", *script), code)[1].splitlines()[-1]
+
+
+def test_a_friend_with_another_model_is_refused_and_a_killed_one_comes_back():
+    pause = "while step == 60 and not os.path.exists('back'): time.sleep(0.05)"
+    maker = start(f"share {NODE} --data-dir a --max-steps 400", *LOOP, "a.pt", pause, "time.sleep(0.01)", STEPS="400")
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b --max-steps 400"
+        Path("wide.py").write_text(Path(LOOP[1]).read_text().replace("64, 2", "64, 3"))
+        _, err = end(start(join, sys.executable, "wide.py", "b.pt"), 1)
+        assert '"5.weight" of shape [3, 64] in your script, but "5.weight" of shape [2, 64] in the run' in err
+        end(start(join, *LOOP, "b.pt", "if step == 30: os.kill(os.getpid(), 9)", SEED="2"), 128 + 9)
+        ask = "if step == 0: import rumormill; print(rumormill.member().step); open('back', 'w')"
+        out, _ = end(start(join, *LOOP, "b.pt", ask, SEED="2", STEPS="2000"))
+        end(maker)
+    finally:
+        maker.kill()
+    assert int(out.split()[0]) > 25 and float(out.split()[1]) > 0.85
+    end(start("export --data-dir a"))
+    assert are_equal(torch.load("b.pt"), load_file("model.safetensors"))
+    end(start("verify b"))
+
+
+def test_the_run_goes_on_when_its_maker_ends_early():
+    maker = start(f"share {NODE} --data-dir a", *LOOP, "a.pt", STEPS="23")
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b --json"
+        result = json.loads(end(start(join, *LOOP, "b.pt"))[0])
+        assert "given up its vote" in end(maker)[1]
+    finally:
+        maker.kill()
+    assert result["length"]["pace"]["steps"] > 60
+
+
+def test_a_torchrun_group_is_one_member():
+    ranks = Path(LOOP[1]).read_text().replace("sys.argv[1]", "os.environ['RANK'] + sys.argv[1]")
+    wrap = "torch.distributed.init_process_group('gloo'); model = nn.parallel.DistributedDataParallel(make_model())"
+    Path("ranks.py").write_text(ranks.replace("model = make_model()", wrap))
+    torchrun = [sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2", "ranks.py", ".pt"]
+    end(
+        start(
+            "local --no-page --nodes 1 --max-steps 100 --export out", *torchrun, "if step == 119: model = model.module"
+        )
+    )
+    assert are_equal(torch.load("0.pt"), torch.load("1.pt"))
+    assert are_equal(torch.load("0.pt"), load_file("out/model.safetensors"))
+
+
+def test_the_gpt_example_learns_a_sentence():
+    Path("text.txt").write_text("all work and no play. " * 300)
+    script = [sys.executable, str(EXAMPLES / "gpt.py"), "text.txt", "--steps=100", "--width=32", "--layers=1"]
+    assert float(end(start("local --no-page --max-steps 100", *script))[0].split()[2]) < 1.5
+
+
+def test_the_resnet_example_tells_red_from_green():
+    records = torch.randint(128, (64, 3073), dtype=torch.uint8)
+    for label in 0, 1:
+        records[label::2, 0] = label
+        records[label::2, 1 + 1024 * label : 1025 + 1024 * label] += 100
+    records.numpy().tofile("images.bin")
+    script = [sys.executable, str(EXAMPLES / "resnet.py"), "images.bin", "images.bin", "--steps=24"]
+    assert "accuracy 100.00%" in end(start("local --no-page --max-steps 24", *script))[0]
+
+
+def test_another_language_follows_the_protocol():
+    out, err = end(start("local --no-page --max-steps 200", sys.executable, str(EXAMPLES / "own_loop.py")))
+    assert "y = 3.0 x + 1.0" in out and "IDENTICAL" in err

@@ -1,0 +1,91 @@
+//! `local -- COMMAND`: a run in which each node has a training script.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use rumormill::run::manifest::Founders;
+use rumormill_topology::Topology;
+
+use super::args::{Cast, LocalArgs, edge_shares, gradients, identity, runtime};
+use super::report::Summary;
+use super::{Results, tasks};
+use crate::config::fault::cast;
+use crate::config::gradient::GradientChoice;
+use crate::config::method::statement;
+use crate::console::usage;
+use crate::daemon::report::api::Handle;
+use crate::daemon::report::view::Measure;
+use crate::script::Session;
+use crate::storage::identity::Identity;
+
+/// Maximum time for the nodes to certify the same rounds, after the last script has ended.
+const SETTLE_WAIT: Duration = Duration::from_secs(10);
+
+/// Runs the nodes of these scripts until the run ends, or all scripts have. Returns the exit code.
+pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session>]) -> Result<u8> {
+    let args = &LocalArgs { run: args.run.with_session(sessions), ..args.clone() };
+    let identities =
+        Vec::from_iter((0..sessions.len()).map(|index| identity(args.run.seed, index)));
+    let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
+    let mut first = args.run.prepare(founders, sessions.len(), 0, GradientChoice::Auto)?;
+    let faults = &cast(&args.faulty, topology, &first.manifest).map_err(usage)?;
+    first.manifest.lab = !args.faulty.is_empty();
+    let (gradients, shares) =
+        (&gradients(args, &first, sessions.len())?, &edge_shares(args, topology)?);
+    let results = Arc::new(Results::open(args, &first));
+    let (manifest, parameters) = (first.manifest.clone(), first.task.base.layout().buffers().start);
+    let others = sessions.iter().enumerate().skip(1).map(|(number, session)| {
+        first.for_script(session).with_context(|| format!("member {number}"))
+    });
+    let others = others.collect::<Result<Vec<_>>>()?;
+    eprintln!(
+        "{} scripts train {} ({parameters} parameters); the output and the files are those of the first\n{}",
+        sessions.len(),
+        manifest.data,
+        statement(&manifest)
+    );
+    let (nodes, started) = (Cast { args, topology, shares, gradients, faults }, Instant::now());
+    let prepared = [first].into_iter().chain(others).collect();
+    let mut lines =
+        runtime(topology)?.block_on(tasks(&nodes, &identities, prepared, Some(&results)))?;
+    if let Some(failure) = sessions.iter().find_map(|session| session.failure()) {
+        anyhow::bail!(failure);
+    }
+    if sessions.iter().all(|session| session.is_released()) {
+        // The end of all scripts is the end of the run.
+        for line in &mut lines {
+            (line.certified, line.stopped) = (Some(true), false);
+            line.length.iter_mut().for_each(|length| length.rounds = line.round);
+        }
+    }
+    let mut summary = Summary::new(args, topology, started.elapsed().as_secs_f64(), lines);
+    (summary.measure, summary.method, summary.step) =
+        (Measure::TrainingLoss, Some(manifest.method), None);
+    if args.json {
+        crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
+    }
+    // Stdout is the script's.
+    eprint!("{}", summary.to_text());
+    Ok(summary.exit_code())
+}
+
+/// Stops all nodes when all scripts have left, and the honest nodes have certified the same rounds.
+pub(super) async fn end_with(sessions: Vec<Arc<Session>>, honest: Vec<Handle>, all: Vec<Handle>) {
+    let pause = || tokio::time::sleep(Duration::from_millis(50));
+    while !sessions.iter().all(|session| session.is_released()) {
+        pause().await;
+    }
+    let due = Instant::now() + SETTLE_WAIT;
+    while Instant::now() < due {
+        let mut rounds = Vec::new();
+        for handle in &honest {
+            rounds.extend(handle.status_report().await.map(|report| report.status.certified));
+        }
+        if rounds.iter().all(|round| *round == rounds[0]) {
+            break;
+        }
+        pause().await;
+    }
+    all.iter().for_each(Handle::stop);
+}

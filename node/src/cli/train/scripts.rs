@@ -1,0 +1,122 @@
+//! Runs a command around the training scripts of this machine. Their signals and exit codes are as they would be without it.
+
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail};
+use rustix::process::Signal;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::cli::common::signal::{is_awaited, leave_to_scripts};
+use crate::config::memory::available;
+use crate::config::prepared::cores;
+use crate::config::script::FIXED_NAME;
+use crate::console::refuse_if;
+use crate::script::Session;
+use crate::script::process::{self, PARENT, Process};
+
+/// Starts `count` scripts, and does the work as soon as all are at their first step. Then waits for the scripts that need no node
+/// any more, and ends the others. Returns the first exit code that is not zero. If stdout `is_reserved`, no script writes to it.
+pub(crate) fn around(
+    words: &[String],
+    count: usize,
+    is_reserved: bool,
+    work: impl FnOnce(&[Arc<Session>]) -> Result<u8>,
+) -> Result<u8> {
+    let folder = process::new_folder()?;
+    let fixed = folder.path().join(FIXED_NAME);
+    if words == [PARENT] {
+        refuse_if(count > 1, "`-- -` is one script; name its command for several nodes")?;
+        let session = open(process::parent()?, Some(&fixed), 1)?;
+        return work(
+            &[session.context("your script has ended before it has described its model")?],
+        );
+    }
+    let processes =
+        process::start(words, count, (cores() / count).max(1), is_reserved, folder.path())?;
+    let mut sessions = Vec::new();
+    let done = watch(&processes, folder.path()).and_then(|()| {
+        for (number, process) in processes.iter().enumerate() {
+            let fixed = (number == 0).then_some(&*fixed);
+            let session = process.connection()?.map(|socket| open(socket, fixed, count - number));
+            match session.transpose()?.flatten() {
+                Some(session) => sessions.push(session),
+                None => return without_step(process),
+            }
+        }
+        work(&sessions)
+    });
+    let is_free = |number: &usize| {
+        processes[*number].code().is_some()
+            || sessions.get(*number).is_some_and(|session| session.is_released())
+    };
+    let (free, waiting): (Vec<usize>, Vec<usize>) = (0..count).partition(is_free);
+    process::terminate(&Vec::from_iter(waiting.iter().map(|number| &*processes[*number])));
+    let codes = Vec::from_iter(free.iter().map(|number| processes[*number].wait()));
+    let own = done?;
+    Ok(codes.into_iter().find(|code| *code != 0).unwrap_or(own))
+}
+
+/// Opens the session of one of so many scripts whose nodes need memory yet.
+fn open(socket: UnixStream, fixed: Option<&Path>, nodes: usize) -> Result<Option<Arc<Session>>> {
+    let free = available().map(|free| free / nodes);
+    Ok(Session::open(socket.try_clone()?, socket, fixed, free)?.map(Arc::new))
+}
+
+/// The exit code after a script that has taken no step.
+fn without_step(process: &Process) -> Result<u8> {
+    match process.wait() {
+        0 => bail!(
+            "your script has ended without a step; it must call `step` of a torch.optim.Optimizer, with PyTorch 2 or newer, and \
+             in a Python that reads PYTHONPATH"
+        ),
+        code => Ok(code),
+    }
+}
+
+/// From now on, passes signals to the scripts, and reports those that fail unseen. When all have ended, signals are this program's again.
+fn watch(processes: &[Arc<Process>], folder: &Path) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
+    let [interrupt, terminate, hangup] = runtime.block_on(async { kinds.map(signal) });
+    let (mut interrupt, mut terminate, mut hangup) = (interrupt?, terminate?, hangup?);
+    let (all, folder) = (processes.to_vec(), folder.to_owned());
+    let is_running = {
+        let all = all.clone();
+        move || all.iter().any(|process| process.code().is_none())
+    };
+    leave_to_scripts(is_running.clone());
+    let was_signalled = Arc::new(std::sync::OnceLock::new());
+    for (number, process) in all.iter().cloned().enumerate() {
+        let (first, was_signalled) = (Arc::clone(&all[0]), Arc::clone(&was_signalled));
+        std::thread::spawn(move || {
+            let code = process.wait();
+            // The same failure of the first script is on the screen.
+            let is_news = code != 0
+                && code < 128
+                && was_signalled.get().is_none()
+                && first.code() != Some(code);
+            if let Some(lines) = process.last_lines().filter(|_| is_news) {
+                eprintln!("the script of member {number} has ended with code {code}:{lines}");
+            }
+        });
+    }
+    let forward = async move {
+        loop {
+            let signal = tokio::select! {
+                _ = interrupt.recv() => Signal::INT,
+                _ = terminate.recv() => Signal::TERM,
+                _ = hangup.recv() => Signal::HUP,
+            };
+            was_signalled.get_or_init(|| ());
+            if !is_running() && !is_awaited() && signal != Signal::HUP {
+                let _ = std::fs::remove_dir_all(&folder);
+                std::process::exit(128 + signal.as_raw());
+            }
+            all.iter().for_each(|process| process.forward(signal));
+        }
+    };
+    std::thread::spawn(move || runtime.block_on(forward));
+    Ok(())
+}

@@ -1,0 +1,165 @@
+//! Runs of training scripts: their manifest, and the check that a member's script has the run's model.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use rumormill::aggregation::Rule;
+use rumormill::data::shard::Shards;
+use rumormill::learner::Task;
+use rumormill::model::objective::{ModelSpec, SCRIPT};
+use rumormill::model::params::{State, TensorSpec};
+use rumormill::run::continuation::Continuation;
+use rumormill::run::manifest::{DataMode, ENDLESS_STEPS, Founders, Manifest, Method, Sparse};
+use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
+
+use crate::config::gradient::GradientChoice;
+use crate::config::inputs::Inputs;
+use crate::config::prepared::{Loaded, Prepared, base_hash};
+use crate::config::program::{dataset, read_base};
+use crate::config::run_args::RunArgs;
+use crate::config::run_file::RunFile;
+use crate::console::usage;
+use crate::program::check_tensors;
+use crate::script::{ScriptObjective, Session};
+
+/// The file of a data directory that has the tensors which only exports need.
+pub(crate) const FIXED_NAME: &str = "fixed.safetensors";
+
+impl RunArgs {
+    /// These settings with the first of these sessions.
+    pub(crate) fn with_session(&self, sessions: &[Arc<Session>]) -> RunArgs {
+        let mut settings = self.clone();
+        settings.inputs.session = sessions.first().cloned();
+        settings
+    }
+
+    /// If there is a script, refuses the flags that it decides itself.
+    pub(crate) fn check_for_script(&self) -> Result<()> {
+        if self.inputs.script.is_empty() {
+            return Ok(());
+        }
+        let own = [
+            ("--model", self.model.is_some()),
+            ("--task", self.task.is_some()),
+            ("--from", self.from.is_some()),
+            ("--batch", self.batch.is_some()),
+            ("--shards", self.shards != Shards::Public),
+            ("--step", self.step != StepChoice::Auto),
+            ("--decay-from", self.decay_from.is_some()),
+            ("this --method", self.method.is_some_and(|method| method != Method::Sparse)),
+        ];
+        let flag = own.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag));
+        if let Some(flag) = flag.or(self.subspace_flag(GradientChoice::Auto)) {
+            return Err(usage(format!(
+                "{flag} is not for a script, which has its own model, data and optimizer; leave it out, or put it after the script"
+            )));
+        }
+        ensure!(self.rounds != Some(0), usage("--max-steps is 0, must be at least 1"));
+        Ok(())
+    }
+
+    /// Makes a run that begins with the weights of this script.
+    pub(super) fn prepare_script(
+        &self,
+        founders: Founders,
+        session: &Arc<Session>,
+    ) -> Result<Prepared> {
+        let description = &session.description;
+        let mut parameters =
+            session.first_values().context("cannot read the weights of your script")?;
+        let buffers = parameters.split_off(description.tensors().iter().map(TensorSpec::len).sum());
+        let base = State::from_base(description.tensors(), parameters)
+            .and_then(|base| base.widened().with_buffers(description.buffers(), &buffers))
+            .context("the model of your script")?;
+        let sparse =
+            Sparse::new(base.layout().sizes(), self.rounds.unwrap_or(ENDLESS_STEPS), false)
+                .fixed(self.local_steps.and_then(LocalStepsChoice::most), self.group);
+        let monna = self.selection != Some(Rule::Mean);
+        let loaded = loaded(base, frozen_hash(session), Some(session));
+        let manifest = Manifest {
+            name: self.name.clone(),
+            seed: self.seed,
+            model: SCRIPT.into(),
+            data: loaded.dataset.name.clone(),
+            data_hash: loaded.data_hash.clone(),
+            base_hash: base_hash(&*loaded.task.objective, &loaded.task.base),
+            data_mode: DataMode::Private,
+            shards: Shards::Public.to_string(),
+            time_limit_ms: self.seconds.map_or(0, |seconds| (1000.0 * seconds).ceil() as u64),
+            batch: 1,
+            faulty: self.tolerate,
+            founders,
+            continues: Some(Continuation::OF_FILE),
+            ..Manifest::template()
+        };
+        let manifest =
+            manifest.with_sparse(Sparse { buffers: buffers.len() as u32, monna, ..sparse });
+        manifest.check()?;
+        Ok(Prepared::new(manifest, loaded, Shards::Public, Some(Arc::clone(session))))
+    }
+}
+
+impl Prepared {
+    /// The same run for the member with another script.
+    pub(crate) fn for_script(&self, session: &Arc<Session>) -> Result<Prepared> {
+        check(session, &self.manifest, &self.task.base)?;
+        let loaded = loaded(self.task.base.clone(), String::new(), Some(session));
+        let mut own =
+            Prepared::new(self.manifest.clone(), loaded, self.shards, Some(Arc::clone(session)));
+        own.task.threads = self.task.threads;
+        Ok(own)
+    }
+}
+
+/// The model of an existing run. If this node has a script, it must be like that of the run's creator.
+pub(super) fn load(file: &RunFile) -> Result<Loaded> {
+    let (base, session) = (read_base(file)?, file.node.inputs.session.as_ref());
+    session.map(|session| check(session, &file.run, &base)).transpose()?;
+    Ok(loaded(base, file.run.data_hash.clone(), session))
+}
+
+fn loaded(base: State, data_hash: String, session: Option<&Arc<Session>>) -> Loaded {
+    let name = session.and_then(|session| session.description.name.as_deref()).or(Some("model"));
+    let objective = Arc::new(ScriptObjective { tensors: specs(&base), session: session.cloned() });
+    let task = Task { objective, rows: None, population: 1, base, threads: 1 };
+    Loaded {
+        dataset: Arc::new(dataset(name, Vec::new(), [0; 2])),
+        data_hash,
+        spec: ModelSpec::Script,
+        task,
+    }
+}
+
+fn specs(base: &State) -> Vec<TensorSpec> {
+    base.layout()
+        .tensors()
+        .iter()
+        .map(|tensor| TensorSpec::new(&tensor.name, &tensor.shape))
+        .collect()
+}
+
+fn frozen_hash(session: &Session) -> String {
+    blake3::hash(session.description.frozen.as_bytes()).to_hex().to_string()
+}
+
+fn check(session: &Session, run: &Manifest, base: &State) -> Result<()> {
+    let (specs, own) = (specs(base), &session.description);
+    let (tensors, buffers) = specs.split_at(base.layout().sizes().len());
+    check_tensors(&own.tensors(), tensors, "script")?;
+    check_tensors(&own.buffers(), buffers, "script").context("the buffers")?;
+    ensure!(
+        frozen_hash(session) == run.data_hash,
+        "your script's frozen parameters are not those of the run: same pretrained weights and precision? same seed for random ones?"
+    );
+    Ok(())
+}
+
+/// The file of the tensors that only exports need, if the node's script has written one.
+pub(crate) fn fixed_file(inputs: &Inputs) -> Option<PathBuf> {
+    match &inputs.session {
+        Some(session) => session.fixed.clone(),
+        None => Some(Path::new(inputs.base.as_ref()?).with_file_name(FIXED_NAME))
+            .filter(|path| path.exists()),
+    }
+}

@@ -1,0 +1,223 @@
+//! The lines between a node and a script.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use rumormill::model::params::TensorSpec;
+use rumormill::run::manifest::{BUFFERS_MAX, SPARSE_PARAMETERS_MAX, TENSORS_MAX};
+use serde::{Deserialize, Serialize};
+
+use crate::program::process::excerpt;
+
+/// Maximum length of a line from a script. The names of the most tensors fit.
+pub(super) const LINE_LEN_MAX: u64 = 16 << 20;
+
+/// What a node tells a script to do.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(tag = "do", rename_all = "lowercase")]
+pub enum Order<'a> {
+    /// Write the first weights to `file`, and what only exports need to `fixed`.
+    Open {
+        /// The file through which weights pass.
+        file: &'a Path,
+        /// A new safetensors file, if one is wanted.
+        fixed: Option<&'a Path>,
+    },
+    /// Read the weights at the start of the file, and take steps.
+    Train {
+        /// Their number.
+        steps: u16,
+        /// The steps of the run so far.
+        step: u64,
+        /// This member's number.
+        member: u16,
+    },
+    /// The agreed model is in the file.
+    Read {
+        /// The number of values before it.
+        offset: usize,
+    },
+    /// The run has ended for this script, and its last model is in the file.
+    Finish {
+        /// The number of values before it.
+        offset: usize,
+        /// The steps of the run.
+        step: u64,
+    },
+}
+
+/// What a script says.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(tag = "say", rename_all = "lowercase")]
+pub enum Said {
+    /// Its first line.
+    Model(Description),
+    /// The answer to [`Order::Open`].
+    Opened,
+    /// The answer to [`Order::Train`].
+    Trained(Steps),
+    /// It wants to see the agreed model.
+    Agreed,
+}
+
+/// What a script has done in a round.
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+pub struct Steps {
+    /// The steps that it has taken.
+    pub steps: u16,
+    /// How long they took.
+    pub seconds: Option<f64>,
+    /// Its training loss.
+    pub loss: Option<f64>,
+    /// A hash of a minibatch.
+    #[serde(default)]
+    pub minibatch: u32,
+    /// Whether it takes no more steps, and waits for the model of this round.
+    #[serde(default)]
+    pub last: bool,
+}
+
+/// A script's model.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+pub struct Description {
+    protocol: u32,
+    tensors: Vec<(String, Vec<usize>)>,
+    #[serde(default)]
+    buffers: Vec<(String, Vec<usize>)>,
+    /// A hash of the tensors that are not trained.
+    #[serde(default)]
+    pub frozen: String,
+    /// A name for people.
+    pub name: Option<String>,
+}
+
+impl Said {
+    /// Reads a line of a script.
+    ///
+    /// # Errors
+    /// What the script does wrong.
+    pub fn parse(line: &str) -> Result<Said, String> {
+        let said = serde_json::from_str(line).map_err(|error| {
+            format!(
+                "sends {:?}, which is no line of protocol 2: {:.200}",
+                excerpt(line),
+                error.to_string()
+            )
+        })?;
+        if let Said::Model(description) = &said {
+            description.check()?;
+        }
+        Ok(said)
+    }
+}
+
+fn values(tensors: &[(String, Vec<usize>)]) -> u64 {
+    let len = |shape: &[usize]| shape.iter().fold(1_u64, |len, n| len.saturating_mul(*n as u64));
+    tensors.iter().fold(0, |sum, (_, shape)| sum.saturating_add(len(shape)))
+}
+
+fn specs(tensors: &[(String, Vec<usize>)]) -> Vec<TensorSpec> {
+    tensors.iter().map(|(name, shape)| TensorSpec::new(name, shape)).collect()
+}
+
+impl Description {
+    fn check(&self) -> Result<(), String> {
+        if self.protocol != 2 {
+            return Err(format!("speaks protocol {}, but this program speaks 2", self.protocol));
+        }
+        let mut names = BTreeSet::from(["__metadata__"]);
+        let mut all = self.tensors.iter().chain(&self.buffers);
+        if let Some((name, _)) = all.find(|(name, shape)| shape.contains(&0) || !names.insert(name))
+        {
+            return Err(format!(
+                "has the tensor {:?} twice or without numbers; leave it out",
+                excerpt(name)
+            ));
+        }
+        let limits = [
+            (
+                "parameters to train",
+                values(&self.tensors),
+                1,
+                SPARSE_PARAMETERS_MAX,
+                "train fewer, or adapters",
+            ),
+            (
+                "numbers in buffers",
+                values(&self.buffers),
+                0,
+                BUFFERS_MAX.into(),
+                "do not let large ones be persistent",
+            ),
+            ("tensors", names.len() as u64 - 1, 1, TENSORS_MAX as u64, "freeze some"),
+        ];
+        match limits.iter().find(|(_, count, least, most, _)| !(least..=most).contains(&count)) {
+            Some((what, 0, ..)) => Err(format!("has no {what}")),
+            Some((what, count, _, most, remedy)) => {
+                Err(format!("has {count} {what}, but at most {most} are possible; {remedy}"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The trained tensors, in the order of the file.
+    pub fn tensors(&self) -> Vec<TensorSpec> {
+        specs(&self.tensors)
+    }
+
+    /// The buffers. They follow the trained tensors.
+    pub fn buffers(&self) -> Vec<TensorSpec> {
+        specs(&self.buffers)
+    }
+
+    /// The number of values in both.
+    pub fn dim(&self) -> usize {
+        (values(&self.tensors) + values(&self.buffers)) as usize
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rumormill::base::sample::KeyedRng;
+
+    use super::*;
+
+    const MODEL: &str =
+        r#"{"say":"model","protocol":2,"tensors":[["w",[3,4]],["b",[]]],"buffers":[["m",[5]]]}"#;
+
+    #[test]
+    fn descriptions_beyond_the_limits_are_refused_with_the_reason() {
+        let Ok(Said::Model(description)) = Said::parse(MODEL) else { panic!("{MODEL}") };
+        assert_eq!((description.dim(), description.buffers().len()), (18, 1));
+        for (right, wrong, reason) in [
+            (":2,", ":3,", "protocol 3"),
+            ("\"m\"", "\"w\"", "\"w\" twice"),
+            ("[3,4]", "[3,0]", "without numbers"),
+            ("[3,4]", "[4294967296,4294967296,7]", "parameters to train"),
+            ("[5]", "[5000000]", "numbers in buffers"),
+            ("\"say\"", "\"ask\"", "no line of protocol 2"),
+        ] {
+            let problem = Said::parse(&MODEL.replace(right, wrong)).unwrap_err();
+            assert!(problem.contains(reason), "{problem}");
+        }
+    }
+
+    #[test]
+    fn a_damaged_line_is_refused_or_describes_a_model_that_can_be_built() {
+        let (mut rng, letters) = (KeyedRng::from_seed("script lines", 1, 0), b"0123456789[],\"-e");
+        for _ in 0..5000 {
+            let mut line = MODEL.as_bytes().to_vec();
+            for _ in 0..=rng.index(12) / 4 {
+                let (place, letter) =
+                    (rng.index(line.len() as u32), rng.index(letters.len() as u32));
+                line.insert(place as usize, letters[letter as usize]);
+            }
+            if let Ok(Said::Model(model)) = Said::parse(std::str::from_utf8(&line).unwrap()) {
+                let lens = Vec::from_iter(
+                    [model.tensors(), model.buffers()].concat().iter().map(TensorSpec::len),
+                );
+                assert!(!lens.contains(&0) && lens.iter().sum::<usize>() == model.dim());
+            }
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The Python package, as part of this program. So a script's Python needs no installation, and never has another version.
+
+use std::io;
+use std::path::Path;
+
+macro_rules! files {
+    ($($name:literal),*) => {
+        [$(($name, include_str!(concat!("../../python/src/rumormill/", $name)))),*]
+    };
+}
+
+/// Python runs a module of this name at its start.
+const STARTUP: (&str, &str) =
+    ("sitecustomize.py", include_str!("../../python/src/rumormill/_startup.py"));
+
+const FILES: &[(&str, &str)] = &files![
+    "__init__.py",
+    "_command.py",
+    "_discover.py",
+    "_launched.py",
+    "_link.py",
+    "_member.py",
+    "_model.py",
+    "_numpy.py",
+    "_observe.py",
+    "_server.py",
+    "_together.py",
+    "_torch.py",
+    "_weights.py"
+];
+
+/// Writes a new folder for `PYTHONPATH`.
+pub(super) fn write(folder: &Path) -> io::Result<()> {
+    let package = folder.join("rumormill");
+    std::fs::create_dir_all(&package)?;
+    std::fs::write(folder.join(STARTUP.0), STARTUP.1)?;
+    FILES.iter().try_for_each(|(name, text)| std::fs::write(package.join(name), text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_modules_of_the_package_are_included() {
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/src/rumormill");
+        for entry in source.read_dir().unwrap() {
+            let name = entry.unwrap().file_name().into_string().unwrap();
+            let is_included = FILES.iter().any(|(included, _)| *included == name);
+            assert!(is_included || name == "_startup.py" || !name.ends_with(".py"), "{name}");
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! The processes of the scripts on this machine.
+//!
+//! The first script has the terminal and the working directory, as if it ran alone. The others write into files, and work in mirrors.
+
+use std::fs::File;
+use std::io::{self, IsTerminal};
+use std::net::Shutdown;
+use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use rustix::process::{Pid, Signal, getpgrp, kill_process, kill_process_group};
+use tempfile::TempDir;
+
+use super::{mirror, package};
+
+/// The command that stands for the script which has started this program.
+pub(crate) const PARENT: &str = "-";
+
+/// In the arguments of a script, this stands for its number on this machine.
+const PLACEHOLDER: &str = "{member}";
+
+/// Time between two looks at a process.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// Time after which the user is told that the script has not taken a step.
+const FIRST_STEP_WAIT: Duration = Duration::from_secs(60);
+
+/// Number of lines that are shown of a script that has failed.
+const LAST_LINES: usize = 12;
+
+/// A private temporary folder for the scripts' sockets and files.
+pub(crate) fn new_folder() -> Result<TempDir> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("rumormill-scripts-").permissions(PermissionsExt::from_mode(0o700));
+    builder.tempdir().context("cannot make a temporary folder; set TMPDIR")
+}
+
+/// The socket of the script that has started this program.
+pub(crate) fn parent() -> Result<UnixStream> {
+    let socket = io::stdin().as_fd().try_clone_to_owned().map(UnixStream::from).ok();
+    socket
+        .filter(|socket| socket.local_addr().is_ok())
+        .context("`-- -` needs a socket as standard input")
+}
+
+/// A script that was started.
+pub(crate) struct Process {
+    pid: Pid,
+    /// Whether it shares the terminal's signals with this program. Otherwise it leads a process group.
+    shares_signals: bool,
+    listener: UnixListener,
+    path: PathBuf,
+    socket: OnceLock<UnixStream>,
+    /// Its exit code, as a shell reports it.
+    code: OnceLock<u8>,
+    /// Where its output goes, unless it is the first one.
+    log: Option<PathBuf>,
+}
+
+/// Starts a command `count` times. Each may use this number of `threads`. If this program's stdout `is_reserved`, that of the first
+/// script goes to stderr.
+pub(crate) fn start(
+    words: &[String],
+    count: usize,
+    threads: usize,
+    is_reserved: bool,
+    folder: &Path,
+) -> Result<Vec<Arc<Process>>> {
+    let python = folder.join("python");
+    package::write(&python)
+        .with_context(|| format!("cannot write {}; set TMPDIR", python.display()))?;
+    let others = std::env::var_os("PYTHONPATH").filter(|paths| !paths.is_empty());
+    let python = std::env::join_paths(
+        [python].into_iter().chain(others.iter().flat_map(std::env::split_paths)),
+    )?;
+    let here = std::env::current_dir().context("cannot find the working directory")?;
+    let prepare = |number: usize| -> Result<(Command, Option<PathBuf>)> {
+        let mut words = words.iter().map(|word| word.replace(PLACEHOLDER, &number.to_string()));
+        let mut command = Command::new(words.next().unwrap_or_default());
+        command.args(words).env("PYTHONPATH", &python).env_remove("RUMORMILL_TICKET");
+        if count > 1 && std::env::var_os("OMP_NUM_THREADS").is_none() {
+            command.env("OMP_NUM_THREADS", threads.to_string());
+        }
+        if number == 0 {
+            command.stdout(if is_reserved { io::stderr().into() } else { Stdio::inherit() });
+            return Ok((command, None));
+        }
+        let mirror =
+            mirror::make(&here, &folder.join(number.to_string()), folder).with_context(|| {
+                format!("cannot copy the working directory to {}; set TMPDIR", folder.display())
+            })?;
+        let log = folder.join(format!("{number}.log"));
+        let output = File::create(&log).with_context(|| log.display().to_string())?;
+        command.current_dir(&mirror).env("PWD", mirror).stdin(Stdio::null());
+        command.stdout(output.try_clone()?).stderr(output);
+        Ok((command, Some(log)))
+    };
+    // No mirror may have what the first script writes.
+    let commands = (0..count).map(prepare).collect::<Result<Vec<_>>>()?;
+    let mut processes = Vec::new();
+    for (number, (command, log)) in commands.into_iter().enumerate() {
+        match Process::spawn(command, folder.join(format!("{number}.socket")), log) {
+            Ok(process) => processes.push(process),
+            Err(error) => {
+                processes.iter().for_each(|process| process.signal(Signal::KILL));
+                return Err(error);
+            }
+        }
+    }
+    Ok(processes)
+}
+
+/// Whether Ctrl-C in a terminal reaches this program's process group.
+fn is_in_foreground() -> bool {
+    File::open("/dev/tty").is_ok_and(|terminal| {
+        terminal.is_terminal() && rustix::termios::tcgetpgrp(&terminal) == Ok(getpgrp())
+    })
+}
+
+impl Process {
+    fn spawn(mut command: Command, path: PathBuf, log: Option<PathBuf>) -> Result<Arc<Process>> {
+        let listener = UnixListener::bind(&path).with_context(|| {
+            format!("cannot make the socket {}; set TMPDIR to a short path", path.display())
+        })?;
+        listener.set_nonblocking(true)?;
+        let shares_signals = log.is_none() && is_in_foreground();
+        if !shares_signals {
+            command.process_group(0);
+        }
+        let name = command.get_program().to_owned();
+        let spawned = command.env("RUMORMILL_SOCKET", &path).spawn();
+        let mut child =
+            spawned.with_context(|| format!("cannot start {name:?}, the first word after --"))?;
+        let (pid, socket, code) = (Pid::from_child(&child), OnceLock::new(), OnceLock::new());
+        let process = Arc::new(Process { pid, shares_signals, listener, path, socket, code, log });
+        let watched = Arc::clone(&process);
+        std::thread::spawn(move || {
+            let status = child.wait().ok();
+            let code =
+                status.and_then(|status| status.code().or_else(|| Some(128 + status.signal()?)));
+            watched.code.get_or_init(|| code.unwrap_or(1) as u8);
+            // The workers of its data loader may still have the socket.
+            watched.hang_up();
+        });
+        Ok(process)
+    }
+
+    /// Waits for the script's first step. `None` if it ends without one.
+    pub(crate) fn connection(&self) -> Result<Option<UnixStream>> {
+        let mut hint_at = Some(Instant::now() + FIRST_STEP_WAIT).filter(|_| self.log.is_none());
+        while self.code().is_none() {
+            match self.listener.accept() {
+                Ok((socket, _)) => {
+                    socket.set_nonblocking(false)?;
+                    // Later processes of the same script train alone.
+                    std::fs::remove_file(&self.path)?;
+                    let kept = socket.try_clone()?;
+                    self.socket.get_or_init(|| kept);
+                    return Ok(self.code().is_none().then_some(socket));
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    std::thread::sleep(PAUSE)
+                }
+                Err(error) => return Err(error).context("cannot wait for the script"),
+            }
+            if hint_at.take_if(|due| *due < Instant::now()).is_some() {
+                eprintln!(
+                    "your script has not called `step` of a PyTorch optimizer yet; the node waits for that"
+                );
+            }
+        }
+        Ok(None)
+    }
+
+    /// Its exit code, if it has ended.
+    pub(crate) fn code(&self) -> Option<u8> {
+        self.code.get().copied()
+    }
+
+    /// Waits for its end, and returns its exit code.
+    pub(crate) fn wait(&self) -> u8 {
+        *self.code.wait()
+    }
+
+    /// Passes on a signal that this program has got, unless the terminal has sent it to the script, too.
+    pub(crate) fn forward(&self, signal: Signal) {
+        if !(self.shares_signals && signal == Signal::INT) {
+            self.signal(signal);
+        }
+    }
+
+    fn signal(&self, signal: Signal) {
+        let kill = if self.shares_signals { kill_process } else { kill_process_group };
+        // This fails if the script has ended just now.
+        let _ = self.code().is_none().then(|| kill(self.pid, signal));
+    }
+
+    fn hang_up(&self) {
+        let _ = self.socket.get().map(|socket| socket.shutdown(Shutdown::Both));
+    }
+
+    /// The last lines of its output, unless the user has seen them.
+    pub(crate) fn last_lines(&self) -> Option<String> {
+        use std::io::{Read, Seek, SeekFrom};
+        let (mut file, mut bytes) = (File::open(self.log.as_ref()?).ok()?, Vec::new());
+        // A shorter file is read from its start.
+        let _ = file.seek(SeekFrom::End(-4096));
+        file.read_to_end(&mut bytes).ok()?;
+        let text = String::from_utf8_lossy(&bytes);
+        let lines = Vec::from_iter(text.lines());
+        Some(
+            lines[lines.len().saturating_sub(LAST_LINES)..]
+                .iter()
+                .map(|line| format!("\n  {line}"))
+                .collect(),
+        )
+    }
+}
+
+/// Ends scripts that wait for their nodes in vain: with a signal, then with an error in their step, and at last by force.
+pub(crate) fn terminate(processes: &[&Process]) {
+    type Means = fn(&Process);
+    let stages: [(Means, u64); 3] = [
+        (|process| process.signal(Signal::TERM), 2),
+        (Process::hang_up, 10),
+        (|process| process.signal(Signal::KILL), 2),
+    ];
+    for (means, seconds) in stages {
+        processes.iter().copied().for_each(means);
+        let due = Instant::now() + Duration::from_secs(seconds);
+        while Instant::now() < due && processes.iter().any(|process| process.code().is_none()) {
+            std::thread::sleep(PAUSE);
+        }
+    }
+}

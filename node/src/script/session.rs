@@ -1,0 +1,181 @@
+//! The connection to one script: a socket for lines, and a file for weights.
+//!
+//! The file has room for the model twice. Rounds use the first half. The second one takes memory only if the script looks at the
+//! agreed model.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use super::message::{Description, LINE_LEN_MAX, Order, Said};
+use crate::program::new_file;
+
+/// Bytes that a node needs per parameter: the agreed model, the rest and the file take four each, and records the others.
+const BYTES_PER_PARAMETER: usize = 14;
+
+/// A script that has described its model, and written its first weights.
+pub struct Session {
+    /// Its model.
+    pub description: Description,
+    /// The file of the tensors that only exports need, if the script has written it.
+    pub fixed: Option<PathBuf>,
+    file: File,
+    orders: Mutex<Box<dyn Write + Send>>,
+    said: Mutex<Option<mpsc::Receiver<Said>>>,
+    /// Its last training loss. It is NaN until one is known.
+    loss: Mutex<f64>,
+    failure: Arc<OnceLock<String>>,
+    /// Whether it needs the node no more: it has the last model, or has left.
+    is_released: Arc<AtomicBool>,
+}
+
+fn next_line(lines: &mut impl BufRead) -> Option<Result<Said, String>> {
+    let mut line = Vec::new();
+    let len = lines.take(LINE_LEN_MAX).read_until(b'\n', &mut line).ok()?;
+    // A script that is killed may leave half a line.
+    (line.ends_with(b"\n") || len as u64 == LINE_LEN_MAX)
+        .then(|| Said::parse(&String::from_utf8_lossy(&line)))
+}
+
+fn send(to: &mut dyn Write, order: Order<'_>) -> io::Result<()> {
+    to.write_all((serde_json::to_string(&order)? + "\n").as_bytes())
+}
+
+impl Session {
+    /// Hears the description of a script, and lets it write its weights. `free` is the memory that its node may use, in bytes.
+    /// `None` if the script ends before that.
+    ///
+    /// # Errors
+    /// It does not follow the protocol, or its model is too large.
+    pub fn open(
+        from: impl Read + Send + 'static,
+        mut to: impl Write + Send + 'static,
+        fixed: Option<&Path>,
+        free: Option<usize>,
+    ) -> Result<Option<Session>> {
+        let mut lines = BufReader::new(from);
+        let mut hear =
+            || next_line(&mut lines).transpose().map_err(|wrong| anyhow!("your script {wrong}"));
+        let description = match hear()? {
+            Some(Said::Model(description)) => description,
+            Some(_) => bail!("your script must describe its model first"),
+            None => return Ok(None),
+        };
+        let (dim, gib) = (description.dim(), |bytes: usize| bytes as f64 / f64::from(1 << 30));
+        if let Some(free) = free.filter(|free| *free < BYTES_PER_PARAMETER * dim) {
+            bail!(
+                "a node needs about {:.1} GiB of memory for the {dim} parameters of your script, but has {:.1} GiB; train fewer \
+                 parameters, or start fewer nodes",
+                gib(BYTES_PER_PARAMETER * dim),
+                gib(free)
+            );
+        }
+        // The name is removed as soon as the script has opened the file. So no `kill -9` leaves the file behind.
+        let (file, path) = new_file(8 * dim as u64)
+            .and_then(|file| file.as_file().set_len(8 * dim as u64).map(|()| file.into_parts()))
+            .context("cannot make a temporary file for the weights; set TMPDIR")?;
+        // If the script has ended, its answer is missing.
+        let _ = send(&mut to, Order::Open { file: &path, fixed });
+        let Some(answer) = hear()? else { return Ok(None) };
+        ensure!(answer == Said::Opened, "your script must answer `open` with `opened`");
+        let (heard, said) = mpsc::channel(1);
+        let session = Session {
+            description,
+            fixed: fixed.filter(|path| path.exists()).map(Path::to_owned),
+            file,
+            orders: Mutex::new(Box::new(to)),
+            said: Mutex::new(Some(said)),
+            loss: Mutex::new(f64::NAN),
+            failure: Arc::default(),
+            is_released: Arc::default(),
+        };
+        let (failure, is_released) =
+            (Arc::clone(&session.failure), Arc::clone(&session.is_released));
+        std::thread::spawn(move || {
+            while let Some(said) = next_line(&mut lines) {
+                match said {
+                    // After the node's end, nobody listens.
+                    Ok(said) => _ = heard.blocking_send(said),
+                    Err(wrong) => {
+                        failure.get_or_init(|| format!("your script {wrong}"));
+                        return;
+                    }
+                }
+            }
+            is_released.store(true, Ordering::Relaxed);
+        });
+        Ok(Some(session))
+    }
+
+    /// What the script says from now on. The channel is closed when the script leaves. Only the first caller gets it.
+    pub fn take_lines(&self) -> Option<mpsc::Receiver<Said>> {
+        self.said.lock().take()
+    }
+
+    /// Sends an order. A script that has ended misses it.
+    pub fn send(&self, order: Order<'_>) {
+        self.is_released.fetch_or(matches!(order, Order::Finish { .. }), Ordering::Relaxed);
+        let _ = send(&mut **self.orders.lock(), order);
+    }
+
+    /// The file, after this number of values.
+    ///
+    /// # Errors
+    /// The system refused.
+    pub fn file_at(&self, offset: usize) -> io::Result<&File> {
+        (&self.file).seek(SeekFrom::Start(4 * offset as u64)).map(|_| &self.file)
+    }
+
+    /// The values with which the script has started. The first round overwrites them.
+    ///
+    /// # Errors
+    /// The system refused.
+    pub fn first_values(&self) -> io::Result<Vec<f32>> {
+        let mut values = vec![0.0; self.description.dim()];
+        self.file_at(0)?.read_exact(bytemuck::cast_slice_mut(&mut values))?;
+        Ok(values)
+    }
+
+    /// The script's last training loss, or NaN.
+    pub fn loss(&self) -> f64 {
+        *self.loss.lock()
+    }
+
+    /// Notes the script's training loss.
+    pub fn set_loss(&self, loss: f64) {
+        *self.loss.lock() = loss;
+    }
+
+    /// Notes why the session cannot go on.
+    pub fn fail(&self, problem: String) {
+        self.failure.get_or_init(|| problem);
+    }
+
+    /// Why the session cannot go on, if that is so.
+    pub fn failure(&self) -> Option<String> {
+        self.failure.get().cloned()
+    }
+
+    /// Whether the script needs the node no more: it has the last model, or has left.
+    pub fn is_released(&self) -> bool {
+        self.is_released.load(Ordering::Relaxed)
+    }
+}
+
+impl PartialEq for Session {
+    fn eq(&self, other: &Session) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.description.name.fmt(f)
+    }
+}
