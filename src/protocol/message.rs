@@ -207,7 +207,7 @@ pub enum Request {
     Addresses,
 }
 
-/// The files with which a node can begin: two for the state after some certified heights, and the training data.
+/// The files with which a node can begin: those of the state after some certified heights, and the training data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Part {
     /// The [snapshot](crate::protocol::Snapshot).
@@ -216,6 +216,8 @@ pub enum Part {
     Model,
     /// The training data, if the neighbor shares them. They do not depend on the height.
     Data,
+    /// The hashes of the model's pieces, with which they can come from other neighbors. Only for runs of version 20.
+    Pieces,
 }
 
 /// The answer to a [`Request`].

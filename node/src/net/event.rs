@@ -109,7 +109,7 @@ pub enum NetworkEvent {
 
 /// The id of a request that this node made.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RequestId(pub(super) u64);
+pub struct RequestId(pub(crate) u64);
 
 /// The right to answer one request. Dropping it tells the peer that there is no answer.
 #[derive(Debug)]

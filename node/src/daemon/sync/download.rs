@@ -1,10 +1,10 @@
 //! Downloads of models, for nodes that are far behind.
 //!
-//! Such a node fetches the model that the voters have signed, and its snapshot, from a neighbor. The files that other
-//! nodes fetch from this one are also handled here.
+//! Such a node fetches the model that the voters have signed, and its snapshot, from a neighbor. Other neighbors
+//! help with the pieces of a large model. The files that other nodes fetch from this one are also handled here.
 
 use std::collections::BTreeMap;
-use std::io::Cursor;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ use rumormill::protocol::message::{Part, Request};
 
 use crate::config::amount::Bytes;
 use crate::config::data_files::DATA_LEN_MAX;
+use crate::daemon::sync::helpers::{HASH_LEN, Helpers, hashes_of};
 use crate::net::RequestId;
 use crate::storage::checkpoint;
 use crate::storage::file::write_atomically;
@@ -49,6 +50,7 @@ pub struct Fetch {
     state: Vec<u8>,
     part: Part,
     total: Option<u64>,
+    helpers: Helpers,
 }
 
 /// A model and its snapshot, after the node has found that the voters signed them.
@@ -96,7 +98,44 @@ impl Fetch {
             state: Vec::new(),
             part: Part::Snapshot,
             total: None,
+            helpers: Helpers::default(),
         }
+    }
+
+    /// Lets these other neighbors send pieces of the model, if it has several.
+    pub fn helped_by(self, neighbors: impl Iterator<Item = NodeId>) -> Fetch {
+        let is_large = self.room[1] > HEADER_MAX + CHUNK as u64;
+        let helpers = Helpers::new(neighbors.filter(|neighbor| is_large && *neighbor != self.from));
+        Fetch { helpers, ..self }
+    }
+
+    /// The bytes of the present file that are here in a row, and the most that it may have.
+    fn held(&self) -> (usize, u64) {
+        match self.part {
+            Part::Snapshot => (self.snapshot.len(), self.room[0]),
+            Part::Pieces => {
+                (self.helpers.hashes.len(), HASH_LEN as u64 * self.room[1].div_ceil(CHUNK as u64))
+            }
+            Part::Model | Part::Data => (self.state.len(), self.room[1]),
+        }
+    }
+
+    /// Asks the helpers that have nothing to do.
+    pub fn ask_helpers(&mut self, mut request: impl FnMut(NodeId, Request) -> Option<RequestId>) {
+        let (certified, part) = (self.certified.0, self.part);
+        if part == Part::Model {
+            self.helpers.ask(self.state.len() / CHUNK, |helper, piece| {
+                request(
+                    helper,
+                    Request::Checkpoint { certified, part, offset: (piece * CHUNK) as u64 },
+                )
+            });
+        }
+    }
+
+    /// Takes the answer of a helper. Returns `false` if no helper was asked so.
+    pub fn take_help(&mut self, id: RequestId, bytes: Option<&[u8]>) -> bool {
+        self.helpers.take(id, bytes)
     }
 
     /// Prepares the download of the base model of a run that continues another one.
@@ -118,46 +157,53 @@ impl Fetch {
 
     /// How much of the present file is here, for people.
     pub fn progress(&self) -> String {
-        let held = if self.part == Part::Snapshot { &self.snapshot } else { &self.state };
+        let held = self.held().0 + self.helpers.bytes();
         self.total
-            .map(|total| format!(" ({} of {})", Bytes(held.len() as f64), Bytes(total as f64)))
+            .map(|total| format!(" ({} of {})", Bytes(held as f64), Bytes(total as f64)))
             .unwrap_or_default()
     }
 
     /// The next request.
     pub fn question(&self) -> Request {
-        let held = match self.part {
-            Part::Snapshot => &self.snapshot,
-            Part::Model | Part::Data => &self.state,
-        };
         Request::Checkpoint {
             certified: self.certified.0,
             part: self.part,
-            offset: held.len() as u64,
+            offset: self.held().0 as u64,
         }
     }
 
-    /// Adds a piece of a file. Returns whether everything is complete; `None` if the piece does not fit.
+    /// Adds the next piece of a file, and those of helpers that follow it. Returns whether everything is complete; `None` if a
+    /// piece does not fit.
     pub fn take(&mut self, total: u64, bytes: &[u8]) -> Option<bool> {
-        let (held, room) = match self.part {
-            Part::Snapshot => (&mut self.snapshot, self.room[0]),
-            Part::Model | Part::Data => (&mut self.state, self.room[1]),
-        };
-        let due = total.checked_sub(held.len() as u64)?.min(CHUNK as u64);
+        let mut is_complete = self.append(total, bytes)?;
+        while let Some(piece) =
+            self.helpers.remove(self.state.len() / CHUNK).filter(|_| !is_complete)
+        {
+            is_complete = self.append(total, &piece)?;
+        }
+        Some(is_complete)
+    }
+
+    fn append(&mut self, total: u64, bytes: &[u8]) -> Option<bool> {
+        let (held, room) = self.held();
+        let due = total.checked_sub(held as u64)?.min(CHUNK as u64);
         // Pieces must have full length. So a neighbor cannot prolong the download with short ones.
         let fits = due > 0 && bytes.len() as u64 == due && total <= room;
         if !fits || *self.total.get_or_insert(total) != total {
             return None;
         }
-        held.extend_from_slice(bytes);
-        if (held.len() as u64) < total {
+        let (file, next) = match self.part {
+            Part::Snapshot if !self.helpers.is_empty() => (&mut self.snapshot, Some(Part::Pieces)),
+            Part::Snapshot => (&mut self.snapshot, Some(Part::Model)),
+            Part::Pieces => (&mut self.helpers.hashes, Some(Part::Model)),
+            Part::Model | Part::Data => (&mut self.state, None),
+        };
+        file.extend_from_slice(bytes);
+        if (file.len() as u64) < total {
             return Some(false);
         }
-        self.total = None;
-        match std::mem::replace(&mut self.part, Part::Model) {
-            Part::Snapshot => Some(false),
-            Part::Model | Part::Data => Some(true),
-        }
+        (self.total, self.part) = (None, next.unwrap_or(self.part));
+        Some(next.is_none())
     }
 
     /// Compares the files with what the voters have signed, and saves them in the data directory.
@@ -165,24 +211,30 @@ impl Fetch {
     /// # Errors
     /// See [`FetchError`].
     pub fn finish(
-        self,
+        mut self,
         directory: &Path,
         run: RunId,
         layout: &Layout,
     ) -> Result<VerifiedCheckpoint, FetchError> {
-        let (snapshot, state) = self.check(run, layout).map_err(FetchError::False)?;
+        // The model is read from the disk, so that memory need not hold it twice.
+        let unchecked = directory.join("fetched.safetensors");
+        write_atomically(&unchecked, std::mem::take(&mut self.state)).map_err(FetchError::Disk)?;
+        let file = File::open(&unchecked).map_err(|error| FetchError::Disk(error.into()))?;
+        let checked =
+            self.check(file, run, layout).inspect_err(|_| _ = std::fs::remove_file(&unchecked));
+        let (snapshot, state) = checked.map_err(FetchError::False)?;
         let Fetch { from, certified, handovers, .. } = self;
         write_atomically(&path_of(directory, certified, Part::Snapshot), &self.snapshot)
             .and_then(|()| {
-                write_atomically(&path_of(directory, certified, Part::Model), &self.state)
+                Ok(std::fs::rename(unchecked, path_of(directory, certified, Part::Model))?)
             })
             .and_then(|()| keep_as_base(directory, certified))
             .map_err(FetchError::Disk)?;
         Ok(VerifiedCheckpoint { from, snapshot, handovers, state })
     }
 
-    fn check(&self, run: RunId, layout: &Layout) -> Result<(Box<Snapshot>, State)> {
-        let checkpoint = checkpoint::decode(Cursor::new(&self.state), run, layout)?;
+    fn check(&self, file: File, run: RunId, layout: &Layout) -> Result<(Box<Snapshot>, State)> {
+        let checkpoint = checkpoint::decode(file, run, layout)?;
         let found = model_digest(&self.snapshot, &checkpoint.state.hash());
         ensure!(
             found == self.model,
@@ -238,6 +290,7 @@ pub fn path_of(directory: &Path, certified: Height, part: Part) -> PathBuf {
     let suffix = match part {
         Part::Snapshot => "foundation",
         Part::Model => "safetensors",
+        Part::Pieces => "pieces",
         Part::Data => return directory.join("data.shared"),
     };
     directory.join(format!("model-{}.{suffix}", certified.0))
@@ -262,7 +315,7 @@ pub fn keep_as_base(directory: &Path, certified: Height) -> Result<()> {
 /// The height in a file's name.
 fn height_in(name: &str, prefix: &str) -> Option<u64> {
     let (number, suffix) = name.strip_prefix(prefix)?.split_once('.')?;
-    matches!(suffix, "safetensors" | "foundation").then_some(number.parse().ok()?)
+    matches!(suffix, "safetensors" | "foundation" | "pieces").then_some(number.parse().ok()?)
 }
 
 fn remove(directory: &Path, prefix: &str, is_old: impl Fn(u64) -> bool) {
@@ -290,13 +343,23 @@ pub fn forget_bases(directory: &Path, certified: Height) {
     remove(directory, "base-", |height| height != certified.0);
 }
 
+/// Writes the hashes of a model's pieces, unless they are there.
+///
+/// # Errors
+/// There is no such model, or the system refused.
+pub fn hash_pieces(directory: &Path, certified: Height) -> Result<()> {
+    let [hashes, model] =
+        [Part::Pieces, Part::Model].map(|part| path_of(directory, certified, part));
+    if hashes.exists() { Ok(()) } else { write_atomically(&hashes, hashes_of(&model)?) }
+}
+
 /// Reads a piece of a file. Also returns the file's length.
 ///
 /// # Errors
 /// There is no such file, or it ends before `offset`.
 pub fn chunk(path: &Path, offset: u64) -> std::io::Result<(u64, Vec<u8>)> {
     use std::io::{Error, ErrorKind, Read, Seek, SeekFrom};
-    let mut file = std::fs::File::open(path)?;
+    let mut file = File::open(path)?;
     let total = file.metadata()?.len();
     if offset >= total {
         return Err(Error::from(ErrorKind::UnexpectedEof));
@@ -330,6 +393,48 @@ mod tests {
         assert_eq!(offset(&whole), (Part::Model, 0));
         assert_eq!(whole.take(3, &[4; 3]), Some(true));
         assert!(whole.snapshot == [&first[..], &rest].concat() && whole.state == [4; 3]);
+    }
+
+    #[test]
+    fn helpers_send_most_of_a_model_although_one_lies_and_one_never_answers() {
+        let (folder, height) = (tempfile::tempdir().unwrap(), Height(16));
+        let model = Vec::from_iter((0..20 * CHUNK + 5).map(|index| (index / 999) as u8));
+        std::fs::write(path_of(folder.path(), height, Part::Snapshot), [1]).unwrap();
+        std::fs::write(path_of(folder.path(), height, Part::Model), &model).unwrap();
+        hash_pieces(folder.path(), height).unwrap();
+        let answer = |request| match request {
+            Request::Checkpoint { part, offset, .. } => {
+                chunk(&path_of(folder.path(), height, part), offset).unwrap()
+            }
+            _ => unreachable!(),
+        };
+        let [source, liar, silent, ..] = [1, 2, 3].map(|number| NodeId([number; 32]));
+        let fetch = Fetch::new(source, height, [0; 32], Vec::new(), 9, 6 << 20);
+        let mut fetch = fetch.helped_by((1..7).map(|number| NodeId([number; 32])));
+        let (mut asked, mut from_source) = (Vec::new(), 0);
+        loop {
+            let ((total, bytes), first) = (answer(fetch.question()), asked.len());
+            from_source += 1;
+            if fetch.take(total, &bytes).unwrap() {
+                break;
+            }
+            fetch.ask_helpers(|helper, request| {
+                asked.push((helper, request));
+                Some(RequestId(asked.len() as u64 - 1))
+            });
+            for (id, (helper, request)) in
+                asked.iter().enumerate().skip(first).filter(|(_, asked)| asked.0 != silent)
+            {
+                let mut bytes = answer(request.clone()).1;
+                bytes[0] ^= u8::from(*helper == liar);
+                assert!(fetch.take_help(RequestId(id as u64), Some(&bytes)));
+            }
+        }
+        assert!(fetch.state == model && from_source <= 2 + 7, "{from_source}");
+        assert_eq!(
+            asked.iter().filter(|(helper, _)| [source, liar, silent].contains(helper)).count(),
+            2
+        );
     }
 
     #[test]

@@ -19,6 +19,7 @@ use crate::net::ResponseToken;
 use crate::storage::log::StoreError;
 pub(crate) mod checkpoints;
 pub mod download;
+mod helpers;
 mod transfer;
 
 /// How a node keeps checkpoints.

@@ -32,7 +32,14 @@ impl StateSync {
             return false;
         }
         let (len_max, dim) = (protocol.rules().snapshot_len_max(), self.layout.dim() as u64);
-        self.fetch = Some(Fetch::new(from, certified, model, handovers, len_max, dim));
+        // Nodes of older programs do not know the request for the hashes of pieces.
+        let others = protocol
+            .neighbors()
+            .edges()
+            .map(|edge| edge.peer)
+            .filter(|_| protocol.manifest().is_hardened());
+        self.fetch =
+            Some(Fetch::new(from, certified, model, handovers, len_max, dim).helped_by(others));
         self.fetches += 1;
         if self.fetches == FETCHES_USUAL_MAX + 1 && protocol.stats().slots == 0 {
             warn!(
@@ -49,6 +56,7 @@ impl StateSync {
         let Some(fetch) = &mut self.fetch else { return };
         let Some(peer) = peer_of(fetch.from) else { return };
         fetch.request = network.request(peer, fetch.question().encode());
+        ask_helpers(fetch, network);
     }
 
     /// Handles a piece of a download, or an answer that came too late. Returns the download that has failed, if one has.
@@ -60,13 +68,20 @@ impl StateSync {
         id: RequestId,
         answer: Option<Vec<u8>>,
     ) -> Option<Failed> {
-        let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.request == id) else {
-            return self.on_base(network, id, answer);
-        };
-        let taken = match answer.and_then(|bytes| Response::decode(&bytes).ok()) {
-            Some(Response::Checkpoint { total, bytes }) => fetch.take(total, &bytes),
+        let piece = match answer.and_then(|bytes| Response::decode(&bytes).ok()) {
+            Some(Response::Checkpoint { total, bytes }) => Some((total, bytes)),
             _ => None,
         };
+        if let Some(fetch) = &mut self.fetch
+            && fetch.take_help(id, piece.as_ref().map(|(_, bytes)| &bytes[..]))
+        {
+            ask_helpers(fetch, network);
+            return None;
+        }
+        let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.request == id) else {
+            return self.on_base(network, id, piece);
+        };
+        let taken = piece.and_then(|(total, bytes)| fetch.take(total, &bytes));
         if taken == Some(false) {
             self.ask_chunk(network);
             return None;
@@ -131,15 +146,11 @@ impl StateSync {
         &mut self,
         network: &mut Network,
         id: RequestId,
-        answer: Option<Vec<u8>>,
+        piece: Option<(u64, Vec<u8>)>,
     ) -> Option<Failed> {
         let is_asked = |(_, fetch): &mut (Manifest, Fetch)| fetch.request == id;
         let (manifest, mut fetch) = self.following.take_if(is_asked)?;
-        let taken = match answer.and_then(|bytes| Response::decode(&bytes).ok()) {
-            Some(Response::Checkpoint { total, bytes }) => fetch.take(total, &bytes),
-            _ => None,
-        };
-        match taken {
+        match piece.and_then(|(total, bytes)| fetch.take(total, &bytes)) {
             Some(true) => {
                 self.next = Some(Arc::new(Next { manifest, base: fetch.into_file() }));
             }
@@ -184,15 +195,22 @@ impl StateSync {
         token: ResponseToken,
     ) {
         self.downloads.note(height, protocol.certified(), Instant::now());
-        let path =
-            self.checkpoints.as_ref().map(|kept| download::path_of(&kept.directory, height, part));
+        let directory = self.checkpoints.as_ref().map(|kept| kept.directory.clone());
         disk.run(move |_| {
-            let read = path.and_then(|path| download::chunk(&path, offset).ok());
+            let directory = directory
+                .filter(|kept| part != Part::Pieces || download::hash_pieces(kept, height).is_ok());
+            let read = directory.and_then(|kept| {
+                download::chunk(&download::path_of(&kept, height, part), offset).ok()
+            });
             let response = read
                 .map_or(Response::Nothing, |(total, bytes)| Response::Checkpoint { total, bytes });
             Some(DiskResult::Answer { peer, token, response })
         });
     }
+}
+
+fn ask_helpers(fetch: &mut Fetch, network: &mut Network) {
+    fetch.ask_helpers(|helper, request| Some(network.request(peer_of(helper)?, request.encode())));
 }
 
 /// Number of models that a late node fetches before it measures, unless its line is too slow.
