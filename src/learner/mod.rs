@@ -362,7 +362,7 @@ mod tests {
     const RUN: RunId = RunId([1; 32]);
     const FRAMES: Basis = Basis { draws: RUN, pages: 1 };
 
-    fn learner() -> Learner {
+    pub(super) fn learner() -> Learner {
         let dataset = Arc::new(crate::data::digits::dataset(1));
         let population = dataset.train.rows();
         let objective: Arc<dyn Objective> = Arc::new(TableModel::mlp(dataset, &[], 0.0));

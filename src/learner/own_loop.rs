@@ -133,3 +133,54 @@ fn exceeded(rest: &[f32], agreed: &[i32], tensor: &Tensor) -> Option<f32> {
     };
     (!rest.iter().zip(agreed).fold(true, |all, pair| all & fits(pair))).then_some(limit)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use super::*;
+    use crate::base::id::{NodeId, Round};
+    use crate::learner::tests::learner;
+    use crate::run::manifest::{Manifest, Sparse};
+    use crate::sparse::job::Fate;
+    use crate::sparse::plan::Plan;
+
+    /// The length of the record of a member whose weights have all moved this far.
+    fn sent(moved: f32, is_behind: bool) -> Result<f64, Unfit> {
+        let mut learner = learner();
+        let sparse = Sparse::new(learner.state.layout().sizes(), 100, false);
+        let open = learner.open_round(Job {
+            round: Round(3),
+            owner: NodeId([1; 32]),
+            plan: Plan::first(&Manifest::template(), &sparse, 0, 2),
+            steps: 4,
+            rate: 0.0,
+            sends: true,
+            last: Fate::Void,
+            rated: Vec::new(),
+            rated_group_log2: 0,
+            usual_length: Some(0.1),
+            member: 0,
+        });
+        let read = |piece: &mut [f32]| {
+            piece.fill(moved);
+            Ok::<_, Infallible>(())
+        };
+        let Ok(trained) = learner.close_round(&open, 4, is_behind, read);
+        assert!(learner.rest().iter().all(|rest| rest.is_finite()));
+        Ok(learner.codec(&open.job).gram(&[trained?.record.unwrap().bytes()])[0][0].sqrt())
+    }
+
+    #[test]
+    fn a_member_that_is_behind_sends_little_more_than_the_others() {
+        assert!(sent(0.1, false).unwrap() > 1.0);
+        assert!((sent(0.1, true).unwrap() - 0.125).abs() < 0.005);
+        assert_eq!(sent(1e-4, true), sent(1e-4, false));
+    }
+
+    #[test]
+    fn numbers_that_the_state_cannot_hold_are_not_sent() {
+        assert_eq!(sent(f32::NAN, false).unwrap_err().limit, None);
+        assert!(sent(1e4, false).unwrap_err().limit.is_some());
+    }
+}

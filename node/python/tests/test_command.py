@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -22,12 +23,13 @@ def start(line, *script, **variables):
     # The script's Python needs no package.
     env = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | variables
     pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    return subprocess.Popen([binary(), *line.split(), *(["--"] * bool(script)), *script], env=env, text=True, **pipes)
+    command = [binary(), *line.split(), *(["--"] * bool(script)), *script]
+    return subprocess.Popen(command, env=env, text=True, start_new_session=True, **pipes)
 
 
 def end(process, code=0):
     try:
-        out, err = process.communicate(timeout=240)
+        out, err = process.communicate(timeout=150)
     finally:
         process.kill()
     assert process.returncode == code, err
@@ -79,8 +81,34 @@ def test_weights_that_are_not_finite_stay_where_they_are_and_a_script_may_fail()
     assert float(out) > 0.85 and "IDENTICAL" in err
 
 
-def test_members_with_the_same_minibatches_are_told():
-    assert "trains on the same minibatches" in local("", "torch.manual_seed(step)", STEPS="30")[1]
+def test_members_are_told_of_the_same_minibatches_and_of_an_early_end_and_their_last_steps_count():
+    _, err = local("--local-steps 8 --max-steps 100 --export out", "torch.manual_seed(step)", STEPS="30")
+    assert "trains on the same minibatches" in err and "and not the agreed one" in err
+    assert load_file("out/model.safetensors")["1.num_batches_tracked"] == 30
+
+
+def test_a_script_that_diverges_alone_is_not_held_up():
+    _, err = local("--nodes 1", "if step == 10: optimizer.param_groups[0]['lr'] = 1e4", STEPS="40")
+    assert "has grown beyond ±64" in err and "IDENTICAL" in err
+
+
+def test_a_late_script_with_its_first_learning_rate_does_not_spoil_the_model():
+    decay = "optimizer.param_groups[0]['lr'] = 0.01 * (1 - step / 400) if step < 150 else 1e-4"
+    pause = "while step == 200 and not os.path.exists('late'): open('due', 'w'); time.sleep(0.05)"
+    share = f"share {NODE} --data-dir a --members 1 --max-steps 400 --local-steps 10"
+    maker = start(share, *LOOP, "a.pt", decay, pause, "time.sleep(0.01 * (step > 200))", STEPS="400")
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b"
+        while not Path("due").exists() and maker.poll() is None:
+            time.sleep(0.05)
+        late = start(join, *LOOP, "b.pt", "optimizer.param_groups[0]['lr'] = 1", STEPS="400")
+        next(line for line in late.stderr if "catching up" in line)
+        Path("late").touch()
+        out, err = end(late)
+        assert float(out) > 0.85 and "this node is a member" in err
+        end(maker)
+    finally:
+        maker.kill()
 
 
 def test_ctrl_c_reaches_the_scripts_once_and_their_exit_code_counts():

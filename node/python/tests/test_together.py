@@ -12,6 +12,7 @@ import torch
 import transformers
 from loop import accuracy, make_model, minibatch
 from rumormill._discover import discover
+from rumormill._weights import Weights
 from safetensors.torch import load_file
 from torch import nn
 from torch.nn.functional import cross_entropy
@@ -116,17 +117,14 @@ def test_tied_frozen_and_unused_numbers_stay_as_they_are(dtype):
 
 
 def test_the_modules_of_a_gan_are_found_without_its_loss_and_its_average():
-    class Critic(nn.Linear):
-        pass
-
-    maker, critic, scale = make_model(), Critic(2, 1), nn.Parameter(torch.ones(()))
+    maker, critic, scale = make_model(), nn.Linear(2, 1), nn.Parameter(torch.ones(()))
     unshared = copy.deepcopy(maker), nn.CrossEntropyLoss(), nn.Sequential(maker[0])
     optimizers = torch.optim.Adam([*critic.parameters(), scale]), torch.optim.Adam(maker.parameters())
     maker.requires_grad_(False)
     weights = discover(optimizers[0])
     names = [name for name, value in weights.trained.items() if any(value is own for own in maker.parameters())]
-    assert names == [f"Sequential.{name}" for name, _ in maker.named_parameters()]
-    assert list(weights.trained)[:2] == ["Critic.weight", "Critic.bias"] and id(scale) in weights.ids
+    assert names == [f"maker.{name}" for name, _ in maker.named_parameters()]
+    assert list(weights.trained)[:2] == ["critic.weight", "critic.bias"] and id(scale) in weights.ids
     assert not weights.ids & set(map(id, unshared[0].parameters()))
 
 
@@ -156,12 +154,42 @@ def test_the_trainer_of_transformers_tunes_adapters():
     model = peft.get_peft_model(transformers.GPT2LMHeadModel(config), peft.LoraConfig(fan_in_fan_out=True))
     rows = [{"input_ids": torch.arange(8), "labels": torch.arange(8)}] * 64
     settings = transformers.TrainingArguments("logs", max_steps=40, learning_rate=0.03, report_to=[], use_cpu=True)
-    before = model(**rows[0]).loss
+    minibatch = {name: value[None] for name, value in rows[0].items()}
+    before = model(**minibatch).loss
     with rumormill.together(model, max_steps=40, **ALONE) as run:
         transformers.Trainer(model, settings, train_dataset=rows).train()
         assert run.is_finished
     assert_is_exported(model)
-    assert model(**rows[0]).loss < before - 0.02
+    assert model(**minibatch).loss < before - 0.02
+
+
+@pytest.mark.parametrize("place", ["write_moves", "read"])
+def test_an_interrupted_exchange_spoils_nothing(place, monkeypatch):
+    model, calls = make_model(), iter(range(1000))
+    optimizer, method = torch.optim.AdamW(model.parameters(), 0.01), getattr(Weights, place)
+
+    def interrupted(weights, numbers):
+        method(weights, numbers)
+        if next(calls) == 10:
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(Weights, place, interrupted)
+    with rumormill.together(model, local_steps=10, **ALONE), pytest.raises(KeyboardInterrupt):
+        for _ in range(200):
+            take_step(model, optimizer)
+    assert_is_exported(model)
+    assert accuracy(model) > 0.8
+
+
+def test_a_frozen_tensor_that_changes_is_named(capsys):
+    model = make_model()
+    model[3].requires_grad_(False)
+    optimizer = torch.optim.SGD(model.parameters())
+    with rumormill.together(model, local_steps=2, **ALONE):
+        for _ in range(8):
+            take_step(model, optimizer)
+            model[3].weight.mul_(0.99)
+    assert "3.weight had no requires_grad at the start" in capsys.readouterr().err
 
 
 def test_mistakes_are_named_and_an_exception_passes():

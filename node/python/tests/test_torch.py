@@ -164,7 +164,8 @@ def test_the_adapters_example_tells_good_from_bad():
     words = ["[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]", "good", "bad", "film"]
     Path("words.txt").write_text("\n".join(words))
     transformers.BertTokenizerFast("words.txt").save_pretrained("tiny")
-    config = transformers.BertConfig(len(words), 32, 1, 2, 32, initializer_range=0.2)
+    sizes = {"hidden_size": 32, "num_hidden_layers": 1, "num_attention_heads": 2, "intermediate_size": 32}
+    config = transformers.BertConfig(vocab_size=len(words), **sizes, initializer_range=0.2)
     transformers.BertModel(config).save_pretrained("tiny")
     Path("texts.csv").write_text("text,label\n" + "good film,yes\nbad film,no\n" * 40)
     assert example("adapters.py")("tiny", "texts.csv", rounds=64, **SHORT)["accuracy"]["mean"] > 0.9

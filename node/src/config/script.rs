@@ -150,7 +150,7 @@ fn check(session: &Session, run: &Manifest, base: &State) -> Result<()> {
     check_tensors(&own.buffers(), buffers, "script").context("the buffers")?;
     ensure!(
         frozen_hash(session) == run.data_hash,
-        "your script's frozen parameters are not those of the run: same pretrained weights and precision? same seed for random ones?"
+        "your script's frozen parameters or large buffers are not those of the run: same pretrained weights and precision? same seed for random ones?"
     );
     Ok(())
 }

@@ -6,17 +6,19 @@
 use std::collections::VecDeque;
 use std::fs::{self, DirEntry};
 use std::io;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 /// A folder with more entries is linked, and so are all folders after this total.
 const FOLDER_ENTRIES_MAX: usize = 500;
 const ENTRIES_MAX: usize = 5_000;
 
-/// A larger file is linked, and so are all files after this total. Checkpoints are always copied: scripts overwrite them.
-const FILE_BYTES_MAX: u64 = 16 << 20;
-const BYTES_MAX: u64 = 256 << 20;
-const CHECKPOINTS: [&str; 5] = ["pt", "pth", "ckpt", "safetensors", "tar"];
+/// The most bytes of a file that is copied, and of all copies. Checkpoints may be larger, because scripts overwrite them.
+const BYTES_MAX: [u64; 2] = [16 << 20, 256 << 20];
+const CHECKPOINT_BYTES_MAX: [u64; 2] = [2 << 30, 2 << 30];
+
+/// Parts of the names of checkpoints.
+const CHECKPOINTS: [&str; 5] = [".pt", ".safetensors", "ckpt", "checkpoint", "model"];
 
 /// Mirrors a folder, which has an absolute path, below `root`. `own` is the folder that has the mirrors. Returns the mirror.
 pub(super) fn make(folder: &Path, root: &Path, own: &Path) -> io::Result<PathBuf> {
@@ -30,16 +32,17 @@ pub(super) fn make(folder: &Path, root: &Path, own: &Path) -> io::Result<PathBuf
         }
     }
     let mut open = VecDeque::from(entries(folder, usize::MAX));
-    let (mut listed, mut bytes) = (open.len(), 0);
+    let (mut listed, mut bytes, device) = (open.len(), [0; 2], folder.metadata()?.dev());
     while let Some(entry) = open.pop_front() {
         // An entry may have gone meanwhile.
         let (path, Ok(about)) = (entry.path(), entry.metadata()) else { continue };
-        let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
-        let is_checkpoint =
-            path.extension().is_some_and(|end| CHECKPOINTS.iter().any(|known| end == *known));
-        let is_small = about.len() <= FILE_BYTES_MAX && bytes <= BYTES_MAX;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_checkpoint = CHECKPOINTS.iter().any(|part| name.contains(part));
+        let [each, all] = if is_checkpoint { CHECKPOINT_BYTES_MAX } else { BYTES_MAX };
+        let copied_bytes = &mut bytes[usize::from(is_checkpoint)];
+        let is_foreign = name.starts_with('.') || about.dev() != device;
         if about.is_dir()
-            && !is_hidden
+            && !is_foreign
             && listed < ENTRIES_MAX
             && path != own
             && !path.join("pyvenv.cfg").exists()
@@ -51,7 +54,7 @@ pub(super) fn make(folder: &Path, root: &Path, own: &Path) -> io::Result<PathBuf
                 open.extend(inside);
                 continue;
             }
-        } else if about.is_file() && (is_small || is_checkpoint) {
+        } else if about.is_file() && about.len() <= each.min(all.saturating_sub(*copied_bytes)) {
             match fs::copy(&path, mirror(&path)) {
                 Err(error)
                     if matches!(
@@ -59,7 +62,7 @@ pub(super) fn make(folder: &Path, root: &Path, own: &Path) -> io::Result<PathBuf
                         io::ErrorKind::PermissionDenied | io::ErrorKind::NotFound
                     ) => {}
                 copied => {
-                    bytes += copied?;
+                    *copied_bytes += copied?;
                     continue;
                 }
             }

@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, getpgrp, kill_process, kill_process_group};
 use tempfile::TempDir;
 
@@ -55,7 +56,7 @@ pub(crate) struct Process {
     pid: Pid,
     /// Whether it shares the terminal's signals with this program. Otherwise it leads a process group.
     shares_signals: bool,
-    listener: UnixListener,
+    listener: Mutex<Option<UnixListener>>,
     path: PathBuf,
     socket: OnceLock<UnixStream>,
     /// Its exit code, as a shell reports it.
@@ -130,6 +131,7 @@ impl Process {
             format!("cannot make the socket {}; set TMPDIR to a short path", path.display())
         })?;
         listener.set_nonblocking(true)?;
+        let listener = Mutex::new(Some(listener));
         let shares_signals = log.is_none() && is_in_foreground();
         if !shares_signals {
             command.process_group(0);
@@ -155,8 +157,9 @@ impl Process {
     /// Waits for the script's first step. `None` if it ends without one.
     pub(crate) fn connection(&self) -> Result<Option<UnixStream>> {
         let mut hint_at = Some(Instant::now() + FIRST_STEP_WAIT).filter(|_| self.log.is_none());
+        let listener = self.listener.lock().take().context("a script connects once")?;
         while self.code().is_none() {
-            match self.listener.accept() {
+            match listener.accept() {
                 Ok((socket, _)) => {
                     socket.set_nonblocking(false)?;
                     // Later processes of the same script train alone.

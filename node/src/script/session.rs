@@ -19,6 +19,9 @@ use crate::program::new_file;
 /// Bytes that a node needs per parameter: the agreed model, the rest and the file take four each, and records the others.
 const BYTES_PER_PARAMETER: usize = 14;
 
+/// Bytes of shared memory that are left to the workers of data loaders.
+const SHARED_MEMORY_SPARED: u64 = 1 << 30;
+
 /// A script that has described its model, and written its first weights.
 pub struct Session {
     /// Its model.
@@ -48,7 +51,8 @@ fn send(to: &mut dyn Write, order: Order<'_>) -> io::Result<()> {
 }
 
 impl Session {
-    /// Hears the description of a script, and lets it write its weights. `free` is the memory that its node may use, in bytes.
+    /// Hears the description of a script, and lets it write its weights. With this one, so many `nodes` must yet share
+    /// the `free` bytes of memory.
     /// `None` if the script ends before that.
     ///
     /// # Errors
@@ -57,6 +61,7 @@ impl Session {
         from: impl Read + Send + 'static,
         mut to: impl Write + Send + 'static,
         fixed: Option<&Path>,
+        nodes: usize,
         free: Option<usize>,
     ) -> Result<Option<Session>> {
         let mut lines = BufReader::new(from);
@@ -68,7 +73,9 @@ impl Session {
             None => return Ok(None),
         };
         let (dim, gib) = (description.dim(), |bytes: usize| bytes as f64 / f64::from(1 << 30));
-        if let Some(free) = free.filter(|free| *free < BYTES_PER_PARAMETER * dim) {
+        if let Some(free) =
+            free.map(|free| free / nodes).filter(|free| *free < BYTES_PER_PARAMETER * dim)
+        {
             bail!(
                 "a node needs about {:.1} GiB of memory for the {dim} parameters of your script, but has {:.1} GiB; train fewer \
                  parameters, or start fewer nodes",
@@ -77,7 +84,7 @@ impl Session {
             );
         }
         // The name is removed as soon as the script has opened the file. So no `kill -9` leaves the file behind.
-        let (file, path) = new_file(8 * dim as u64)
+        let (file, path) = new_file((8 * dim * nodes) as u64 + SHARED_MEMORY_SPARED)
             .and_then(|file| file.as_file().set_len(8 * dim as u64).map(|()| file.into_parts()))
             .context("cannot make a temporary file for the weights; set TMPDIR")?;
         // If the script has ended, its answer is missing.

@@ -5,6 +5,7 @@ from collections import Counter
 
 import torch
 
+from ._observe import variables_of_callers
 from ._weights import Weights, optimized, unwrapped
 
 
@@ -41,10 +42,11 @@ def is_built(module: torch.nn.Module) -> bool:
 
 
 def named(roots: list[torch.nn.Module]) -> dict[str, torch.nn.Module]:
-    """The modules by the prefix of their tensors' names. A single one needs none."""
+    """The modules by the prefix of their tensors' names: their variable, or else their class. One needs none."""
     if len(roots) == 1:
         return {"": roots[0]}
-    names = [type(unwrapped(root)).__name__ for root in roots]
+    variables = {id(value): name for name, value in variables_of_callers()}
+    names = [variables.get(id(root), type(unwrapped(root)).__name__) for root in roots]
     counts = Counter(names)
     prefixes = [f"{name}{number}." if counts[name] > 1 else f"{name}." for number, name in enumerate(names)]
-    return dict(zip(prefixes, roots, strict=True))
+    return dict(sorted(zip(prefixes, roots, strict=True), key=lambda pair: pair[0]))

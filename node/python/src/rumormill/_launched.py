@@ -1,15 +1,23 @@
 """A script that the command `rumormill` has started. It becomes a member at its first step."""
 
+import atexit
 import os
 import socket
 import sys
+from contextlib import suppress
 
 import torch
 
+from ._command import Error
 from ._discover import discover
-from ._member import Member, is_first_rank
+from ._member import Member, is_first_rank, is_grouped
+
+# How long a script that has ended waits until its last steps count.
+LAST_ROUND_WAIT_S = 60
 
 member: Member | None = None
+# Some of the weights after the last step.
+stepped: torch.Tensor | None = None
 # Whether this process has used its node, or has found that it has none.
 is_spent = False
 has_warned = False
@@ -35,16 +43,29 @@ def before_step(optimizer: torch.optim.Optimizer) -> None:
     if not is_spent:
         try:
             connection = connect()
-        except FileNotFoundError:
+        except (FileNotFoundError, ConnectionRefusedError):
             return warn_alone()
         member = Member(discover(optimizer), connection)
+        if not is_grouped():
+            atexit.register(leave, member, os.getpid())
     if member is not None and not member.before_step(optimizer):
         warn_alone()
 
 
 def after_step(optimizer: torch.optim.Optimizer) -> None:
+    global stepped
     if member is not None:
         member.after_step(optimizer)
+        stepped = member.sample()
+
+
+def leave(member: Member, process: int) -> None:
+    """Sends the last steps, unless the script has failed, or has loaded other weights since."""
+    if os.getpid() != process or hasattr(sys, "last_value") or member.is_finished or stepped is None:
+        return
+    if member.sample().tolist() == stepped.tolist():
+        with suppress(Error, TimeoutError):
+            member.leave(LAST_ROUND_WAIT_S)
 
 
 def warn_alone() -> None:

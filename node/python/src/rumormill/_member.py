@@ -40,7 +40,10 @@ class Member:
         self.number, self.step, self.is_finished = 0, 0, False
         self._weights, self._is_grouped = weights, is_grouped()
         self._link = Link(connection, explain) if connection else None
-        self._counter = StepCounter()
+        self._counter, self._optimizers = StepCounter(), set[int]()
+        # What remains of an exchange that Ctrl-C has interrupted.
+        self._rest: list[Callable[[], None]] = []
+        self._order: dict[str, Any] = {}
         self._rounds, self._taken, self._due, self._began = 0, 0, 0, 0.0
         self._offset, self._loss, self._minibatch, self._has_warned = 0, None, Minibatch(), False
         if self._link:
@@ -49,8 +52,7 @@ class Member:
             self._link.open(order["file"])
             weights.write(self._link.model())
             warn(order["fixed"] and weights.write_fixed(order["fixed"]))
-            self._link.say("opened")
-        self._obey()
+        self._ask("opened")
         own = f"{int(torch.randint(1 << 31, (), device='cpu'))} {self.number} {self.step}"
         random.seed(own)
         np.random.seed(random.getrandbits(32))
@@ -63,14 +65,13 @@ class Member:
     @contextmanager
     def agreed(self) -> Iterator[None]:
         """Within this block, the model has the weights that all members agree on. Use it to evaluate or to save."""
+        self._resume()
         if self.is_finished:
             yield
             return
         began, own = time.monotonic(), [value.to("cpu", copy=True) for value in self._weights.shared()]
-        if self._link:
-            self._link.say("agreed")
-        self._obey()
         try:
+            self._ask("agreed")
             yield
         finally:
             self._began += time.monotonic() - began
@@ -80,10 +81,14 @@ class Member:
     def before_step(self, optimizer: torch.optim.Optimizer) -> bool:
         """Returns whether the optimizer trains this member's model."""
         is_ours = any(id(value) in self._weights.ids for value in optimized(optimizer))
+        (self._optimizers.add if is_ours else self._optimizers.discard)(id(optimizer))
         self._counter.is_stepping |= is_ours
         return is_ours
 
     def after_step(self, optimizer: torch.optim.Optimizer) -> None:
+        if id(optimizer) not in self._optimizers:
+            return
+        self._resume()
         is_step = self._counter.counts(optimizer)
         if self.is_finished:
             return self._load()
@@ -94,20 +99,26 @@ class Member:
         self.step += 1
         if self._taken == self._due:
             self._exchange(last=False)
-        elif self._link and not self._is_grouped and self._link.has_order():
-            self._obey()
+        else:
+            self._notice_end()
 
-    def leave(self) -> None:
+    def leave(self, wait_s: float | None = None) -> None:
         """Sends the last steps, and waits for the agreed model that has them."""
+        if self._link:
+            self._link.connection.settimeout(wait_s)
+        self._resume()
         if self.is_finished:
             self._load()
         elif self._taken:
             self._exchange(last=True)
         else:
-            if self._link:
-                self._link.say("agreed")
-            self._obey()
+            self._ask("agreed")
+            self._notice_end()
         self.is_finished = True
+
+    def sample(self) -> torch.Tensor:
+        """Some of the weights."""
+        return next(iter(self._weights.trained.values())).data.reshape(-1)[-16:].clone()
 
     def close(self) -> None:
         self._minibatch.close()
@@ -115,28 +126,55 @@ class Member:
             self._link.close()
 
     def _exchange(self, last: bool) -> None:
+        seen = self._loss if self._loss is not None else loss_of_caller()
+        # On a GPU, this also waits for the steps.
+        loss = math.nan if seen is None else float(seen.detach() if torch.is_tensor(seen) else seen)
+        report = {
+            "steps": 0,
+            "seconds": time.monotonic() - self._began,
+            "minibatch": self._minibatch.hash,
+            "last": last,
+        }
+        if self._link and self._is_watched() and not self._has_warned:
+            self._has_warned = warn(self._weights.unshared_change())
+        # If writing is interrupted, the file is of no use. The round then has no steps.
+        self._rest = self._question("trained", report)
         if self._link:
-            seen = self._loss if self._loss is not None else loss_of_caller()
-            # On a GPU, this also waits for the steps.
-            value = math.nan if seen is None else float(seen.detach() if torch.is_tensor(seen) else seen)
-            seconds = time.monotonic() - self._began
             self._weights.write_moves(self._link.model())
-            numbers = {"steps": self._taken, "seconds": seconds, "loss": value if math.isfinite(value) else None}
-            self._link.say("trained", **numbers, minibatch=self._minibatch.hash, last=last)
-            if self._is_watched() and not self._has_warned:
-                self._has_warned = warn(self._weights.unshared_change())
-        self._obey()
+        report |= {"steps": self._taken, "loss": loss if math.isfinite(loss) else None}
+        self._resume()
+
+    def _question(self, what: str, keys: dict[str, Any]) -> list[Callable[[], None]]:
+        return [lambda: self._link.say(what, **keys) if self._link else None, self._hear, self._obey]
+
+    def _ask(self, what: str) -> None:
+        self._rest = self._question(what, {})
+        self._resume()
+
+    def _notice_end(self) -> None:
+        """The node says nothing unasked, except that the run has ended."""
+        if self._link and not self._is_grouped and not self.is_finished and self._link.has_order():
+            self._rest = [self._hear, self._obey]
+            self._resume()
+
+    def _resume(self) -> None:
+        while self._rest:
+            self._rest[0]()
+            del self._rest[0]
 
     def _is_watched(self) -> bool:
         """Whether this round looks for the script's mistakes. Fewer and fewer do."""
         return self._rounds > 1 and self._rounds.bit_count() == 1
 
-    def _obey(self) -> None:
-        """Waits for the node's next order, and loads the weights that come with it."""
+    def _hear(self) -> None:
         orders: list[Any] = [self._link and self._link.order()]
         if self._is_grouped:
             dist.broadcast_object_list(orders)
-        order = orders[0]
+        self._order = orders[0]
+
+    def _obey(self) -> None:
+        """Loads the weights that come with the node's last order."""
+        order = self._order
         self._offset, self.step = order.get("offset", 0), order.get("step", self.step)
         self.number, self.is_finished = order.get("member", self.number), order["do"] == "finish"
         if self._rounds == 0:
@@ -144,6 +182,7 @@ class Member:
         self._load()
         if order["do"] == "train":
             self._rounds, self._taken, self._due = self._rounds + 1, 0, order["steps"]
+            self._minibatch.close()
             self._minibatch = Minibatch(list(self._weights.modules.values()) if self._is_watched() else [])
             self._began = time.monotonic()
 

@@ -2,10 +2,12 @@
 
 import inspect
 import zlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Any
 
 import torch
+from torch.nn.modules.module import register_module_forward_pre_hook
 
 # The usual names of the loss. The last one is that of Hugging Face's `Trainer`.
 LOSS_NAMES = ("loss", "train_loss", "tr_loss_step")
@@ -13,39 +15,43 @@ LOSS_NAMES = ("loss", "train_loss", "tr_loss_step")
 SAMPLE = 4096
 
 
-def loss_of_caller() -> torch.Tensor | None:
-    """The variable with the loss, in the nearest function that has led to this call and has one."""
+def variables_of_callers() -> Iterator[tuple[str, Any]]:
+    """The variables of the functions that have led to this call, from the nearest one on, without this package's."""
     frame = inspect.currentframe()
     while frame := frame and frame.f_back:
-        for name in LOSS_NAMES:
-            value = frame.f_locals.get(name)
-            if torch.is_tensor(value) and value.numel() == 1:
-                return value
-    return None
+        if frame.f_globals.get("__package__") != __package__:
+            yield from list(frame.f_locals.items())
+
+
+def loss_of_caller() -> torch.Tensor | None:
+    losses = (value for name, value in variables_of_callers() if name in LOSS_NAMES)
+    return next((value for value in losses if torch.is_tensor(value) and value.numel() == 1), None)
 
 
 class Minibatch:
-    """A hash of the inputs of the next forward pass that trains. It is zero until there is one."""
+    """A hash of the first tensors that these modules get in training. It is zero until they get some."""
 
     def __init__(self, modules: Sequence[torch.nn.Module] = ()) -> None:
         self.hash = 0
-        # Lightning calls only the children. A hook within a compiled module would make PyTorch compile it again.
-        watched = [each for module in modules for each in (module, *module.children())]
-        if any("_orig_mod" in name for module in watched for name, _ in module.named_children()):
-            watched = list(modules)
-        self.hooks = [module.register_forward_pre_hook(self.see, with_kwargs=True) for module in watched]
+        layers = {name: layer for module in modules for name, layer in module.named_modules(prefix=str(id(module)))}
+        # A hook would make PyTorch compile the model again. One on the model itself would be saved with it.
+        self.ids = set() if any("_orig_mod" in name for name in layers) else set(map(id, layers.values()))
+        self.hook = register_module_forward_pre_hook(self.see) if self.ids else None
 
-    def see(self, _: torch.nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-        if is_compiling() or self.hash or not torch.is_grad_enabled():
+    def see(self, module: torch.nn.Module, args: tuple[Any, ...]) -> None:
+        if is_compiling() or self.hash or id(module) not in self.ids or not torch.is_grad_enabled():
             return
-        for value in (*args, *kwargs.values()):
-            if torch.is_tensor(value) and value.layout == torch.strided and not value.is_nested:
-                sample = value.detach().reshape(-1)[:: value.numel() // SAMPLE | 1]
-                self.hash = zlib.crc32(str(sample.tolist()).encode(), self.hash)
+        for value in args:
+            if type(value) is torch.Tensor and value.layout == torch.strided and not value.is_nested:
+                # Within `torch.vmap`, a tensor has no numbers.
+                with suppress(RuntimeError):
+                    sample = value.detach().reshape(-1)[:: value.numel() // SAMPLE | 1]
+                    self.hash = zlib.crc32(str(sample.tolist()).encode(), self.hash)
 
     def close(self) -> None:
-        while self.hooks:
-            self.hooks.pop().remove()
+        if self.hook:
+            self.hook.remove()
+            self.hook = None
 
 
 def is_compiling() -> bool:

@@ -10,8 +10,25 @@ from torch.optim.optimizer import register_optimizer_step_post_hook, register_op
 
 from . import _launched
 from ._command import Error, Node
-from ._member import Member, is_first_rank
+from ._member import Member, is_first_rank, is_grouped
 from ._weights import Weights
+
+# The members whose blocks are open, in any thread.
+members: list[Member] = []
+
+
+def before_step(optimizer: torch.optim.Optimizer, *_: object) -> None:
+    for member in tuple(members):
+        member.before_step(optimizer)
+
+
+def after_step(optimizer: torch.optim.Optimizer, *_: object) -> None:
+    for member in tuple(members):
+        member.after_step(optimizer)
+
+
+register_optimizer_step_pre_hook(before_step)
+register_optimizer_step_post_hook(after_step)
 
 
 @contextmanager
@@ -24,6 +41,8 @@ def together(
 ) -> Iterator[Member]:
     if not isinstance(model, torch.nn.Module):
         raise TypeError(f"the model is a {type(model).__name__}; pass a torch.nn.Module, or a ModuleDict of several")
+    if int(os.environ.get("WORLD_SIZE", 1)) > 1 and not is_grouped():
+        raise Error("this is one of several ranks; call `torch.distributed.init_process_group` before `together`")
     optimizers = optimizer if isinstance(optimizer, Sequence) else [optimizer] if optimizer else []
     weights = Weights({"": model}, optimizers)
     with ExitStack() as stack:
@@ -39,12 +58,8 @@ def together(
         else:
             member = Member(weights, None)
         stack.callback(member.close)
-
-        def before_step(stepping: torch.optim.Optimizer, *_: object) -> None:
-            member.before_step(stepping)
-
-        stack.callback(register_optimizer_step_pre_hook(before_step).remove)
-        stack.callback(register_optimizer_step_post_hook(lambda stepping, *_: member.after_step(stepping)).remove)
+        members.append(member)
+        stack.callback(members.remove, member)
         yield member
         member.leave()
 

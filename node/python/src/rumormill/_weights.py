@@ -1,8 +1,8 @@
 """The tensors of a script's model, by what a run does with them.
 
 * *Trained* parameters have `requires_grad`. How far they move is compressed.
-* *Buffers* with at most one dimension are statistics, as those of BatchNorm. They travel whole.
-* All others are *fixed*. Only exports need them.
+* *Buffers*, such as the statistics of BatchNorm, travel whole. Matrices do so only if they are small.
+* All others are *fixed*. They must be the same at all members, and only exports need them.
 """
 
 import hashlib
@@ -57,11 +57,14 @@ class Weights:
         first_names: dict[int, str] = {}
         for name, value in tensors.items():
             check(name, value)
+        matrices = sum(value.numel() for value in tensors.values() if value.dim() > 1 and may_travel(value))
+        has_room = matrices <= 4096 + sum(value.numel() for value in tensors.values() if value.requires_grad) // 100
+        for name, value in tensors.items():
             if id(value) in first_names:
                 self.tied[name] = first_names[id(value)]
             elif value.numel() and (value.requires_grad or id(value) in paused):
                 self.trained[name], first_names[id(value)] = value, name
-            elif is_statistic(value):
+            elif (value.dim() < 2 or has_room) and may_travel(value):
                 self.buffer_names.append(name)
                 first_names[id(value)] = name
             else:
@@ -69,8 +72,7 @@ class Weights:
         if not self.trained:
             raise ValueError("no parameter of the model has requires_grad; set it for those that should learn")
         self.ids = {id(value) for value in self.trained.values()}
-        self.frozen = {name: value for name, value in self.fixed.items() if isinstance(value, torch.nn.Parameter)}
-        self.sums = {name: total(value) for name, value in self.fixed.items() if name not in self.frozen}
+        self.samples = {name: sample(value) for name, value in self.fixed.items()}
         self.sizes = [value.numel() for value in self.shared()]
 
     def state(self) -> dict[str, torch.Tensor]:
@@ -99,7 +101,7 @@ class Weights:
     def describe(self) -> dict[str, Any]:
         names, frozen = [*self.trained, *self.buffer_names], hashlib.sha256()
         shapes = [(name, tuple(value.shape)) for name, value in zip(names, self.shared(), strict=True)]
-        for value in self.frozen.values():
+        for value in self.fixed.values():
             frozen.update(raw(value))
         return {
             "tensors": shapes[: len(self.trained)],
@@ -150,11 +152,12 @@ class Weights:
 
     def unshared_change(self) -> str | None:
         """A note if the script has begun to change a fixed tensor."""
-        if names := [name for name, value in self.frozen.items() if value.requires_grad]:
-            return f"{listed(names)} had no requires_grad at the start, so what they learn stays with this member"
-        state = self.state() if self.sums else {}
-        if names := [name for name, before in self.sums.items() if name in state and total(state[name]) != before]:
-            return f"the buffers {listed(names)} change, but only those of one dimension are agreed on"
+        state = self.fixed | (self.state() if self.fixed else {})
+        names = [name for name, first in self.samples.items() if sample(state[name]) != first]
+        if names:
+            return (
+                f"{listed(names)} had no requires_grad at the start, so their changes are neither shared nor exported"
+            )
         return None
 
 
@@ -165,20 +168,21 @@ def check(name: str, value: torch.Tensor) -> None:
         raise TypeError(f"{name} is sharded; each rank needs the whole model, as with DistributedDataParallel")
 
 
-def is_statistic(value: torch.Tensor) -> bool:
-    """Whether it is a buffer of at most one dimension, with numbers that a float holds."""
-    if isinstance(value, torch.nn.Parameter) or value.dim() > 1 or str(value.dtype) not in DTYPES or not value.numel():
+def may_travel(value: torch.Tensor) -> bool:
+    """Whether it is a buffer with numbers that a float holds."""
+    is_plain = str(value.dtype) in DTYPES and value.layout == torch.strided and value.numel() > 0
+    if isinstance(value, torch.nn.Parameter) or not is_plain:
         return False
-    return bool(value.double().abs().max() <= (1e38 if value.is_floating_point() else 1 << 24))
+    return bool(value.cpu().double().abs().max() <= (1e38 if value.is_floating_point() else 1 << 24))
 
 
-def total(value: torch.Tensor) -> float:
-    """A number that changes with a tensor."""
-    dense = value.to_dense() if value.is_sparse else value
-    return float(dense.abs().float().nan_to_num(0, 0, 0).sum()) if value.is_floating_point() else 0
+def sample(value: torch.Tensor) -> bytes:
+    """Some of a tensor's bytes."""
+    return bytes(raw(value if value.is_sparse else value.detach().reshape(-1)[:: value.numel() // 64 | 1]))
 
 
 def raw(value: torch.Tensor) -> Any:
     """A tensor's bytes."""
     dense = value.to_dense() if value.is_sparse else value
-    return dense.detach().cpu().contiguous().view(-1).view(torch.uint8).numpy().data if value.numel() else b""
+    flat = dense.detach().reshape(-1).to("cpu", copy=True, memory_format=torch.contiguous_format)
+    return flat.view(torch.uint8).numpy().data if value.numel() else b""

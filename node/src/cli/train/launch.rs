@@ -353,6 +353,9 @@ fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
     if args.json {
         crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;
     } else if let Some(steps) = status.steps {
+        if let Some(all) = steps.all.filter(|all| steps.done < *all) {
+            eprintln!("warning: {}", super::ended_early(steps.done, all));
+        }
         // Stdout is the script's.
         eprintln!(
             "the run is at {steps}; model {}, which `rumormill export` writes",

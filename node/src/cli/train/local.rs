@@ -29,6 +29,7 @@ use crate::cli::train::local::args::{
 use crate::cli::train::local::report::Summary;
 use crate::cli::train::running::{AbortOnDrop, run_nodes};
 use crate::cli::train::save::Keeper;
+use crate::config::amount::Bytes;
 use crate::config::fault::{Lab, cast, sends_too_much};
 use crate::config::prepared::{Prepared, cores, round_s};
 use crate::config::run_args::RunArgs;
@@ -426,7 +427,12 @@ async fn watch(handles: Vec<Handle>, has_scripts: bool) {
         let quality = view.quality().map(|quality| quality + ", ").unwrap_or_default();
         let left =
             view.seconds_left.map(|left| format!(", {} left", span(left))).unwrap_or_default();
-        let message = format!("{}  {quality}{rate:.0} records/s{left}", view.progress());
+        let rate = if has_scripts {
+            format!("{} sent", Bytes(view.bytes_sent as f64))
+        } else {
+            format!("{rate:.0} records/s")
+        };
+        let message = format!("{}  {quality}{rate}{left}", view.progress());
         bar.set_message(message.clone());
         if !terminal && printed_at.elapsed() > pause {
             printed_at = Instant::now();

@@ -37,3 +37,10 @@ fn with_scripts(
     #[cfg(not(unix))]
     anyhow::bail!("scripts need Unix sockets; on Windows, use WSL")
 }
+
+/// Says what it means if a script ends after `done` of `all` steps.
+fn ended_early(done: u64, all: u64) -> String {
+    format!(
+        "the script has ended at step {done} of the run's {all}, so a model that it has saved is its own, and not the agreed one"
+    )
+}

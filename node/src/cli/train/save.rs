@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use rumormill::data::Dataset;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::failure::Failure;
+use rumormill::run::manifest::ENDLESS_STEPS;
 
 use crate::cli::common::directory::home;
 use crate::cli::model::eval::describe;
@@ -106,13 +107,14 @@ impl Keeper {
                 export_folder(path, &self.file, &self.dataset, round, state)
             })
         };
-        // The folder must still be new when the node goes on. But the run of a script may have no other end.
+        // The folder must still be new when the node goes on. But the run of a script without a limit has no other end.
         let goes_on = !(model.is_finished || self.is_local);
         let has_scripts = self.file.run.has_scripts();
-        let exported =
-            self.export.iter().filter(|_| !goes_on || has_scripts).try_for_each(|path| {
-                write(path).map(|()| eprintln!("the model is in {}", path.display()))
-            });
+        let is_endless = has_scripts
+            && self.file.run.sparse.as_ref().is_some_and(|sparse| sparse.steps == ENDLESS_STEPS);
+        let exported = self.export.iter().filter(|_| !goes_on || is_endless).try_for_each(|path| {
+            write(path).map(|()| eprintln!("the model is in {}", path.display()))
+        });
         let Some(folder) = folder else { return exported };
         let run = &self.file.run;
         let quality = Measure::new(&run.model).quality(test.accuracy, test.loss);

@@ -60,8 +60,7 @@ pub(crate) fn around(
 
 /// Opens the session of one of so many scripts whose nodes need memory yet.
 fn open(socket: UnixStream, fixed: Option<&Path>, nodes: usize) -> Result<Option<Arc<Session>>> {
-    let free = available().map(|free| free / nodes);
-    Ok(Session::open(socket.try_clone()?, socket, fixed, free)?.map(Arc::new))
+    Ok(Session::open(socket.try_clone()?, socket, fixed, nodes, available())?.map(Arc::new))
 }
 
 /// The exit code after a script that has taken no step.

@@ -110,7 +110,7 @@ impl ScriptMember {
         self.next.take_if(|_| self.open.is_none())
     }
 
-    /// Makes the record of a round. `None` if the script has nothing that can be sent.
+    /// Makes the record of a round. `None` if the script has taken no steps.
     fn close(&mut self, learner: &mut Learner, open: &OpenRound, taken: Steps) -> Option<Trained> {
         if taken.last {
             self.phase = Phase::Leaving;
@@ -136,7 +136,7 @@ impl ScriptMember {
                 if self.unfit.is_power_of_two() {
                     warn_of(&unfit, self.unfit);
                 }
-                None
+                Some(Trained { steps, own_loop, ..open.skipped() })
             }
         }
     }

@@ -92,8 +92,8 @@ impl Reports {
                 plan.steps
             )),
             Event::SameMinibatches(member) => self.tell_once(&format!(
-                "{} trains on the same minibatches as this member, so it adds little; let the scripts shuffle, after \
-                 `torch.manual_seed(os.getpid())`, or give each another seed, as in `local -- python train.py --seed {{member}}`",
+                "{} trains on the same minibatches as this member, so it adds little; shuffle after \
+                 `torch.manual_seed(os.getpid())`, or with Hugging Face's Trainer set `data_seed=os.getpid()`",
                 short_name(member)
             )),
             Event::CatchingUp { certified, target, from } => {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::protocol::method::Context;
+use crate::sparse::commitment::Commitment;
 use crate::sparse::monna::COMPARED_MIN;
 
 /// The grace time, as a part of the round's time so far. Two round trips and the shortest time of a busy machine are added.
@@ -111,7 +112,14 @@ impl Waiting {
         let changes_members = deciding.has_newcomer() || deciding.has_leaving_voter();
         let is_void = state.guard().is_some_and(|guard| guard.undoing(height).is_some())
             || round.plan.steps == 0;
+        // Nor if a script has taken its steps, and they led to numbers that cannot be sent.
+        let has_tried = |origin: &Origin| {
+            let commitment =
+                ledger.segment(*origin).and_then(|segment| Commitment::decode(&segment.bytes));
+            commitment.is_some_and(|commitment| commitment.steps > 0 && commitment.root.is_none())
+        };
         let has_work = is_void
+            || (run.rules.manifest.has_scripts() && round.senders.iter().any(has_tried))
             || named.iter().any(|(origin, _)| !lacks_blob(*origin))
             || (changes_members && here > 0);
         let recent = round.senders.iter().filter(|origin| state.was_seen(**origin)).count();

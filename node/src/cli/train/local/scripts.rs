@@ -10,6 +10,7 @@ use rumormill_topology::Topology;
 use super::args::{Cast, LocalArgs, edge_shares, gradients, identity, runtime};
 use super::report::Summary;
 use super::{Results, tasks};
+use crate::cli::train::ended_early;
 use crate::config::fault::cast;
 use crate::config::gradient::GradientChoice;
 use crate::config::method::statement;
@@ -67,13 +68,19 @@ pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session
     }
     // Stdout is the script's.
     eprint!("{}", summary.to_text());
+    if let Some((all, pace)) =
+        args.run.rounds.zip(summary.pace).filter(|(all, pace)| pace.steps < *all)
+    {
+        eprintln!("warning: {}", ended_early(pace.steps, all));
+    }
     Ok(summary.exit_code())
 }
 
-/// Stops all nodes when all scripts have left, and the honest nodes have certified the same rounds.
+/// Stops all nodes when all scripts have left or a session has failed, and the honest nodes have certified the same rounds.
 pub(super) async fn end_with(sessions: Vec<Arc<Session>>, honest: Vec<Handle>, all: Vec<Handle>) {
     let pause = || tokio::time::sleep(Duration::from_millis(50));
-    while !sessions.iter().all(|session| session.is_released()) {
+    let has_failed = || sessions.iter().any(|session| session.failure().is_some());
+    while !sessions.iter().all(|session| session.is_released()) && !has_failed() {
         pause().await;
     }
     let due = Instant::now() + SETTLE_WAIT;
