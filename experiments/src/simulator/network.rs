@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rumormill::base::id::{Height, NodeId, Round};
+use rumormill::base::id::{Height, NodeId};
 use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
 use rumormill::consensus::blob::{Blob, BlobId};
-use rumormill::consensus::block::{CertifiedBlock, MODEL_EVERY, ModelDigest, model_digest};
+use rumormill::consensus::block::{CertifiedBlock, ModelDigest};
 use rumormill::consensus::header::Header;
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::learner::Change;
-use rumormill::protocol::message::{Request, Response};
-use rumormill::protocol::{Cache, Config, Entry, Event, Input, Output, Passed, Protocol, Snapshot};
+use rumormill::protocol::message::Response;
+use rumormill::protocol::{Cache, Config, Entry, Event, Input, Passed, Protocol};
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, Trained};
 use rumormill::subspace::job::{Assignment, Trail};
@@ -23,6 +23,12 @@ use rumormill::subspace::learning_rate::Distance;
 use rumormill::subspace::projected_gradient::Gradient;
 
 use crate::simulator::link::{Agenda, LinkModel, Links};
+
+mod actions;
+mod outputs;
+mod sync;
+
+pub use actions::Action;
 
 /// The models of all nodes, and the measurements on them.
 pub trait Trainer {
@@ -62,38 +68,6 @@ pub trait Trainer {
     }
 }
 
-/// An action on the network at a given time.
-#[derive(Clone, Debug)]
-pub enum Action {
-    /// Links between this group and the others carry nothing from now on.
-    Partition(BTreeSet<usize>),
-    /// The oldest partition ends.
-    Heal,
-    /// A node stops without warning. Its log survives, except for the last `lost_tail` entries.
-    Crash {
-        /// The node.
-        node: usize,
-        /// Number of entries lost at the end of its log. A node writes an entry before it sends anything that depends
-        /// on it. So only a disk that reports writes too early loses any.
-        lost_tail: usize,
-    },
-    /// A crashed or absent node starts.
-    Start(usize),
-    /// A node stops measuring.
-    StopMeasuring(usize),
-    /// A node's folder is copied to another machine.
-    Copy(usize),
-    /// From now on, the other one of both folders is used. The node must be down.
-    UseCopy(usize),
-    /// A node gives up its vote for good and stops. With `gone` it starts again after that time.
-    Leave {
-        /// The node.
-        node: usize,
-        /// How long the node is away.
-        gone: Option<Time>,
-    },
-}
-
 enum Happening {
     Wake(usize),
     Deliver { to: usize, from: NodeId, frame: Packet },
@@ -110,13 +84,6 @@ struct Skip {
     model: ModelDigest,
     handovers: Vec<Header>,
 }
-
-/// A constant instead of the model's hash in what voters sign. The simulation compares the models at the end.
-const STATE_HASH: [u8; 32] = [0; 32];
-
-/// The largest network whose voters name models. In larger networks it would cost too much, because each voter builds
-/// the same snapshot.
-const NAMING_MAX: usize = 64;
 
 /// A frame under way.
 #[derive(Clone)]
@@ -297,75 +264,6 @@ impl<T: Trainer> Simulation<T> {
         self.handle(node, Input::Wake);
     }
 
-    /// Lets a node name the model after `certified` heights.
-    fn name_model(&mut self, node: usize, certified: Height) {
-        let host = &mut self.nodes[node];
-        let Some(protocol) = &mut host.protocol else { return };
-        let first = certified.0.saturating_sub(protocol.rules().looked_back());
-        let heights = self.history.range(first..certified.0).map(|(_, height)| height.clone());
-        let Some(snapshot) =
-            protocol.deciding().snapshot(protocol.rules(), certified, heights.collect())
-        else {
-            return;
-        };
-        let Some(chain) = protocol.deciding().chain_after(certified) else { return };
-        let bytes = snapshot.encode();
-        protocol.tell_model(certified, chain, model_digest(&bytes, &STATE_HASH));
-        if let Some(first) = self.snapshots.get(&certified.0) {
-            if *first != bytes {
-                host.complaints.push(format!("the snapshot of height {} differs", certified.0));
-            }
-            return;
-        }
-        let round = certified.0 * u64::from(self.manifest.rounds_per_height);
-        if let Some(taken_back) = protocol.take_back_from(Round(round)) {
-            self.trainer.keep(certified, node, &taken_back);
-            self.snapshots.insert(certified.0, bytes);
-        }
-    }
-
-    /// Restarts a node with another node's model, as the daemon does.
-    fn skip(&mut self, node: usize, skip: Skip) {
-        let Skip { from, certified, model, handovers } = skip;
-        match self.snapshot_of(node, from, certified, &model) {
-            Some(snapshot) => {
-                self.nodes[node].log = vec![Entry::Snapshot(Box::new(snapshot), handovers)];
-                self.boot(node);
-                let neighbors: Vec<usize> = self.neighbors(node).collect();
-                for other in neighbors {
-                    if self.nodes[other].protocol.is_some() && self.carries(node, other) {
-                        let id = self.nodes[other].keys.id();
-                        self.handle(node, Input::Connected(id));
-                    }
-                }
-            }
-            None => self.handle(node, Input::SyncFailed { from }),
-        }
-    }
-
-    /// Fetches the snapshot with which a node restarts.
-    fn snapshot_of(
-        &mut self,
-        node: usize,
-        from: NodeId,
-        certified: Height,
-        model: &ModelDigest,
-    ) -> Option<Snapshot> {
-        let other = *self.index.get(&from)?;
-        let protocol = self.nodes[other].protocol.as_ref().filter(|_| self.carries(node, other))?;
-        protocol.is_started().then_some(())?;
-        let bytes = self.snapshots.get(&certified.0)?.clone();
-        let bytes = match &mut self.nodes[other].saboteur {
-            Some(saboteur) => saboteur.checkpoint(bytes),
-            None => bytes,
-        };
-        if model_digest(&bytes, &STATE_HASH) != *model {
-            return None;
-        }
-        let snapshot = Snapshot::decode(&bytes).expect("voters have signed it");
-        self.trainer.begin(node, certified).then_some(snapshot)
-    }
-
     fn neighbors(&self, node: usize) -> impl Iterator<Item = usize> + '_ {
         self.edges.iter().filter_map(move |&(a, b)| match node {
             _ if a == node => Some(b),
@@ -410,255 +308,6 @@ impl<T: Trainer> Simulation<T> {
         if known.is_none_or(|known| content(known) != content(height)) {
             self.snapshots.split_off(&(height.height + 1));
             self.history.insert(height.height, height.clone());
-        }
-    }
-
-    fn perform(&mut self, node: usize, outputs: Vec<Output>) {
-        let mut to_name = None;
-        for output in outputs {
-            if let (Output::Record(entry), Some(saboteur)) =
-                (&output, &mut self.nodes[node].saboteur)
-            {
-                saboteur.record(entry);
-            }
-            match output {
-                Output::Record(entry) => {
-                    if let Entry::Certified(height) = &entry {
-                        self.note_history(height);
-                    }
-                    let certified = match &entry {
-                        Entry::Certified(height) => height.height + 1,
-                        _ => 0,
-                    };
-                    if self.keeps_logs {
-                        self.nodes[node].log.push(entry);
-                    }
-                    let names = self.nodes.len() <= NAMING_MAX;
-                    if names && certified > 0 && certified.is_multiple_of(MODEL_EVERY) {
-                        to_name = Some(Height(certified));
-                    }
-                }
-                Output::Store(blob) => {
-                    self.nodes[node].stored.insert(blob.id());
-                    self.blobs.entry(blob.id()).or_insert(blob);
-                }
-                Output::Load(id) => {
-                    let host = &self.nodes[node];
-                    let revocable =
-                        host.protocol.as_ref().map_or(0, |protocol| protocol.rules().revocable());
-                    let is_kept = host.stored.contains(&id)
-                        && id.height + revocable >= self.first_retained(node);
-                    let result = Input::Loaded {
-                        id,
-                        blob: self.blobs.get(&id).filter(|_| is_kept).cloned(),
-                    };
-                    self.agenda
-                        .push(self.now, Happening::Measured { node, life: host.life, result });
-                }
-                Output::Train(job) => {
-                    let trained = self.trainer.train(node, &job);
-                    self.compute(node, 12 * u64::from(job.steps), Input::Trained(trained));
-                }
-                Output::Send { to, bytes } | Output::SendPiece { to, bytes } => {
-                    self.send(node, to, bytes)
-                }
-                Output::Pass { to, frame } => {
-                    if let Some(&to) = self.index.get(&to) {
-                        self.transmit(node, to, Packet::Passed(frame));
-                    }
-                }
-                Output::Request { to, request } => self.answer(node, to, request),
-                Output::Skip { from, certified, model, handovers } => {
-                    let skip = Skip { from, certified, model, handovers };
-                    let due = self.now
-                        + Time(4 * (self.links.model.latency.0 + self.links.model.jitter.0));
-                    let life = self.nodes[node].life;
-                    self.agenda.push(due, Happening::Skip { node, life, skip });
-                }
-                Output::Trail(trail) => self.trainer.trail(node, &trail),
-                Output::Measure(assignment) => {
-                    let grads = self.trainer.measure(node, &assignment);
-                    self.compute(
-                        node,
-                        passes(&assignment, &self.manifest),
-                        Input::Gradients { assignment, grads },
-                    );
-                }
-                Output::Repeat(assignment) => {
-                    let grads = self.trainer.repeat(node, &assignment);
-                    self.compute(
-                        node,
-                        passes(&assignment, &self.manifest),
-                        Input::Gradients { assignment, grads },
-                    );
-                }
-                Output::Distance => {
-                    let distance = self.trainer.distance(node);
-                    self.compute(node, 1, Input::Distance(distance));
-                }
-                Output::Validate(taken_back) => {
-                    let loss = self.trainer.validate(node, &taken_back);
-                    self.compute(node, 1, Input::Validated(loss));
-                }
-                Output::Apply(changes) => self.trainer.apply(node, &changes),
-                Output::Misbehaved { peer, offence } => {
-                    let line = format!("{:?} {offence:?}", self.index.get(&peer));
-                    self.nodes[node].complaints.push(line);
-                }
-                Output::Refused { peer, manifest, .. } => {
-                    let difference = self.manifest.difference(&manifest);
-                    let line = format!("{:?} {difference:?}", self.index.get(&peer));
-                    self.nodes[node].complaints.push(line);
-                }
-                Output::Event(event) => self.nodes[node].events.push((self.now, event)),
-            }
-        }
-        // The model can be named only after all changes were made.
-        if let Some(certified) = to_name {
-            self.name_model(node, certified);
-        }
-        let deadline = self.nodes[node].protocol.as_ref().and_then(Protocol::deadline);
-        if let Some(deadline) = deadline {
-            let deadline = deadline.max(self.now + Time(1));
-            if self.nodes[node].wake_at.is_none_or(|due| due <= self.now || deadline < due) {
-                self.nodes[node].wake_at = Some(deadline);
-                self.agenda.push(deadline, Happening::Wake(node));
-            }
-        }
-    }
-
-    /// Schedules a result for the time when the node's CPU has finished it.
-    fn compute(&mut self, node: usize, passes: u64, result: Input) {
-        let host = &mut self.nodes[node];
-        host.busy_until = host.busy_until.max(self.now) + Time(host.pass_time.0 * passes);
-        let (due, life) = (host.busy_until, host.life);
-        self.agenda.push(due, Happening::Measured { node, life, result });
-    }
-
-    fn send(&mut self, node: usize, to: NodeId, bytes: Vec<u8>) {
-        let Some(&to) = self.index.get(&to) else { return };
-        let host = &mut self.nodes[node];
-        let (Some(saboteur), Some(protocol)) = (&mut host.saboteur, &host.protocol) else {
-            return self.transmit(node, to, Packet::Bytes(bytes));
-        };
-        let (me, chain) = (protocol.state().roster().origin(&protocol.id()), protocol.digest());
-        for bytes in saboteur.frames(me, to, &chain, bytes) {
-            self.transmit(node, to, Packet::Bytes(bytes));
-        }
-    }
-
-    fn transmit(&mut self, node: usize, to: usize, frame: Packet) {
-        let open = self.carries(node, to);
-        let Some((arrival, twice)) = self.links.send(node, to, frame.len(), self.now, open) else {
-            return;
-        };
-        let from = self.nodes[node].keys.id();
-        if twice {
-            self.agenda.push(arrival, Happening::Deliver { to, from, frame: frame.clone() });
-        }
-        self.agenda.push(arrival, Happening::Deliver { to, from, frame });
-    }
-
-    /// The first height whose history a node can send. It has no large records of the heights that it has skipped.
-    fn first_retained(&self, node: usize) -> u64 {
-        let Some(protocol) = &self.nodes[node].protocol else { return 0 };
-        let skipped =
-            if self.manifest.sparse.is_some() { protocol.deciding().built_on().0 } else { 0 };
-        self.retained
-            .map_or(0, |retained| protocol.certified().saturating_sub(retained))
-            .max(skipped)
-    }
-
-    /// Answers a request from the other node's history. The daemon does this from its disk.
-    fn answer(&mut self, node: usize, to: NodeId, request: Request) {
-        let Some(&other) = self.index.get(&to) else { return };
-        let up = self.nodes[other].protocol.is_some();
-        let lost = !up || !self.carries(node, other) || self.links.chance(self.links.model.loss);
-        let response = (!lost).then(|| match request {
-            Request::Manifest => Response::Manifest(Box::new(self.manifest.clone())),
-            Request::Checkpoint { .. }
-            | Request::Here { .. }
-            | Request::Pass(_)
-            | Request::Addresses => Response::Nothing,
-            Request::Founders => {
-                let protocol = self.nodes[other].protocol.as_ref().expect("it is up");
-                Response::Founders(protocol.state().founding().cloned())
-            }
-            Request::Headers { from } => {
-                let protocol = self.nodes[other].protocol.as_ref().expect("it is up");
-                Response::Headers(protocol.deciding().headers(Height(from)))
-            }
-            Request::History { from } => {
-                let certified = self.nodes[other].protocol.as_ref().map_or(0, Protocol::certified);
-                let first = self.first_retained(other);
-                if from < first {
-                    return Response::HistoryFrom(first);
-                }
-                let held = self.history.range(from..certified.max(from));
-                let heights = held.take(16).map(|(_, height)| height.clone()).collect();
-                Response::History(match &mut self.nodes[other].saboteur {
-                    Some(saboteur) => saboteur.history(heights),
-                    None => heights,
-                })
-            }
-        });
-        let due = self.now + self.links.stretched(self.links.model.round_trip());
-        self.agenda.push(due, Happening::Answer { to: node, from: to, response });
-    }
-
-    fn act(&mut self, action: Action) {
-        match action {
-            Action::Partition(group) => {
-                let edges = self.edges.clone();
-                for (a, b) in edges {
-                    if group.contains(&a) != group.contains(&b) && self.carries(a, b) {
-                        self.disconnect(a, b);
-                    }
-                }
-                self.cuts.push(group);
-            }
-            Action::Heal => {
-                if self.cuts.is_empty() {
-                    return;
-                }
-                let cut = self.cuts.remove(0);
-                let edges = self.edges.clone();
-                for (a, b) in edges {
-                    if cut.contains(&a) != cut.contains(&b) {
-                        self.connect(a, b);
-                    }
-                }
-            }
-            Action::Crash { node, lost_tail } => {
-                if self.nodes[node].protocol.take().is_some() {
-                    let kept = self.nodes[node].log.len().saturating_sub(lost_tail);
-                    self.nodes[node].log.truncate(kept);
-                    let id = self.nodes[node].keys.id();
-                    let neighbors: Vec<usize> = self.neighbors(node).collect();
-                    for other in neighbors {
-                        self.handle(other, Input::Disconnected(id));
-                    }
-                }
-            }
-            Action::Start(node) => self.start(node),
-            Action::StopMeasuring(node) => self.handle(node, Input::StopMeasuring),
-            Action::Copy(node) => self.nodes[node].copied_log = self.nodes[node].log.clone(),
-            Action::UseCopy(node) => {
-                let SimNode { log, copied_log, .. } = &mut self.nodes[node];
-                std::mem::swap(log, copied_log);
-            }
-            Action::Leave { node, gone } => {
-                self.handle(node, Input::Leave(None));
-                let may_go = self.nodes[node].protocol.as_ref().is_none_or(Protocol::may_go);
-                if may_go {
-                    self.plan(self.now, Action::Crash { node, lost_tail: 0 });
-                    if let Some(gone) = gone {
-                        self.plan(self.now + gone, Action::Start(node));
-                    }
-                } else {
-                    self.plan(self.now + Time::from_millis(100), Action::Leave { node, gone });
-                }
-            }
         }
     }
 

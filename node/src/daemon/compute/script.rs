@@ -100,6 +100,10 @@ impl ScriptMember {
             }
         };
         let open = self.open.take()?;
+        if steps.is_some_and(|steps| steps.last && steps.steps == 0) {
+            // Without steps, there is no round to wait for.
+            self.finish(learner, open.job.plan.first_step);
+        }
         let trained = steps.and_then(|steps| self.close(learner, &open, steps));
         let trained = trained.unwrap_or_else(|| open.skipped());
         Some((open.job, trained))
@@ -112,7 +116,7 @@ impl ScriptMember {
 
     /// Makes the record of a round. `None` if the script has taken no steps.
     fn close(&mut self, learner: &mut Learner, open: &OpenRound, taken: Steps) -> Option<Trained> {
-        if taken.last {
+        if taken.last && taken.steps > 0 {
             self.phase = Phase::Leaving;
         }
         taken.loss.into_iter().for_each(|loss| self.session.set_loss(loss));

@@ -1,0 +1,160 @@
+//! Carries out the outputs of a simulated node's protocol.
+
+use rumormill::base::id::{Height, NodeId};
+use rumormill::base::time::Time;
+use rumormill::consensus::block::MODEL_EVERY;
+use rumormill::protocol::{Entry, Input, Output, Protocol};
+
+use super::{Happening, Packet, Simulation, Skip, Trainer, passes};
+
+/// The largest network whose voters name models. In larger networks it would cost too much, because each voter builds
+/// the same snapshot.
+const NAMING_MAX: usize = 64;
+
+impl<T: Trainer> Simulation<T> {
+    pub(super) fn perform(&mut self, node: usize, outputs: Vec<Output>) {
+        let mut to_name = None;
+        for output in outputs {
+            if let (Output::Record(entry), Some(saboteur)) =
+                (&output, &mut self.nodes[node].saboteur)
+            {
+                saboteur.record(entry);
+            }
+            match output {
+                Output::Record(entry) => {
+                    if let Entry::Certified(height) = &entry {
+                        self.note_history(height);
+                    }
+                    let certified = match &entry {
+                        Entry::Certified(height) => height.height + 1,
+                        _ => 0,
+                    };
+                    if self.keeps_logs {
+                        self.nodes[node].log.push(entry);
+                    }
+                    let names = self.nodes.len() <= NAMING_MAX;
+                    if names && certified > 0 && certified.is_multiple_of(MODEL_EVERY) {
+                        to_name = Some(Height(certified));
+                    }
+                }
+                Output::Store(blob) => {
+                    self.nodes[node].stored.insert(blob.id());
+                    self.blobs.entry(blob.id()).or_insert(blob);
+                }
+                Output::Load(id) => {
+                    let host = &self.nodes[node];
+                    let revocable =
+                        host.protocol.as_ref().map_or(0, |protocol| protocol.rules().revocable());
+                    let is_kept = host.stored.contains(&id)
+                        && id.height + revocable >= self.first_retained(node);
+                    let result = Input::Loaded {
+                        id,
+                        blob: self.blobs.get(&id).filter(|_| is_kept).cloned(),
+                    };
+                    self.agenda
+                        .push(self.now, Happening::Measured { node, life: host.life, result });
+                }
+                Output::Train(job) => {
+                    let trained = self.trainer.train(node, &job);
+                    self.compute(node, 12 * u64::from(job.steps), Input::Trained(trained));
+                }
+                Output::Send { to, bytes } | Output::SendPiece { to, bytes } => {
+                    self.send(node, to, bytes)
+                }
+                Output::Pass { to, frame } => {
+                    if let Some(&to) = self.index.get(&to) {
+                        self.transmit(node, to, Packet::Passed(frame));
+                    }
+                }
+                Output::Request { to, request } => self.answer(node, to, request),
+                Output::Skip { from, certified, model, handovers } => {
+                    let skip = Skip { from, certified, model, handovers };
+                    let due = self.now
+                        + Time(4 * (self.links.model.latency.0 + self.links.model.jitter.0));
+                    let life = self.nodes[node].life;
+                    self.agenda.push(due, Happening::Skip { node, life, skip });
+                }
+                Output::Trail(trail) => self.trainer.trail(node, &trail),
+                Output::Measure(assignment) => {
+                    let grads = self.trainer.measure(node, &assignment);
+                    self.compute(
+                        node,
+                        passes(&assignment, &self.manifest),
+                        Input::Gradients { assignment, grads },
+                    );
+                }
+                Output::Repeat(assignment) => {
+                    let grads = self.trainer.repeat(node, &assignment);
+                    self.compute(
+                        node,
+                        passes(&assignment, &self.manifest),
+                        Input::Gradients { assignment, grads },
+                    );
+                }
+                Output::Distance => {
+                    let distance = self.trainer.distance(node);
+                    self.compute(node, 1, Input::Distance(distance));
+                }
+                Output::Validate(taken_back) => {
+                    let loss = self.trainer.validate(node, &taken_back);
+                    self.compute(node, 1, Input::Validated(loss));
+                }
+                Output::Apply(changes) => self.trainer.apply(node, &changes),
+                Output::Misbehaved { peer, offence } => {
+                    let line = format!("{:?} {offence:?}", self.index.get(&peer));
+                    self.nodes[node].complaints.push(line);
+                }
+                Output::Refused { peer, manifest, .. } => {
+                    let difference = self.manifest.difference(&manifest);
+                    let line = format!("{:?} {difference:?}", self.index.get(&peer));
+                    self.nodes[node].complaints.push(line);
+                }
+                Output::Event(event) => self.nodes[node].events.push((self.now, event)),
+            }
+        }
+        // The model can be named only after all changes were made.
+        if let Some(certified) = to_name {
+            self.name_model(node, certified);
+        }
+        let deadline = self.nodes[node].protocol.as_ref().and_then(Protocol::deadline);
+        if let Some(deadline) = deadline {
+            let deadline = deadline.max(self.now + Time(1));
+            if self.nodes[node].wake_at.is_none_or(|due| due <= self.now || deadline < due) {
+                self.nodes[node].wake_at = Some(deadline);
+                self.agenda.push(deadline, Happening::Wake(node));
+            }
+        }
+    }
+
+    /// Schedules a result for the time when the node's CPU has finished it.
+    pub(super) fn compute(&mut self, node: usize, passes: u64, result: Input) {
+        let host = &mut self.nodes[node];
+        host.busy_until = host.busy_until.max(self.now) + Time(host.pass_time.0 * passes);
+        let (due, life) = (host.busy_until, host.life);
+        self.agenda.push(due, Happening::Measured { node, life, result });
+    }
+
+    pub(super) fn send(&mut self, node: usize, to: NodeId, bytes: Vec<u8>) {
+        let Some(&to) = self.index.get(&to) else { return };
+        let host = &mut self.nodes[node];
+        let (Some(saboteur), Some(protocol)) = (&mut host.saboteur, &host.protocol) else {
+            return self.transmit(node, to, Packet::Bytes(bytes));
+        };
+        let (me, chain) = (protocol.state().roster().origin(&protocol.id()), protocol.digest());
+        for bytes in saboteur.frames(me, to, &chain, bytes) {
+            self.transmit(node, to, Packet::Bytes(bytes));
+        }
+    }
+
+    pub(super) fn transmit(&mut self, node: usize, to: usize, frame: Packet) {
+        let open = self.carries(node, to);
+        let Some((arrival, twice)) = self.links.send(node, to, frame.len(), self.now, open) else {
+            return;
+        };
+        let from = self.nodes[node].keys.id();
+        if twice {
+            self.agenda.push(arrival, Happening::Deliver { to, from, frame: frame.clone() });
+        }
+        self.agenda.push(arrival, Happening::Deliver { to, from, frame });
+    }
+}
