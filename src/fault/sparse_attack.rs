@@ -62,7 +62,12 @@ impl ValueAttack {
                 own.iter().enumerate().map(tell).collect()
             }
         };
-        if let Some(bytes) = codec.encode(&values) {
+        if let Some(mut bytes) = codec.encode(&values) {
+            // Buffers follow the parameters. The liar reverses their changes.
+            let buffers = record.bytes()[bytes.len()..].as_chunks().0.iter();
+            bytes.extend(
+                buffers.flat_map(|change| i32::from_le_bytes(*change).wrapping_neg().to_le_bytes()),
+            );
             *record = Blob::new(job.round.0, bytes);
         }
     }

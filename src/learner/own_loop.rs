@@ -116,6 +116,7 @@ impl Learner {
             let factor = BEHIND_LENGTH * f64::from(usual) / length;
             if factor < 1.0 {
                 feedback.scale(factor as f32);
+                buffers::shorten(&mut tail, factor);
                 record = feedback.record(codec, job.round, &tail);
             }
         }

@@ -15,6 +15,13 @@ pub fn encode<'a>(values: &'a [f32], agreed: &'a [i32]) -> impl Iterator<Item = 
     values.iter().zip(agreed).map(difference).flat_map(i32::to_le_bytes)
 }
 
+/// Multiplies the differences in these bytes by a factor from 0 to 1.
+pub fn shorten(bytes: &mut [u8], factor: f64) {
+    for difference in bytes.as_chunks_mut::<LEN>().0 {
+        *difference = ((factor * f64::from(i32::from_le_bytes(*difference))) as i32).to_le_bytes();
+    }
+}
+
 /// Adds the medians of the records' differences to the agreed keys, or subtracts them.
 ///
 /// # Panics

@@ -1,8 +1,8 @@
 //! The plan of a round: how many steps members take, and how many parameters share a byte.
 //!
 //! Members report how long a step, a decision and a byte of their records take. For each group size `G`, the medians give the
-//! number of steps `H` with which members wait a sixth of the time. Both long rounds and large groups make members drift apart. So
-//! the plan has the lowest *staleness*:
+//! number of steps `H` with which members wait a sixth of the time. Both long rounds and large groups make members drift apart. The
+//! plan weighs this *staleness* against the time that members wait:
 //!
 //! ```text
 //! H · (1 + (G/48)²)        fitted to a small GPT: groups of 32 cost as much as 1.4 times the steps, groups of 128 as 8 times
@@ -16,6 +16,9 @@ use crate::run::manifest::{Manifest, Sparse};
 
 /// Members compute this many times as long as they exchange. They also wait a little for slower ones, so a fifth in all.
 const WORK_PER_WAIT: f64 = 5.0;
+
+/// Members need the seventh root of the staleness times as many steps for the same loss. Measured on the same GPT.
+const TIME_POWER: u32 = 7;
 
 /// Rounds do not grow so long that a run has fewer.
 const ROUNDS_MIN: f64 = 12.0;
@@ -145,11 +148,10 @@ impl Plan {
             let staleness = needed * (1.0 + f64::from(1_u32 << (2 * group_log2)) / (48.0 * 48.0));
             let is_too_slow =
                 senders > 1 && needed > least && PAYING_STALENESSES * staleness > run_steps;
-            // Where rounds cannot be as long as needed, waiting counts, too.
-            (
-                staleness * (needed / most).max(1.0),
-                Plan { steps: needed.min(most) as u16, group_log2, is_too_slow, ..next },
-            )
+            let steps = needed.min(most);
+            let slowdown = 1.0 + exchange_s / (steps * step_s);
+            let cost = (0..TIME_POWER).fold(staleness * steps / needed, |cost, _| cost * slowdown);
+            (cost, Plan { steps: steps as u16, group_log2, is_too_slow, ..next })
         };
         sparse
             .group_log2s(senders)
@@ -235,7 +237,7 @@ mod tests {
         assert!(plans.is_sorted_by(
             |slow, fast| slow.steps >= fast.steps && slow.group_log2 >= fast.group_log2
         ));
-        assert_eq!([plans[0].group_log2, plans[4].group_log2], [6, 2]);
+        assert_eq!([plans[0].group_log2, plans[4].group_log2], [6, 3]);
         for Plan { steps, group_log2, timing, .. } in plans {
             let exchange_s = timing.latency_s + timing.byte_s * (1_000_000 >> group_log2) as f32;
             assert!(exchange_s / (exchange_s + 0.1 * f32::from(steps)) < 0.17);
@@ -254,7 +256,7 @@ mod tests {
         assert_eq!(
             [0.5, 100.0]
                 .map(|mbit| (plan(0.05, mbit, &fixed).steps, plan(0.05, mbit, &fixed).group_log2)),
-            [(15, 7), (15, 2)]
+            [(15, 7), (15, 3)]
         );
         assert_eq!(plan(0.05, 1.0, &Sparse { group: Some(1), ..sparse() }).group_log2, 0);
     }

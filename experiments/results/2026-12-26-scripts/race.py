@@ -1,6 +1,7 @@
-"""Two members with a core each train the GPT example over the links of hosts.sh: python race.py TOOL TEXT STEPS [H]
+"""Two members with a core each train the GPT example over links of 10 Mbit/s: python race.py TOOL TEXT STEPS [H]
 
-TOOL is alone, rumormill, torchft or hivemind. The rivals take H steps between exchanges. Their lines go before the example's loop.
+TOOL is alone, rumormill, torchft or hivemind.
+The rivals take H steps between exchanges. Their lines go before the example's loop.
 """
 
 import os
@@ -8,6 +9,8 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+
+import hosts
 
 EXAMPLE = Path(__file__).parents[3] / "node/python/examples/gpt.py"
 LOOP = "for step in range(args.steps):"
@@ -19,8 +22,9 @@ if {member} == 0:
 store = torch.distributed.TCPStore("10.77.0.1{member}", 29500, is_master=True, wait_for_workers=False)
 group, address = torchft.ProcessGroupGloo(), "10.77.0.1{member}"
 manager = torchft.Manager(
-    group, lambda state: None, dict, 2, use_async_quorum=False, rank=0, world_size=1, store_addr=address, store_port=29500,
-    lighthouse_addr="http://10.77.0.10:29510", replica_id="{member}", hostname=address, init_sync=False,
+    group, lambda state: None, dict, 2, use_async_quorum=False, rank=0, world_size=1, store_addr=address,
+    store_port=29500, lighthouse_addr="http://10.77.0.10:29510", replica_id="{member}", hostname=address,
+    init_sync=False,
 )
 outer = torch.optim.SGD(model.parameters(), 0.8, 0.7, nesterov=True)
 torchft.local_sgd.DiLoCo(manager, [model], optimizer, outer, {steps}, pin_memory=False).__enter__()
@@ -34,27 +38,22 @@ while {member} and not (peers := file.exists() and file.read_text().split()):
 dht = hivemind.DHT(peers, host_maddrs=["/ip4/10.77.0.1{member}/tcp/0"], start=True)
 file.write_text(str(dht.get_visible_maddrs()[0]))
 optimizer = hivemind.Optimizer(
-    dht=dht, run_id="gpt", optimizer=optimizer, batch_size_per_step=1, target_batch_size=2 * {steps}, use_local_updates=True,
-    matchmaking_time=1.0, averaging_timeout=30.0, state_averaging_compression=hivemind.Float16Compression(),
+    dht=dht, run_id="gpt", optimizer=optimizer, batch_size_per_step=1, target_batch_size=2 * {steps},
+    use_local_updates=True, matchmaking_time=1.0, averaging_timeout=30.0,
+    state_averaging_compression=hivemind.Float16Compression(),
 )
 torch.manual_seed(100 + {member})
 """
 
 
 def start(member: int, *command: str) -> subprocess.Popen[str]:
-    host = ["ip", "netns", "exec", f"rm{member}", "taskset", "-c", str(member)]
     variables = os.environ | {"OMP_NUM_THREADS": "1", "GLOO_SOCKET_IFNAME": "eth0"}
-    return subprocess.Popen([*host, *command], env=variables, stdout=subprocess.PIPE, text=True)
-
-
-def sent() -> int:
-    """The bytes that the first member's link has carried."""
-    return int(start(0, "cat", "/sys/class/net/eth0/statistics/tx_bytes").communicate()[0])
+    return hosts.start(member, "taskset", "-c", str(member), *command, env=variables, stdout=subprocess.PIPE)
 
 
 tool, text, steps, *every = sys.argv[1:]
-script, before = [sys.executable, str(EXAMPLE), text, f"--steps={steps}"], sent()
-with tempfile.TemporaryDirectory() as folder:
+script = [sys.executable, str(EXAMPLE), text, f"--steps={steps}"]
+with tempfile.TemporaryDirectory() as folder, hosts.hosts(2, 10, 10, 1500) as sent:
     if tool == "alone":
         members = [start(0, *script)]
     elif tool == "rumormill":
@@ -68,4 +67,4 @@ with tempfile.TemporaryDirectory() as folder:
         sources = [EXAMPLE.read_text().replace(LOOP, source) for source in sources]
         members = [start(member, sys.executable, "-c", source, *script[2:]) for member, source in enumerate(sources)]
     outputs = [member.communicate()[0].strip() for member in members]
-print(f"{' '.join([tool, steps, *every])}: {outputs[0]}, {(sent() - before) / 1e6:.1f} MB sent")
+print(f"{' '.join([tool, steps, *every])}: {outputs[0]}, {sent[0].total() / 1e6:.1f} MB sent")

@@ -129,7 +129,7 @@ class Member:
         seen = self._loss if self._loss is not None else loss_of_caller()
         # On a GPU, this also waits for the steps.
         loss = math.nan if seen is None else float(seen.detach() if torch.is_tensor(seen) else seen)
-        report = {
+        report: dict[str, Any] = {
             "steps": 0,
             "seconds": time.monotonic() - self._began,
             "minibatch": self._minibatch.hash,

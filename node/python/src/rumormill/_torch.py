@@ -71,7 +71,8 @@ class TorchModel:
         modes, devices = [layer.training for layer in self.switched], {p.device for p in self.module.parameters()}
         generators: list[tuple[Any, tuple[Any, ...]]] = [(torch, (torch.get_rng_state(),))]
         for device in devices:
-            if hasattr(kind := getattr(torch, device.type, None), "get_rng_state"):
+            kind: Any = getattr(torch, device.type, None)
+            if hasattr(kind, "get_rng_state"):
                 generators.append((kind, (kind.get_rng_state(device), device)))
         try:
             with torch.inference_mode(False):

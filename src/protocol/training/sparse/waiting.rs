@@ -14,7 +14,7 @@ use crate::sparse::monna::COMPARED_MIN;
 
 /// The grace time, as a part of the round's time so far. Two round trips and the shortest time of a busy machine are added.
 const GRACE: f64 = 0.25;
-const GRACE_MIN_S: f64 = 0.02;
+pub(super) const GRACE_MIN_S: f64 = 0.02;
 
 /// Without two thirds of the records, a round ends when nothing has come for this multiple of its usual time.
 const PATIENCE: f64 = 2.0;

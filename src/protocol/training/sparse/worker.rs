@@ -3,7 +3,7 @@
 //! A machine that is slower than the plan takes fewer steps. So does a node whose record has missed a round, perhaps on a slow
 //! line. Both are then done when the others are.
 
-use super::waiting::Exchange;
+use super::waiting::{Exchange, GRACE_MIN_S};
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
@@ -186,13 +186,22 @@ impl Worker {
             before.as_ref().is_some_and(|last| last.round + 1 == height && last.fate != Fate::Void);
         let (rated, rated_group_log2) =
             is_fresh.then(|| rated(node, origin)).flatten().unwrap_or_default();
+        // A script's schedule counts its own steps. So it leaves none out unless others would wait long for them.
+        let has_company = round
+            .senders
+            .iter()
+            .any(|other| *other != origin && deciding.state().was_present(*other));
+        let lag_s = self.step_s.unwrap_or(0.0) * f64::from(round.plan.steps) - round_s;
+        let takes_all = run.config.is_lockstep
+            || (run.rules.manifest.has_scripts()
+                && (!has_company || (lag_s < GRACE_MIN_S && self.spared == 0.0)));
         out.push(Output::Train(Job {
             rated,
             rated_group_log2,
             round: Round(height),
             owner: run.me,
             plan: round.plan,
-            steps: if run.config.is_lockstep { round.plan.steps } else { self.steps(&round.plan) },
+            steps: if takes_all { round.plan.steps } else { self.steps(&round.plan) },
             usual_length: deciding.state().usual_length(origin),
             member: origin.0,
             rate: settings.step,
