@@ -29,7 +29,10 @@ def route(devices: list[int], delay_s: float, sent: list[Counter[int]]) -> None:
     queue: deque[tuple[float, bytes]] = deque()
     while True:
         for device in select.select(devices, [], [], max(0, queue[0][0] - time.time()) if queue else None)[0]:
-            queue.append((time.time() + delay_s, packet := os.read(device, 1 << 16)))
+            try:
+                queue.append((time.time() + delay_s, packet := os.read(device, 1 << 16)))
+            except OSError:  # The hosts are gone.
+                return
             sent[devices.index(device)][int(time.time() / TICK_S)] += len(packet)
         while queue and queue[0][0] <= time.time():
             packet = queue.popleft()[1]

@@ -35,12 +35,12 @@ def fullness(sent: Counter[int], end: int) -> list[float]:
     return [size / seconds / 12.5e6 for size, seconds in sizes if size > 2e6]
 
 
-settings = ["--members=4", f"--max-steps={5 * rounds}", "--local-steps=5", "--group=16"]
+settings = ["--members=4", f"--max-steps={5 * rounds}", "--local-steps=5", "--group=32"]
 subprocess.run(["rumormill", "init", *settings, *script], check=True)
 with hosts(5, 100, 50, 9000) as sent:
     nodes, peaks, disk = {host: node(host) for host in range(4)}, Counter[int](), {}
     was_killed, late_at = False, 1 << 62
-    while nodes[0].poll() is None or any(process.poll() is None for process in nodes.values()):
+    while any(process.poll() is None for process in nodes.values()):
         time.sleep(1)
         for host, process in nodes.items():
             with suppress(OSError, IndexError):
@@ -48,7 +48,7 @@ with hosts(5, 100, 50, 9000) as sent:
                 peaks[host] = max(peaks[host], 1024 * int(peak))
         status = subprocess.run(["rumormill", "status", "--json", "--data-dir=0"], capture_output=True).stdout
         done = json.loads(status or "{}").get("round", 0)
-        disk[done] = int(subprocess.run(["du", "-sm", "0"], capture_output=True).stdout.split()[0])
+        disk[done] = int(subprocess.run(["du", "-sm", "0"], capture_output=True).stdout[:-3] or 0)
         if done >= 6 and not was_killed:
             nodes[3].kill()
             nodes[3].wait()

@@ -59,7 +59,7 @@ def test_members_end_with_one_model_and_only_the_first_is_seen():
 
 
 def test_monna_leaves_a_liar_out():
-    flags = "--nodes 4 --max-steps 120 --faulty 1:sign-flip:10 --json"
+    flags = "--nodes 4 --max-steps 120 --faulty 1:scaled-sign-flip --json"
     out, _ = local(flags)
     assert json.loads(out)["faulty"][0]["selected_fraction"] < 0.2
     defended = torch.load("0.pt")

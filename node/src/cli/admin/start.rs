@@ -44,6 +44,12 @@ pub(crate) fn run(args: &StartArgs) -> Result<u8> {
     let log = log.with_context(|| format!("cannot write a log in {}", home.display()))?;
     let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
     let mut arguments = args.arguments.clone();
+    // The parser has taken a `--` that comes first. `node` and `share` have no other argument that is no flag.
+    if args.command != "join"
+        && arguments.first().is_some_and(|first| !first.as_encoded_bytes().starts_with(b"-"))
+    {
+        arguments.insert(0, "--".into());
+    }
     let line = [OsString::from("rumormill"), args.command.clone().into()]
         .into_iter()
         .chain(arguments.clone());

@@ -114,13 +114,17 @@ impl ScriptMember {
         self.next.take_if(|_| self.open.is_none())
     }
 
-    /// Makes the record of a round. `None` if the script has taken no steps.
+    /// Makes the record of a round. `None` if the script takes no part in it.
     fn close(&mut self, learner: &mut Learner, open: &OpenRound, taken: Steps) -> Option<Trained> {
-        if taken.last && taken.steps > 0 {
+        taken.loss.into_iter().for_each(|loss| self.session.set_loss(loss));
+        let steps = taken.steps.min(open.job.steps);
+        if steps == 0 {
+            // A round in which no member reports a step would not end.
+            return (!taken.last).then(|| Trained { steps: 1, ..open.skipped() });
+        }
+        if taken.last {
             self.phase = Phase::Leaving;
         }
-        taken.loss.into_iter().for_each(|loss| self.session.set_loss(loss));
-        let steps = Some(taken.steps.min(open.job.steps)).filter(|steps| *steps > 0)?;
         self.steps += u64::from(steps);
         let is_behind =
             (self.steps as f64) < BEHIND * (open.job.plan.first_step + u64::from(steps)) as f64;

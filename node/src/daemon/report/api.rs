@@ -170,6 +170,9 @@ pub struct Status {
     /// The steps of a member, if the run has scripts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub steps: Option<StepCount>,
+    /// The last training loss of this node's script, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub training_loss: Option<f64>,
     /// Heights certified.
     pub certified: u64,
     /// Heights of the run.
@@ -219,7 +222,11 @@ pub(crate) enum Call {
 impl Status {
     pub(crate) fn to_text(&self) -> String {
         let progress = match self.steps {
-            Some(steps) => format!("round     {}\ntraining  {steps}", self.round),
+            Some(steps) => {
+                let loss =
+                    self.training_loss.map(|loss| format!(", loss {loss:.4}")).unwrap_or_default();
+                format!("round     {}\ntraining  {steps}{loss}", self.round)
+            }
             None => format!(
                 "round     {} of {}\ncertified {} of {} heights",
                 self.round, self.rounds, self.certified, self.heights

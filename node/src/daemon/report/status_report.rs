@@ -68,12 +68,15 @@ impl Inspector<'_> {
     pub(crate) fn status(&self) -> Status {
         let (state, links) = (self.protocol.state(), self.peers.links.values());
         let name = |origin: &Origin| state.roster().id(*origin).map(name_of);
+        let steps = StepCount::of(self.protocol);
+        let last = self.reports.history.as_ref().and_then(|history| history.points.last());
         Status {
             run: self.protocol.rules().id.to_string(),
             node: name_of(&self.protocol.id()),
             round: self.protocol.training().round().0,
             rounds: RunLength::of(self.protocol).rounds,
-            steps: StepCount::of(self.protocol),
+            steps,
+            training_loss: steps.and(last).map(|last| last.train_loss),
             certified: self.protocol.certified(),
             heights: self.protocol.state().heights(self.protocol.manifest()),
             probes: self.protocol.stats().slots,

@@ -47,7 +47,9 @@ pub struct Fetch {
     /// Maximum length of each file.
     room: [u64; 2],
     snapshot: Vec<u8>,
+    /// The model or the data. Helpers may have filled places beyond the bytes that are here in a row.
     state: Vec<u8>,
+    in_a_row: usize,
     part: Part,
     total: Option<u64>,
     helpers: Helpers,
@@ -96,6 +98,7 @@ impl Fetch {
             room: [snapshot_len_max, 4 * parameters + HEADER_MAX],
             snapshot: Vec::new(),
             state: Vec::new(),
+            in_a_row: 0,
             part: Part::Snapshot,
             total: None,
             helpers: Helpers::default(),
@@ -116,7 +119,7 @@ impl Fetch {
             Part::Pieces => {
                 (self.helpers.hashes.len(), HASH_LEN as u64 * self.room[1].div_ceil(CHUNK as u64))
             }
-            Part::Model | Part::Data => (self.state.len(), self.room[1]),
+            Part::Model | Part::Data => (self.in_a_row, self.room[1]),
         }
     }
 
@@ -124,7 +127,7 @@ impl Fetch {
     pub fn ask_helpers(&mut self, mut request: impl FnMut(NodeId, Request) -> Option<RequestId>) {
         let (certified, part) = (self.certified.0, self.part);
         if part == Part::Model {
-            self.helpers.ask(self.state.len() / CHUNK, |helper, piece| {
+            self.helpers.ask(self.in_a_row / CHUNK, |helper, piece| {
                 request(
                     helper,
                     Request::Checkpoint { certified, part, offset: (piece * CHUNK) as u64 },
@@ -134,8 +137,12 @@ impl Fetch {
     }
 
     /// Takes the answer of a helper. Returns `false` if no helper was asked so.
-    pub fn take_help(&mut self, id: RequestId, bytes: Option<&[u8]>) -> bool {
-        self.helpers.take(id, bytes)
+    pub fn take_help(&mut self, id: RequestId, bytes: &[u8]) -> bool {
+        let is_awaited = self.helpers.awaits(id);
+        if let Some(offset) = self.helpers.check(id, bytes).map(|piece| piece * CHUNK) {
+            put(&mut self.state, offset, bytes);
+        }
+        is_awaited
     }
 
     /// Prepares the download of the base model of a run that continues another one.
@@ -175,21 +182,13 @@ impl Fetch {
     /// Adds the next piece of a file, and those of helpers that follow it. Returns whether everything is complete; `None` if a
     /// piece does not fit.
     pub fn take(&mut self, total: u64, bytes: &[u8]) -> Option<bool> {
-        let mut is_complete = self.append(total, bytes)?;
-        while let Some(piece) =
-            self.helpers.remove(self.state.len() / CHUNK).filter(|_| !is_complete)
-        {
-            is_complete = self.append(total, &piece)?;
-        }
-        Some(is_complete)
-    }
-
-    fn append(&mut self, total: u64, bytes: &[u8]) -> Option<bool> {
         let (held, room) = self.held();
-        let due = total.checked_sub(held as u64)?.min(CHUNK as u64);
         // Pieces must have full length. So a neighbor cannot prolong the download with short ones.
-        let fits = due > 0 && bytes.len() as u64 == due && total <= room;
-        if !fits || *self.total.get_or_insert(total) != total {
+        let is_whole = |held: usize, len: usize| {
+            len > 0 && len as u64 == total.saturating_sub(held as u64).min(CHUNK as u64)
+        };
+        if !is_whole(held, bytes.len()) || total > room || *self.total.get_or_insert(total) != total
+        {
             return None;
         }
         let (file, next) = match self.part {
@@ -198,10 +197,21 @@ impl Fetch {
             Part::Pieces => (&mut self.helpers.hashes, Some(Part::Model)),
             Part::Model | Part::Data => (&mut self.state, None),
         };
-        file.extend_from_slice(bytes);
-        if (file.len() as u64) < total {
+        put(file, held, bytes);
+        if next.is_none() {
+            self.in_a_row += bytes.len();
+            while let Some(len) = self
+                .helpers
+                .remove(self.in_a_row.div_ceil(CHUNK))
+                .filter(|len| is_whole(self.in_a_row, *len))
+            {
+                self.in_a_row += len;
+            }
+        }
+        if (self.held().0 as u64) < total {
             return Some(false);
         }
+        self.state.truncate(self.in_a_row);
         (self.total, self.part) = (None, next.unwrap_or(self.part));
         Some(next.is_none())
     }
@@ -250,6 +260,12 @@ impl Fetch {
         );
         Ok((snapshot, checkpoint.state))
     }
+}
+
+/// Writes bytes into a file in memory, which grows as needed.
+fn put(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
+    file.resize(file.len().max(offset + bytes.len()), 0);
+    file[offset..][..bytes.len()].copy_from_slice(bytes);
 }
 
 /// The models that other nodes are fetching. On a slow line, that takes longer than a model is usually kept.
@@ -427,7 +443,7 @@ mod tests {
             {
                 let mut bytes = answer(request.clone()).1;
                 bytes[0] ^= u8::from(*helper == liar);
-                assert!(fetch.take_help(RequestId(id as u64), Some(&bytes)));
+                assert!(fetch.take_help(RequestId(id as u64), &bytes));
             }
         }
         assert!(fetch.state == model && from_source <= 2 + 7, "{from_source}");

@@ -25,7 +25,8 @@ pub(super) struct Helpers {
     asked: BTreeMap<RequestId, (NodeId, usize)>,
     /// The hashes of all pieces, one after the other.
     pub(super) hashes: Vec<u8>,
-    pieces: BTreeMap<usize, Vec<u8>>,
+    /// The pieces that have come, with their lengths.
+    pieces: BTreeMap<usize, usize>,
 }
 
 impl Helpers {
@@ -57,21 +58,24 @@ impl Helpers {
         }
     }
 
-    /// Takes an answer. Returns `false` if it is not that of a helper. One that lacks the piece, or sends another, is asked no more.
-    pub(super) fn take(&mut self, id: RequestId, bytes: Option<&[u8]>) -> bool {
-        let Some((helper, piece)) = self.asked.remove(&id) else { return false };
-        let hash = &self.hashes[piece * HASH_LEN..][..HASH_LEN];
-        if let Some(bytes) =
-            bytes.filter(|bytes| bytes.len() <= CHUNK && blake3::hash(bytes) == *hash)
-        {
-            self.pieces.insert(piece, bytes.to_vec());
-            self.idle.push(helper);
-        }
-        true
+    /// Whether a helper was asked so.
+    pub(super) fn awaits(&self, id: RequestId) -> bool {
+        self.asked.contains_key(&id)
     }
 
-    /// Takes out this piece, if it is here, and forgets the earlier ones.
-    pub(super) fn remove(&mut self, piece: usize) -> Option<Vec<u8>> {
+    /// Checks the answer of a helper. Returns the number of the piece if it is right. Otherwise, the helper is asked no more.
+    pub(super) fn check(&mut self, id: RequestId, bytes: &[u8]) -> Option<usize> {
+        let (helper, piece) = self.asked.remove(&id)?;
+        let hash = &self.hashes[piece * HASH_LEN..][..HASH_LEN];
+        ((1..=CHUNK).contains(&bytes.len()) && blake3::hash(bytes) == *hash).then(|| {
+            self.pieces.insert(piece, bytes.len());
+            self.idle.push(helper);
+            piece
+        })
+    }
+
+    /// The length of this piece, if it has come. It and the earlier ones are forgotten.
+    pub(super) fn remove(&mut self, piece: usize) -> Option<usize> {
         self.pieces = self.pieces.split_off(&piece);
         self.pieces.remove(&piece)
     }

@@ -73,7 +73,7 @@ impl StateSync {
             _ => None,
         };
         if let Some(fetch) = &mut self.fetch
-            && fetch.take_help(id, piece.as_ref().map(|(_, bytes)| &bytes[..]))
+            && fetch.take_help(id, piece.as_ref().map_or(&[], |(_, bytes)| bytes))
         {
             ask_helpers(fetch, network);
             return None;
