@@ -7,6 +7,7 @@ use super::{Learner, STATE_MAX};
 use crate::base::float::pow2_f64;
 use crate::model::params::{Layout, Tensor};
 use crate::sparse::buffers;
+use crate::sparse::feedback::own_part;
 use crate::sparse::job::{Job, Trained};
 use crate::sparse::monna::Ratings;
 
@@ -69,8 +70,12 @@ impl Learner {
         let mut piece = vec![0.0; PIECE];
         pieces(self.state.layout()).try_for_each(|(index, tensor, first, len)| {
             self.state.write_part(index, first, None, &mut piece[..len]);
-            if open.is_some() && !tensor.is_buffer() {
-                self.feedback.add_own(tensor.offset + first, &mut piece[..len]);
+            if let Some(open) = open.filter(|_| !tensor.is_buffer()) {
+                self.feedback.add_own(
+                    tensor.offset + first,
+                    own_part(open.job.members),
+                    &mut piece[..len],
+                );
             }
             write(&piece[..len])
         })
@@ -162,6 +167,7 @@ mod tests {
             rated_group_log2: 0,
             usual_length: Some(0.1),
             member: 0,
+            members: 2,
         });
         let read = |piece: &mut [f32]| {
             piece.fill(moved);

@@ -15,6 +15,17 @@ const KEPT: f32 = 0.97;
 /// The part of the rest that a member keeps in its own weights. With none, it would learn the same again in each round.
 const OWN: f32 = 0.6;
 
+/// The part of the rest that a script keeps in its weights, among this number of members. The fewer they are, the more of its rest
+/// ends in the agreed model. A script that is alone keeps all, so it trains as it would without a node.
+pub fn own_part(members: usize) -> f32 {
+    match members {
+        0 | 1 => 1.0,
+        2 => 0.8,
+        3 => 0.7,
+        _ => OWN,
+    }
+}
+
 /// A member's *rest*: one number per parameter.
 #[derive(Debug, Default)]
 pub struct ErrorFeedback {
@@ -41,12 +52,12 @@ impl ErrorFeedback {
         }
     }
 
-    /// Turns agreed weights, from this place in the flat arrays on, into those with which a round begins.
-    pub fn add_own(&self, offset: usize, weights: &mut [f32]) {
+    /// Adds a `part` of the rest to the agreed weights from this place in the flat arrays on.
+    pub fn add_own(&self, offset: usize, part: f32, weights: &mut [f32]) {
         weights
             .iter_mut()
             .zip(&self.rest[offset..])
-            .for_each(|(weight, rest)| *weight += OWN * rest);
+            .for_each(|(weight, rest)| *weight += part * rest);
     }
 
     /// Adds how far the weights from this place on have moved in a round. Returns the new numbers of the rest.

@@ -1,4 +1,4 @@
-"""Two members with a core each train the GPT example over links of 10 Mbit/s: python race.py TOOL TEXT STEPS [H]
+"""Two members with a core each train the GPT example over links of 10 Mbit/s: python race.py TOOL TEXT STEPS [H|FLAGS]
 
 TOOL is alone, rumormill, torchft or hivemind.
 The rivals take H steps between exchanges. Their lines go before the example's loop.
@@ -31,6 +31,7 @@ torchft.local_sgd.DiLoCo(manager, [model], optimizer, outer, {steps}, pin_memory
 torch.manual_seed(100 + {member})
 """
 HIVEMIND = """
+torch.jit.script = lambda function: function  # PyTorch 2.16 has none
 import hivemind
 peers, file = [], Path("{folder}/peer")
 while {member} and not (peers := file.exists() and file.read_text().split()):
@@ -57,7 +58,7 @@ with tempfile.TemporaryDirectory() as folder, hosts.hosts(2, 10, 10, 1500) as se
     if tool == "alone":
         members = [start(0, *script)]
     elif tool == "rumormill":
-        share = ["share", f"--run={folder}/run.toml", f"--max-steps={steps}", "--announce=10.77.0.10:4001"]
+        share = ["share", f"--run={folder}/run.toml", f"--max-steps={steps}", "--announce=10.77.0.10:4001", *every]
         members = [start(0, tool, *share, "--listen=10.77.0.10:4001", f"--data-dir={folder}/0", "--", *script)]
         assert members[0].stdout
         members.append(start(1, *members[0].stdout.readline().split(), f"--data-dir={folder}/1", "--", *script))

@@ -187,14 +187,15 @@ impl Worker {
         let (rated, rated_group_log2) =
             is_fresh.then(|| rated(node, origin)).flatten().unwrap_or_default();
         // A script's schedule counts its own steps. So it leaves none out unless others would wait long for them.
-        let has_company = round
+        let others = round
             .senders
             .iter()
-            .any(|other| *other != origin && deciding.state().was_present(*other));
+            .filter(|other| **other != origin && deciding.state().was_present(**other));
+        let members = 1 + others.count();
         let lag_s = self.step_s.unwrap_or(0.0) * f64::from(round.plan.steps) - round_s;
         let takes_all = run.config.is_lockstep
             || (run.rules.manifest.has_scripts()
-                && (!has_company || (lag_s < GRACE_MIN_S && self.spared == 0.0)));
+                && (members == 1 || (lag_s < GRACE_MIN_S && self.spared == 0.0)));
         out.push(Output::Train(Job {
             rated,
             rated_group_log2,
@@ -204,6 +205,7 @@ impl Worker {
             steps: if takes_all { round.plan.steps } else { self.steps(&round.plan) },
             usual_length: deciding.state().usual_length(origin),
             member: origin.0,
+            members,
             rate: settings.step,
             sends: round.senders.contains(&origin),
             last: before
