@@ -73,7 +73,7 @@ impl Learner {
             if let Some(open) = open.filter(|_| !tensor.is_buffer()) {
                 self.feedback.add_own(
                     tensor.offset + first,
-                    own_part(open.job.members),
+                    own_part(open.job.is_alone),
                     &mut piece[..len],
                 );
             }
@@ -167,7 +167,7 @@ mod tests {
             rated_group_log2: 0,
             usual_length: Some(0.1),
             member: 0,
-            members: 2,
+            is_alone: false,
         });
         let read = |piece: &mut [f32]| {
             piece.fill(moved);

@@ -15,15 +15,10 @@ const KEPT: f32 = 0.97;
 /// The part of the rest that a member keeps in its own weights. With none, it would learn the same again in each round.
 const OWN: f32 = 0.6;
 
-/// The part of the rest that a script keeps in its weights, among this number of members. The fewer they are, the more of its rest
-/// ends in the agreed model. A script that is alone keeps all, so it trains as it would without a node.
-pub fn own_part(members: usize) -> f32 {
-    match members {
-        0 | 1 => 1.0,
-        2 => 0.8,
-        3 => 0.7,
-        _ => OWN,
-    }
+/// The part of the rest that a script keeps in its weights. What it lacks, it learns again, which lengthens its steps. A script's
+/// learning rate may leave no room for that: with 0.6, an LSTM learns less than alone. One that `is_alone` keeps all.
+pub fn own_part(is_alone: bool) -> f32 {
+    if is_alone { 1.0 } else { 0.8 }
 }
 
 /// A member's *rest*: one number per parameter.

@@ -30,8 +30,8 @@ pub struct Job {
     pub usual_length: Option<f32>,
     /// This member's number in the roster.
     pub member: u16,
-    /// The number of members that are expected to send, with this one.
-    pub members: usize,
+    /// Whether no other member is expected to send.
+    pub is_alone: bool,
 }
 
 /// What became of a member's last round.

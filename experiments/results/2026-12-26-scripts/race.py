@@ -1,7 +1,6 @@
 """Two members with a core each train the GPT example over links of 10 Mbit/s: python race.py TOOL TEXT STEPS [H|FLAGS]
 
-TOOL is alone, rumormill, torchft or hivemind.
-The rivals take H steps between exchanges. Their lines go before the example's loop.
+TOOL is alone, rumormill or torchft. torchft takes H steps between exchanges. Its lines go before the example's loop.
 """
 
 import os
@@ -30,21 +29,6 @@ outer = torch.optim.SGD(model.parameters(), 0.8, 0.7, nesterov=True)
 torchft.local_sgd.DiLoCo(manager, [model], optimizer, outer, {steps}, pin_memory=False).__enter__()
 torch.manual_seed(100 + {member})
 """
-HIVEMIND = """
-torch.jit.script = lambda function: function  # PyTorch 2.16 has none
-import hivemind
-peers, file = [], Path("{folder}/peer")
-while {member} and not (peers := file.exists() and file.read_text().split()):
-    time.sleep(0.1)
-dht = hivemind.DHT(peers, host_maddrs=["/ip4/10.77.0.1{member}/tcp/0"], start=True)
-file.write_text(str(dht.get_visible_maddrs()[0]))
-optimizer = hivemind.Optimizer(
-    dht=dht, run_id="gpt", optimizer=optimizer, batch_size_per_step=1, target_batch_size=2 * {steps},
-    use_local_updates=True, matchmaking_time=1.0, averaging_timeout=30.0,
-    state_averaging_compression=hivemind.Float16Compression(),
-)
-torch.manual_seed(100 + {member})
-"""
 
 
 def start(member: int, *command: str) -> subprocess.Popen[str]:
@@ -63,8 +47,7 @@ with tempfile.TemporaryDirectory() as folder, hosts.hosts(2, 10, 10, 1500) as se
         assert members[0].stdout
         members.append(start(1, *members[0].stdout.readline().split(), f"--data-dir={folder}/1", "--", *script))
     else:
-        lines = {"torchft": TORCHFT, "hivemind": HIVEMIND}[tool]
-        sources = [lines.format(member=member, steps=every[0], folder=folder) + LOOP for member in range(2)]
+        sources = [TORCHFT.format(member=member, steps=every[0]) + LOOP for member in range(2)]
         sources = [EXAMPLE.read_text().replace(LOOP, source) for source in sources]
         members = [start(member, sys.executable, "-c", source, *script[2:]) for member, source in enumerate(sources)]
     outputs = [member.communicate()[0].strip() for member in members]

@@ -187,15 +187,14 @@ impl Worker {
         let (rated, rated_group_log2) =
             is_fresh.then(|| rated(node, origin)).flatten().unwrap_or_default();
         // A script's schedule counts its own steps. So it leaves none out unless others would wait long for them.
-        let others = round
+        let is_alone = round
             .senders
             .iter()
-            .filter(|other| **other != origin && deciding.state().was_present(**other));
-        let members = 1 + others.count();
+            .all(|other| *other == origin || !deciding.state().was_present(*other));
         let lag_s = self.step_s.unwrap_or(0.0) * f64::from(round.plan.steps) - round_s;
         let takes_all = run.config.is_lockstep
             || (run.rules.manifest.has_scripts()
-                && (members == 1 || (lag_s < GRACE_MIN_S && self.spared == 0.0)));
+                && (is_alone || (lag_s < GRACE_MIN_S && self.spared == 0.0)));
         out.push(Output::Train(Job {
             rated,
             rated_group_log2,
@@ -205,7 +204,7 @@ impl Worker {
             steps: if takes_all { round.plan.steps } else { self.steps(&round.plan) },
             usual_length: deciding.state().usual_length(origin),
             member: origin.0,
-            members,
+            is_alone,
             rate: settings.step,
             sends: round.senders.contains(&origin),
             last: before
