@@ -1,6 +1,7 @@
 use super::*;
 use crate::simulator::bookkeeper::Bookkeeper;
 use rumormill::aggregation::Rule;
+use rumormill::base::id::Round;
 use rumormill::protocol::EdgeCount;
 use rumormill::run::manifest::Founders;
 use rumormill::run::manifest::Subspace;
