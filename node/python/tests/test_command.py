@@ -5,7 +5,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -92,28 +91,21 @@ def test_a_script_that_diverges_alone_is_not_held_up():
     assert "has grown beyond ±64" in err and "IDENTICAL" in err
 
 
-def test_a_late_script_with_its_first_learning_rate_does_not_spoil_the_model():
-    decay = "optimizer.param_groups[0]['lr'] = 0.01 * (1 - step / 400) if step < 150 else 1e-4"
-    pause = "while step == 200 and not os.path.exists('late'): open('due', 'w'); time.sleep(0.05)"
-    share = f"share {NODE} --data-dir a --members 1 --max-steps 400 --local-steps 10"
-    maker = start(share, *LOOP, "a.pt", decay, pause, "time.sleep(0.01 * (step > 200))", STEPS="400")
-    try:
-        join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b"
-        while not Path("due").exists() and maker.poll() is None:
-            time.sleep(0.05)
-        late = start(join, *LOOP, "b.pt", "optimizer.param_groups[0]['lr'] = 1", STEPS="400")
-        next(line for line in late.stderr if "catching up" in line)
-        Path("late").touch()
-        out, err = end(late)
-        assert float(out) > 0.85 and "this node is a member" in err
-        end(maker)
-    finally:
-        maker.kill()
+@pytest.mark.parametrize(("steps", "is_behind"), [("1", True), ('order["steps"]', False)])
+def test_a_member_that_is_behind_moves_the_model_little_more_than_the_others(steps, is_behind):
+    moves = '[1.0, 1.0] if order["member"] and order["step"] >= 20 else [1e-4, 1e-4]'
+    source = (EXAMPLES / "own_loop.py").read_text().replace("[slope - first[0], height - first[1]]", moves)
+    source = source.replace('steps=order["steps"]', f'steps={steps} if order["member"] else order["steps"]')
+    Path("hot.py").write_text(source)
+    out, _ = end(start("local --no-page --max-steps 200 --local-steps 10", sys.executable, "hot.py"))
+    assert ("y = 0.0 x + 0.0" in out) == is_behind
 
 
 def test_ctrl_c_reaches_the_scripts_once_and_their_exit_code_counts():
     catch = "try: print(flush=True) or time.sleep(60)\nexcept KeyboardInterrupt: time.sleep(1) or sys.exit(7)"
-    process = start("local --no-page --nodes 1", *LOOP, "unused.pt", catch)
+    # A test that runs in the background inherits that the signal is ignored.
+    listen = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler)"
+    process = start("local --no-page --nodes 1", *LOOP, "unused.pt", listen, catch)
     process.stdout.readline()
     process.send_signal(signal.SIGINT)
     assert "Traceback" not in end(process, 7)[1]
