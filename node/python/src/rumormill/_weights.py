@@ -125,7 +125,8 @@ class Weights:
 
     def read(self, numbers: torch.Tensor) -> None:
         for value, part in self.parts(numbers):
-            value.copy_(part if value.is_floating_point() else part.round())
+            # The median of two counters may be no integer. It is cut off, as when an export is loaded.
+            value.copy_(part)
         torch.clear_autocast_cache()
 
     def are_near(self, numbers: torch.Tensor) -> bool:
