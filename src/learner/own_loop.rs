@@ -17,7 +17,7 @@ const PIECE: usize = 1 << 15;
 /// A member that is behind sends records of at most this multiple of the others' length.
 const BEHIND_LENGTH: f64 = 1.25;
 
-/// A round whose steps are being taken.
+/// A round that has begun, and has not ended.
 #[derive(Clone, Debug)]
 pub struct OpenRound {
     /// Its job.
@@ -81,7 +81,7 @@ impl Learner {
         })
     }
 
-    /// Ends a round of so many steps. `read` gives how far each parameter has moved, and then the value of each buffer.
+    /// Ends a round in which the member took `steps` steps. `read` gives how far each parameter has moved, and then the value of each buffer.
     ///
     /// A member `is_behind` if it has taken far fewer steps than the run. Its learning rate may be much higher than the others' then.
     ///

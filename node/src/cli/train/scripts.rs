@@ -58,7 +58,7 @@ pub(crate) fn around(
     Ok(codes.into_iter().find(|code| *code != 0).unwrap_or(own))
 }
 
-/// Opens the session of one of so many scripts whose nodes need memory yet.
+/// Opens the session of a script. The free memory must suffice for this number of `nodes`.
 fn open(socket: UnixStream, fixed: Option<&Path>, nodes: usize) -> Result<Option<Arc<Session>>> {
     Ok(Session::open(socket.try_clone()?, socket, fixed, nodes, available())?.map(Arc::new))
 }
