@@ -74,7 +74,7 @@ def test_a_run_can_begin_with_an_export():
 
 
 def test_a_loss_with_random_numbers_of_its_own_is_named(capsys):
-    for generator, is_named in (np.random, False), (np.random.default_rng(), True):
+    for generator, is_named in (np.random, False), (np.random.default_rng(1), True):
         model = {"weights": np.ones(2)}
         rumormill.local(model, lambda rows, draw=generator.random: 99 + draw(), rows=9, nodes=1, rounds=2, no_page=True)
         assert ("for the same rows and seed" in capsys.readouterr().err) == is_named
