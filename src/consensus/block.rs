@@ -14,7 +14,7 @@ use rumormill_base::keys::{Keys, Scheme, Signature};
 use crate::ledger::{Ledger, Segment, SegmentLimits, Tag};
 use crate::roster::Roster;
 use crate::simplex::{Ballot, Question, View, VoteKind, VoteSignature};
-use crate::ticket::Invitation;
+use crate::ticket::{Invitation, Revocation};
 
 pub use rumormill_base::digest::{ChainDigest, ModelDigest, SetDigest};
 
@@ -61,6 +61,8 @@ pub enum Control {
         /// The node's signature over run, height and its request.
         signature: Signature,
     },
+    /// The run's creator withdraws a ticket, or removes a member. Runs of versions 15 and 19 have no such records.
+    Revoke(Revocation),
 }
 
 /// The kind of a control record, and its node. A height has at most one record with the same key.
@@ -70,6 +72,8 @@ pub enum ControlKey {
     Join(NodeId),
     /// The key of a [`Control::Leave`] or a [`Control::Hand`].
     Leave(NodeId),
+    /// The key of a [`Control::Revoke`].
+    Revoke(NodeId),
 }
 
 impl Control {
@@ -105,7 +109,7 @@ impl Control {
             Control::Join { id, invitation, signature } => {
                 hasher.update(b"join ").update(&id.0).update(&signature.0);
                 if let Some(Invitation { ticket, signature }) = invitation {
-                    hasher.update(&ticket.key.0).update(&ticket.uses.to_le_bytes());
+                    hasher.update(&ticket.key.0).update(&ticket.terms.bytes());
                     hasher.update(&ticket.signature.0).update(&signature.0);
                 }
             }
@@ -115,6 +119,9 @@ impl Control {
             Control::Hand { id, to, signature } => {
                 hasher.update(b"hand ").update(&id.0).update(&to.0).update(&signature.0);
             }
+            Control::Revoke(Revocation { key, signature }) => {
+                hasher.update(b"revok").update(&key.0).update(&signature.0);
+            }
         }
     }
 
@@ -123,15 +130,17 @@ impl Control {
         match self {
             Control::Join { id, .. } => ControlKey::Join(*id),
             Control::Leave { id, .. } | Control::Hand { id, .. } => ControlKey::Leave(*id),
+            Control::Revoke(revocation) => ControlKey::Revoke(revocation.key),
         }
     }
 
-    /// Whether the node that the record names has signed it.
+    /// Whether the node that the record names has signed it. No node signs a revocation.
     pub fn is_signed(&self, run: &RunId, height: Height, scheme: Scheme) -> bool {
         let (kind, ids, signature) = match self {
             Control::Join { id, signature, .. } => (b"join ", &[id][..], signature),
             Control::Leave { id, signature } => (b"leave", &[id][..], signature),
             Control::Hand { id, to, signature } => (b"hand ", &[id, to][..], signature),
+            Control::Revoke(_) => return false,
         };
         scheme.verify(ids[0], &wish(kind, run, height, ids), signature)
     }

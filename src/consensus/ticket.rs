@@ -3,7 +3,12 @@
 //! A ticket is a new key that the run's key has signed, for one member or for several. A node that joins signs its own
 //! identity with the ticket's key. So a node that sees this signature cannot use the ticket itself.
 
-use bincode::{Decode, Encode};
+use std::num::NonZeroU64;
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode, impl_borrow_decode};
 use rumormill_base::id::{NodeId, RunId};
 use rumormill_base::keys::{Keys, Scheme, Signature};
 
@@ -12,10 +17,78 @@ use rumormill_base::keys::{Keys, Scheme, Signature};
 pub struct Ticket {
     /// The ticket's own key.
     pub key: NodeId,
-    /// Number of members that may join with it.
-    pub uses: u16,
+    /// How often and how long it counts.
+    pub terms: Terms,
     /// The signature of the run's key.
     pub signature: Signature,
+}
+
+/// How often and how long a ticket counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Terms {
+    /// Number of members that may join with it.
+    pub uses: u16,
+    /// When it expires, in seconds since 1970. Runs of protocols 15 and 19 have no such tickets.
+    pub expires: Option<NonZeroU64>,
+}
+
+impl Terms {
+    /// Those of a ticket that never expires.
+    pub fn lasting(uses: u16) -> Terms {
+        Terms { uses, expires: None }
+    }
+
+    /// Whether the ticket has expired at this time, in seconds since 1970.
+    pub fn has_expired(self, clock: u64) -> bool {
+        self.expires.is_some_and(|expires| expires.get() <= clock)
+    }
+
+    /// The bytes that hashes cover.
+    pub(crate) fn bytes(self) -> Vec<u8> {
+        let expires = self.expires.iter().flat_map(|expires| expires.get().to_le_bytes());
+        self.uses.to_le_bytes().into_iter().chain(expires).collect()
+    }
+}
+
+/// Both are one number. So the terms of a lasting ticket have the bytes that released programs know.
+impl Encode for Terms {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        (self.expires.map_or(0, NonZeroU64::get) << 16 | u64::from(self.uses)).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Terms {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Terms, DecodeError> {
+        let both = u64::decode(decoder)?;
+        Ok(Terms { uses: both as u16, expires: NonZeroU64::new(both >> 16) })
+    }
+}
+
+impl_borrow_decode!(Terms);
+
+/// The word of the run's key that a ticket or a member no longer counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Revocation {
+    /// The key of the ticket, or the identity of the member.
+    pub key: NodeId,
+    /// The signature of the run's key.
+    pub signature: Signature,
+}
+
+impl Revocation {
+    /// Revokes a key.
+    pub fn new(run: &RunId, run_key: &Keys, key: NodeId) -> Revocation {
+        Revocation { key, signature: run_key.sign(&revocation_statement(run, &key)) }
+    }
+
+    /// Whether the run's key signed it.
+    pub fn is_valid(&self, run: &RunId, scheme: Scheme, run_key: &NodeId) -> bool {
+        scheme.verify(run_key, &revocation_statement(run, &self.key), &self.signature)
+    }
+}
+
+fn revocation_statement(run: &RunId, key: &NodeId) -> [u8; 32] {
+    blake3::derive_key("rumormill v20 revocation", &[run.0, key.0].concat())
 }
 
 /// A ticket that was used.
@@ -63,9 +136,9 @@ impl std::fmt::Debug for Guest {
     }
 }
 
-fn ticket_statement(run: &RunId, key: &NodeId, uses: u16) -> [u8; 32] {
+fn ticket_statement(run: &RunId, key: &NodeId, terms: Terms) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new_derive_key("rumormill v3 ticket");
-    hasher.update(&run.0).update(&key.0).update(&uses.to_le_bytes());
+    hasher.update(&run.0).update(&key.0).update(&terms.bytes());
     *hasher.finalize().as_bytes()
 }
 
@@ -77,10 +150,10 @@ fn guest_statement(run: &RunId, guest: &NodeId) -> [u8; 32] {
 
 impl Guest {
     /// A new ticket of a run.
-    pub fn new(run: &RunId, run_key: &Keys, keys: Keys, uses: u16) -> Guest {
+    pub fn new(run: &RunId, run_key: &Keys, keys: Keys, terms: Terms) -> Guest {
         let key = keys.id();
-        let signature = run_key.sign(&ticket_statement(run, &key, uses));
-        Guest { ticket: Ticket { key, uses, signature }, keys }
+        let signature = run_key.sign(&ticket_statement(run, &key, terms));
+        Guest { ticket: Ticket { key, terms, signature }, keys }
     }
 
     /// The pass of a node that has this ticket.
@@ -97,7 +170,7 @@ impl Guest {
 impl Ticket {
     /// Whether the run's key signed it.
     pub fn is_valid(&self, run: &RunId, scheme: Scheme, run_key: &NodeId) -> bool {
-        scheme.verify(run_key, &ticket_statement(run, &self.key, self.uses), &self.signature)
+        scheme.verify(run_key, &ticket_statement(run, &self.key, self.terms), &self.signature)
     }
 }
 
@@ -116,7 +189,7 @@ mod tests {
     #[test]
     fn a_ticket_invites_only_who_holds_its_key() {
         let (run, run_key) = (RunId([3; 32]), Keys::simulated(0));
-        let guest = Guest::new(&run, &run_key, Keys::simulated(1), 2);
+        let guest = Guest::new(&run, &run_key, Keys::simulated(1), Terms::lasting(2));
         let (friend, other) = (Keys::simulated(2).id(), Keys::simulated(3).id());
         let invitation = guest.invite(&run, &friend);
         let is_for = |invitation: &Invitation, run: &RunId, id| {
@@ -126,9 +199,12 @@ mod tests {
         assert!(
             !is_for(&invitation, &run, &other) && !is_for(&invitation, &RunId([4; 32]), &friend)
         );
-        let more = Invitation { ticket: Ticket { uses: 9, ..guest.ticket }, ..invitation };
+        let more = Invitation {
+            ticket: Ticket { terms: Terms::lasting(9), ..guest.ticket },
+            ..invitation
+        };
         assert!(!is_for(&more, &run, &friend));
-        let forged = Guest::new(&run, &Keys::simulated(9), Keys::simulated(1), 2);
+        let forged = Guest::new(&run, &Keys::simulated(9), Keys::simulated(1), Terms::lasting(2));
         assert!(!is_for(&forged.invite(&run, &friend), &run, &friend));
     }
 }

@@ -104,7 +104,7 @@ pub struct Voters {
     /// Members whose vote rests until they are back. In runs of version 15, members that have left and did not come back,
     /// with the number of further heights in which their records are still from before.
     gone: BTreeMap<Origin, u8>,
-    /// How often each ticket was used.
+    /// How often each ticket was used. A key that was revoked has the largest number.
     tickets: BTreeMap<NodeId, u16>,
 }
 
@@ -157,6 +157,21 @@ impl Voters {
     /// Counts a use of a ticket.
     pub fn use_ticket(&mut self, key: NodeId) {
         *self.tickets.entry(key).or_insert(0) += 1;
+    }
+
+    /// Notes that a ticket is withdrawn, or that a member is removed.
+    pub fn revoke(&mut self, key: NodeId) {
+        self.tickets.insert(key, u16::MAX);
+    }
+
+    /// Whether this ticket was withdrawn, or this member removed.
+    pub fn is_revoked(&self, key: &NodeId) -> bool {
+        self.tickets.get(key) == Some(&u16::MAX)
+    }
+
+    /// The median of the last proposals' clocks, in seconds since 1970.
+    pub fn clock(&self) -> u64 {
+        self.median
     }
 
     /// The run's time: seconds since its start.

@@ -43,8 +43,8 @@ pub enum AssembleError {
     ManyClasses(usize),
     /// A label that the training set does not have.
     #[error(
-        "label {label:?} of test row {row} does not occur in the training set; if the labels are numbers to predict, \
-         add --task regression"
+        "label {label:?} of test row {row} does not occur in the training set; {}",
+        if label.parse::<f64>().is_ok() { "if the labels are numbers to predict, add --task regression" } else { "write it as there" }
     )]
     UnknownLabel {
         /// The label.
@@ -79,6 +79,21 @@ pub enum AssembleError {
          column of labels with --label-column"
     )]
     Texts,
+    /// A member's rows have none of the run's classes.
+    #[error(
+        "none of its labels is a class of the run, which has {0}; write them so, or name their column with --label-column"
+    )]
+    NoClass(String),
+    /// A member's rows have another form than the run's.
+    #[error(
+        "its rows have {found} features, but those of the run {run}; bring a file of the same kind"
+    )]
+    Features {
+        /// Those of the file.
+        found: usize,
+        /// Those of the run.
+        run: usize,
+    },
     /// No row fell into one of the two parts.
     #[error(
         "{0} rows are too few, or too alike, to hold some out; name a file of held-out rows with --test"
@@ -114,7 +129,12 @@ impl Dataset {
         if parts.test.1.iter().all(String::is_empty) {
             return Err(AssembleError::Unlabeled);
         }
-        let (class_names, numbers) = classes(&parts.train.1)?;
+        let class_names = Vec::from_iter(
+            classes(parts.train.1.iter().map(|label| (label, 1)))?
+                .into_iter()
+                .map(|(name, _)| name),
+        );
+        let numbers = numbered(&class_names);
         let known = |label: &String| numbers.get(&canonical(label)).copied();
         let train = parts.train.1.iter().filter_map(known).collect();
         let test = std::mem::take(&mut parts.test.1)
@@ -135,18 +155,7 @@ impl Dataset {
         test: Option<Raw>,
     ) -> Result<Dataset, AssembleError> {
         let parts = ScaledTables::new(train, test, false)?;
-        let numbers = |labels: &[String], set| {
-            let number = |(row, label): (usize, &String)| {
-                let number = label.parse().ok().filter(|number: &f64| number.is_finite());
-                number.ok_or_else(|| AssembleError::Target {
-                    set,
-                    label: label.clone(),
-                    row: row + 1,
-                })
-            };
-            labels.iter().enumerate().map(number).collect::<Result<Vec<f64>, _>>()
-        };
-        let (train, test) = (numbers(&parts.train.1, "training")?, numbers(&parts.test.1, "test")?);
+        let (train, test) = (targets(&parts.train.1, "training")?, targets(&parts.test.1, "test")?);
         let (scale, offset) = standardization(train.iter().copied());
         let scaled = |numbers: Vec<f64>| -> Vec<f32> {
             numbers.into_iter().map(|number| (number * scale + offset) as f32).collect()
@@ -162,13 +171,22 @@ impl Dataset {
     }
 }
 
+/// The labels of the training or the test set as numbers.
+pub(super) fn targets(labels: &[String], set: &'static str) -> Result<Vec<f64>, AssembleError> {
+    let number = |(row, label): (usize, &String)| {
+        let number = label.parse().ok().filter(|number: &f64| number.is_finite());
+        number.ok_or_else(|| AssembleError::Target { set, label: label.clone(), row: row + 1 })
+    };
+    labels.iter().enumerate().map(number).collect()
+}
+
 /// Whether most labels are different numbers.
-fn are_targets(labels: &[String]) -> bool {
+pub(super) fn are_targets(labels: &[String]) -> bool {
     different(labels).is_some_and(|all| all.iter().all(|label| label.parse::<f64>().is_ok()))
 }
 
 /// The different labels, if they are more than half of all.
-fn different(labels: &[String]) -> Option<BTreeSet<&String>> {
+pub(super) fn different(labels: &[String]) -> Option<BTreeSet<&String>> {
     const ROWS_MIN: usize = 20;
     let distinct: BTreeSet<&String> = labels.iter().collect();
     (labels.len() >= ROWS_MIN && 2 * distinct.len() > labels.len()).then_some(distinct)
@@ -229,6 +247,7 @@ impl ScaledTables {
             class_names,
             columns: self.columns,
             target: None,
+            logit_offsets: Vec::new(),
             head: self.about.head,
             notes: self.about.notes,
             train: table(self.train.0, train),
@@ -267,10 +286,12 @@ fn align_columns(mut train: Raw, mut test: Raw) -> Result<(Raw, Raw), AssembleEr
     Ok((train, test))
 }
 
-fn widen(values: &mut Values, columns: usize) {
+/// Gives a table this number of columns. New ones are zeros.
+pub(super) fn widen(values: &mut Values, columns: usize) {
     fn wide<T: Clone + Default>(values: &Array2<T>, columns: usize) -> Array2<T> {
         let mut wide = Array2::default((values.nrows(), columns));
-        wide.slice_axis_mut(Axis(1), Slice::from(..values.ncols())).assign(values);
+        let common = Slice::from(..values.ncols().min(columns));
+        wide.slice_axis_mut(Axis(1), common).assign(&values.slice_axis(Axis(1), common));
         wide
     }
     match values {
@@ -280,42 +301,45 @@ fn widen(values: &mut Values, columns: usize) {
     }
 }
 
-fn to_numbers(values: &mut Values) {
+pub(super) fn to_numbers(values: &mut Values) {
     if let Values::Bytes(bytes) = values {
         *values = Values::Numbers(bytes.mapv(f64::from));
     }
 }
 
-/// The labels in order, and the number of each class by its label's [canonical] form. A class has the name that most of
-/// its rows have.
-fn classes(labels: &[String]) -> Result<(Vec<String>, BTreeMap<String, u16>), AssembleError> {
-    let mut spellings: BTreeMap<&String, usize> = BTreeMap::new();
-    for label in labels {
-        *spellings.entry(label).or_default() += 1;
+/// The classes in order, with their rows. `labels` come with theirs. A class has the name that most of its rows have.
+pub(super) fn classes<'a>(
+    labels: impl Iterator<Item = (&'a String, u64)>,
+) -> Result<Vec<(String, u64)>, AssembleError> {
+    let mut spellings: BTreeMap<&String, u64> = BTreeMap::new();
+    for (label, rows) in labels {
+        *spellings.entry(label).or_default() += rows;
     }
-    let mut usual: BTreeMap<String, (usize, &String)> = BTreeMap::new();
-    for (label, count) in spellings {
-        let known = usual.entry(canonical(label)).or_insert((count, label));
-        if count > known.0 {
-            *known = (count, label);
+    // By the canonical form: the rows of its usual spelling, that spelling, and all its rows.
+    let mut usual: BTreeMap<String, (u64, &String, u64)> = BTreeMap::new();
+    for (label, rows) in spellings {
+        let (most, name, all) = usual.entry(canonical(label)).or_insert((rows, label, 0));
+        if rows > *most {
+            (*most, *name) = (rows, label);
         }
+        *all += rows;
     }
-    if usual.len() == 1 {
-        return Err(AssembleError::OneClass(labels[0].clone()));
+    let mut classes = Vec::from_iter(usual);
+    match &classes[..] {
+        [(_, (_, only, _))] => return Err(AssembleError::OneClass((*only).clone())),
+        many if many.len() > CLASSES_MAX => return Err(AssembleError::ManyClasses(many.len())),
+        _ => {}
     }
-    if usual.len() > CLASSES_MAX {
-        return Err(AssembleError::ManyClasses(usual.len()));
+    if classes.iter().all(|(class, _)| class.parse::<f64>().is_ok()) {
+        let value = |class: &String| class.parse().unwrap_or(0.0);
+        classes.sort_by(|a, b| f64::total_cmp(&value(&a.0), &value(&b.0)));
     }
-    let mut classes: Vec<(String, &String)> =
-        usual.into_iter().map(|(canonical, (_, name))| (canonical, name)).collect();
-    let value = |class: &(String, &String)| class.0.parse::<f64>();
-    if classes.iter().all(|class| value(class).is_ok()) {
-        let value = |class: &(String, &String)| value(class).unwrap_or(0.0);
-        classes.sort_by(|a, b| value(a).total_cmp(&value(b)));
-    }
-    let names = classes.iter().map(|(_, name)| (*name).clone()).collect();
-    let numbers = classes.into_iter().zip(0..).map(|((canonical, _), number)| (canonical, number));
-    Ok((names, numbers.collect()))
+    Ok(classes.into_iter().map(|(_, (_, name, rows))| (name.clone(), rows)).collect())
+}
+
+/// The number of each class, by its [canonical] form.
+pub(super) fn numbered(names: &[String]) -> BTreeMap<String, u16> {
+    names.iter().map(|name| canonical(name)).zip(0..).collect()
 }
 
 /// Scales both tables by statistics of the training rows. Returns how each column of numbers was scaled.
@@ -341,21 +365,21 @@ fn scale(train: Values, test: Values, scaling: Scaling) -> (Features, Features, 
                         _ => standardization(column.iter().copied()),
                     })
                     .collect();
-            let apply = |values: Array2<f64>| {
-                let scaled = |((_, column), value): ((usize, usize), &f64)| {
-                    let (scale, offset): (f64, f64) = columns[column];
-                    // A missing number is the mean, which becomes zero.
-                    if value.is_nan() { 0.0 } else { (value * scale + offset) as f32 }
-                };
-                let shape = values.dim();
-                let scaled: Vec<f32> = values.indexed_iter().map(scaled).collect();
-                let scaled = Array2::from_shape_vec(shape, scaled);
-                Features::F32(scaled.expect("the numbers of the same array"))
-            };
-            (apply(train), apply(test), columns)
+            (scaled(&train, &columns), scaled(&test, &columns), columns)
         }
         _ => unreachable!("both tables hold the same kind of values"),
     }
+}
+
+/// The features of numbers, by the `(scale, offset)` of each column.
+pub(super) fn scaled(values: &Array2<f64>, columns: &[(f64, f64)]) -> Features {
+    let scaled = |((_, column), value): ((usize, usize), &f64)| {
+        let (scale, offset) = columns[column];
+        // A missing number is the mean, which becomes zero.
+        if value.is_nan() { 0.0 } else { (value * scale + offset) as f32 }
+    };
+    let scaled = Array2::from_shape_vec(values.dim(), values.indexed_iter().map(scaled).collect());
+    Features::F32(scaled.expect("the numbers of the same array"))
 }
 
 fn largest(column: ArrayView1<'_, f64>) -> f64 {

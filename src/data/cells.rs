@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use csv::StringRecord;
 use serde::Deserialize;
+use unicode_normalization::UnicodeNormalization;
 
-use super::dialect::SAMPLE;
 use super::kind::DecimalMark;
+use super::sheet::SAMPLE;
 
 /// Minimum number of rows below a line of names that nothing but its label gives away.
 const ROWS_BELOW_NAMES: usize = 8;
@@ -18,7 +19,9 @@ const MISSING: [&str; 12] =
 /// What the user says about the columns of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Columns {
-    /// The column of texts, or its key in a JSON object: a name, or a number from 1.
+    /// The sheet of a workbook: a name, or a number from 1. `None` if the file decides.
+    pub sheet: Option<String>,
+    /// The column of texts, or its key in a JSON object, in the same way. Commas separate columns that are joined.
     pub text: Option<String>,
     /// The column of labels, in the same way.
     pub label: Option<String>,
@@ -30,6 +33,8 @@ pub struct Columns {
     pub ignored: Vec<String>,
     /// What separates the decimals of numbers. `None` if the file decides.
     pub decimal: Option<DecimalMark>,
+    /// Whether the labels are numbers to predict.
+    pub has_targets: bool,
 }
 
 /// What becomes of a row with a missing number.
@@ -37,11 +42,11 @@ pub struct Columns {
 #[serde(rename_all = "kebab-case")]
 pub enum Missing {
     /// The file is refused.
-    #[default]
     Error,
     /// The row is left out.
     Drop,
-    /// The mean of its column in the training rows takes its place.
+    /// The mean of its column in the training rows takes its place. A row without a label is left out.
+    #[default]
     Mean,
 }
 
@@ -74,12 +79,24 @@ pub(super) fn is_name_of_labels<'a>(first: &str, below: impl Iterator<Item = &'a
 
 /// The position of a column that the user names by its header or by its number from 1.
 pub(super) fn position(asked: &str, first: &StringRecord) -> Option<usize> {
-    let named = first.iter().position(|cell| cell == asked);
     let number = || asked.parse().ok().filter(|number| (1..=first.len()).contains(number));
-    named.or_else(|| number().map(|number: usize| number - 1))
+    let exact = first.iter().position(|cell| cell == asked);
+    exact.or_else(|| number().map(|number: usize| number - 1)).or_else(|| {
+        let name = plain_name(asked);
+        let mut found =
+            (0..first.len()).filter(|index| !name.is_empty() && plain_name(&first[*index]) == name);
+        // Two similar names could be exchanged.
+        found.next().filter(|_| found.next().is_none())
+    })
 }
 
-/// A label in one form, so that `1`, `01`, `+1` and `1.0` are one class, and so are `true` and `True`. Other numbers may be
+/// A name without what people change about it: capitals, blanks, the code of accents, and a unit in brackets.
+pub(super) fn plain_name(name: &str) -> String {
+    let name = name.split(['(', '[']).next().filter(|name| !name.trim().is_empty()).unwrap_or(name);
+    name.nfc().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}
+
+/// A label in one form, so that `1`, `01`, `+1` and `1.0` are one class, and so are `true` and `True`. Accents have one code. Other numbers may be
 /// codes, such as versions, and stay as they are.
 pub fn canonical(label: &str) -> String {
     let whole = match label.split_once('.') {
@@ -91,7 +108,8 @@ pub fn canonical(label: &str) -> String {
         _ if ["true", "false"].iter().any(|truth| label.eq_ignore_ascii_case(truth)) => {
             label.to_ascii_lowercase()
         }
-        _ => label.to_owned(),
+        _ if label.is_ascii() => label.to_owned(),
+        _ => label.nfc().collect(),
     }
 }
 

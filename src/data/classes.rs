@@ -18,7 +18,7 @@ pub(super) fn shown(names: &[String], rows: &[usize]) -> String {
 }
 
 /// Warnings about classes that are probably a mistake in the file. `column` is the name of their column.
-pub(super) fn doubts(names: &[String], rows: &[usize], column: Option<&str>) -> Vec<String> {
+pub fn doubts(names: &[String], rows: &[usize], column: Option<&str>) -> Vec<String> {
     let mut doubts = Vec::new();
     let mut seen: BTreeMap<String, &String> = BTreeMap::new();
     for (name, rows) in names.iter().zip(rows) {
@@ -26,7 +26,8 @@ pub(super) fn doubts(names: &[String], rows: &[usize], column: Option<&str>) -> 
         if name.parse::<f64>().is_ok() {
             continue;
         }
-        let letters = name.chars().filter(|letter| letter.is_alphanumeric());
+        let letters =
+            name.chars().filter(|letter| letter.is_alphanumeric() || "<>≤≥+".contains(*letter));
         let letters: String = letters.flat_map(char::to_lowercase).collect();
         match seen.get(&letters).filter(|_| !letters.is_empty()) {
             Some(other) => doubts.push(format!(

@@ -8,7 +8,8 @@
 //! | `instruction`, maybe `input` or `context`, and `output` or `response` (Alpaca, Dolly) | the user gives instruction and input, the assistant answers |
 //! | `text` | no conversation, but a text of which every token counts |
 //!
-//! Everything else that a message has, such as `tool_calls` or `reasoning_content`, reaches the chat template. The model does not
+//! A row's `system` is the first message, and its `history` has earlier questions and answers. Of `chosen` and `rejected`, the first is
+//! the answer. Keys may have capitals. Everything else that a message has, such as `tool_calls` or `reasoning_content`, reaches the chat template. The model does not
 //! learn messages with a `weight` of 0.
 //!
 //! The first line of the table that fits counts. All other keys are columns, which a reward can read. In the dataset, a
@@ -79,10 +80,13 @@ pub struct Example {
 /// Keys that make a JSON object instruction data, whatever other keys it has.
 const KEYS: [&str; 4] = ["messages", "conversations", "prompt", "instruction"];
 
+/// The other keys that are read. Rewards know all columns but these by their own spelling.
+const OTHER_KEYS: [&str; 4] = ["text", "completion", "response", "output"];
+
 /// Whether a JSON object is instruction data, and not a text with a class. `labels` are the names of columns with
 /// classes.
 pub fn is_example(object: &Map<String, Value>, labels: &[&str]) -> bool {
-    let has = |key: &&str| object.contains_key(*key);
+    let has = |key: &&str| object.keys().any(|own| own.eq_ignore_ascii_case(key));
     KEYS.iter().any(has) || (has(&"text") && !labels.iter().any(has))
 }
 
@@ -95,7 +99,15 @@ impl Example {
         mut object: Map<String, Value>,
         needs_answer: bool,
     ) -> Result<Example, String> {
-        let messages = match () {
+        for key in KEYS.iter().chain(&OTHER_KEYS) {
+            let capital = object.keys().find(|own| own.eq_ignore_ascii_case(key)).cloned();
+            if let Some(value) =
+                capital.filter(|_| !object.contains_key(*key)).and_then(|own| object.remove(&own))
+            {
+                object.insert((*key).into(), value);
+            }
+        }
+        let mut messages = match () {
             () if object.contains_key("messages") => list(object.remove("messages"), "messages")?,
             () if object.contains_key("conversations") => {
                 list(object.remove("conversations"), "conversations")?
@@ -137,6 +149,23 @@ impl Example {
                 ));
             }
         };
+        let chosen = (needs_answer && !messages.iter().any(Message::is_answer))
+            .then(|| given(&mut object, &["chosen"]));
+        if let Some(chosen) = chosen.flatten() {
+            let chosen = side(Some(chosen), "chosen", ASSISTANT)?;
+            // Some files repeat the question there.
+            messages = if chosen.len() > 1 { chosen } else { [messages, chosen].concat() };
+        }
+        let has_system = messages.first().is_some_and(|first| first.role == "system");
+        let history = history(&mut object);
+        messages.splice(usize::from(has_system)..usize::from(has_system), history);
+        if !has_system
+            && let Some(Value::String(system)) =
+                object.get("system").filter(|system| *system != "").cloned()
+        {
+            object.remove("system");
+            messages.insert(0, Message::new("system", system));
+        }
         if needs_answer && !messages.iter().any(Message::is_answer) {
             return Err(
                 "the conversation has no message of the assistant, so there is nothing to learn; \
@@ -148,6 +177,11 @@ impl Example {
             return Err("the conversation has no messages; take the row out".into());
         }
         Ok(Example { messages, text: String::new(), columns: object.into_iter().collect() })
+    }
+
+    /// Whether the row marks its answer as a bad one, as data for KTO do.
+    pub fn is_unwanted(&self) -> bool {
+        !self.messages.is_empty() && self.columns.get("label") == Some(&Value::Bool(false))
     }
 
     /// The messages before the last answer: the question. All messages if there is no answer.
@@ -179,6 +213,19 @@ impl Example {
 fn given(object: &mut Map<String, Value>, keys: &[&str]) -> Option<Value> {
     let key = keys.iter().find(|key| object.get(**key).is_some_and(|value| !value.is_null()))?;
     object.remove(*key)
+}
+
+/// Takes the earlier messages out of a row: pairs of a question and its answer.
+fn history(object: &mut Map<String, Value>) -> Vec<Message> {
+    let pairs = object
+        .get("history")
+        .and_then(|history| Vec::<(String, String)>::deserialize(history).ok());
+    let Some(pairs) = pairs.filter(|pairs| !pairs.is_empty()) else { return Vec::new() };
+    object.remove("history");
+    pairs
+        .into_iter()
+        .flat_map(|(asked, answer)| [Message::new("user", asked), Message::new(ASSISTANT, answer)])
+        .collect()
 }
 
 /// A text or a list of messages. A text is a message of `role`.

@@ -24,8 +24,8 @@ fn decoded(bytes: &[u8]) -> Result<Decoded<'_>, String> {
     if bytes.starts_with(b"\xd0\xcf\x11\xe0") {
         return Err("this is an old spreadsheet; save the table as .xlsx or \"CSV UTF-8\"".into());
     }
-    if bytes.starts_with(b"PAR1") {
-        return Err("this is a parquet file; write it as .csv or .jsonl".into());
+    if bytes.starts_with(b"PAR1") && bytes.contains(&0) {
+        return Err("this Parquet file is cut short; copy it again".into());
     }
     for (magic, name) in
         [(&b"BZh"[..], "bzip2"), (b"\xfd7zXZ", "xz"), (b"\x28\xb5\x2f\xfd", "zstd")]

@@ -75,7 +75,7 @@ fn hash(values: &Values, row: usize) -> u64 {
     u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }
 
-fn select(raw: &Raw, rows: &[usize]) -> Raw {
+pub(super) fn select(raw: &Raw, rows: &[usize]) -> Raw {
     fn pick<T: Copy>(values: &Array2<T>, rows: &[usize]) -> Array2<T> {
         values.select(Axis(0), rows)
     }

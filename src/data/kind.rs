@@ -1,4 +1,4 @@
-//! The second step of reading a table: what each column holds.
+//! What each column of a table holds.
 //!
 //! A column is judged as a whole ([`Clues`]), never by one cell. The result says which features it becomes, and how this file
 //! writes its numbers and dates.
@@ -15,10 +15,13 @@ use super::cells::is_missing;
 pub const WORDS_MAX: usize = 100;
 
 /// What stands for a missing number, besides the words for any missing value.
-const NO_NUMBERS: [&str; 15] = [
+const NO_NUMBERS: [&str; 20] = [
     "-", "--", "–", "—", ".", "..", "n.a.", "N.A.", "#DIV/0!", "#VALUE!", "#REF!", "#NV", "#N/V",
-    "missing", "unknown",
+    "missing", "unknown", "n.d.", "N.D.", "#NAME?", "#NUM!", "#NULL!",
 ];
+
+/// With this number of different cells, a column in which some are limits such as `<30` holds measurements, and no categories.
+const MEASURED_MIN: usize = 20;
 
 /// Words for yes and no.
 const ANSWERS: [(&str, &str); 7] = [
@@ -112,12 +115,16 @@ impl Column {
     }
 
     /// Appends the features of a cell, which are NaN if its value is missing. Returns `false` if the cell holds something
-    /// else.
-    pub(super) fn push(&self, cell: &str, out: &mut Vec<f64>) -> bool {
+    /// else. `typed` is its value if the file marks it as a number.
+    pub(super) fn push(&self, cell: &str, typed: Option<f64>, out: &mut Vec<f64>) -> bool {
         let cell = if is_missing(cell) { "" } else { cell };
         let found = match &self.kind {
-            Kind::Number => number(cell, self.mark).map(|(number, _)| number),
-            Kind::Answer => answer(cell).map(f64::from),
+            Kind::Number => typed
+                .or_else(|| number(cell, self.mark).map(|(number, _)| number))
+                .or_else(|| quantity(cell, self.mark)),
+            Kind::Answer => answer(cell)
+                .map(f64::from)
+                .or_else(|| cell.parse().ok().filter(|bit| [0.0, 1.0].contains(bit))),
             Kind::Date => date(cell, self.order),
             Kind::Words(words) => {
                 let place = place_of(cell, words);
@@ -155,6 +162,8 @@ pub(super) struct Clues {
     /// The first cell that is neither, and its row.
     stray: Option<(usize, String)>,
     strays: usize,
+    /// Those of them that are limits or times of day.
+    quantities: usize,
     /// Up to four of them.
     stray_words: BTreeSet<String>,
     /// What stands before or after the numbers.
@@ -179,8 +188,8 @@ pub(super) enum Unclear {
 }
 
 impl Clues {
-    /// Looks at a cell.
-    pub(super) fn add(&mut self, row: usize, cell: &str) {
+    /// Looks at a cell. The file may say that it `is_number`.
+    pub(super) fn add(&mut self, row: usize, cell: &str, is_number: bool) {
         if is_missing(cell) {
             self.missing += 1;
             return;
@@ -191,6 +200,10 @@ impl Clues {
                 Some(count) => *count += 1,
                 None => drop(self.words.insert(cell.to_owned(), 1)),
             }
+        }
+        if is_number {
+            self.numbers += 1;
+            return;
         }
         // Most cells of large tables are such numbers.
         if let Some(index) = only_mark(cell).filter(|index| cell.len() - index != 4) {
@@ -215,7 +228,14 @@ impl Clues {
             [None, None] if NO_NUMBERS.contains(&cell) => self.gaps += 1,
             [None, None] => {
                 self.strays += 1;
-                self.stray.get_or_insert_with(|| (row, cell.to_owned()));
+                let is_quantity = quantity(cell, DecimalMark::Point)
+                    .or(quantity(cell, DecimalMark::Comma))
+                    .is_some();
+                self.quantities += usize::from(is_quantity);
+                // A cell that cannot be read says more than a limit before it.
+                if self.stray.is_none() || (!is_quantity && self.strays == self.quantities + 1) {
+                    self.stray = Some((row, cell.to_owned()));
+                }
                 if self.stray_words.len() < 4 {
                     self.stray_words.insert(cell.to_owned());
                 }
@@ -294,12 +314,46 @@ impl Clues {
                 _ => Ok(Column { order: Order::Month, ..column(Kind::Date) }),
             };
         }
-        if !self.holds_numbers() || self.gaps == self.cells {
+        // A few times of day are categories, as shifts are.
+        let is_measured = self.strays > 0
+            && self.has_only_quantities()
+            && self.words.len() >= MEASURED_MIN
+            && (2 * self.strays <= self.cells || self.words() == Kind::Text);
+        if !is_measured && (!self.holds_numbers() || self.gaps == self.cells) {
             return Ok(column(self.words()));
         }
-        if let Some((row, cell)) = &self.stray {
-            return Err(Unclear::Stray(*row, cell.clone()));
+        match &self.stray {
+            Some((row, cell)) if !is_measured => Err(Unclear::Stray(*row, cell.clone())),
+            _ => self.as_numbers(marks, separator),
         }
+    }
+
+    /// Whether each cell is a number in one unit, a limit or a time of day.
+    fn has_only_quantities(&self) -> bool {
+        self.strays == self.quantities && self.units.len() <= 1
+    }
+
+    /// What people should know if the column is read as this kind: which of its cells are no plain numbers, and what follows.
+    pub(super) fn doubt(&self, kind: &Kind) -> Option<String> {
+        let stray = self.stray.as_ref().map(|(_, cell)| super::excerpt(cell));
+        match (kind, stray) {
+            (Kind::Number, Some(cell)) if !cell.contains(':') => {
+                Some(format!("has limits such as {cell:?}, which count as their numbers"))
+            }
+            (Kind::Text, _) if 2 * self.strays > self.cells => None,
+            (Kind::Text, Some(cell)) => {
+                Some(format!("has numbers, but also cells such as {cell:?}, so it is left out"))
+            }
+            (Kind::Text, None) => {
+                let units = super::listed(self.units.iter().cloned());
+                Some(format!("has numbers in several units ({units}), so it is left out"))
+            }
+            _ => None,
+        }
+    }
+
+    /// The column, if it holds numbers.
+    fn as_numbers(&self, marks: &[DecimalMark], separator: u8) -> Result<Column, Unclear> {
         let mark = match self.mark() {
             Some(mark) => mark,
             // Some cells have one mark, and some the other.
@@ -307,7 +361,7 @@ impl Clues {
             None if self.open.0 > 0 => self.open_mark(marks, separator)?,
             None => DecimalMark::Point,
         };
-        Ok(Column { mark, ..column(Kind::Number) })
+        Ok(Column { mark, ..Column::plain() })
     }
 
     /// The decimal mark of a column in which each mark stands before exactly three digits.
@@ -359,6 +413,17 @@ impl Clues {
         words
     }
 
+    /// These words, and the column's other ones, in order. Too many are texts, which stay unknown.
+    pub(super) fn with_words(&self, known: &[String]) -> Vec<String> {
+        let own = self.different_words().into_iter().filter(|_| self.words.len() <= WORDS_MAX);
+        let new = own
+            .chain((self.missing > 0).then(String::new))
+            .filter(|word| place_of(word, known).is_none());
+        let mut words: Vec<String> = known.iter().cloned().chain(new).collect();
+        words.sort_unstable();
+        words
+    }
+
     /// The column as a model knows it.
     pub(super) fn judge_as(
         &self,
@@ -369,6 +434,7 @@ impl Clues {
         let column = Column { kind: kind.clone(), ..Column::plain() };
         match (kind, self.judge(marks, separator)) {
             (Kind::Number, Ok(found)) if found.kind == Kind::Number => Ok(found),
+            (Kind::Number, _) if self.has_only_quantities() => self.as_numbers(marks, separator),
             (Kind::Number, Err(unclear)) => Err(unclear),
             // All cells are words, or one of the others does not fit.
             (Kind::Number, Ok(_)) => match &self.stray {
@@ -383,7 +449,7 @@ impl Clues {
 }
 
 /// The place of a cell among known words. Another spelling fits if it fits only one of them.
-fn place_of(cell: &str, words: &[String]) -> Option<usize> {
+pub(super) fn place_of(cell: &str, words: &[String]) -> Option<usize> {
     words.iter().position(|word| word == cell).or_else(|| {
         let plain = plain_word(cell);
         let mut found = (0..words.len()).filter(|index| plain_word(&words[*index]) == plain);
@@ -487,6 +553,14 @@ pub(super) fn number(cell: &str, mark: DecimalMark) -> Option<(f64, &str)> {
     Some((if is_negative || is_minus { -value } else { value }, unit))
 }
 
+/// The number in a limit such as `<30`, or a time of day as a part of the day.
+fn quantity(cell: &str, mark: DecimalMark) -> Option<f64> {
+    match cell.strip_prefix(['<', '>', '≤', '≥']) {
+        Some(limit) => Some(number(limit.trim_start_matches(['=', ' ']), mark)?.0),
+        None => cell.contains(':').then(|| time_of_day(cell)).flatten(),
+    }
+}
+
 /// Whether this can follow a number: `%`, `kg`, `km/h`, `°C`, `EUR`.
 pub(super) fn is_unit(text: &str) -> bool {
     text.chars().count() <= 8
@@ -579,14 +653,14 @@ mod tests {
 
     fn judged(cells: &str, marks: &[DecimalMark], separator: u8) -> Result<Column, Unclear> {
         let mut evidence = Clues::default();
-        cells.split('|').enumerate().for_each(|(row, cell)| evidence.add(row, cell));
+        cells.split('|').enumerate().for_each(|(row, cell)| evidence.add(row, cell, false));
         evidence.judge(marks, separator)
     }
 
     fn values(cells: &str) -> Vec<f64> {
         let column = judged(cells, &[], b';').unwrap();
         let mut out = Vec::new();
-        cells.split('|').for_each(|cell| assert!(column.push(cell, &mut out), "{cell}"));
+        cells.split('|').for_each(|cell| assert!(column.push(cell, None, &mut out), "{cell}"));
         out
     }
 
@@ -652,7 +726,7 @@ mod tests {
         assert_eq!(city.names("city"), ["city=Oslo", "city=Rome", "city=Wien"]);
         let mut out = Vec::new();
         let column = Column { kind: city, ..Column::plain() };
-        assert!(!column.push("Paris", &mut out) && column.push("Rome", &mut out));
+        assert!(!column.push("Paris", None, &mut out) && column.push("Rome", None, &mut out));
         assert_eq!(out, [0.0, 0.0, 0.0, 0.0, 1.0, 0.0]);
     }
 

@@ -1,9 +1,13 @@
-//! Datasets: parsers, the built-in digits, shards.
+//! Datasets: readers of files, the built-in digits, shards, and the rows that members bring.
 //!
-//! A parser turns the bytes of one file into a [`Raw`] table. [`Dataset::assemble`] makes a dataset of one or two
-//! tables. Labels become class numbers, or numbers to predict. Without a test table, rows are held out by their hash.
-//! Features are scaled by statistics of the training rows alone. [`source`] knows which files belong to a dataset; the
-//! caller reads them.
+//! ```text
+//! file ─► sheet (a typed table) ─► tabular, text ─► Raw ─► Dataset
+//!      └► idx, libsvm, conversation ───────────────┘
+//! ```
+//!
+//! [`Dataset::assemble`] makes a dataset of one or two [`Raw`] tables. Labels become class numbers, or numbers to predict. Without a
+//! test table, rows are held out by their hash. Features are scaled by statistics of the training rows alone. If members have rows of
+//! their own, a [`schema`] has these instead, from the founders' [`summary`]. [`source`] knows which files belong to a dataset.
 
 use ndarray::{Array2, ArrayView1, Axis, Slice};
 use serde::{Deserialize, Serialize};
@@ -15,21 +19,23 @@ mod assembly;
 pub mod cells;
 mod classes;
 pub mod conversation;
-pub mod csv;
-mod dialect;
 pub mod digits;
 mod encoding;
+pub mod file;
 pub mod holdout;
 pub mod idx;
 pub mod kind;
 pub mod libsvm;
-#[cfg(feature = "parquet")]
-mod parquet;
+pub mod schema;
 pub mod shard;
+mod sheet;
 pub mod source;
+pub mod summary;
+pub mod tabular;
 pub mod text;
 
 pub use assembly::AssembleError;
+pub use classes::doubts as class_doubts;
 
 /// Maximum number of classes. With more, the labels are probably the target of a regression.
 pub const CLASSES_MAX: usize = 1000;
@@ -55,6 +61,8 @@ pub struct Dataset {
     pub columns: Vec<(f64, f64)>,
     /// How the targets of a regression were scaled, in the same way. `None` for classification.
     pub target: Option<(f64, f64)>,
+    /// What is added to each class's logit in training rows. Empty, unless these are a member's own rows ([`schema`]).
+    pub logit_offsets: Vec<f32>,
     /// The names of the columns, if the file has them.
     pub head: TableHead,
     /// How the file was understood, for people.
@@ -127,6 +135,22 @@ pub struct ModelInput<'a> {
     pub head: &'a TableHead,
     /// The number of features that they became.
     pub features: usize,
+    /// What the rows are read for.
+    pub purpose: Purpose,
+}
+
+/// Why rows are read with the columns of a model.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The model says something about each of them.
+    Prediction,
+    /// It is evaluated on them.
+    HeldOut,
+    /// A member trains it on them. Some columns may be missing.
+    Member {
+        /// Whether words that the model does not know become features, too.
+        learns_words: bool,
+    },
 }
 
 /// The names of a table's columns.
@@ -160,7 +184,8 @@ impl TableHead {
 }
 
 /// How features are scaled to a common size, by statistics of the training rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Scaling {
     /// One mean and one standard deviation for all columns, for images.
     ///
@@ -183,8 +208,14 @@ impl Dataset {
         let mut flipped = self.clone();
         let last = self.classes.saturating_sub(1) as u16;
         flipped.train.labels.iter_mut().for_each(|label| *label = last.saturating_sub(*label));
+        flipped.logit_offsets.reverse();
         flipped.train.targets.iter_mut().for_each(|target| *target = -*target);
         flipped
+    }
+
+    /// Adds the [`Dataset::logit_offsets`] to the logits of a training row.
+    pub fn offset_logits(offsets: &[f32], logits: &mut [f32]) {
+        logits.iter_mut().zip(offsets).for_each(|(logit, offset)| *logit += offset);
     }
 
     /// The same dataset with only the first row of each table.
@@ -194,11 +225,11 @@ impl Dataset {
             labels: table.labels[..1].to_vec(),
             targets: table.targets.iter().take(1).copied().collect(),
         };
-        let columns = self.columns.clone();
+        let (columns, logit_offsets) = (self.columns.clone(), self.logit_offsets.clone());
         let (class_names, head) = (self.class_names.clone(), self.head.clone());
         let (name, notes) = (self.name.clone(), self.notes.clone());
         let (train, test) = (first(&self.train), first(&self.test));
-        Dataset { name, class_names, columns, head, notes, train, test, ..*self }
+        Dataset { name, class_names, columns, logit_offsets, head, notes, train, test, ..*self }
     }
 
     /// How the data were understood: one line about them, then notes of their own.
@@ -406,14 +437,27 @@ pub(crate) fn slice<T>(row: ArrayView1<'_, T>) -> &[T] {
 }
 
 /// The beginning of a text, short enough for a message.
-fn excerpt(text: &str) -> String {
+pub fn excerpt(text: &str) -> String {
     const LENGTH_MAX: usize = 40;
     let mut characters = text.chars();
     let mut excerpt: String = characters.by_ref().take(LENGTH_MAX).collect();
     if characters.next().is_some() {
         excerpt.push('…');
     }
-    excerpt
+    printable(&excerpt)
+}
+
+/// A text that cannot control a terminal: its control characters become `�`, except for tabs and the ends of lines.
+pub fn printable(text: &str) -> String {
+    text.replace(|letter: char| letter.is_control() && !['\n', '\t'].contains(&letter), "\u{fffd}")
+}
+
+/// The first of some names, and how many more there are.
+pub fn listed(mut names: impl Iterator<Item = String>) -> String {
+    const SHOWN: usize = 8;
+    let mut shown: Vec<String> = names.by_ref().take(SHOWN).collect();
+    shown.extend(Some(names.count()).filter(|more| *more > 0).map(|more| format!("{more} more")));
+    shown.join(", ")
 }
 
 #[cfg(test)]
@@ -430,7 +474,8 @@ mod tests {
     }
 
     fn assembled(train: &str, test: Option<&str>) -> Result<Dataset, AssembleError> {
-        let parse = |text: &str| csv::parse(text.as_bytes(), false, &Default::default()).unwrap();
+        let parse =
+            |text: &str| tabular::parse(text.as_bytes(), false, &Default::default()).unwrap();
         Dataset::assemble("some", parse(train), test.map(parse))
     }
 
@@ -464,7 +509,8 @@ mod tests {
 
     #[test]
     fn targets_are_standardized_numbers() {
-        let parse = |text: &str| csv::parse(text.as_bytes(), false, &Default::default()).unwrap();
+        let parse =
+            |text: &str| tabular::parse(text.as_bytes(), false, &Default::default()).unwrap();
         let rows = "1,10\n2,30\n";
         let dataset = Dataset::with_targets("some", parse(rows), Some(parse("3,20\n"))).unwrap();
         assert_eq!((dataset.train.targets, dataset.test.targets), (vec![-1.0, 1.0], vec![0.0]));

@@ -22,6 +22,8 @@ pub enum Shards {
     /// Every row has one holder. Each class is dealt in shares, drawn from a symmetric Dirichlet distribution with this
     /// parameter. If it is small, a node has only few classes.
     Dirichlet(f64),
+    /// Every node has a file of its own, so there is nothing to deal.
+    Own,
 }
 
 /// The range of a Dirichlet parameter. Below it, one node would take each whole class. Above it, shares would be equal.
@@ -31,7 +33,7 @@ pub const ALPHA_RANGE: std::ops::RangeInclusive<f64> = 1e-3..=1e6;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ShardsError {
     /// An unknown word.
-    #[error("unknown shards {0:?}; known are public, iid and dirichlet:ALPHA")]
+    #[error("unknown shards {0:?}; known are public, own, iid and dirichlet:ALPHA")]
     Unknown(String),
     /// A parameter out of range.
     #[error("Dirichlet parameter {0:?} is not a number from 0.001 to 1000000")]
@@ -44,6 +46,7 @@ impl FromStr for Shards {
     fn from_str(text: &str) -> Result<Shards, ShardsError> {
         match text.split_once(':') {
             None if text == "public" => Ok(Shards::Public),
+            None if text == "own" => Ok(Shards::Own),
             None if text == "iid" => Ok(Shards::Iid),
             Some(("dirichlet", alpha)) => match alpha.parse() {
                 Ok(value) if ALPHA_RANGE.contains(&value) => Ok(Shards::Dirichlet(value)),
@@ -58,6 +61,7 @@ impl fmt::Display for Shards {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Shards::Public => f.write_str("public"),
+            Shards::Own => f.write_str("own"),
             Shards::Iid => f.write_str("iid"),
             Shards::Dirichlet(alpha) => write!(f, "dirichlet:{alpha}"),
         }
@@ -67,6 +71,9 @@ impl fmt::Display for Shards {
 /// Why rows cannot be dealt.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SplitError {
+    /// The rows of other nodes are not here.
+    #[error("own rows are in the files of real nodes; take iid or dirichlet:ALPHA")]
+    Own,
     /// A node would hold no rows.
     #[error("{rows} training rows cannot be dealt to {nodes} nodes")]
     Rows {
@@ -78,6 +85,11 @@ pub enum SplitError {
 }
 
 impl Shards {
+    /// Whether each node trains on a part of the rows that it has read.
+    pub fn are_dealt(self) -> bool {
+        !matches!(self, Shards::Public | Shards::Own)
+    }
+
     /// The rows of every node, in increasing order.
     ///
     /// With [`Shards::Public`], every node has all rows. Otherwise, every row has exactly one node, and every node has
@@ -99,6 +111,7 @@ impl Shards {
         let mut rng = KeyedRng::from_seed(CONTEXT, seed, nodes as u64);
         let mut shards = match *self {
             Shards::Public => return Ok(vec![(0..rows as u32).collect(); nodes]),
+            Shards::Own => return Err(SplitError::Own),
             Shards::Iid => {
                 let mut shards = vec![Vec::new(); nodes];
                 deal_evenly(rng.permutation(rows as u32), &mut shards);

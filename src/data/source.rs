@@ -1,29 +1,23 @@
-//! Datasets by name: finds their files, unpacks gzip and chooses the parser.
-//!
-//! This module opens no files itself. The caller passes a function that looks at a path.
+//! Datasets by name: finds their files, and chooses the reader.
 
-use std::io::{self, BufRead, BufReader, Cursor, Read, Seek};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use flate2::read::MultiGzDecoder;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::cells::Columns;
-use super::text::{self, TextFormat};
+use super::file::{DataFile, FileError, FileFormat, Found, Look, format_of, parquet_files};
+use super::schema::{Outline, Schema};
+use super::summary::Summary;
 use super::{
-    AssembleError, Dataset, ModelInput, Raw, archive, conversation, csv, digits, holdout, idx,
-    libsvm,
+    AssembleError, Dataset, ModelInput, Purpose, Raw, digits, holdout, idx, libsvm, tabular, text,
 };
-use crate::base::progress;
 
 /// Seed of the built-in task: all nodes draw the same digits.
 const DIGITS_SEED: u64 = 1;
 
 /// The name of the built-in task.
 pub const DIGITS: &str = "digits";
-
-/// The largest file, unpacked: 4 GiB.
-const FILE_LEN_MAX: u64 = 4 << 30;
 
 /// File formats of datasets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -38,49 +32,6 @@ pub enum DataFormat {
 }
 
 crate::base::named!(DataFormat, "data format");
-
-/// A file that is open for reading.
-pub trait OpenFile: Read + Seek + Send {}
-
-impl<T: Read + Seek + Send> OpenFile for T {}
-
-/// What is at a path.
-pub enum Found {
-    /// A folder.
-    Folder,
-    /// An open file. Only the needed part is loaded, because a model's weights may nearly fill the memory.
-    File(Box<dyn OpenFile>),
-}
-
-impl Found {
-    /// A file of these bytes.
-    pub fn bytes(bytes: Vec<u8>) -> Found {
-        Found::File(Box::new(Cursor::new(bytes)))
-    }
-}
-
-/// All bytes of a file. If a file is too large, one byte more than the limit.
-///
-/// # Errors
-/// The system's error.
-pub fn read_all(mut file: Box<dyn OpenFile>) -> io::Result<Vec<u8>> {
-    // A pipe has no length.
-    let len = file.seek(io::SeekFrom::End(0)).and_then(|len| file.rewind().map(|()| len)).ok();
-    let mut bytes = Vec::new();
-    while read_piece(&mut file, &mut bytes)? {
-        len.inspect(|len| progress::report("the file", bytes.len(), *len as usize));
-    }
-    Ok(bytes)
-}
-
-/// Appends the next megabyte, up to one byte more than the limit. Returns whether there was anything.
-fn read_piece(reader: &mut impl Read, bytes: &mut Vec<u8>) -> io::Result<bool> {
-    let room = FILE_LEN_MAX + 1 - bytes.len() as u64;
-    Ok(reader.take(room.min(1 << 20)).read_to_end(bytes)? > 0)
-}
-
-/// A function that looks at a path, as `std::fs` would.
-pub type Look<'a> = &'a dyn Fn(&Path) -> io::Result<Found>;
 
 /// Where a dataset comes from.
 #[derive(Clone, Debug)]
@@ -98,7 +49,8 @@ pub struct DataSource {
 }
 
 /// What the rows of a dataset are for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Content {
     /// Numbers, each row with a class.
     #[default]
@@ -107,7 +59,7 @@ pub enum Content {
     Targets,
     /// Texts for a language model.
     Texts,
-    /// Conversations for a language model ([`conversation`]).
+    /// Conversations for a language model ([`super::conversation`]).
     Conversations {
         /// Whether each must have an answer of the assistant.
         needs_answer: bool,
@@ -115,7 +67,8 @@ pub enum Content {
 }
 
 impl Content {
-    fn is_text(self) -> bool {
+    /// Whether a language model reads the rows.
+    pub fn is_text(self) -> bool {
         matches!(self, Content::Texts | Content::Conversations { .. })
     }
 }
@@ -123,19 +76,14 @@ impl Content {
 /// Why a dataset could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum DataError {
-    /// The system could not read the file.
-    #[error("cannot read {}: {source}", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
+    /// A file cannot be read, or does not parse.
+    #[error(transparent)]
+    File(#[from] FileError),
     /// A file of the folder is missing.
     #[error(
         "{} has no {stem} (an MNIST-style folder holds train-images-idx3-ubyte, \
          train-labels-idx1-ubyte, t10k-images-idx3-ubyte and t10k-labels-idx1-ubyte, each with or \
-         without .gz)", folder.display()
+         without .gz), and no Parquet files; name a file in it", folder.display()
     )]
     Missing {
         /// The folder.
@@ -154,14 +102,6 @@ pub enum DataError {
         /// The file.
         test: PathBuf,
     },
-    /// The file does not parse.
-    #[error("{}: {problem}", path.display())]
-    Parse {
-        /// The file.
-        path: PathBuf,
-        /// The place and the problem.
-        problem: String,
-    },
     /// The parts do not make a dataset.
     #[error("{}: {source}", path.display())]
     Assemble {
@@ -172,163 +112,203 @@ pub enum DataError {
     },
 }
 
+/// The training rows of a source, and its held-out ones if they are apart.
+type Tables = (Raw, Option<Raw>);
+
 impl DataSource {
     /// Reads the dataset.
     ///
     /// # Errors
     /// See [`DataError`]; each names the file.
     pub fn load(&self, look: Look<'_>) -> Result<Dataset, DataError> {
-        let whole = |data: &str| match &self.test {
-            Some(test) => Err(DataError::Test { data: data.into(), test: test.clone() }),
-            None => Ok(()),
-        };
-        if self.data == DIGITS {
-            whole("the built-in dataset")?;
-            if self.content.is_text() {
-                let problem = "the built-in digits are no texts; name a .tsv, .csv, .jsonl or .txt \
-                               file with --data";
-                return Err(DataError::Parse { path: DIGITS.into(), problem: problem.into() });
-            }
+        if self.data == DIGITS && !self.content.is_text() {
+            self.refuse_test("the built-in dataset")?;
             return Ok(digits::dataset(DIGITS_SEED));
         }
-        let path = Path::new(&self.data);
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let failed = |source| DataError::Read { path: path.into(), source };
-        let found = look(path).map_err(failed)?;
-        let (train, test) = match found {
-            Found::Folder if self.content.is_text() => {
-                let problem = "is a folder; a language model's data are a file".into();
-                return Err(DataError::Parse { path: path.into(), problem });
-            }
-            Found::Folder => {
-                whole(&self.data)?;
-                let train = idx_pair(path, "train", look)?;
-                (train, Some(idx_pair(path, "t10k", look)?))
-            }
-            Found::File(file) => {
-                let train = self.parse_table(path, read_all(file).map_err(failed)?, None)?;
-                match &self.test {
-                    Some(test) => {
-                        let bytes = read(test, look)?;
-                        let like =
-                            ModelInput { head: &train.head, features: train.values.columns() };
-                        let test = self.parse_table(test, bytes, Some(like))?;
-                        (train, Some(test))
-                    }
-                    None if self.content == Content::Texts
-                        && text::format_of(path) == Ok(TextFormat::Plain) =>
-                    {
-                        holdout::end(train)
-                    }
-                    None => (train, None),
-                }
-            }
-        };
+        let (train, test) = self.tables(None, look)?;
         let dataset = match self.content {
-            Content::Targets => Dataset::with_targets(name, train, test),
-            _ => Dataset::assemble(name, train, test),
+            Content::Targets => Dataset::with_targets(self.name(), train, test),
+            _ => Dataset::assemble(self.name(), train, test),
         };
-        dataset.map_err(|source| DataError::Assemble { path: path.into(), source })
+        dataset.map_err(|source| self.unfit(source))
     }
 
-    /// Reads the rows of a file as they are, before some are held out.
+    /// Reads a member's own rows, with the columns, classes and scales of its run.
     ///
     /// # Errors
     /// See [`DataError`]; each names the file.
-    pub fn load_file(&self, look: Look<'_>) -> Result<Raw, DataError> {
-        let path = Path::new(&self.data);
-        self.parse_table(path, read(path, look)?, None)
+    pub fn load_own(&self, schema: &Schema, look: Look<'_>) -> Result<Dataset, DataError> {
+        let (train, test) = self.tables_like(&schema.outline, false, look)?;
+        schema.dataset(self.name(), train, test).map_err(|source| self.unfit(source))
     }
 
-    /// Reads rows for a trained model.
+    /// Summarizes the rows of a run's creator. Its columns become those of the run.
     ///
     /// # Errors
     /// See [`DataError`]; each names the file.
-    pub fn load_rows(&self, like: ModelInput<'_>, look: Look<'_>) -> Result<Raw, DataError> {
-        let path = Path::new(&self.data);
-        self.parse_table(path, read(path, look)?, Some(like))
+    pub fn outline(&self, look: Look<'_>) -> Result<(Outline, Summary), DataError> {
+        let (rows, _) = self.tables(None, look)?;
+        let outline = Outline::new(&rows, self.content, &self.columns);
+        let summary = Summary::new(&rows, &outline).map_err(|source| self.unfit(source))?;
+        Ok((outline, summary))
     }
 
-    /// Parses a file. Held-out rows have the columns of the training rows, `like`, and as many features.
-    fn parse_table(
+    /// Summarizes the rows of another founder. Also returns what people should know of them.
+    ///
+    /// # Errors
+    /// See [`DataError`]; each names the file.
+    pub fn summarize(
+        &self,
+        outline: &Outline,
+        look: Look<'_>,
+    ) -> Result<(Summary, Vec<String>), DataError> {
+        let (rows, _) = self.tables_like(outline, true, look)?;
+        Ok((Summary::new(&rows, outline).map_err(|source| self.unfit(source))?, rows.notes))
+    }
+
+    /// Reads the rows of a file as they are, before some are held out. For a `model`, they have its columns.
+    ///
+    /// # Errors
+    /// See [`DataError`]; each names the file.
+    pub fn read(&self, file: &DataFile, model: Option<ModelInput<'_>>) -> Result<Raw, DataError> {
+        self.parse(Path::new(&self.data), file, model)
+    }
+
+    fn name(&self) -> String {
+        Path::new(&self.data).file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    fn unfit(&self, source: AssembleError) -> DataError {
+        let is_about_test =
+            matches!(source, AssembleError::UnknownLabel { .. } | AssembleError::Unlabeled);
+        let path =
+            self.test.clone().filter(|_| is_about_test).unwrap_or_else(|| self.data.clone().into());
+        DataError::Assemble { path, source }
+    }
+
+    fn refuse_test(&self, data: &str) -> Result<(), DataError> {
+        self.test.clone().map_or(Ok(()), |test| Err(DataError::Test { data: data.into(), test }))
+    }
+
+    /// The tables of a member. Texts are in the columns that the run's creator has named, if the file has such.
+    fn tables_like(
+        &self,
+        outline: &Outline,
+        learns_words: bool,
+        look: Look<'_>,
+    ) -> Result<Tables, DataError> {
+        let model = ModelInput {
+            head: &outline.head,
+            features: outline.features,
+            purpose: Purpose::Member { learns_words },
+        };
+        let own = DataSource { content: outline.content, ..self.clone() };
+        let Columns { text, label, .. } = self.columns.clone();
+        let [text, label] =
+            [text.or(outline.text_column.clone()), label.or(outline.label_column.clone())];
+        let named =
+            DataSource { columns: Columns { text, label, ..self.columns.clone() }, ..own.clone() };
+        named.tables(Some(model), look).or_else(|error| match named.columns == own.columns {
+            true => Err(error),
+            false => own.tables(Some(model), look).map_err(|_| error),
+        })
+    }
+
+    fn tables(&self, model: Option<ModelInput<'_>>, look: Look<'_>) -> Result<Tables, DataError> {
+        let path = Path::new(&self.data);
+        if self.data == DIGITS {
+            let problem = match self.content.is_text() {
+                true => {
+                    "the built-in digits are no texts; name a .tsv, .csv, .jsonl or .txt file with --data"
+                }
+                false => "each member of this run has rows of its own; name your file with --data",
+            };
+            return Err(FileError::Parse { path: path.into(), problem: problem.into() }.into());
+        }
+        if !self.content.is_text() && is_idx_folder(path, look) {
+            self.refuse_test(&self.data)?;
+            return Ok((idx_pair(path, "train", look)?, Some(idx_pair(path, "t10k", look)?)));
+        }
+        let file = DataFile::open(path, look)?;
+        let (train, is_running_text) =
+            (self.parse(path, &file, model)?, file.format == Some(FileFormat::Plain));
+        drop(file);
+        let Some(test) = &self.test else {
+            return Ok(if self.content == Content::Texts && is_running_text {
+                holdout::end(train)
+            } else {
+                (train, None)
+            });
+        };
+        let like = ModelInput {
+            head: &train.head,
+            features: train.values.columns(),
+            purpose: Purpose::HeldOut,
+        };
+        let file = DataFile::open(test, look)?;
+        let sheet =
+            self.columns.sheet.clone().filter(|_| file.format == Some(FileFormat::Workbook));
+        let source =
+            DataSource { columns: Columns { sheet, ..self.columns.clone() }, ..self.clone() };
+        let test = source.parse(test, &file, model.or(Some(like)))?;
+        Ok((train, Some(test)))
+    }
+
+    fn parse(
         &self,
         path: &Path,
-        bytes: Vec<u8>,
-        like: Option<ModelInput<'_>>,
+        file: &DataFile,
+        model: Option<ModelInput<'_>>,
     ) -> Result<Raw, DataError> {
-        if self.content.is_text() {
-            let bytes = unpack(path, bytes)?;
-            let problem = |problem: String| DataError::Parse { path: path.into(), problem };
-            let format = text::format_of(path).map_err(problem)?;
-            let raw = match self.content {
-                Content::Conversations { .. } if format != TextFormat::Jsonl => {
-                    return Err(problem("conversations are in .jsonl files".into()));
-                }
-                Content::Conversations { needs_answer } => {
-                    text::conversations(&bytes, needs_answer)
-                }
-                _ => text::parse(&bytes, format, &self.columns),
-            };
-            return raw.map_err(|error| problem(error.to_string()));
-        }
-        if self.format.is_none() && text::format_of(path) == Ok(TextFormat::Jsonl) {
-            let problem = "these are texts; name a language model with --weights".into();
-            return Err(DataError::Parse { path: path.into(), problem });
-        }
-        let bytes = unpack(path, bytes)?;
-        let format = self.format.or_else(|| format_of(path)).unwrap_or_else(|| looks_like(&bytes));
-        let problem = |problem: String| DataError::Parse { path: path.into(), problem };
-        match format {
-            DataFormat::Csv => {
-                let is_tsv = is_tsv(path);
-                let raw = match like {
-                    None => csv::parse(&bytes, is_tsv, &self.columns),
-                    Some(like) => csv::parse_like(&bytes, is_tsv, &self.columns, like),
-                };
-                raw.map_err(|error| problem(error.to_string()))
+        let columns =
+            Columns { has_targets: self.content == Content::Targets, ..self.columns.clone() };
+        let is_libsvm = match (self.format, file.format) {
+            (Some(format), _) => format == DataFormat::Libsvm,
+            (None, None | Some(FileFormat::Plain)) => looks_like_libsvm(&file.bytes),
+            (None, format) => format == Some(FileFormat::Libsvm),
+        };
+        let raw = match self.content {
+            Content::Conversations { needs_answer } => {
+                text::conversations(file, needs_answer).map_err(|error| error.to_string())
             }
-            DataFormat::Libsvm => {
-                let from_zero = like.is_some_and(|like| like.head.from_zero);
-                libsvm::parse_like(&bytes, from_zero).map_err(|error| problem(error.to_string()))
+            Content::Texts => text::read(file, &columns).map_err(|error| error.to_string()),
+            _ if self.format == Some(DataFormat::Idx) => {
+                Err("idx data is a folder of images and labels; name the folder, not a file".into())
             }
-            DataFormat::Idx => Err(problem(
-                "idx data is a folder of images and labels; name the folder, not a file".into(),
-            )),
-        }
+            _ if is_libsvm => {
+                let from_zero = model.is_some_and(|model| model.head.from_zero);
+                libsvm::parse_like(&file.bytes, from_zero).map_err(|error| error.to_string())
+            }
+            _ if text::has_conversations(file) => {
+                Err("these are texts; name a language model with --weights".into())
+            }
+            _ => tabular::read(file, &columns, model).map_err(|error| error.to_string()),
+        };
+        raw.map_err(|problem| FileError::Parse { path: path.into(), problem }.into())
     }
 }
 
-/// Whether a file holds conversations, by its name and its first object. False if it cannot be read; then loading it says
-/// why.
+/// Whether a file holds conversations. False if it cannot be read; then loading it says why.
 pub fn holds_conversations(path: &Path, look: Look<'_>) -> bool {
-    /// Bytes that are read at most.
-    const BEGIN: u64 = 1 << 24;
-    if text::format_of(path) != Ok(TextFormat::Jsonl) {
-        return false;
-    }
-    let Ok(Found::File(mut file)) = look(path) else { return false };
-    let mut magic = [0; 2];
-    let is_packed = file.read_exact(&mut magic).is_ok() && magic == [0x1f, 0x8b];
-    if file.rewind().is_err() {
-        return false;
-    }
-    let reader: Box<dyn Read> = if is_packed { Box::new(MultiGzDecoder::new(file)) } else { file };
-    let mut reader = BufReader::new(reader.take(BEGIN));
-    // What may stand before the first object: blanks, a byte order mark, the beginning of a list.
-    let is_before = |byte: &u8| byte.is_ascii_whitespace() || b"\xef\xbb\xbf[".contains(byte);
-    while reader.fill_buf().is_ok_and(|bytes| bytes.first().is_some_and(is_before)) {
-        reader.consume(1);
-    }
-    let mut objects = serde_json::Deserializer::from_reader(reader).into_iter();
-    let Some(Ok(first)) = objects.next() else { return false };
-    conversation::is_example(&first, &text::LABEL_NAMES)
+    // A pipe has no such name, and could be read only once.
+    let may_be = matches!(format_of(path), Some(FileFormat::Jsonl | FileFormat::Parquet))
+        || path.extension().is_some_and(|suffix| suffix == "zip")
+        || !parquet_files(path, look).is_empty();
+    may_be && DataFile::open(path, look).is_ok_and(|file| text::has_conversations(&file))
+}
+
+/// Whether there is a folder at a path, and no Parquet dataset.
+pub fn is_idx_folder(path: &Path, look: Look<'_>) -> bool {
+    matches!(look(path), Ok(Found::Folder(_))) && parquet_files(path, look).is_empty()
 }
 
 /// Images and labels of one part of an MNIST-style folder.
 fn idx_pair(folder: &Path, part: &str, look: Look<'_>) -> Result<Raw, DataError> {
     let (images, pixels) = find(folder, &format!("{part}-images-idx3-ubyte"), look)?;
     let (labels, classes) = find(folder, &format!("{part}-labels-idx1-ubyte"), look)?;
-    let parse = |path: &Path, problem: String| DataError::Parse { path: path.into(), problem };
+    let parse = |path: &Path, problem: String| {
+        DataError::File(FileError::Parse { path: path.into(), problem })
+    };
     let pixels = idx::parse_images(&pixels).map_err(|error| parse(&images, error.to_string()))?;
     let classes = idx::parse_labels(&classes).map_err(|error| parse(&labels, error.to_string()))?;
     if pixels.nrows() != classes.len() {
@@ -343,93 +323,27 @@ fn find(folder: &Path, stem: &str, look: Look<'_>) -> Result<(PathBuf, Vec<u8>),
     let dotted = stem.replace("-idx", ".idx");
     for name in [stem.to_owned(), format!("{stem}.gz"), dotted.clone(), format!("{dotted}.gz")] {
         let path = folder.join(name);
-        match look(&path) {
-            Ok(Found::File(file)) => {
-                let bytes = read_all(file)
-                    .map_err(|source| DataError::Read { path: path.clone(), source })?;
-                let bytes = unpack(&path, bytes)?;
-                return Ok((path, bytes));
-            }
-            Ok(Found::Folder) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(source) => return Err(DataError::Read { path, source }),
+        match DataFile::open(&path, look) {
+            Ok(file) => return Ok((path, file.bytes)),
+            Err(FileError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {}
+            // Some downloads unpack each file into a folder of its name.
+            Err(_) if matches!(look(&path), Ok(Found::Folder(_))) => {}
+            Err(error) => return Err(error.into()),
         }
     }
     Err(DataError::Missing { folder: folder.into(), stem: stem.into() })
 }
 
-/// The suffix of a file's name, without that of its packing, in lower case.
-pub(super) fn suffix(path: &Path) -> Option<String> {
-    let name = path.file_name()?.to_str()?.to_ascii_lowercase();
-    let name = [".gz", ".zip"].iter().find_map(|packed| name.strip_suffix(packed)).unwrap_or(&name);
-    name.rsplit_once('.').map(|(_, suffix)| suffix.to_owned())
-}
-
-/// Whether a file's name says that tabs separate its cells.
-pub fn is_tsv(path: &Path) -> bool {
-    suffix(path).as_deref() == Some("tsv")
-}
-
-fn format_of(path: &Path) -> Option<DataFormat> {
-    match suffix(path)?.as_str() {
-        "csv" | "tsv" | "xlsx" => Some(DataFormat::Csv),
-        "libsvm" | "svm" | "svmlight" => Some(DataFormat::Libsvm),
-        _ => None,
-    }
-}
-
-/// The format, by the first line of the file: LIBSVM if it is `label index:value …`, otherwise CSV.
-fn looks_like(bytes: &[u8]) -> DataFormat {
+/// Whether the first line of a file is `label index:value …`.
+fn looks_like_libsvm(bytes: &[u8]) -> bool {
     let line = bytes.split(|byte| *byte == b'\n').find(|line| !line.trim_ascii().is_empty());
-    let line = String::from_utf8_lossy(line.unwrap_or_default()).into_owned();
+    let line = String::from_utf8_lossy(line.map_or(&[], |line| &line[..line.len().min(1 << 12)]));
     let is_entry = |word: &str| {
         word.split_once(':').is_some_and(|(index, value)| {
             index.parse::<u32>().is_ok() && value.parse::<f64>().is_ok()
         })
     };
-    match line.split_whitespace().nth(1).is_some_and(is_entry) {
-        true => DataFormat::Libsvm,
-        false => DataFormat::Csv,
-    }
-}
-
-fn read(path: &Path, look: Look<'_>) -> Result<Vec<u8>, DataError> {
-    let failed = |source| DataError::Read { path: path.into(), source };
-    match look(path).map_err(failed)? {
-        Found::File(file) => read_all(file).map_err(failed),
-        Found::Folder => Err(failed(io::ErrorKind::IsADirectory.into())),
-    }
-}
-
-/// All bytes of a file, unpacked.
-///
-/// # Errors
-/// It cannot be read, or is too long.
-pub fn read_unpacked(path: &Path, look: Look<'_>) -> Result<Vec<u8>, DataError> {
-    unpack(path, read(path, look)?)
-}
-
-/// The bytes of a file, unpacked if they are gzip or an archive. The file's name does not matter.
-fn unpack(path: &Path, bytes: Vec<u8>) -> Result<Vec<u8>, DataError> {
-    if bytes.starts_with(archive::MAGIC) {
-        let problem = |problem| DataError::Parse { path: path.into(), problem };
-        return archive::unpack(&bytes, FILE_LEN_MAX).map_err(problem);
-    }
-    if bytes.len() as u64 <= FILE_LEN_MAX && !bytes.starts_with(&[0x1f, 0x8b]) {
-        return Ok(bytes);
-    }
-    let mut unpacked = Vec::new();
-    let mut decoder = MultiGzDecoder::new(&bytes[..]);
-    while read_piece(&mut decoder, &mut unpacked)
-        .map_err(|source| DataError::Read { path: path.into(), source })?
-    {
-        progress::report("the packed file", bytes.len() - decoder.get_ref().len(), bytes.len());
-    }
-    if unpacked.len() as u64 > FILE_LEN_MAX {
-        let problem = format!("holds more than {FILE_LEN_MAX} bytes");
-        return Err(DataError::Parse { path: path.into(), problem });
-    }
-    Ok(unpacked)
+    line.split_whitespace().nth(1).is_some_and(is_entry)
 }
 
 #[cfg(test)]
@@ -450,7 +364,9 @@ mod tests {
         };
         source.load(&|path| match files.get(path) {
             Some(bytes) => Ok(Found::bytes(bytes.to_vec())),
-            None if files.keys().any(|file| file.starts_with(path)) => Ok(Found::Folder),
+            None if files.keys().any(|file| file.starts_with(path)) => {
+                Ok(Found::Folder(Vec::new()))
+            }
             None => Err(io::ErrorKind::NotFound.into()),
         })
     }

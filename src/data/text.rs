@@ -1,25 +1,21 @@
-//! Texts for language models: labeled ones in `.tsv`, `.csv` or `.jsonl`, running text in `.txt`.
+//! Texts for language models: labeled ones in any table, running text in `.txt`, and conversations.
 //!
-//! A column is given by its name in the header line, or by its number, counted from 1. By default, the text is in the
-//! column called `sentence`, `text`, `content` or `question`. The label is in the column called `label`, `class`,
-//! `target` or `category`. In a table of two columns without these names, the label is in the last one.
-//! [`cells`](super::cells) separates the cells, and decides whether the first line is a header.
+//! By default, the text is in the first column called `sentence`, `text`, `content` or `question`. The label is in the first one
+//! called `label`, `class`, `target` or `category`, or else in `labels`. A table of two columns needs no names.
 //!
 //! Running text is cut at line ends, into rows of [`PASSAGE_LEN`] bytes or a little more. The label of such a row is
 //! empty. A language model joins them again, and cuts them into blocks of tokens.
-//!
-//! [`conversations`] reads instruction data ([`super::conversation`]).
 
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
 
 use csv::StringRecord;
-use serde::Deserialize;
 use thiserror::Error;
 
-use super::cells::{Columns, is_name_of_labels, position};
-use super::conversation::Example;
-use super::dialect::{Cells, SAMPLE};
-use super::{Raw, Scaling, Values, excerpt};
+use super::cells::{Columns, Missing, is_name_of_labels, position};
+use super::conversation::{self, Example};
+use super::file::{DataFile, FileFormat};
+use super::sheet::{SAMPLE, Sheet, repeats};
+use super::{Raw, Scaling, Values, excerpt, listed};
 
 /// Minimum length of a row of running text, in bytes. The row ends with the line in which it reaches this length.
 pub const PASSAGE_LEN: usize = 256;
@@ -27,31 +23,20 @@ pub const PASSAGE_LEN: usize = 256;
 /// Default names of the column of texts.
 const TEXT_NAMES: [&str; 4] = ["sentence", "text", "content", "question"];
 
-/// Default names of the column of labels.
-pub(super) const LABEL_NAMES: [&str; 4] = ["label", "class", "target", "category"];
-
-/// The format of a file of texts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TextFormat {
-    /// Cells separated by tabs.
-    Tsv,
-    /// Cells separated by commas, quotes allowed.
-    Csv,
-    /// One JSON object per line.
-    Jsonl,
-    /// Running text.
-    Plain,
-    /// Apache Parquet; its columns are cells.
-    #[cfg(feature = "parquet")]
-    Parquet,
-}
+/// Default names of the column of labels. The last one is that of `transformers`, and counts only without the others.
+const LABEL_NAMES: [&str; 5] = ["label", "class", "target", "category", "labels"];
 
 /// Why a file cannot be read as texts. Lines and columns are counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TextError {
-    /// The bytes are not text.
+    /// The file cannot be read as rows.
     #[error("{0}")]
-    Encoding(String),
+    File(String),
+    /// The file's name does not say how it holds its texts.
+    #[error(
+        "texts are in .tsv, .csv, .xlsx, .jsonl, .parquet or .txt files, also packed as .gz or .zip"
+    )]
+    Format,
     /// No line holds data.
     #[error("no rows")]
     Empty,
@@ -75,166 +60,113 @@ pub enum TextError {
         /// The first line's cells.
         expected: usize,
     },
-    /// A quote that never ends.
-    #[error("line {0}: a quoted cell is not closed")]
-    Quote(usize),
-    /// A line that is not a JSON object.
-    #[error("line {line}: {problem}")]
-    Json {
-        /// The line.
-        line: usize,
-        /// What is wrong.
-        problem: String,
-    },
-    /// A file that is not a complete parquet file.
-    #[error("no parquet file: {0}")]
-    Parquet(String),
     /// A row whose text is empty.
-    #[error("line {0}: the text is empty; take the row out")]
+    #[error("line {0}: the text is empty or null; take the row out")]
     NoText(usize),
     /// A row whose label is empty.
-    #[error("line {0}: the label is empty; take the row out")]
+    #[error("line {0}: the label is empty or null; take the row out")]
     NoLabel(usize),
 }
 
-/// The format that a file's name stands for.
-///
-/// # Errors
-/// If the name has no known suffix. The message lists the known ones.
-pub fn format_of(path: &Path) -> Result<TextFormat, String> {
-    match super::source::suffix(path).as_deref() {
-        Some("tsv") => Ok(TextFormat::Tsv),
-        Some("csv" | "xlsx") => Ok(TextFormat::Csv),
-        Some("jsonl" | "ndjson" | "json") => Ok(TextFormat::Jsonl),
-        Some("txt") => Ok(TextFormat::Plain),
-        #[cfg(feature = "parquet")]
-        Some("parquet") => Ok(TextFormat::Parquet),
-        #[cfg(not(feature = "parquet"))]
-        Some("parquet") => {
-            Err("this program was built without parquet: build it with `--features \
-                                parquet`, or write the file as .jsonl or .tsv"
-                .into())
-        }
-        _ => {
-            Err("texts are in .tsv, .csv, .xlsx, .jsonl or .txt files, also packed as .gz or .zip"
-                .into())
-        }
-    }
-}
-
-/// Parses a file of texts.
+/// Reads texts to train on.
 ///
 /// # Errors
 /// At the first line that does not fit.
-pub fn parse(bytes: &[u8], format: TextFormat, columns: &Columns) -> Result<Raw, TextError> {
-    finish(rows(bytes, format, columns, true)?)
+pub fn read(file: &DataFile, columns: &Columns) -> Result<Raw, TextError> {
+    // Windows ends lines with two characters. A model would learn to write both.
+    rows(file, columns, true, |text| passages(&text.replace("\r\n", "\n")))
 }
 
-/// Parses texts that a trained model will read. Labels may be missing, and then they are empty. In running text, every
-/// line is a row.
+/// Reads the texts in some bytes.
 ///
 /// # Errors
-/// As for [`parse`].
-pub fn parse_unlabeled(
-    bytes: &[u8],
-    format: TextFormat,
-    columns: &Columns,
-) -> Result<Raw, TextError> {
-    if format != TextFormat::Plain {
-        return finish(rows(bytes, format, columns, false)?);
-    }
-    let (text, note) = super::encoding::text(bytes).map_err(TextError::Encoding)?;
-    let lines = text.lines().filter(|line| !line.trim().is_empty());
-    let (texts, notes) = (lines.map(str::to_owned).collect(), note.into_iter().collect());
-    finish(Rows { texts, notes, ..Rows::default() })
+/// As for [`read`].
+pub fn parse(bytes: &[u8], format: FileFormat, columns: &Columns) -> Result<Raw, TextError> {
+    read(&DataFile::new(bytes.to_vec(), Some(format)), columns)
 }
 
+/// Reads texts for a trained model. Labels may be missing, and then they are empty. In running text, every line is a row.
+///
+/// # Errors
+/// As for [`read`].
+pub fn read_unlabeled(file: &DataFile, columns: &Columns) -> Result<Raw, TextError> {
+    rows(file, columns, false, |text| {
+        text.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned).collect()
+    })
+}
+
+/// `cut` makes rows of running text.
 fn rows(
-    bytes: &[u8],
-    format: TextFormat,
+    file: &DataFile,
     columns: &Columns,
     is_labeled: bool,
-) -> Result<Rows, TextError> {
-    #[cfg(feature = "parquet")]
-    if format == TextFormat::Parquet {
-        let rows = super::parquet::rows(bytes).map_err(TextError::Parquet)?;
-        let columns = Columns { header: Some(true), ..columns.clone() };
-        return table(&rows, &columns, is_labeled, &|index, _| index);
+    cut: fn(&str) -> Vec<String>,
+) -> Result<Raw, TextError> {
+    match file.format {
+        None | Some(FileFormat::Libsvm) => Err(TextError::Format),
+        Some(FileFormat::Plain) => {
+            let (text, note) = super::encoding::text(&file.bytes).map_err(TextError::File)?;
+            finish(cut(&text), Vec::new(), note.into_iter().collect())
+        }
+        _ => table(&file.sheet(columns, false).map_err(TextError::File)?, columns, is_labeled),
     }
-    let (text, note) = super::encoding::text(bytes).map_err(TextError::Encoding)?;
-    let of_cells = |is_tsv| {
-        let cells = Cells::new(&text, is_tsv);
-        if let Some(line) = cells.stray_quote() {
-            return Err(TextError::Quote(line));
-        }
-        let rows: Vec<StringRecord> =
-            cells.rows().inspect(|row| cells.report("the texts", row)).collect();
-        let mut found = table(&rows, columns, is_labeled, &|_, row| cells.line_of(row))?;
-        found.notes.extend(cells.notes.iter().cloned());
-        Ok(found)
-    };
-    let mut found = match format {
-        #[cfg(feature = "parquet")]
-        TextFormat::Parquet => unreachable!("read above, as it is no text"),
-        // Windows ends lines with two characters. A model would learn to write both.
-        TextFormat::Plain => {
-            Rows { texts: passages(&text.replace("\r\n", "\n")), ..Rows::default() }
-        }
-        TextFormat::Jsonl => objects(&text, columns, is_labeled)?,
-        TextFormat::Tsv => of_cells(true)?,
-        TextFormat::Csv => of_cells(false)?,
-    };
-    found.notes.extend(note);
-    Ok(found)
 }
 
-/// The objects of a file with one per line, or with one list of them. Each comes with its line, or with its place in the list.
-fn json(text: &str) -> Result<Vec<(Object, usize)>, TextError> {
-    fn parse<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serde_json::Error> {
-        serde_json::from_str(text)
-            .or_else(|error| serde_json::from_str(&without_nan(text)).map_err(|_| error))
-    }
-    let wrong =
-        |error: &serde_json::Error, line| TextError::Json { line, problem: error.to_string() };
-    if text.trim_start().starts_with('[') {
-        let objects = parse::<Vec<Object>>(text).map_err(|error| wrong(&error, error.line()))?;
-        return Ok(objects.into_iter().zip(1..).collect());
-    }
-    let lines =
-        crate::base::progress::lines(text).zip(1..).filter(|(text, _)| !text.trim().is_empty());
-    lines
-        .map(|(text, line)| Ok((parse(text).map_err(|error| wrong(&error, line))?, line)))
-        .collect()
+/// Whether a file has a column with one of the usual names of texts.
+pub fn has_texts(file: &DataFile, columns: &Columns) -> bool {
+    let names = file.sheet(columns, false).ok().and_then(|sheet| sheet.rows().next());
+    names.is_some_and(|names| named(&names, &TEXT_NAMES).next().is_some())
 }
 
-type Object = serde_json::Map<String, serde_json::Value>;
+/// Whether a file holds conversations, by its first row. False if it cannot be read; then loading it says why.
+pub fn has_conversations(file: &DataFile) -> bool {
+    let mut is_example = false;
+    let _ = file.objects(&mut |first, _| {
+        is_example = conversation::is_example(&first, &LABEL_NAMES);
+        Ok(false)
+    });
+    is_example
+}
 
-/// Parses instruction data: one JSON object per line, or one list of all objects. With `needs_answer`, every conversation
-/// must have an answer.
+/// Reads instruction data. With `needs_answer`, every conversation must have an answer, and unwanted ones are left out.
 ///
 /// # Errors
 /// At the first object that is no conversation. The objects of a list are counted instead of lines.
-pub fn conversations(bytes: &[u8], needs_answer: bool) -> Result<Raw, TextError> {
-    let (text, note) = super::encoding::text(bytes).map_err(TextError::Encoding)?;
-    let mut texts = Vec::new();
-    for (object, line) in json(&text)? {
-        let example = Example::from_json(object, needs_answer);
-        texts.push(example.map_err(|problem| TextError::Json { line, problem })?.to_row());
-    }
-    finish(Rows { texts, notes: note.into_iter().collect(), ..Rows::default() })
+pub fn conversations(file: &DataFile, needs_answer: bool) -> Result<Raw, TextError> {
+    let (mut texts, mut unwanted, mut unused) = (Vec::new(), 0, BTreeSet::new());
+    let note = file.objects(&mut |object, line| {
+        let example = Example::from_json(object, needs_answer)
+            .map_err(|problem| format!("line {line}: {problem}"))?;
+        unused.extend(example.columns.keys().take(SAMPLE.saturating_sub(unused.len())).cloned());
+        match needs_answer && example.is_unwanted() {
+            true => unwanted += 1,
+            false => texts.push(example.to_row()),
+        }
+        Ok(true)
+    });
+    let unused = listed(unused.iter().map(|key| excerpt(key)));
+    let notes = [
+        note.map_err(TextError::File)?,
+        (unwanted > 0).then(|| {
+            format!(
+                "rows that \"label\": false marks as unwanted, and that are left out: {unwanted}"
+            )
+        }),
+        (!unused.is_empty()).then(|| {
+            format!(
+                "keys that the model does not read: {unused}; --label-column names one of classes"
+            )
+        }),
+    ];
+    finish(texts, Vec::new(), notes.into_iter().flatten().collect())
 }
 
-/// Texts with their labels.
-#[derive(Default)]
-struct Rows {
+/// Running text and conversations have no `labels`.
+fn finish(
     texts: Vec<String>,
-    /// Empty for running text.
-    labels: Vec<String>,
+    mut labels: Vec<String>,
     notes: Vec<String>,
-}
-
-fn finish(rows: Rows) -> Result<Raw, TextError> {
-    let Rows { texts, mut labels, notes } = rows;
+) -> Result<Raw, TextError> {
     if texts.is_empty() {
         return Err(TextError::Empty);
     }
@@ -258,161 +190,153 @@ fn passages(text: &str) -> Vec<String> {
 /// Which of two columns holds the labels: the one with fewer different cells, and the second one if there are equally many.
 fn shorter(rows: &[StringRecord]) -> usize {
     let different = |index: usize| {
-        let cells = rows.iter().skip(1).take(SAMPLE).filter_map(|row| row.get(index));
-        cells.collect::<std::collections::BTreeSet<_>>().len()
+        let cells = rows.iter().filter_map(|row| row.get(index));
+        cells.collect::<BTreeSet<_>>().len()
     };
     usize::from(different(1) <= different(0))
 }
 
-/// Texts and labels of a table. `line` gives the line of a row for messages.
-fn table(
-    rows: &[StringRecord],
-    columns: &Columns,
-    is_labeled: bool,
-    line: &dyn Fn(usize, &StringRecord) -> usize,
-) -> Result<Rows, TextError> {
-    let first = rows.first().ok_or(TextError::Empty)?;
-    let expected = first.len();
-    let may_name = columns.header != Some(false);
-    let named = |names: &[&str]| {
-        let is_named = |cell: &str| names.contains(&cell.to_ascii_lowercase().as_str());
-        first.iter().position(is_named).filter(|_| may_name)
-    };
-    let absent = |asked: String, flag| TextError::Column {
-        asked,
-        found: first.iter().map(excerpt).collect(),
-        flag,
-    };
-    let place = |asked: &Option<String>, names: &[&str], flag| match asked {
-        None => Ok(named(names)),
-        Some(asked) => position(asked, first).map(Some).ok_or_else(|| absent(asked.clone(), flag)),
-    };
-    let text = place(&columns.text, &TEXT_NAMES, "--text-column")?;
-    let label = place(&columns.label, &LABEL_NAMES, "--label-column")?;
-    let other = |index: usize| (expected == 2).then(|| 1 - index);
-    let no_text = || absent(TEXT_NAMES.join("|"), "--text-column");
-    let no_label = || absent(LABEL_NAMES.join("|"), "--label-column");
-    let (text, label) = match (text, label) {
-        (Some(text), None) if !is_labeled => (text, other(text)),
-        (None, None) if !is_labeled && expected == 1 => (0, None),
-        (Some(text), Some(label)) => (text, Some(label)),
-        (Some(text), None) => (text, Some(other(text).ok_or_else(no_label)?)),
-        (None, Some(label)) => (other(label).ok_or_else(no_text)?, Some(label)),
-        (None, None) if expected == 2 => {
-            let label = shorter(rows);
-            (1 - label, Some(label))
-        }
-        (None, None) => return Err(no_text()),
-    };
-    let has_names = columns.header.unwrap_or_else(|| {
-        let is_asked = |cell: &str| {
-            [&columns.text, &columns.label].into_iter().flatten().any(|asked| asked == cell)
+/// The columns that have one of these names.
+fn named<'a>(first: &'a StringRecord, names: &'a [&str]) -> impl Iterator<Item = usize> + 'a {
+    (0..first.len())
+        .filter(|index| names.iter().any(|name| name.eq_ignore_ascii_case(&first[*index])))
+}
+
+/// The columns of a table that are read.
+struct TextColumns {
+    /// Their cells are joined.
+    texts: Vec<usize>,
+    label: Option<usize>,
+    has_names: bool,
+}
+
+impl TextColumns {
+    fn choose(
+        sheet: &Sheet<'_>,
+        first: &StringRecord,
+        columns: &Columns,
+        is_labeled: bool,
+    ) -> Result<TextColumns, TextError> {
+        let (below, header) =
+            (sheet.sample(first), sheet.has_names.then_some(true).or(columns.header));
+        let usual = |names: &[&str]| named(first, names).next().filter(|_| header != Some(false));
+        let absent = |asked: &str, flag| TextError::Column {
+            asked: asked.into(),
+            found: first.iter().take(20).map(excerpt).collect(),
+            flag,
         };
-        named(&TEXT_NAMES).is_some()
-            || named(&LABEL_NAMES).is_some()
-            || first.iter().any(is_asked)
-            || label.is_some_and(|label| {
-                is_name_of_labels(&first[label], rows[1..].iter().filter_map(|row| row.get(label)))
-            })
+        let find = |asked: &str, flag| position(asked, first).ok_or_else(|| absent(asked, flag));
+        let texts = match columns.text.as_deref() {
+            None => usual(&TEXT_NAMES).into_iter().collect(),
+            Some(asked) if first.iter().any(|name| name == asked) => {
+                vec![find(asked, "--text-column")?]
+            }
+            Some(asked) => asked
+                .split(',')
+                .map(|asked| find(asked, "--text-column"))
+                .collect::<Result<Vec<usize>, _>>()?,
+        };
+        let label = match &columns.label {
+            None => usual(&LABEL_NAMES[..4]).or(usual(&LABEL_NAMES)),
+            Some(asked) => Some(find(asked, "--label-column")?),
+        };
+        let other = |index: usize| (first.len() == 2).then(|| 1 - index);
+        let no_text = || absent(&TEXT_NAMES.join("|"), "--text-column");
+        let (texts, label) = match (&texts[..], label) {
+            ([], None) if !is_labeled && first.len() == 1 => (vec![0], None),
+            ([], None) if first.len() == 2 => (vec![1 - shorter(&below)], Some(shorter(&below))),
+            ([], label) => (vec![label.and_then(other).ok_or_else(no_text)?], label),
+            // Another key of an object for a trained model may be anything.
+            ([text], None) if is_labeled || !sheet.has_names => (texts.clone(), other(*text)),
+            _ => (texts, label),
+        };
+        if is_labeled && label.is_none() {
+            return Err(absent(&LABEL_NAMES.join("|"), "--label-column"));
+        }
+        let has_names = header.unwrap_or_else(|| {
+            let asked = || [&columns.text, &columns.label].into_iter().flatten();
+            usual(&TEXT_NAMES).or(usual(&LABEL_NAMES)).is_some()
+                || asked().any(|asked| {
+                    asked.contains(char::is_alphabetic) || first.iter().any(|cell| cell == asked)
+                })
+                || label.is_some_and(|label| {
+                    is_name_of_labels(&first[label], below.iter().filter_map(|row| row.get(label)))
+                })
+        });
+        Ok(TextColumns { texts, label, has_names })
+    }
+
+    /// Says which columns are left out. Those that may be texts, too, get a warning.
+    fn notes(&self, first: &StringRecord) -> Vec<String> {
+        let name = |index: usize| {
+            if self.has_names { excerpt(&first[index]) } else { (index + 1).to_string() }
+        };
+        let is_unread = |index: &usize| !self.texts.contains(index) && self.label != Some(*index);
+        let read = Vec::from_iter(self.texts.iter().map(|index| name(*index))).join(",");
+        let others = listed((0..first.len()).filter(is_unread).map(name));
+        let pair = named(first, &TEXT_NAMES).find(is_unread).map(name);
+        let notes = [
+            (!others.is_empty()).then(|| format!("the texts are in column {read}; columns that are left out: {others}")),
+            pair.map(|pair| format!("warning: the texts in {pair} are left out; --text-column {read},{pair} reads both")),
+        ];
+        notes.into_iter().flatten().collect()
+    }
+}
+
+/// Texts and labels of a table.
+fn table(sheet: &Sheet<'_>, columns: &Columns, is_labeled: bool) -> Result<Raw, TextError> {
+    let first = sheet.rows().next().ok_or(TextError::Empty)?;
+    let chosen = TextColumns::choose(sheet, &first, columns, is_labeled)?;
+    let (mut texts, mut labels, mut left_out) =
+        (Vec::new(), Vec::new(), BTreeMap::<&str, (usize, usize)>::new());
+    for row in sheet.rows().skip(usize::from(chosen.has_names)) {
+        sheet.report("the texts", &row);
+        if row.len() != first.len() {
+            return Err(TextError::Ragged {
+                line: sheet.line_of(&row),
+                cells: row.len(),
+                expected: first.len(),
+            });
+        }
+        let text =
+            Vec::from_iter(chosen.texts.iter().map(|column| sheet.whole(&row, *column))).join("\n");
+        let label = chosen.label.map_or("", |label| &row[label]);
+        let is_strict = !is_labeled || columns.missing == Missing::Error;
+        let why = match (text.trim().is_empty(), is_labeled && label.is_empty()) {
+            _ if chosen.has_names && repeats(&row, &first) => "that repeat the names",
+            (true, _) if is_strict => return Err(TextError::NoText(sheet.line_of(&row))),
+            (_, true) if is_strict => return Err(TextError::NoLabel(sheet.line_of(&row))),
+            (true, _) => "whose text is empty or null",
+            (_, true) => "whose label is empty or null",
+            (false, false) => {
+                texts.push(text);
+                labels.push(label.to_owned());
+                continue;
+            }
+        };
+        left_out.entry(why).or_insert_with(|| (0, sheet.line_of(&row))).0 += 1;
+    }
+    let names =
+        (chosen.has_names && !sheet.has_names).then(|| "the first line names the columns".into());
+    let left_out = left_out.into_iter().map(|(why, (rows, line))| {
+        format!("rows {why} are left out: {rows}, the first in line {line}")
     });
-    let mut found = Rows::default();
-    if has_names {
-        found.notes.push("the first line names the columns".into());
-    }
-    for (index, row) in rows.iter().enumerate().skip(usize::from(has_names)) {
-        let line = || line(index, row);
-        if row.len() != expected {
-            return Err(TextError::Ragged { line: line(), cells: row.len(), expected });
-        }
-        found.push(&row[text], label.map(|label| &row[label]), line)?;
-    }
-    Ok(found)
-}
-
-impl Rows {
-    fn push(
-        &mut self,
-        text: &str,
-        label: Option<&str>,
-        line: impl Fn() -> usize,
-    ) -> Result<(), TextError> {
-        if text.trim().is_empty() {
-            return Err(TextError::NoText(line()));
-        }
-        if label.is_some_and(|label| label.trim().is_empty()) {
-            return Err(TextError::NoLabel(line()));
-        }
-        self.texts.push(text.to_owned());
-        self.labels.push(label.unwrap_or_default().to_owned());
-        Ok(())
-    }
-}
-
-/// A text or a label in a JSON object.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Cell {
-    Text(String),
-    Whole(i64),
-    Truth(bool),
-    Number(f64),
-}
-
-impl Cell {
-    fn into_text(self) -> String {
-        match self {
-            Cell::Text(text) => text,
-            Cell::Whole(number) => number.to_string(),
-            Cell::Truth(truth) => truth.to_string(),
-            Cell::Number(number) => number.to_string(),
-        }
-    }
-}
-
-fn objects(text: &str, columns: &Columns, is_labeled: bool) -> Result<Rows, TextError> {
-    let mut rows = Rows::default();
-    for (object, line) in json(text)? {
-        let cell = |asked: &Option<String>, names: &[&str], flag: &str| {
-            let value = match asked {
-                Some(asked) => object.get(asked),
-                None => names.iter().find_map(|&name| object.get(name)),
-            };
-            let value = value.and_then(|value| serde_json::from_value::<Cell>(value.clone()).ok());
-            value.map(Cell::into_text).ok_or_else(|| {
-                let name = asked.clone().unwrap_or_else(|| names.join("|"));
-                let keys: Vec<&String> = object.keys().collect();
-                let problem = format!("no text or number {name:?} among {keys:?}; see {flag}");
-                TextError::Json { line, problem }
-            })
-        };
-        let text = cell(&columns.text, &TEXT_NAMES, "--text-column")?;
-        let label = match cell(&columns.label, &LABEL_NAMES, "--label-column") {
-            Err(_) if !is_labeled => None,
-            label => Some(label?),
-        };
-        rows.push(&text, label.as_deref(), || line)?;
-    }
-    Ok(rows)
-}
-
-/// Python writes `NaN` for a missing number, which is not JSON. It becomes `null` here, except within strings.
-fn without_nan(line: &str) -> String {
-    let parts = line.split('"').enumerate();
-    // Every second part is within quotes. An escaped quote can mislead this, but then the line is refused as before.
-    let part = |(index, part): (usize, &str)| match index % 2 {
-        0 => part.replace("NaN", "null"),
-        _ => part.to_owned(),
-    };
-    parts.map(part).collect::<Vec<_>>().join("\"")
+    let notes = names
+        .into_iter()
+        .chain(sheet.notes.iter().cloned())
+        .chain(chosen.notes(&first))
+        .chain(left_out);
+    finish(texts, labels, notes.collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn rows(text: &str, format: TextFormat, columns: [Option<&str>; 2]) -> Result<String, String> {
+    fn rows(text: &str, format: FileFormat, columns: [Option<&str>; 2]) -> Result<String, String> {
         let [text_column, label] = columns.map(|name| name.map(str::to_owned));
-        let columns = Columns { text: text_column, label, ..Columns::default() };
+        let columns =
+            Columns { text: text_column, label, missing: Missing::Error, ..Columns::default() };
         let raw = parse(text.as_bytes(), format, &columns).map_err(|error| error.to_string())?;
         let Values::Texts(texts) = raw.values else { panic!("texts") };
         let rows = texts.iter().zip(&raw.labels).map(|(text, label)| format!("{text}={label}"));
@@ -421,7 +345,7 @@ mod tests {
 
     #[test]
     fn columns_are_found_by_name_by_number_and_by_place() {
-        use TextFormat::{Csv, Tsv};
+        use FileFormat::{Csv, Tsv};
         assert_eq!(rows("label\tsentence\n1\ta b\n", Tsv, [None; 2]).unwrap(), "a b=1");
         assert_eq!(rows("good \"one\t1\nbad\t0\n", Tsv, [None; 2]).unwrap(), "good \"one=1|bad=0");
         let three = "id,review,stars\n7,\"so, \"\"so\"\"\nx\",5\n";
@@ -433,7 +357,7 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_is_named_with_its_line() {
-        use TextFormat::{Csv, Tsv};
+        use FileFormat::{Csv, Tsv};
         for (text, format, says) in [
             ("a\t1\n\t0\n", Tsv, "line 2: the text is empty"),
             ("a\t1\nb\t\n", Tsv, "line 2: the label is empty"),
@@ -444,33 +368,33 @@ mod tests {
             let error = rows(text, format, [None; 2]).unwrap_err();
             assert!(error.contains(says), "{text:?}: {error}");
         }
-        #[cfg(not(feature = "parquet"))]
-        assert!(format_of(Path::new("a.parquet")).unwrap_err().contains(".jsonl"));
     }
 
     #[test]
     fn json_lines_have_keys() {
         let text = "{\"text\": \"a\", \"label\": 1}\n\n{\"text\": \"b\", \"label\": \"x\"}\n";
-        assert_eq!(rows(text, TextFormat::Jsonl, [None; 2]).unwrap(), "a=1|b=x");
+        assert_eq!(rows(text, FileFormat::Jsonl, [None; 2]).unwrap(), "a=1|b=x");
         let text = "{\"text\": \"a NaN\", \"label\": 1, \"other\": NaN}\n";
-        assert_eq!(rows(text, TextFormat::Jsonl, [None; 2]).unwrap(), "a NaN=1");
-        let error = rows("{\"t\": 1}\n", TextFormat::Jsonl, [None; 2]).unwrap_err();
-        assert!(error.contains("line 1") && error.contains("\"t\""), "{error}");
+        assert_eq!(rows(text, FileFormat::Jsonl, [None; 2]).unwrap(), "a NaN=1");
+        let error = rows("{\"t\": 1}\n", FileFormat::Jsonl, [None; 2]).unwrap_err();
+        assert!(error.contains("--text-column") && error.contains("\"t\""), "{error}");
     }
 
     #[test]
     fn texts_for_a_trained_model_need_no_labels() {
         for (text, format, expected) in [
-            ("text\na\nb\n", TextFormat::Csv, [("a", ""), ("b", "")]),
-            ("text\tlabel\na\t1\nb\t2\n", TextFormat::Tsv, [("a", "1"), ("b", "2")]),
+            ("text\na\nb\n", FileFormat::Csv, [("a", ""), ("b", "")]),
+            ("text\tlabel\na\t1\nb\t2\n", FileFormat::Tsv, [("a", "1"), ("b", "2")]),
             (
                 "{\"text\": \"a\"}\n{\"text\": \"b\", \"label\": 2}",
-                TextFormat::Jsonl,
+                FileFormat::Jsonl,
                 [("a", ""), ("b", "2")],
             ),
-            ("a\n\nb\n", TextFormat::Plain, [("a", ""), ("b", "")]),
+            ("a\n\nb\n", FileFormat::Plain, [("a", ""), ("b", "")]),
         ] {
-            let raw = parse_unlabeled(text.as_bytes(), format, &Columns::default()).unwrap();
+            let raw =
+                read_unlabeled(&DataFile::new(text.into(), Some(format)), &Columns::default())
+                    .unwrap();
             let (texts, labels) =
                 expected.map(|(a, b)| (a.to_owned(), b.to_owned())).into_iter().unzip();
             assert_eq!((raw.values, raw.labels), (Values::Texts(texts), labels), "{text}");
@@ -480,7 +404,7 @@ mod tests {
     #[test]
     fn running_text_is_cut_at_line_ends_and_loses_nothing() {
         let text: String = (0..100).map(|line| format!("line {line} of a text\n")).collect();
-        let raw = parse(text.as_bytes(), TextFormat::Plain, &Columns::default()).unwrap();
+        let raw = parse(text.as_bytes(), FileFormat::Plain, &Columns::default()).unwrap();
         let Values::Texts(texts) = raw.values.clone() else { panic!("texts") };
         assert_eq!(texts.concat(), text);
         assert!(texts.iter().all(|row| row.ends_with('\n') && row.len() < PASSAGE_LEN + 30));

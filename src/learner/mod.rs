@@ -161,7 +161,7 @@ impl Learner {
     }
 
     /// The mean loss over the rows whose loss this member reports, without the penalty, after the changes in `taken_back`. `None` if it
-    /// holds no such rows.
+    /// holds no such rows. With own rows, it is [relative](crate::run::relative_loss).
     pub fn validate(&mut self, taken_back: &[Change]) -> Option<f64> {
         if self.validation.own.is_empty() {
             return None;
@@ -170,7 +170,7 @@ impl Learner {
         let Learner { objective, state, validation, scratch, batch, .. } = self;
         let loss = objective.validation_loss(state, &validation.own, batch.len(), scratch);
         self.apply(&inverse(taken_back));
-        Some(loss)
+        Some(self.validation.reference.as_mut().map_or(loss, |reference| reference.ratio(loss)))
     }
 
     /// Whether a parameter is near the end of its integer range.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::base::sample::KeyedRng;
 use crate::run::manifest::Manifest;
+use crate::run::relative_loss::Reference;
 
 /// The validation rows of a run, and those that a member holds.
 pub(super) struct Validation {
@@ -15,21 +16,32 @@ pub(super) struct Validation {
     watched: usize,
     /// The rows whose loss this member reports.
     pub(super) own: Vec<u32>,
+    /// With own rows, a member reports its loss relative to this one.
+    pub(super) reference: Option<Reference>,
 }
 
 /// The guard watches two minibatches of training rows, and at least this number. With fewer, their loss is too noisy.
 const WATCHED_MIN: usize = 64;
 
+/// At most one of this many own rows is for validation.
+const OWN_PART: usize = 10;
+
 impl Validation {
     pub(super) fn new(manifest: &Manifest, population: usize) -> Validation {
-        let count = (manifest.validation_rows as usize).min(population / 2);
+        let part = if manifest.has_own_rows() { OWN_PART } else { 2 };
+        let count = (manifest.validation_rows as usize).min(population / part);
         let mut rng = KeyedRng::new("rumormill v17 validation", &manifest.draws(), &[]);
         let mut all = std::collections::BTreeSet::new();
         while all.len() < count {
             all.insert(rng.index(population as u32));
         }
         let watched = if manifest.guard { WATCHED_MIN.max(2 * manifest.batch as usize) } else { 0 };
-        Validation { all: all.into_iter().collect(), watched, own: Vec::new() }
+        Validation {
+            all: all.into_iter().collect(),
+            watched,
+            own: Vec::new(),
+            reference: manifest.has_own_rows().then(Reference::default),
+        }
     }
 
     /// Takes the validation rows out of a member's rows, and returns the rest. `None` stands for all rows of the table.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::base::sample::KeyedRng;
 use crate::data::Dataset;
-use crate::model::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
+use crate::model::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
 
 /// Tables with fewer rows are small. They cannot spare rows for early stopping.
 pub const SMALL_TABLE: usize = 2000;
@@ -29,6 +29,11 @@ const FOLD_ROWS_MAX: usize = 4000;
 /// Maximum work on a candidate, in parameters times rows. It takes about a second.
 const WORK_MAX: usize = 3_000_000_000;
 
+/// A model of a member's rows alone sees each row this often, within the fewest and the most steps. Its work is limited, too.
+const ALONE_EPOCHS: usize = 20;
+const ALONE_STEPS: [usize; 2] = [500, 1000];
+const ALONE_WORK_MAX: usize = 5 * WORK_MAX;
+
 /// A hidden layer must lower the loss to this part, on a small and on a large table. Smaller gains are mostly chance.
 const CLEARLY_LOWER: [f64; 2] = [0.85, 0.97];
 
@@ -40,7 +45,7 @@ const RARE_MARGIN: f64 = 1.1;
 pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> (ModelSpec, Option<f64>) {
     let is_small = dataset.train.rows() < SMALL_TABLE;
     let usual_l2 = if is_small { 1.0 / dataset.train.rows() as f64 } else { 0.0 };
-    let hidden = vec![if dataset.features > 256 { 128 } else { 64 }];
+    let hidden = usual_hidden(dataset);
     let margin =
         if has_rare_class(dataset) { RARE_MARGIN } else { CLEARLY_LOWER[usize::from(!is_small)] };
     let (hidden, trial) = match best_penalty(dataset, &hidden, seed) {
@@ -50,19 +55,55 @@ pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> (ModelSpec, Option<f64>) {
             (linear, _) => (Vec::new(), linear),
         },
     };
-    let l2 = trial.as_ref().map_or(usual_l2, |trial| trial.l2);
-    // People read it in the model's name.
-    let l2 = format!("{l2:.1e}").parse().expect("a number was written");
-    let spec = match dataset.target {
-        Some(_) => ModelSpec::Regression { hidden, l2 },
-        None => ModelSpec::Mlp { hidden, l2 },
-    };
+    let spec = spec(dataset, hidden, trial.as_ref().map_or(usual_l2, |trial| trial.l2));
     let score = |trial: Trial| {
         let model = TableModel::new(&spec, Arc::clone(dataset)).ok()?;
         Some(model.evaluate(&trial.params, Split::Test, &mut Scratch::default()).accuracy)
     };
     let score = trial.and_then(score);
     (spec, score)
+}
+
+/// The model for members that have `rows` rows together, of which this dataset has a part. A small part cannot show what a hidden layer
+/// would learn from many rows. So these get one, and their run stops early.
+pub fn choose_for(dataset: &Arc<Dataset>, rows: usize, seed: u64) -> ModelSpec {
+    let (hidden, l2) = match (rows < SMALL_TABLE).then(|| choose(dataset, seed).0) {
+        Some(ModelSpec::Mlp { hidden, l2 } | ModelSpec::Regression { hidden, l2 }) => {
+            (hidden, l2 * (dataset.train.rows() + dataset.test.rows()) as f64 / rows as f64)
+        }
+        _ => (usual_hidden(dataset), crate::base::tune("L2", 0.0) / rows as f64),
+    };
+    spec(dataset, hidden, l2)
+}
+
+fn usual_hidden(dataset: &Dataset) -> Vec<usize> {
+    vec![if dataset.features > 256 { 128 } else { 64 }]
+}
+
+fn spec(dataset: &Dataset, hidden: Vec<usize>, l2: f64) -> ModelSpec {
+    // People read it in the model's name.
+    let l2 = format!("{l2:.1e}").parse().expect("a number was written");
+    match dataset.target {
+        Some(_) => ModelSpec::Regression { hidden, l2 },
+        None => ModelSpec::Mlp { hidden, l2 },
+    }
+}
+
+/// The held-out quality of the model that [`choose`] takes, after training on all training rows. `None` if that takes more than seconds.
+pub fn train_alone(dataset: &Arc<Dataset>, seed: u64) -> Option<Evaluation> {
+    let model = TableModel::new(&choose(dataset, seed).0, Arc::clone(dataset)).ok()?;
+    let rows = KeyedRng::from_seed("rumormill v20 alone", seed, 0)
+        .permutation(dataset.train.rows() as u32);
+    let steps = (ALONE_EPOCHS * rows.len() / BATCH).clamp(ALONE_STEPS[0], ALONE_STEPS[1]);
+    if model.dim() * rows.len().min(BATCH) * steps > ALONE_WORK_MAX {
+        return None;
+    }
+    let mut params: Vec<f64> = model.base(seed).into_iter().map(f64::from).collect();
+    let rate =
+        if model.spec().has_hidden_layers() { 0.1 / (dataset.features as f64).sqrt() } else { 0.1 };
+    adam(&model, &mut params, &rows, steps, rate);
+    let params = Vec::from_iter(params.iter().map(|param| *param as f32));
+    Some(model.evaluate(&params, Split::Test, &mut Scratch::default()))
 }
 
 /// Whether a class has less than a tenth of the rows of the largest one.
@@ -144,7 +185,8 @@ fn adam(model: &TableModel, params: &mut [f64], rows: &[u32], steps: usize, rate
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::source::{Content, DataSource, Found};
+    use crate::data::file::Found;
+    use crate::data::source::{Content, DataSource};
 
     /// The choice for 300 points in a square. `class` also gets a random number.
     fn chosen(class: fn([f32; 3]) -> bool) -> (bool, f64) {

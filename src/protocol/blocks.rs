@@ -170,7 +170,9 @@ impl Protocol {
                 | Response::Nothing
                 | Response::Twin
                 | Response::Private
-                | Response::Addresses(_),
+                | Response::Addresses(_)
+                | Response::Refused(_)
+                | Response::Gathering { .. },
             )
             | None => {}
         }

@@ -4,6 +4,7 @@ use super::Passed;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
+use crate::consensus::ticket::Revocation;
 use crate::protocol::message::Response;
 use crate::sparse::job::Trained;
 use crate::subspace::job::Assignment;
@@ -71,6 +72,8 @@ pub enum Input {
     /// Give up this node's vote for good, if another member can take over, and measure nothing more. If a member is named, it
     /// gets the vote.
     Leave(Option<NodeId>),
+    /// Ask the voters to withdraw these tickets, and to remove these members.
+    Revoke(Vec<Revocation>),
     /// Measure nothing more, but keep exchanging.
     StopMeasuring,
     /// Whether this node only follows from now on. Then it abstains, passes on few records, and still votes.

@@ -201,10 +201,51 @@ pub enum Request {
         /// The process.
         process: u64,
     },
-    /// This node has a ticket. The answer is [`Response::Nothing`] if it counts, and otherwise [`Response::Private`].
+    /// This node has a ticket. The answer is [`Response::Nothing`] if it counts, and otherwise [`Response::Refused`].
     Pass(Pass),
-    /// Where other members are. Only members of a run that is not open ask this.
+    /// Where other members are. Only for runs of version 20.
     Addresses,
+    /// The [summary](crate::data::summary::Summary) of a founder's rows, as JSON, for a creator that is [`Response::Gathering`].
+    Summary(String),
+    /// This node cannot join. The receiver tells its user.
+    Unfit(Misfit),
+}
+
+/// Why a node does not fit a run. Only its own user learns the details, because they may show its rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, derive_more::Display)]
+pub enum Misfit {
+    /// Its file cannot be read with the run's columns.
+    #[display("its file is unreadable, or lacks the run's columns")]
+    Columns,
+    /// Its rows do not make a dataset.
+    #[display("its labels do not fit the run's, or it has too few rows")]
+    Labels,
+    /// It lacks the run's data.
+    #[display("it has other data than the run, or none")]
+    Data,
+    /// Its weights, its program or its script are not the run's.
+    #[display("its weights, program or script are not those of the run")]
+    Model,
+}
+
+/// Why a run that is not open does not admit a node that has shown a ticket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, derive_more::Display)]
+pub enum Refusal {
+    /// The run's key has not signed the ticket.
+    #[display("the ticket is for another run")]
+    Foreign,
+    /// As many members as it allows have joined with it.
+    #[display("the ticket is used up")]
+    UsedUp,
+    /// Its time is over.
+    #[display("the ticket has expired")]
+    Expired,
+    /// The run's creator has withdrawn it.
+    #[display("the ticket was withdrawn")]
+    Withdrawn,
+    /// The run's creator has removed this member.
+    #[display("this member was removed from the run")]
+    Removed,
 }
 
 /// The files with which a node can begin: those of the state after some certified heights, and the training data.
@@ -248,6 +289,15 @@ pub enum Response {
     Private,
     /// Members, each with its addresses in the binary form of libp2p.
     Addresses(Vec<(NodeId, Vec<Vec<u8>>)>),
+    /// The ticket does not count.
+    Refused(Refusal),
+    /// There is no manifest yet, because the run's creator waits for the summaries of the founders' rows.
+    Gathering {
+        /// The run's [outline](crate::data::schema::Outline), as JSON. `None` once the asking node's summary is there.
+        outline: Option<String>,
+        /// The number of founders that are still missing.
+        missing: u16,
+    },
 }
 
 impl Frame {
@@ -276,7 +326,7 @@ impl Request {
     /// # Errors
     /// Not a request.
     pub fn decode(bytes: &[u8]) -> Result<Request, DecodeError> {
-        codec::decode::<Request, 256>(bytes)
+        codec::decode::<Request, { crate::data::summary::SUMMARY_LEN_MAX + 256 }>(bytes)
     }
 }
 

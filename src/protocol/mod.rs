@@ -164,6 +164,7 @@ impl Protocol {
                 self.deciding.end_fetching();
                 self.neighbors.note_declined(&from, now);
             }
+            Input::Revoke(revocations) => self.deciding.revoke(revocations),
             Input::Follow(follows) => self.run.follows = follows,
             Input::Rest(time) => self.times.rests_until = Some(now + time),
             Input::Leave(to) => {
@@ -253,6 +254,7 @@ impl Protocol {
             }
             let neighbors = self.neighbors.greeted().map(|(peer, _)| peer);
             self.deciding.wish_to_leave(&self.run, neighbors);
+            self.deciding.wish_to_revoke(&self.run);
             self.tell(Notice::Records, now, out);
             self.agree(now, out);
             self.work(now, out);

@@ -252,6 +252,8 @@ pub enum Event {
     },
     /// This node has given up its vote.
     Left,
+    /// The run's creator has removed this member.
+    Removed(NodeId),
     /// The voters changed.
     Elected {
         /// The voters from the next height on, by seniority.

@@ -17,6 +17,8 @@ pub struct Rules {
     pub manifest: Manifest,
     /// The hash of the manifest.
     pub id: RunId,
+    /// The identity that tickets name.
+    pub ticket_id: RunId,
     /// The identity that signatures name: a hash of the run and its founders.
     pub genesis_id: RunId,
     /// How members sign.

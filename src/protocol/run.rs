@@ -24,7 +24,13 @@ impl Run {
     pub(super) fn new(manifest: Manifest, keys: Keys, config: Config) -> Run {
         let id = manifest.run_id();
         Run {
-            rules: Rules { manifest, id, genesis_id: id, scheme: keys.scheme() },
+            rules: Rules {
+                ticket_id: manifest.ticket_id(),
+                manifest,
+                id,
+                genesis_id: id,
+                scheme: keys.scheme(),
+            },
             me: keys.id(),
             keys,
             config,

@@ -65,6 +65,8 @@ impl Rollback {
 pub struct Guard {
     /// The first known loss.
     base: Option<f32>,
+    /// The lowest loss so far.
+    lowest: Option<f32>,
     /// The models to which a rollback may return, from the oldest on.
     recent: Vec<Validated>,
     /// The last rollback.
@@ -84,6 +86,7 @@ impl Guard {
         if self.last.is_some_and(|last| heights < last.resumes()) {
             return self;
         }
+        self.lowest = Some(self.lowest.map_or(loss, |lowest| lowest.min(loss)));
         let base = *self.base.get_or_insert(loss);
         // Of equal losses, the later model counts.
         let best = self.recent.iter().rev().copied().min_by(|a, b| a.loss.total_cmp(&b.loss));
@@ -114,6 +117,11 @@ impl Guard {
     pub fn within(mut self, height: u64, reach: u64) -> Guard {
         self.recent.retain(|model| model.heights + reach > height);
         self
+    }
+
+    /// The lowest loss so far.
+    pub fn lowest(&self) -> Option<f32> {
+        self.lowest
     }
 
     /// The last rollback.

@@ -4,4 +4,5 @@ pub mod continuation;
 pub mod failure;
 pub mod guard;
 pub mod manifest;
+pub mod relative_loss;
 pub mod stopping;

@@ -26,7 +26,7 @@ pub struct Job {
     pub rated: Vec<Option<Blob>>,
     /// The group size of these records.
     pub rated_group_log2: u8,
-    /// The median length of the other members' last records.
+    /// The median length of the other members' last records, while any of these members is there.
     pub usual_length: Option<f32>,
     /// This member's number in the roster.
     pub member: u16,

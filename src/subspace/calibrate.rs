@@ -319,7 +319,8 @@ impl<'a> RangeTest<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::source::{Content, DataSource, Found};
+    use crate::data::file::Found;
+    use crate::data::source::{Content, DataSource};
     use crate::model::objective::TableModel;
 
     #[test]

@@ -21,7 +21,7 @@ use rumormill::consensus::ledger::{
 };
 use rumormill::consensus::simplex::{Ballot, Question, VoteKind, VoteSignature};
 use rumormill::consensus::tally::{Tally, VoteRequest};
-use rumormill::consensus::ticket::Guest;
+use rumormill::consensus::ticket::{Guest, Terms};
 use rumormill::model::direction::Page;
 use rumormill::protocol::message::{
     Ballots, Exchange, Frame, Have, Part, Request, Response, Stage, Start, Sums,
@@ -215,7 +215,7 @@ fn frames() -> Vec<Frame> {
             (1, VoteSignature { model: Some([9; 32]), signature }),
         ],
     }];
-    let guest = Guest::new(&RUN, &Keys::simulated(8), Keys::simulated(7), 300);
+    let guest = Guest::new(&RUN, &Keys::simulated(8), Keys::simulated(7), Terms::lasting(300));
     let invitation = Some(guest.invite(&RUN, &keys.id()));
     let evidence = Evidence { height: 3, origin: 1, first: segment(), second: segment() };
     let full = Exchange {
@@ -533,6 +533,8 @@ impl Pair {
             Request::Checkpoint { .. }
             | Request::Here { .. }
             | Request::Pass(_)
+            | Request::Summary(_)
+            | Request::Unfit(_)
             | Request::Addresses => Response::Nothing,
             Request::History { from } => {
                 let from = usize::try_from(*from).unwrap_or(usize::MAX);

@@ -15,7 +15,7 @@ use rumormill::consensus::block::{CertifiedBlock, Control};
 use rumormill::consensus::ledger::{Context, Segment, SegmentDelta, SegmentLimits};
 use rumormill::consensus::simplex::Question;
 use rumormill::data::cells::{Columns, Missing};
-use rumormill::data::{csv, idx, libsvm};
+use rumormill::data::{idx, libsvm, tabular};
 use rumormill::model::params::{State, TensorSpec};
 use rumormill::protocol::message::{Frame, Part, Request, Response};
 use rumormill::protocol::{Config, Entry, Input, Output, Protocol};
@@ -216,6 +216,7 @@ fn signed_again(node: &Protocol, bytes: &[u8]) -> Vec<u8> {
                 Control::join(&run, height, &Keys::Simulated(id), invitation)
             }
             Control::Leave { id, .. } => Control::leave(&run, height, &Keys::Simulated(id), None),
+            Control::Revoke(_) => continue,
             Control::Hand { id, to, .. } => {
                 Control::leave(&run, height, &Keys::Simulated(id), Some(to))
             }
@@ -314,8 +315,8 @@ fn manifest(bytes: &[u8]) {
 fn csv_table(bytes: &[u8]) {
     for missing in [Missing::Error, Missing::Drop, Missing::Mean] {
         let columns = Columns { missing, ..Columns::default() };
-        let _ = csv::parse(bytes, false, &columns);
-        let _ = csv::parse(bytes, true, &columns);
+        let _ = tabular::parse(bytes, false, &columns);
+        let _ = tabular::parse(bytes, true, &columns);
     }
 }
 
@@ -326,7 +327,7 @@ fn idx_file(bytes: &[u8]) {
 
 /// Reads a model, and widens the numbers of all its tensors.
 fn gguf(bytes: &[u8]) {
-    use rumormill::data::source::Found;
+    use rumormill::data::file::Found;
     let look = |_: &std::path::Path| Ok(Found::bytes(bytes.to_vec()));
     if let Ok(folder) = rumormill_language::Folder::read("model.gguf".as_ref(), &look) {
         let _ = folder.tokenizer.encode(&["It's 12  words".into()], 16);

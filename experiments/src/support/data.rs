@@ -6,7 +6,8 @@ use std::{fs, io};
 use anyhow::{Context, Result, anyhow};
 use rumormill::data::Dataset;
 use rumormill::data::cells::Columns;
-use rumormill::data::source::{Content, DataFormat, DataSource, Found};
+use rumormill::data::file::Found;
+use rumormill::data::source::{Content, DataFormat, DataSource};
 
 /// Loads `digits`, a folder of idx files or a file with its test rows.
 ///
@@ -35,7 +36,9 @@ pub fn load(
 /// The system's error if the path cannot be read.
 pub fn look(path: &Path) -> io::Result<Found> {
     match fs::metadata(path)?.is_dir() {
-        true => Ok(Found::Folder),
+        true => Ok(Found::Folder(
+            std::fs::read_dir(path)?.flatten().map(|entry| entry.path()).collect(),
+        )),
         false => Ok(Found::File(Box::new(fs::File::open(path)?))),
     }
 }

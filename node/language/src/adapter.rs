@@ -14,7 +14,7 @@ use super::gguf::config::{architecture, name_of_matrix, turns_neighbors};
 use super::load::is_classifier;
 use super::model::ADAPTER_SCALE;
 use super::weights::values_of;
-use rumormill::data::source::Look;
+use rumormill::data::file::Look;
 use rumormill::model::params::State;
 use rumormill::model::safetensors::{Announced, Dtype, TensorsFile, header};
 

@@ -66,6 +66,7 @@ impl Trained {
             class_names: self.labels.clone(),
             columns: Vec::new(),
             target: None,
+            logit_offsets: Vec::new(),
             head: TableHead::default(),
             notes: Vec::new(),
             train: table(texts.iter().take(1).cloned().collect()),

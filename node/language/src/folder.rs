@@ -11,7 +11,7 @@ use thiserror::Error;
 use super::config::{Config, Kind, Stretch};
 use super::gguf::MAGIC;
 use super::tokenizer::Tokenizer;
-use rumormill::data::source::{Found, Look, OpenFile, read_all};
+use rumormill::data::file::{Found, Look, OpenFile, lfs_pointer, read_all};
 use rumormill::model::safetensors::{Dtype, Stored, TensorsError, TensorsFile, read_range};
 
 mod gguf;
@@ -158,7 +158,7 @@ impl Folder {
                 rest.map_err(|source| FolderError::Read { path: path.into(), source })?;
                 llama2c(path, bytes, look)
             }
-            Found::Folder => safetensors(path, look),
+            Found::Folder(_) => safetensors(path, look),
         }
     }
 
@@ -321,7 +321,7 @@ fn half(bits: u16) -> f32 {
 fn open(path: &Path, look: Look<'_>) -> Result<Option<Box<dyn OpenFile>>, FolderError> {
     match look(path) {
         Ok(Found::File(file)) => Ok(Some(file)),
-        Ok(Found::Folder) => Ok(None),
+        Ok(Found::Folder(_)) => Ok(None),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(FolderError::Read { path: path.into(), source }),
     }
@@ -360,8 +360,14 @@ fn safetensors(path: &Path, look: Look<'_>) -> Result<Folder, FolderError> {
     let mut files = Vec::new();
     let mut tensors = BTreeMap::new();
     let mut labels = None;
-    let mut add = |name: &str, file: Box<dyn OpenFile>| {
+    let mut add = |name: &str, mut file: Box<dyn OpenFile>| {
         let path = path.join(name);
+        let mut begin = [0; 64];
+        let pointer = file.read_exact(&mut begin).ok().and_then(|()| lfs_pointer(&begin));
+        if let Some(problem) = pointer {
+            return Err(fail(name, problem.into()));
+        }
+        file.rewind().map_err(|source| FolderError::Read { path: path.clone(), source })?;
         let weights = TensorsFile::open(file).map_err(|error| match error {
             TensorsError::Read(source) => FolderError::Read { path: path.clone(), source },
             damaged => fail(name, format!("{damaged}; fetch it again")),

@@ -17,7 +17,7 @@ use super::folder::Folder;
 use super::load::LanguageError;
 use super::tokenizer::Tokenizer;
 use rumormill::base::sample::KeyedRng;
-use rumormill::data::source::Look;
+use rumormill::data::file::Look;
 use rumormill::model::params::{End, State};
 
 use self::pass::{Decoder, Reading};

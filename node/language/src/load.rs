@@ -68,6 +68,8 @@ pub(super) struct Core {
     /// Maximum number of tokens that are read of a text.
     pub(super) tokens: usize,
     pub(super) classes: usize,
+    /// See [`Dataset::logit_offsets`].
+    pub(super) logit_offsets: Vec<f32>,
     /// The names of the classes.
     pub(super) labels: Vec<String>,
     /// The trained tensors under their names in the files, in the order of the flat parameters.
@@ -224,6 +226,7 @@ impl Core {
             device,
             tokens,
             classes: dataset.classes,
+            logit_offsets: dataset.logit_offsets.clone(),
             labels: dataset.class_names.clone(),
             note: origin.note(),
             spec: spec.clone(),

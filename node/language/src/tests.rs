@@ -18,8 +18,8 @@ use candle_core::{DType, Device};
 use rumormill::base::id::{Round, RunId, Slot};
 use rumormill::base::sample::KeyedRng;
 use rumormill::data::cells::Columns;
-use rumormill::data::source::Found;
-use rumormill::data::text::TextFormat;
+use rumormill::data::file::Found;
+use rumormill::data::file::{DataFile, FileFormat};
 use rumormill::data::{Dataset, text};
 use rumormill::model::direction::Direction;
 use rumormill::model::objective::{Objective, Scratch, Split};
@@ -45,7 +45,7 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 fn read(files: &Files, path: &str) -> Result<Folder, FolderError> {
     Folder::read(Path::new(path), &|path| match files.get(path) {
         Some(bytes) => Ok(Found::bytes(bytes.clone())),
-        None if files.keys().any(|file| file.starts_with(path)) => Ok(Found::Folder),
+        None if files.keys().any(|file| file.starts_with(path)) => Ok(Found::Folder(Vec::new())),
         None => Err(io::ErrorKind::NotFound.into()),
     })
 }
@@ -163,14 +163,14 @@ const ROWS: &str =
     "a very good film\tpos\nit was not good\tneg\nbad\tneg\nnot a very bad film it was\tpos\n";
 
 fn dataset(rows: &str) -> Dataset {
-    let raw = text::parse(rows.as_bytes(), TextFormat::Tsv, &Columns::default()).unwrap();
+    let raw = text::parse(rows.as_bytes(), FileFormat::Tsv, &Columns::default()).unwrap();
     Dataset::assemble("rows", raw.clone(), Some(raw)).unwrap()
 }
 
 fn passages() -> Dataset {
-    let raw = text::parse(b"a good film\n", TextFormat::Plain, &Columns::default()).unwrap();
+    let raw = text::parse(b"a good film\n", FileFormat::Plain, &Columns::default()).unwrap();
     let more: String = (0..40).map(|_| "it was not a very good film\n").collect();
-    let other = text::parse(more.as_bytes(), TextFormat::Plain, &Columns::default()).unwrap();
+    let other = text::parse(more.as_bytes(), FileFormat::Plain, &Columns::default()).unwrap();
     Dataset::assemble("passages", other, Some(raw)).unwrap()
 }
 

@@ -43,11 +43,14 @@ enum Command {
     Node(Box<train::node::NodeArgs>),
     Start(admin::start::StartArgs),
     Stop(admin::stop::StopArgs),
-    /// List the running nodes of this user
+    Resume(admin::resume::ResumeArgs),
+    /// List the runs of this user, running or stopped
     List,
     #[cfg(unix)]
     Service(admin::service::ServiceArgs),
     Invite(train::invite::InviteArgs),
+    Withdraw(admin::revoke::WithdrawArgs),
+    Remove(admin::revoke::RemoveArgs),
     Relay(admin::relay::RelayArgs),
     Doctor(admin::doctor::DoctorArgs),
     Continue(train::r#continue::ContinueArgs),
@@ -146,6 +149,9 @@ pub fn main() -> ExitCode {
         #[cfg(unix)]
         Command::Service(args) => admin::service::run(args),
         Command::Invite(args) => train::invite::run(args),
+        Command::Withdraw(args) => admin::revoke::withdraw(args),
+        Command::Remove(args) => admin::revoke::remove(args),
+        Command::Resume(args) => admin::resume::run(args),
         Command::Relay(args) => admin::relay::run(args),
         Command::Doctor(args) => admin::doctor::run(args),
         Command::Continue(args) => train::r#continue::run(args),
@@ -217,8 +223,10 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
 fn mistake(rendered: &str) -> String {
     for (flag, hint) in [
         ("--epochs", "--rounds or --seconds set the length of a run"),
-        ("--resume", "--from MODEL goes on from a model; a node resumes by itself"),
-        ("--lr", "--step is the learning rate"),
+        (
+            "--resume",
+            "--from MODEL goes on from a model; `rumormill resume` goes on with a stopped run",
+        ),
     ] {
         if rendered.contains(&format!("unexpected argument '{flag}'")) {
             return format!("error: there is no {flag}; {hint} (see --help)");
@@ -251,5 +259,5 @@ fn message(error: &anyhow::Error) -> String {
             text += &format!(": {cause}");
         }
     }
-    one_line(&text)
+    rumormill::data::printable(&one_line(&text))
 }

@@ -2,8 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::config::language::look;
 use anyhow::{Context, Result, bail, ensure};
 use rumormill::base::codec;
+use rumormill::data::file::parquet_files;
 use rumormill::data::source::DIGITS;
 
 use crate::config::inputs::Inputs;
@@ -18,8 +20,8 @@ type DataFile = (String, Vec<u8>);
 /// The settings that say how the files are read.
 const READING: [&str; 5] = ["format", "text_column", "label_column", "header", "missing"];
 
-/// Another such setting. The program of protocol 15 does not know it, so it is packed only if it has a value.
-const DECIMAL: &str = "decimal";
+/// Later settings. Older programs do not know them, so they follow the others only as far as they have values.
+const LATER: [&str; 2] = ["decimal", "sheet"];
 
 /// Maximum length of a file that has only settings, in bytes.
 pub const SETTINGS_LEN_MAX: u64 = 1 << 16;
@@ -34,8 +36,17 @@ fn read(path: &Path) -> Result<DataFile> {
     Ok((name, bytes))
 }
 
-/// The part of a folder that a run reads: MNIST-style files. Others stay at home.
-fn idx_files(folder: &Path) -> Result<Vec<PathBuf>> {
+/// The part of a folder that a run reads: Parquet files, or MNIST-style ones. Others stay at home.
+fn data_files(folder: &Path) -> Result<Vec<PathBuf>> {
+    let parts = parquet_files(folder, &look);
+    ensure!(
+        parts.iter().all(|part| part.parent() == Some(folder)),
+        "--with-data: {} has partitions, which are not sent; pass it on in another way",
+        folder.display()
+    );
+    if !parts.is_empty() {
+        return Ok(parts);
+    }
     let entries =
         std::fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))?;
     let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
@@ -58,7 +69,7 @@ pub fn pack(inputs: &Inputs) -> Result<Option<Vec<u8>>> {
     }
     let data = Path::new(&inputs.data);
     let is_folder = data.is_dir();
-    let files = if is_folder { idx_files(data)? } else { vec![data.to_owned()] };
+    let files = if is_folder { data_files(data)? } else { vec![data.to_owned()] };
     let test = inputs.test.as_ref().map(PathBuf::from);
     let sizes = files.iter().chain(&test).filter_map(|path| path.metadata().ok());
     let size: u64 = sizes.map(|file| file.len()).sum();
@@ -96,8 +107,11 @@ fn pack_files(
     };
     let packed: PackedFiles =
         (is_folder, files, test, READING.map(setting), inputs.ignore_columns.clone());
-    let decimal = setting(DECIMAL);
-    Ok(if decimal.is_empty() { codec::encode(&packed) } else { codec::encode(&(packed, decimal)) })
+    Ok(match LATER.map(setting) {
+        [decimal, sheet] if !sheet.is_empty() => codec::encode(&(packed, decimal, sheet)),
+        [decimal, _] if !decimal.is_empty() => codec::encode(&(packed, decimal)),
+        _ => codec::encode(&packed),
+    })
 }
 
 /// Takes the settings of another node, saves its files in a new folder, and sets where they are. Returns whether there were
@@ -108,14 +122,15 @@ fn pack_files(
 /// # Errors
 /// These are no data files, or they cannot be written.
 pub fn unpack(bytes: &[u8], folder: &Path, inputs: &mut Inputs) -> Result<bool> {
-    let with_decimal = codec::decode::<(PackedFiles, String), DATA_LEN_MAX>(bytes);
-    let (packed, decimal) = match with_decimal {
-        Ok(both) => both,
-        Err(_) => {
-            let packed = codec::decode::<PackedFiles, DATA_LEN_MAX>(bytes);
-            (packed.context("these are no data files")?, String::new())
-        }
-    };
+    let (packed, later) = codec::decode::<(PackedFiles, [String; 2]), DATA_LEN_MAX>(bytes)
+        .or_else(|_| {
+            codec::decode::<_, DATA_LEN_MAX>(bytes)
+                .map(|(packed, decimal)| (packed, [decimal, String::new()]))
+        })
+        .or_else(|_| {
+            codec::decode::<_, DATA_LEN_MAX>(bytes).map(|packed| (packed, Default::default()))
+        })
+        .context("these are no data files")?;
     let (is_folder, files, test, reading, ignore_columns) = packed;
     let write = |(name, bytes): &DataFile| -> Result<String> {
         let is_plain = Path::new(name).file_name().is_some_and(|plain| plain == name.as_str());
@@ -126,9 +141,13 @@ pub fn unpack(bytes: &[u8], folder: &Path, inputs: &mut Inputs) -> Result<bool> 
     };
     let mut table = toml::Table::try_from(&*inputs)?;
     table.extend(READING.map(String::from).into_iter().zip(reading.map(toml::Value::String)));
-    if !decimal.is_empty() {
-        table.insert(DECIMAL.into(), decimal.into());
-    }
+    table.extend(
+        LATER
+            .into_iter()
+            .zip(later)
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(key, value)| (key.into(), value.into())),
+    );
     let read = table.try_into().context("this program does not know how to read these files")?;
     *inputs = Inputs { ignore_columns, ..read };
     if files.is_empty() {

@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
+use rumormill::data::schema::Schema;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
 use rumormill::data::{Dataset, Features};
-use rumormill::learner::Task;
-use rumormill::model::cross_validation::{SMALL_TABLE, choose};
+use rumormill::model::cross_validation::{SMALL_TABLE, choose, choose_for};
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageTask};
 use rumormill::subspace::learning_rate::StepChoice;
 
 use crate::config::language::folder_bytes;
+use crate::config::prepared::Loaded;
 use crate::config::run_args::RunArgs;
 
 /// Language models with more bytes get adapters of this rank. All their parameters would need hours.
@@ -25,6 +26,7 @@ pub(super) fn model(
     args: &RunArgs,
     named: ModelSpec,
     dataset: &Arc<Dataset>,
+    schema: Option<&Schema>,
 ) -> (ModelSpec, Option<f64>) {
     match named {
         ModelSpec::Language(mut spec) => {
@@ -42,7 +44,10 @@ pub(super) fn model(
             (ModelSpec::Language(spec), None)
         }
         _ if is_chosen(args) && !matches!(dataset.train.features, Features::Text(_)) => {
-            choose(dataset, args.seed)
+            match schema {
+                Some(schema) => (choose_for(dataset, schema.rows as usize, args.seed), None),
+                None => choose(dataset, args.seed),
+            }
         }
         named => (named, None),
     }
@@ -106,8 +111,9 @@ const ENDLESS: u64 = 1 << 32;
 const VALIDATION_ROWS_MIN: usize = 16;
 
 impl Length {
-    pub(super) fn new(args: &RunArgs, spec: &ModelSpec, task: &Task) -> Length {
-        let (rows, has_reward) = (task.population, args.inputs.reward.is_some());
+    /// The length of a run whose members have this number of `rows` together.
+    pub(super) fn new(args: &RunArgs, Loaded { spec, task, .. }: &Loaded, rows: usize) -> Length {
+        let has_reward = args.inputs.reward.is_some();
         let batch = args.batch.unwrap_or(match spec {
             // Within minutes, many small steps teach more than few large ones.
             ModelSpec::Language(_) if args.rounds.is_none() && !has_reward => 16,

@@ -17,6 +17,11 @@ impl<T: Args> Given<T> {
         self.flags.contains_id(setting)
     }
 
+    /// All values of a flag that may be given several times.
+    pub fn all(&self, setting: &str) -> Vec<String> {
+        self.flags.try_get_many(setting).ok().flatten().into_iter().flatten().cloned().collect()
+    }
+
     /// Replaces those settings that the user gave.
     pub fn put_into(&self, settings: &mut T) {
         settings.update_from_arg_matches(&self.flags).expect("these flags were read before");

@@ -34,11 +34,11 @@ rumormill::base::named!(YesOrNo, "answer");
 #[command(next_help_heading = "Data")]
 #[serde(default, deny_unknown_fields)]
 pub struct Inputs {
-    /// Dataset: `digits` (built in), a folder of MNIST-style idx files, a .csv or a .libsvm file
+    /// Dataset: `digits` (built in), a table (.csv, .tsv, .xlsx, .jsonl, .parquet, or a folder of Parquet files), a .libsvm file, or a folder of MNIST-style idx files
     #[arg(long, env = "RUMORMILL_DATA")]
     #[default(DIGITS.into())]
     pub data: String,
-    /// File of held-out rows, for .csv and .libsvm (otherwise 20 % of the rows are held out, and at most about 2000 texts)
+    /// File of held-out rows (otherwise 20 % of the rows are held out, and at most about 2000 texts)
     #[arg(long, value_name = "FILE")]
     #[serde(with = "text")]
     pub test: Option<String>,
@@ -47,7 +47,7 @@ pub struct Inputs {
     #[serde(with = "text")]
     pub format: Option<DataFormat>,
     /// A pretrained transformer: a folder with config.json, safetensors and tokenizer.json, hub:OWNER/NAME[@REVISION],
-    /// a .gguf file, or a llama2.c .bin; --data must then be a .tsv, .csv, .jsonl or .txt file
+    /// a .gguf file, or a llama2.c .bin; --data must then be a table of texts, conversations, or a .txt file
     #[arg(long, value_name = "PATH", env = "RUMORMILL_WEIGHTS", help_heading = LANGUAGE)]
     #[serde(with = "text")]
     pub weights: Option<String>,
@@ -86,7 +86,11 @@ pub struct Inputs {
     #[arg(skip)]
     #[serde(skip)]
     pub session: Option<Arc<Session>>,
-    /// Column of the texts, by name or by number from 1
+    /// Sheet of a workbook, by name or by number from 1 (default: the first visible one that has a table)
+    #[arg(long, value_name = "SHEET")]
+    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+    pub sheet: Option<String>,
+    /// Column of the texts, by name or by number from 1. Several ones, separated by commas, are joined
     #[arg(long, value_name = "COLUMN")]
     #[serde(with = "text")]
     pub text_column: Option<String>,
@@ -98,7 +102,7 @@ pub struct Inputs {
     #[arg(long, value_name = "YES|NO")]
     #[serde(with = "text", skip_serializing_if = "Option::is_none")]
     pub header: Option<YesOrNo>,
-    /// What becomes of missing numbers: error (default), drop (leaves out the row), mean (takes the column's mean)
+    /// What becomes of empty cells: mean (default: the column's mean, and a row without a label is left out), drop (leaves out the row), error
     #[arg(long, value_name = "WAY")]
     #[serde(with = "text", skip_serializing_if = "Option::is_none")]
     pub missing: Option<Missing>,
@@ -155,6 +159,8 @@ impl Inputs {
                 _ => Content::Classes,
             },
             columns: Columns {
+                sheet: self.sheet.clone(),
+                has_targets: false,
                 text: self.text_column.clone(),
                 label: self.label_column.clone(),
                 header: self.header.map(|answer| answer == YesOrNo::Yes),

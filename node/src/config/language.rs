@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 use rumormill::data::Dataset;
-use rumormill::data::source::{Found, holds_conversations};
-use rumormill::data::text::{TextFormat, format_of};
+use rumormill::data::file::{FileFormat, Found, format_of};
+use rumormill::data::source::holds_conversations;
 use rumormill::model::objective::language::{
     ANSWER, Head, LanguageSpec, LanguageTask, SAMPLES, parse_labels,
 };
@@ -27,7 +27,9 @@ use crate::console::usage;
 /// Opens what is at a path of this machine.
 pub(crate) fn look(path: &Path) -> std::io::Result<Found> {
     match std::fs::metadata(path)?.is_dir() {
-        true => Ok(Found::Folder),
+        true => Ok(Found::Folder(
+            std::fs::read_dir(path)?.flatten().map(|entry| entry.path()).collect(),
+        )),
         false => Ok(Found::File(Box::new(File::open(path)?))),
     }
 }
@@ -79,7 +81,7 @@ impl LanguageArgs {
             return Ok(None);
         }
         let data = &*inputs.data;
-        let plain = format_of(Path::new(data)) == Ok(TextFormat::Plain);
+        let plain = format_of(Path::new(data)) == Some(FileFormat::Plain);
         let task = match task {
             None | Some(LanguageTask::Causal) if holds_conversations(Path::new(data), &look) => {
                 LanguageTask::Chat

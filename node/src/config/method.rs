@@ -9,6 +9,7 @@ use rumormill::sparse::adamw::usual_rate;
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 
 use crate::config::gradient::GradientChoice;
+use crate::config::prepared::Loaded;
 use crate::config::run_args::RunArgs;
 use crate::console::usage;
 
@@ -97,9 +98,11 @@ impl RunArgs {
     }
 }
 
-/// The default method of a model.
-pub(super) fn usual(spec: &ModelSpec, layout: &Layout) -> Method {
-    if spec.is_built_in() && layout.dim() >= SPARSE_FROM {
+/// The default method of a model. Files of the members' own differ, and the sparse method copes better with that.
+pub(super) fn usual(Loaded { spec, task, .. }: &Loaded, has_own_files: bool) -> Method {
+    if (spec.is_built_in() && task.base.layout().dim() >= SPARSE_FROM)
+        || (has_own_files && task.objective.is_differentiable())
+    {
         Method::Sparse
     } else {
         Method::Subspace

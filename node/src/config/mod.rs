@@ -16,6 +16,7 @@ pub mod memory;
 pub(crate) mod method;
 mod new_run;
 pub mod node_settings;
+pub mod own_rows;
 pub mod prepared;
 pub(crate) mod program;
 pub mod run_args;

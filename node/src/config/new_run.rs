@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rumormill::aggregation::Rule;
 use rumormill::base::id::Round;
 use rumormill::base::progress;
+use rumormill::data::schema::Schema;
 use rumormill::data::shard::Shards;
 use rumormill::learner::Task;
 use rumormill::model::direction::{PAGE_SLOTS, different_slots, usual_slots};
@@ -23,6 +24,7 @@ use rumormill::subspace::projected_gradient::Gradient;
 use crate::config::busy::busy;
 use crate::config::defaults::{self, Length};
 use crate::config::gradient::GradientChoice;
+use crate::config::language::look;
 use crate::config::prepared::{
     EVALUATION_SHARE, Loaded, Prepared, base_hash, cores, model, round_s, task,
 };
@@ -57,29 +59,32 @@ impl RunArgs {
         if self.seconds.is_some_and(|seconds| !(seconds > 0.0 && seconds.is_finite())) {
             bail!("--seconds must be positive");
         }
+        for (flag, is_zero) in
+            [("--rounds", self.rounds == Some(0)), ("--batch", self.batch == Some(0))]
+        {
+            ensure!(!is_zero, "{flag} is 0, must be at least 1");
+        }
         if let Some(session) = &self.inputs.session {
             return self.prepare_script(founders, session);
         }
         let method = self.named_method(choice)?;
         let choice = choice.within(method.unwrap_or_default())?;
+        let schema = self.schema()?;
         let (mut loaded, trial_score) = match program::session(&self.inputs)? {
             Some(session) => (program::load_new(self, &session)?, None),
-            None => self.load_files()?,
+            None => self.load_files(schema.as_ref())?,
         };
         let loading_s = began.elapsed().as_secs_f64();
-        let method =
-            method.unwrap_or_else(|| method::usual(&loaded.spec, loaded.task.base.layout()));
+        let method = method.unwrap_or_else(|| method::usual(&loaded, schema.is_some()));
         if method == Method::Sparse {
             loaded.task.base = loaded.task.base.widened();
         }
-        let length = Length::new(self, &loaded.spec, &loaded.task);
-        let manifest = self.manifest(method, founders, &loaded, &length)?;
+        let rows = schema.as_ref().map_or(loaded.task.population, |schema| schema.rows as usize);
+        let length = Length::new(self, &loaded, rows);
+        let manifest = Manifest { schema, ..self.manifest(method, founders, &loaded, &length)? };
         // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
-        let usual = Length::new(
-            &RunArgs { rounds: None, seconds: None, ..self.clone() },
-            &loaded.spec,
-            &loaded.task,
-        );
+        let usual =
+            Length::new(&RunArgs { rounds: None, seconds: None, ..self.clone() }, &loaded, rows);
         let is_short = self.seconds.is_some() || length.gradients < usual.gradients;
         let trial_score = trial_score.filter(|_| !is_short && choice != GradientChoice::Probe);
         let mut run =
@@ -166,20 +171,26 @@ impl RunArgs {
         Ok(())
     }
 
-    /// Loads the data, and builds the base model. Also returns the score that a trial of the model has reached.
-    fn load_files(&self) -> Result<(Loaded, Option<f64>)> {
+    /// The model that the flags name, and the earlier one with which the run begins.
+    pub(super) fn named_spec(&self) -> Result<(ModelSpec, Option<Exported>)> {
         let named = self.spec()?;
         let earlier = self.from.as_deref().map(Exported::read).transpose().context("--from")?;
-        let named = match (&self.model, &earlier) {
-            (None, Some(earlier)) => earlier.model.parse()?,
-            _ => named,
-        };
+        match (&self.model, earlier) {
+            (None, Some(earlier)) => Ok((earlier.model.parse()?, Some(earlier))),
+            (_, earlier) => Ok((named, earlier)),
+        }
+    }
+
+    /// Loads the data, and builds the base model. Also returns the score that a trial of the model has reached.
+    fn load_files(&self, schema: Option<&Schema>) -> Result<(Loaded, Option<f64>)> {
+        let (named, earlier) = self.named_spec()?;
         let source = self.inputs.source(&named);
-        let dataset =
-            Arc::new(busy("reading the data", || source.load(&crate::config::language::look))?);
+        let load =
+            || schema.map_or_else(|| source.load(&look), |schema| source.load_own(schema, &look));
+        let dataset = Arc::new(busy("reading the data", load)?);
         defaults::question_classes(self, &dataset)?;
         let (spec, trial_score) =
-            busy("choosing a model", || defaults::model(self, named, &dataset));
+            busy("choosing a model", || defaults::model(self, named, &dataset, schema));
         let (objective, mut base) =
             busy("preparing model and data", || model(&spec, &dataset, self.seed, &self.inputs))?;
         if let Some(earlier) = &earlier {
@@ -191,7 +202,10 @@ impl RunArgs {
             base = State::from_base(objective.tensors(), parameters)?;
         }
         let task = task(objective, &dataset, base);
-        let data_hash = hex::encode(busy("hashing the data", || dataset.hash()));
+        let data_hash = match schema {
+            Some(_) => String::new(),
+            None => hex::encode(busy("hashing the data", || dataset.hash())),
+        };
         Ok((Loaded { dataset, data_hash, spec, task }, trial_score))
     }
 
@@ -230,7 +244,7 @@ impl RunArgs {
             name: self.name.clone(),
             seed: self.seed,
             model: spec.to_string(),
-            data: dataset.name.clone(),
+            data: if self.has_own_files() { "own rows".into() } else { dataset.name.clone() },
             data_hash: data_hash.clone(),
             base_hash: busy("hashing the model", || base_hash(&**objective, base)),
             data_mode: if public { DataMode::Public } else { DataMode::Private },

@@ -37,6 +37,8 @@ pub struct Prepared {
     pub evaluation_s: Option<f64>,
     /// Accuracy or R² that a new run should reach, by the trials of its creator.
     pub trial_score: Option<f64>,
+    /// With own rows, what this member compares the final model with.
+    pub own_baseline: Option<Baseline>,
     /// The script that trains for this node, if the run has scripts.
     pub script: Option<Arc<Session>>,
 }
@@ -80,6 +82,7 @@ impl Prepared {
             measuring_s,
             evaluation_s,
             trial_score,
+            own_baseline: None,
             script,
         }
     }
@@ -134,7 +137,10 @@ impl Prepared {
 
     /// Lets a new run compare its final model with a base model of this quality, and with the trials.
     pub fn set_baseline(&mut self, base: &Evaluation) {
-        self.manifest.baseline = Baseline::new(base, self.trial_score);
+        match self.manifest.has_own_rows() {
+            true => self.own_baseline = Baseline::new(base, None),
+            false => self.manifest.baseline = Baseline::new(base, self.trial_score),
+        }
     }
 
     /// How long all held-out rows take, by the time for some of them.

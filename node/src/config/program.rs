@@ -137,8 +137,9 @@ fn try_out(
     );
     let rows: Vec<u32> = (0..batch.clamp(1, description.rows)).collect();
     busy("checking the program", || {
+        let fingerprint = Fingerprint::take(description, objective, base)?;
         Ok((
-            Fingerprint::take(description, objective, base)?,
+            if shards == Shards::Own { fingerprint.without_rows() } else { fingerprint },
             check_answers(objective, base, &rows)?,
         ))
     })
@@ -169,6 +170,7 @@ pub(super) fn dataset(name: Option<&str>, labels: Vec<u16>, [rows, held_out]: [u
         class_names: Vec::new(),
         columns: Vec::new(),
         target: None,
+        logit_offsets: Vec::new(),
         head: Default::default(),
         notes: Vec::new(),
         train: table(labels, rows),

@@ -14,6 +14,7 @@ use crate::config::given::Given;
 use crate::config::inputs::Inputs;
 use crate::config::language::{LanguageArgs, look};
 use crate::config::node_settings::NodeSettings;
+use crate::config::own_rows::FoundersRows;
 use crate::console::usage;
 
 /// What to train and how. All nodes of a run have the same.
@@ -31,7 +32,7 @@ pub struct RunArgs {
     /// Training method. sparse: members train all parameters with AdamW, and send one byte per group of parameters. subspace: members
     /// project gradients onto shared directions, by backward passes if they can. spsa: forward passes only (SPSA), one byte each,
     /// Poisson clocks for gradients and edges with DADAO's rates, and MoNNA's momentum and nearest-neighbor averaging against
-    /// Byzantine peers [default: sparse for built-in models of 16384 parameters or more, unless a flag is about slots, audits or
+    /// Byzantine peers [default: sparse for own rows and for built-in models of 16384 parameters or more, unless a flag is about slots, audits or
     /// probes, or --step is given; otherwise subspace]
     #[arg(long)]
     pub method: Option<Method>,
@@ -41,10 +42,13 @@ pub struct RunArgs {
     /// Whether members may lie, so that the defaults defend the run.
     #[arg(skip)]
     pub is_defended: bool,
-    /// Distribution of the training rows: `public` (every node has all), `iid` (equal random parts), `dirichlet:ALPHA`
+    /// Distribution of the training rows: `public` (every node has all), `own` (each member brings a file, and keeps it), or parts of one file that all have: `iid` (equal random ones), `dirichlet:ALPHA`
     /// (parts in which the classes differ; more so for a small ALPHA)
     #[arg(long, default_value = "public")]
     pub shards: Shards,
+    /// With own rows: the summaries of all founders, if there are others.
+    #[arg(skip)]
+    pub founders_rows: Option<FoundersRows>,
     /// Length of the run, in gradients per node. A round has several of them (--local-steps), so a run has fewer rounds
     /// [default: follows from the data; the run ends early if its validation loss no longer falls. Scripts train until they end]
     #[arg(long, visible_alias = "max-steps", conflicts_with = "seconds")]

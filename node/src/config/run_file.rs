@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use rumormill::data::Dataset;
 use rumormill::data::cells::Columns;
 use rumormill::data::kind::DecimalMark;
@@ -35,6 +35,18 @@ pub struct RunFile {
     pub faults: Option<Fault>,
 }
 
+/// A node's data are not those of its run.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "dataset {data} has hash {found}, the run was made with {run} (run.data_hash): all nodes of this run need the same rows, even if \
+     shards are cut from them; for members with different files, make a run with --shards own"
+)]
+pub struct OtherData {
+    data: String,
+    found: String,
+    run: String,
+}
+
 /// Comment above each key of `[run]`.
 const RUN_COMMENTS: &[(&str, &str)] = &[
     ("version", "Version of the protocol and of this table."),
@@ -47,11 +59,18 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ("data", "Name of the dataset, for display. [node] says where each node has its copy."),
     (
         "data_hash",
-        "BLAKE3 hash of the parsed dataset. For a program: what the programs of all members must find.",
+        "BLAKE3 hash of the parsed dataset. For a program: what the programs of all members must find. Empty for own files.",
     ),
     ("base_hash", "BLAKE3 hash of the base model."),
-    ("data_mode", "public: every node has all rows. private: every node has its own shard."),
-    ("shards", "Distribution of the training rows: public, iid or dirichlet:ALPHA."),
+    (
+        "data_mode",
+        "public: every node has all rows. private: every node trains on a part of them, or on a file of its own.",
+    ),
+    ("shards", "Distribution of the training rows: public, own, iid or dirichlet:ALPHA."),
+    (
+        "schema",
+        "The columns, classes and scales of the members' own files, from the summaries of the founders.",
+    ),
     ("rounds", "Number of rounds, rounded up to whole heights."),
     (
         "validation_rows",
@@ -173,7 +192,8 @@ impl RunFile {
             let found = || (error.span().map_or(0, |span| span.start), error.message().to_owned());
             let (place, message) = wrong_setting(&text).unwrap_or_else(found);
             let line = 1 + text.get(..place).unwrap_or_default().matches('\n').count();
-            let words = text.lines().nth(line - 1).unwrap_or_default().trim();
+            let words: String =
+                text.lines().nth(line - 1).unwrap_or_default().trim().chars().take(120).collect();
             let message = message.trim_end().replace('\n', ", ");
             anyhow::anyhow!("{}, line {line} ({words}): {message}", path.display())
         })?;
@@ -230,12 +250,19 @@ impl RunFile {
             true => DataSource { test: Some(data.into()), format: format.or(ours.format), ..ours },
             false => DataSource { data: data.into(), test: None, format, ..ours },
         };
-        Ok(source.load(&look)?)
+        Ok(self
+            .run
+            .schema
+            .as_ref()
+            .map_or_else(|| source.load(&look), |schema| source.load_own(schema, &look))?)
     }
 
     /// Loads the dataset.
     fn load(&self) -> Result<Dataset> {
         let source = self.source()?;
+        if let Some(schema) = &self.run.schema {
+            return Ok(source.load_own(schema, &look)?);
+        }
         let loaded = source.load(&look);
         if self.run.version > OLDEST_VERSION || loaded.is_ok() || source.columns.decimal.is_some() {
             return Ok(loaded?);
@@ -247,18 +274,17 @@ impl RunFile {
 
     fn load_files(&self, spec: ModelSpec) -> Result<Loaded> {
         let dataset = Arc::new(busy("reading the data", || self.load())?);
-        let found = hex::encode(busy("hashing the data", || dataset.hash()));
-        if found != self.run.data_hash {
-            bail!(
-                "dataset {} has hash {found}, the run was made with {} (run.data_hash): use the \
-                 same files; if they are the same, the program that made the run has misread them: make a new run",
-                self.node.inputs.data,
-                self.run.data_hash
+        let data_hash = self.run.data_hash.clone();
+        if self.run.schema.is_none() {
+            let found = hex::encode(busy("hashing the data", || dataset.hash()));
+            ensure!(
+                found == data_hash,
+                OtherData { data: self.node.inputs.data.clone(), found, run: data_hash }
             );
         }
         let (objective, base) = busy("preparing model and data", || self.model(&dataset))?;
         let task = task(objective, &dataset, base);
-        Ok(Loaded { dataset, data_hash: found, spec, task })
+        Ok(Loaded { dataset, data_hash, spec, task })
     }
 
     /// Loads the data and the base model, and compares their hashes with the manifest's.
@@ -370,6 +396,7 @@ mod tests {
                     base: Some("base.safetensors".into()),
                     header: Some(YesOrNo::No),
                     missing: Some(Missing::Drop),
+                    sheet: Some("2025".into()),
                     ignore_columns: vec!["id".into()],
                     ..Inputs::default()
                 },

@@ -44,7 +44,7 @@ impl RunArgs {
             ("--task", self.task.is_some()),
             ("--from", self.from.is_some()),
             ("--batch", self.batch.is_some()),
-            ("--shards", self.shards != Shards::Public),
+            ("--shards", self.shards.are_dealt()),
             ("--step", self.step != StepChoice::Auto),
             ("--decay-from", self.decay_from.is_some()),
             ("this --method", self.method.is_some_and(|method| method != Method::Sparse)),

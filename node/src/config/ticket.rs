@@ -5,7 +5,7 @@ use libp2p::{Multiaddr, PeerId};
 use rumormill::base::codec;
 use rumormill::base::id::RunId;
 use rumormill::base::keys::{Keys, Signature};
-use rumormill::consensus::ticket::{self, Guest};
+use rumormill::consensus::ticket::{self, Guest, Terms};
 
 use crate::net::{reach, with_peer};
 
@@ -38,24 +38,25 @@ pub struct TicketLine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TicketSecret {
     seed: [u8; 16],
-    uses: u16,
+    terms: Terms,
     signature: Signature,
 }
 
 /// The fields as they are encoded: run, inviter, addresses, secret.
-type Encoded = ([u8; RunId::SHORT], Vec<u8>, Vec<Vec<u8>>, Option<([u8; 16], u16, Signature)>);
+type Encoded = ([u8; RunId::SHORT], Vec<u8>, Vec<Vec<u8>>, Option<([u8; 16], Terms, Signature)>);
 
 impl TicketSecret {
-    /// Signs an invitation for this number of members.
-    pub fn new(run: &RunId, run_key: &Keys, seed: [u8; 16], uses: u16) -> TicketSecret {
-        let guest = Guest::new(run, run_key, keys_of(&seed), uses);
-        TicketSecret { seed, uses, signature: guest.ticket.signature }
+    /// Signs an invitation with these terms.
+    pub fn new(run: &RunId, run_key: &Keys, seed: [u8; 16], terms: Terms) -> TicketSecret {
+        let guest = Guest::new(run, run_key, keys_of(&seed), terms);
+        TicketSecret { seed, terms, signature: guest.ticket.signature }
     }
 
     /// The invitation, as a node uses it.
     pub fn guest(&self) -> Guest {
         let keys = keys_of(&self.seed);
-        let ticket = ticket::Ticket { key: keys.id(), uses: self.uses, signature: self.signature };
+        let ticket =
+            ticket::Ticket { key: keys.id(), terms: self.terms, signature: self.signature };
         Guest { ticket, keys }
     }
 }
@@ -87,6 +88,21 @@ impl TicketLine {
         hex::encode(self.run)
     }
 
+    /// The ticket in a message, without the signs that people and chats put around it. Any other text stays as it is.
+    pub fn found_in(text: &str) -> String {
+        let word = text.trim_matches(|letter: char| !letter.is_alphanumeric());
+        match word.split_at_checked(PREFIX.len()) {
+            Some((prefix, rest))
+                if prefix.eq_ignore_ascii_case(PREFIX)
+                    && rest.len() > 20
+                    && !rest.contains(['/', ':', '.']) =>
+            {
+                format!("{PREFIX}{rest}")
+            }
+            _ => text.into(),
+        }
+    }
+
     /// Whether this text looks like a ticket, not like an address.
     pub fn is_named(text: &str) -> bool {
         text.trim().starts_with(PREFIX) && !text.contains(['/', ':', '.'])
@@ -103,7 +119,7 @@ impl TicketLine {
             self.run,
             self.inviter.to_bytes(),
             self.addresses.iter().map(address).collect(),
-            self.secret.map(|secret| (secret.seed, secret.uses, secret.signature)),
+            self.secret.map(|secret| (secret.seed, secret.terms, secret.signature)),
         );
         let text = bs58::encode(codec::encode(&content)).with_check_version(VERSION);
         format!("{PREFIX}{}", text.into_string())
@@ -134,7 +150,7 @@ impl TicketLine {
             run,
             inviter,
             addresses: addresses.context(malformed)?,
-            secret: secret.map(|(seed, uses, signature)| TicketSecret { seed, uses, signature }),
+            secret: secret.map(|(seed, terms, signature)| TicketSecret { seed, terms, signature }),
         })
     }
 }
@@ -153,7 +169,7 @@ mod tests {
             .into_iter()
             .chain(["/ip4/192.168.1.20/tcp/4001", "/ip4/10.0.0.20/tcp/4001"]);
         let all: Vec<Multiaddr> = all.map(|address| address.parse().unwrap()).collect();
-        let secret = TicketSecret::new(&run, &run_key, [3; 16], 5);
+        let secret = TicketSecret::new(&run, &run_key, [3; 16], Terms::lasting(5));
         let ticket = TicketLine::new(&run, inviter, &all, Some(secret));
         let kept = [0, 2, 3, 1].map(|index: usize| with_peer(all[index].clone(), inviter));
         assert_eq!((&*ticket.run(), &ticket.addresses[..]), ("070707070707", &kept[..]));

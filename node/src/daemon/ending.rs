@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rumormill::protocol::message::Refusal;
 use tracing::warn;
 
 use crate::daemon::Daemon;
@@ -22,6 +23,12 @@ impl Daemon {
     pub(super) fn awaits_somebody(&self) -> bool {
         let has_link = |peer| self.peers.links.values().any(|linked| *linked == peer);
         self.network.awaits_somebody() || !self.network.connected_within(LINK_WAIT).all(has_link)
+    }
+
+    /// Why this node may not take part, if it knows.
+    pub(super) fn refusal(&self) -> Option<Refusal> {
+        let is_removed = self.protocol.state().voters().is_revoked(&self.protocol.id());
+        is_removed.then_some(Refusal::Removed).or(self.peers.door.refusal)
     }
 
     pub(super) async fn finish(mut self, ending: Ending) -> Result<NodeEnd, DaemonError> {
@@ -59,10 +66,11 @@ impl Daemon {
             );
         }
         self.reports.draw_history(&self.protocol);
+        let refusal = self.refusal();
         let mut status_report = self.inspect().status_report();
         self.disk.close().await?;
         let (_, counters) = self.network.close(CLOSE_WAIT).await;
-        let baseline = self.protocol.manifest().baseline.filter(|_| ending == Ending::Certified);
+        let baseline = self.compute.baseline.filter(|_| ending == Ending::Certified);
         status_report.line = NodeSummary {
             failure: baseline.and_then(|baseline| baseline.failure(&report.test)),
             accuracy: report.test.accuracy,
@@ -76,6 +84,6 @@ impl Daemon {
             ..status_report.line
         };
         let has_met_peers = counters.frames_in > 0;
-        Ok(NodeEnd { ending, status_report, has_met_peers, next: self.sync.next })
+        Ok(NodeEnd { ending, status_report, has_met_peers, refusal, next: self.sync.next })
     }
 }

@@ -16,7 +16,7 @@ use crate::daemon::peers::presence::heir;
 use crate::daemon::peers::{Pending, budget};
 use crate::daemon::report::api::{self, Answer, Call};
 use crate::daemon::sync::download::{FetchError, VerifiedCheckpoint};
-use crate::daemon::sync::{DiskResult, Failed};
+use crate::daemon::sync::{Checkpoints, DiskResult, Failed};
 use crate::net::{NetworkEvent, RequestId, ResponseToken};
 use crate::storage::disk::Done;
 use crate::storage::identity::{name_of, node_of, peer_of};
@@ -87,6 +87,7 @@ impl Daemon {
         answer: Option<Vec<u8>>,
     ) -> Result<(), DaemonError> {
         if self.presence.on_twin(&self.protocol, id, answer.as_deref())?
+            || self.peers.on_shown(id, answer.as_deref())
             || self.peers.on_addresses(
                 &self.protocol,
                 &mut self.network,
@@ -133,6 +134,12 @@ impl Daemon {
         let response = match Request::decode(bytes) {
             Ok(Request::Pass(pass)) => self.peers.on_pass(&self.protocol, node, &pass),
             Ok(_) if !self.peers.admits(&self.protocol, &node) => Response::Private,
+            Ok(Request::Unfit(misfit)) => {
+                self.peers.tell_refused(&node, misfit);
+                Response::Nothing
+            }
+            // The schema is settled.
+            Ok(Request::Summary(_)) => Response::Nothing,
             Ok(Request::Addresses) => self.peers.member_addresses(&self.protocol),
             Ok(Request::Manifest) => {
                 self.reports.note_visitor(&self.protocol);
@@ -235,6 +242,7 @@ impl Daemon {
         self.sync.restart_log(&mut self.disk, certified, entry);
         self.protocol = protocol;
         self.compute.trainer.replace(state);
+        self.revoke().unwrap_or_else(|error| warn!("{error:#}"));
         for node in self.peers.links.keys().copied().collect::<Vec<NodeId>>() {
             self.feed(Input::Connected(node))?;
         }
@@ -299,10 +307,19 @@ impl Daemon {
             api::Request::FaultClear => {
                 answer(self.faults.set_fault(&self.protocol, &self.compute, &self.peers, None))
             }
+            api::Request::Revoke => answer(self.revoke().map_err(|error| format!("{error:#}"))),
             api::Request::Leave { to } => answer(self.leave(to.as_deref())),
         };
         // The client may be gone.
         let _ = reply.send(answer);
+    }
+
+    /// Reads what the user has revoked, and asks the voters for it.
+    pub(super) fn revoke(&mut self) -> anyhow::Result<()> {
+        let Some(Checkpoints { directory, .. }) = &self.sync.checkpoints else { return Ok(()) };
+        let revocations = crate::storage::revoked::read(directory)?;
+        self.peers.door.revoked = revocations.iter().map(|revocation| revocation.key).collect();
+        Ok(self.feed(Input::Revoke(revocations))?)
     }
 
     /// Begins to give up this node's vote for good. The node stops afterwards.

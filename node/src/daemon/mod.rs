@@ -7,7 +7,7 @@
 //! [`peers`], `fault`, `throttle`, [`report`]. [`baselines`] is a second, small loop for the algorithms that exchange vectors.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use libp2p::Multiaddr;
 use rumormill::base::keys::Keys;
@@ -20,7 +20,7 @@ use crate::daemon::compute::Compute;
 use crate::daemon::error::DaemonError;
 use crate::daemon::fault::Faults;
 use crate::daemon::peers::presence::Attendance;
-use crate::daemon::peers::private_runs::Door;
+use crate::daemon::peers::private_runs::{Door, unix_s};
 use crate::daemon::peers::{Peering, Peers};
 use crate::daemon::report::api::{Call, Handle, ProgressUpdate};
 use crate::daemon::report::history::History;
@@ -99,8 +99,7 @@ impl Daemon {
     /// See [`DaemonError`].
     pub fn new(setup: Setup) -> Result<(Daemon, Handle), DaemonError> {
         let keys = Keys::from_seed(setup.identity.seed());
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let config = Config { unix_s: unix.as_secs(), ..setup.config };
+        let config = Config { unix_s: unix_s(), ..setup.config };
         let network = Network::new(setup.identity.to_keypair(), setup.network)?;
         let manifest = &setup.manifest;
         manifest.check()?;
@@ -117,6 +116,7 @@ impl Daemon {
             setup.on_model,
             setup.script,
         );
+        let compute = compute.with_baseline(setup.baseline);
         let restored = setup.entries.len();
         let resumed = Instant::now();
         let mut model_from = "base";
@@ -237,6 +237,7 @@ impl Daemon {
             );
         }
         self.throttle()?;
+        self.revoke().unwrap_or_else(|error| warn!("{error:#}"));
         self.feed(Input::Wake)?;
         let ending = loop {
             if !self.life.stay && self.protocol.is_finished() {
@@ -251,7 +252,7 @@ impl Daemon {
                     false => Ending::TimedOut,
                 };
             }
-            if self.compute.trainer.has_failed() {
+            if self.compute.trainer.has_failed() || self.refusal().is_some() {
                 break Ending::Stopped;
             }
             if self.sync.next.is_some() {
@@ -315,6 +316,7 @@ impl Daemon {
         for node in self.peers.admit_waiting(&self.protocol) {
             self.link(node)?;
         }
+        self.peers.expel(&self.protocol);
         self.peers.close_refused(&mut self.network);
         self.note_instance();
         while let Some((peer, bytes, token)) = self.peers.next_postponed() {

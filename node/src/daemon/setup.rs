@@ -9,6 +9,8 @@ use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
 use rumormill::learner::Task;
 use rumormill::protocol::Config;
+use rumormill::protocol::message::Refusal;
+use rumormill::run::failure::Baseline;
 use rumormill::run::manifest::Manifest;
 
 use crate::config::cost::Limits;
@@ -48,6 +50,8 @@ pub struct Setup {
     pub dataset: Arc<Dataset>,
     /// What gets the model as soon as the run is finished, or when the node ends before.
     pub on_model: Option<OnModel>,
+    /// What the final model is compared with.
+    pub baseline: Option<Baseline>,
     /// How the training rows are distributed. Private shards go by roster position.
     pub shards: Shards,
     /// Labels of the training rows, for the shards.
@@ -99,6 +103,7 @@ impl Setup {
     ) -> Setup {
         let labels = Arc::new(prepared.labels());
         Setup {
+            baseline: prepared.manifest.baseline.or(prepared.own_baseline),
             manifest: prepared.manifest,
             identity,
             config,
@@ -154,6 +159,8 @@ pub struct NodeEnd {
     pub status_report: StatusReport,
     /// Whether any frame has come from a peer.
     pub has_met_peers: bool,
+    /// Why the node may not take part, if that has stopped it.
+    pub refusal: Option<Refusal>,
     /// The run in which the node continues, if it follows one.
     pub next: Option<Arc<Next>>,
 }

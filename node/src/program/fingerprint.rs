@@ -47,6 +47,11 @@ impl Fingerprint {
         Fingerprint { losses: Vec::new(), ..self }
     }
 
+    /// This fingerprint for a run in which each member has rows of its own.
+    pub fn without_rows(self) -> Fingerprint {
+        Fingerprint { rows: 0, ..self.without_losses() }
+    }
+
     /// Compares this member's program with that of the run.
     ///
     /// # Errors
@@ -54,7 +59,7 @@ impl Fingerprint {
     pub fn check(&self, run: &Fingerprint) -> Result<()> {
         ensure!(
             self.rows == run.rows,
-            "your program has {} training rows, the run {}: same data? same held-out rows?",
+            "your program has {} training rows, the run {}: same data? same held-out rows? In a run with --shards own, each member has its own",
             self.rows,
             run.rows
         );

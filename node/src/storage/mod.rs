@@ -13,6 +13,7 @@ pub mod port;
 pub mod records;
 pub mod restored;
 pub mod resume;
+pub mod revoked;
 pub mod run_key;
 pub mod running;
 pub mod warm;

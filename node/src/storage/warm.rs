@@ -198,7 +198,8 @@ mod tests {
     use std::sync::Arc;
 
     use rumormill::data::cells::Columns;
-    use rumormill::data::source::{Content, DataSource, Found};
+    use rumormill::data::file::Found;
+    use rumormill::data::source::{Content, DataSource};
     use rumormill::model::objective::{Objective, Scratch, Split, TableModel};
     use rumormill::model::params::State;
 

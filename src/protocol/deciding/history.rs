@@ -183,6 +183,11 @@ impl Deciding {
             let height = Height(self.certified() + 1);
             out.push(Output::Event(Event::Joined { height }));
         }
+        for id in self.state.voters().tickets().keys().filter(|_| !set.controls.is_empty()) {
+            if before.roster().origin(id).is_some() && self.origin(id).is_none() {
+                out.push(Output::Event(Event::Removed(*id)));
+            }
+        }
         let has_left =
             set.controls.iter().any(|control| control.key() == ControlKey::Leave(run.me));
         if has_left && me.is_some_and(|me| !self.state.voters().is_elector(me)) {

@@ -4,6 +4,7 @@ use super::super::run::Run;
 use super::Deciding;
 use crate::base::id::{Height, NodeId};
 use crate::consensus::block::{CONTROLS_MAX, Control, ControlKey};
+use crate::consensus::ticket::Revocation;
 use crate::run::manifest::Admission;
 
 /// Maximum number of strangers' requests that a neighbor can pass on in a height, besides its own.
@@ -18,6 +19,8 @@ pub(super) struct MembershipRequests {
     pub(super) leaves: Option<Option<NodeId>>,
     /// Number of certified heights after which it had given up its vote.
     pub(super) left_at: Option<u64>,
+    /// The revocations of its user that are not certified yet.
+    revocations: Vec<Revocation>,
 }
 
 impl MembershipRequests {
@@ -47,7 +50,8 @@ impl Deciding {
             Control::Leave { id, .. } | Control::Hand { id, .. } => {
                 roster.origin(id).is_some_and(|origin| voters.is_elector(origin))
             }
-            Control::Join { id, .. } => roster.origin(id).is_none(),
+            Control::Join { id, .. } => roster.origin(id).is_none() && !voters.is_revoked(id),
+            Control::Revoke(revocation) => !voters.is_revoked(&revocation.key),
         };
         if is_known || !has_room || !says_something || state.certified.is_some() {
             return true;
@@ -65,6 +69,22 @@ impl Deciding {
         }
         state.controls.insert(control.key(), control);
         true
+    }
+
+    /// Notes the revocations that this node asks for, until they are certified.
+    pub(in crate::protocol) fn revoke(&mut self, revocations: Vec<Revocation>) {
+        self.wishes.revocations = revocations;
+    }
+
+    /// Asks for this node's revocations in the open heights.
+    pub(in crate::protocol) fn wish_to_revoke(&mut self, run: &Run) {
+        let voters = self.state.voters();
+        self.wishes.revocations.retain(|revocation| !voters.is_revoked(&revocation.key));
+        for revocation in self.wishes.revocations.clone() {
+            for height in self.open() {
+                self.take_control(run, height, Control::Revoke(revocation));
+            }
+        }
     }
 
     /// Whether this node or another one waits to give up its vote.
@@ -94,9 +114,12 @@ impl Deciding {
         // An open run takes a node with a spent ticket as a stranger.
         let guest = run.config.guest.as_ref().filter(|guest| {
             let used = self.state.voters().tickets().get(&guest.ticket.key);
-            rules.manifest.admission != Admission::Open || used < Some(&guest.ticket.uses)
+            let terms = guest.ticket.terms;
+            let clock = run.config.unix_s.max(self.state.voters().clock());
+            rules.manifest.admission != Admission::Open
+                || (used < Some(&terms.uses) && !terms.has_expired(clock))
         });
-        let invitation = guest.map(|guest| guest.invite(&rules.id, &run.me));
+        let invitation = guest.map(|guest| guest.invite(&rules.ticket_id, &run.me));
         let control = Control::join(&rules.genesis_id, Height(height), &run.keys, invitation);
         if let Some(state) = self.heights.get_mut(&height) {
             state.controls.insert(control.key(), control);

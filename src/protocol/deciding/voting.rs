@@ -151,9 +151,9 @@ impl Deciding {
         if !is_ready {
             return None;
         }
-        let controls =
-            self.state.admissible(&run.rules, state.controls.values().cloned().collect());
         let clock = run.config.unix_s + now.as_secs_f64() as u64;
+        let controls =
+            self.state.admissible(&run.rules, state.controls.values().cloned().collect(), clock);
         let set = Proposal::new(&self.available(state), controls, clock);
         let voters = self.state.voters_digest_after(&run.rules, &set);
         let set = Arc::new(Proposal { voters, ..set });

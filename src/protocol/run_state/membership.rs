@@ -3,9 +3,11 @@
 use super::super::rules::Rules;
 use super::RunState;
 use crate::base::id::{Height, NodeId, Origin};
-use crate::consensus::block::{CONTROLS_MAX, Control, Electorate, Proposal, voters_digest};
+use crate::consensus::block::{
+    CONTROLS_MAX, Control, ControlKey, Electorate, Proposal, voters_digest,
+};
 use crate::consensus::roster::ROSTER_LEN_MAX;
-use crate::consensus::ticket::Invitation;
+use crate::consensus::ticket::{Invitation, Revocation};
 use crate::consensus::voters::{News, Voters, quorum};
 use crate::run::manifest::Admission;
 
@@ -23,22 +25,27 @@ impl Rules {
     /// Whether a request is signed by its node, and fits the run's admission. This does not check whether the ticket is
     /// used up, or whether the node is a member already.
     pub(in crate::protocol) fn is_wish(&self, height: u64, control: &Control) -> bool {
-        control.is_signed(&self.genesis_id, Height(height), self.scheme)
-            && match control {
-                Control::Leave { .. } => true,
-                Control::Hand { .. } => self.manifest.vote_rule().lasts,
-                Control::Join { id, invitation, .. } => {
-                    let is_for = |invitation: &Invitation| {
-                        let key = self.manifest.key.as_ref();
-                        key.is_some_and(|key| invitation.is_for(&self.id, self.scheme, key, id))
-                    };
-                    match self.manifest.admission {
+        let (manifest, run) = (&self.manifest, &self.ticket_id);
+        let is_signed = || control.is_signed(&self.genesis_id, Height(height), self.scheme);
+        match control {
+            Control::Revoke(revocation) => {
+                manifest.is_hardened()
+                    && manifest.key.is_some_and(|key| revocation.is_valid(run, self.scheme, &key))
+            }
+            Control::Leave { .. } => is_signed(),
+            Control::Hand { .. } => manifest.vote_rule().lasts && is_signed(),
+            Control::Join { id, invitation, .. } => {
+                let is_for = |invitation: &Invitation| {
+                    manifest.key.is_some_and(|key| invitation.is_for(run, self.scheme, &key, id))
+                };
+                is_signed()
+                    && match manifest.admission {
                         Admission::Open => invitation.as_ref().is_none_or(is_for),
                         Admission::Invited => invitation.as_ref().is_some_and(is_for),
                         Admission::Closed => false,
                     }
-                }
             }
+        }
     }
 }
 
@@ -60,7 +67,11 @@ impl RunState {
             }
             _ => None,
         });
+        // A node that the same set removes gets no place.
+        let is_revoked =
+            |id| set.controls.iter().any(|control| control.key() == ControlKey::Revoke(id));
         joining
+            .filter(|(id, _)| !is_revoked(**id))
             .zip(self.free_places(rules))
             .map(|((id, invitation), place)| (place, id, invitation))
             .collect()
@@ -87,11 +98,20 @@ impl RunState {
         self.roster.ids().map(|(origin, _)| origin).filter(has_left).collect()
     }
 
-    /// The requests that the next height can grant, sorted by key.
+    /// The members that a set removes.
+    pub(super) fn removed<'a>(&'a self, set: &'a Proposal) -> impl Iterator<Item = Origin> + 'a {
+        set.controls.iter().filter_map(|control| match control {
+            Control::Revoke(revocation) => self.roster.origin(&revocation.key),
+            _ => None,
+        })
+    }
+
+    /// The requests that the next height can grant, sorted by key. `clock` is that of its proposal.
     pub(in crate::protocol) fn admissible(
         &self,
         rules: &Rules,
         mut wishes: Vec<Control>,
+        clock: u64,
     ) -> Vec<Control> {
         let vote_rule = rules.manifest.vote_rule();
         // Invited members first, if there are too many.
@@ -104,7 +124,17 @@ impl RunState {
             .map_or(0, |outcome| outcome.quotas.iter().filter(|quota| **quota > 0).count());
         let strangers_max = 1 + workers / WORKERS_PER_STRANGER;
         let mut room = self.free_places(rules).count();
+        // One vote changes at a time, and the last one stays.
+        let mut may_remove = wishes.iter().all(|wish| !matches!(wish.key(), ControlKey::Leave(_)));
         wishes.retain(|wish| match wish {
+            Control::Revoke(Revocation { key, .. }) => match self.roster.origin(key) {
+                Some(origin) if self.voters.is_elector(origin) => {
+                    self.voters.may_leave(origin, vote_rule)
+                        && self.voters.voting() != [origin]
+                        && std::mem::take(&mut may_remove)
+                }
+                _ => !self.voters.is_revoked(key),
+            },
             Control::Leave { id, .. } => self
                 .roster
                 .origin(id)
@@ -114,10 +144,17 @@ impl RunState {
                     |id| self.roster.origin(id).map(|origin| self.voters.is_elector(origin));
                 (is_elector(id), is_elector(to)) == (Some(true), Some(false))
             }
-            Control::Join { id, .. } if self.roster.origin(id).is_some() => false,
+            Control::Join { id, .. }
+                if self.roster.origin(id).is_some() || self.voters.is_revoked(id) =>
+            {
+                false
+            }
             Control::Join { invitation: Some(invitation), .. } => {
                 let used = tickets.entry(invitation.ticket.key).or_insert(0);
-                let is_left = *used < invitation.ticket.uses && room > 0;
+                let terms = invitation.ticket.terms;
+                let is_left = *used < terms.uses
+                    && room > 0
+                    && !terms.has_expired(clock.max(self.voters.clock()));
                 *used += u16::from(is_left);
                 room -= usize::from(is_left);
                 is_left
@@ -138,7 +175,7 @@ impl RunState {
     /// Whether a set of the next height changes members and voters as the rules demand.
     pub(in crate::protocol) fn is_lawful(&self, rules: &Rules, set: &Proposal) -> bool {
         set.controls.iter().all(|control| rules.is_wish(self.certified, control))
-            && self.admissible(rules, set.controls.clone()) == set.controls
+            && self.admissible(rules, set.controls.clone(), set.clock) == set.controls
             && self.voters_digest_after(rules, set) == set.voters
     }
 
@@ -164,12 +201,14 @@ impl RunState {
         for control in &set.controls {
             match control {
                 Control::Join { .. } => {}
+                Control::Revoke(revocation) => voters.revoke(revocation.key),
                 Control::Leave { id, .. } => left.extend(self.roster.origin(id)),
                 Control::Hand { id, to, .. } => {
                     handed.extend(self.roster.origin(id).zip(self.roster.origin(to)));
                 }
             }
         }
+        left.extend(self.removed(set));
         let records = set.lens.iter().enumerate().filter(|(_, len)| **len > 0);
         let worked: Vec<Origin> = records.map(|(index, _)| Origin(index as u16)).collect();
         let rule = rules.manifest.vote_rule();

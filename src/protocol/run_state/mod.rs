@@ -152,7 +152,7 @@ impl RunState {
             }
         }
         next.outcomes.push_back(Arc::new(outcome));
-        for origin in next.departed(rules) {
+        for origin in self.removed(certified.set).chain(next.departed(rules)) {
             Arc::make_mut(&mut next.roster).retire(origin, Height(height + 2));
         }
         next.forget(rules);

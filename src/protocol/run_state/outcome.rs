@@ -108,6 +108,21 @@ impl RunState {
             rollback,
         }
     }
+
+    /// What the members' reports say together, if `faulty` of them may lie.
+    pub(super) fn agreed_report(
+        &self,
+        rules: &Rules,
+        reports: &[stopping::Report],
+        faulty: usize,
+    ) -> stopping::Report {
+        let mut report = stopping::Report::median(reports, faulty);
+        if rules.manifest.has_own_rows() {
+            let lowest = self.guard().and_then(Guard::lowest);
+            report.loss = crate::run::relative_loss::loss(lowest, reports, report.loss);
+        }
+        report
+    }
 }
 
 impl HeightOutcome {
@@ -133,7 +148,7 @@ impl HeightOutcome {
         };
         let pace = next_pace(rules, records.ledger);
         let reports: Vec<&[u8]> = records.reports(has_weight).collect();
-        let report = median_report(rules, &reports);
+        let report = median_report(state, rules, &reports);
         let Watched { stopping, guard, rollback, step_max } =
             state.watch_loss(rules, settings.height, report, [settings.pace.usual, pace.usual]);
         HeightOutcome {
@@ -236,10 +251,10 @@ fn next_step(state: &RunState, rules: &Rules, settings: &HeightSettings, reports
 }
 
 /// The medians of the losses and times that members have reported.
-fn median_report(rules: &Rules, reports: &[&[u8]]) -> stopping::Report {
+fn median_report(state: &RunState, rules: &Rules, reports: &[&[u8]]) -> stopping::Report {
     let decode = |report: &&[u8]| stopping::Report::decode(report.get(rules.before_stopping()..)?);
     let known: Vec<_> = reports.iter().filter_map(decode).collect();
-    stopping::Report::median(&known, rules.manifest.faulty_of(reports.len()))
+    state.agreed_report(rules, &known, rules.manifest.faulty_of(reports.len()))
 }
 
 /// How members agreed with each other in all rounds up to this height.

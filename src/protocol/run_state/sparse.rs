@@ -153,7 +153,7 @@ impl RunState {
         let Watched { stopping, guard, step_max, .. } = self.watch_loss(
             rules,
             height,
-            Report::median(&reports, faulty),
+            self.agreed_report(rules, &reports, faulty),
             [plan, next].map(|plan| plan.duration(sparse, next.timing)),
         );
         let rounds_left = (sparse.steps - next.first_step).div_ceil(next.steps.max(1).into());
@@ -241,13 +241,15 @@ impl RunState {
         (SparseOutcome { plan, next: plan, counted, lengths, gain, is_robust, trust }, left_out)
     }
 
-    /// The median length of the other members' records in the last certified round, if any has counted.
+    /// The median length of the other members' records, in the last remembered round in which any has counted.
     pub(in crate::protocol) fn usual_length(&self, own: Origin) -> Option<f32> {
-        let SparseOutcome { counted, lengths, .. } = self.last()?.sparse.as_ref()?;
-        let others = counted.iter().zip(lengths).filter(|((origin, ..), _)| *origin != own);
-        let mut lengths: Vec<f32> = others.map(|(_, length)| *length).collect();
-        lengths.sort_by(f32::total_cmp);
-        lengths.get(lengths.len().checked_sub(1)? / 2).copied()
+        self.outcomes.iter().rev().find_map(|outcome| {
+            let SparseOutcome { counted, lengths, .. } = outcome.sparse.as_ref()?;
+            let others = counted.iter().zip(lengths).filter(|((origin, ..), _)| *origin != own);
+            let mut lengths: Vec<f32> = others.map(|(_, length)| *length).collect();
+            lengths.sort_by(f32::total_cmp);
+            lengths.get(lengths.len().checked_sub(1)? / 2).copied()
+        })
     }
 
     /// The records that counted in one of the last heights, with their members.

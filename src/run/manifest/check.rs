@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::released::{LOCAL_STEPS_VERSION, VERSIONS};
+use super::released::{JSON_LEN_MAX, LOCAL_STEPS_VERSION, VERSIONS};
 use super::{
     Admission, BUFFERS_MAX, DataMode, Founders, GROUP_MAX, HEIGHT_LEN_MAX, LOCAL_STEPS_MAX,
     MODEL_LEN_MAX, Manifest, Method, OLDEST_VERSION, PROTOCOL_VERSION, SEGMENT_LEN_MAX, SLOTS_MAX,
@@ -77,6 +77,7 @@ impl Manifest {
             "data",
             "data or shards is longer than 256 bytes"
         );
+        self.check_own_rows()?;
         self.check_sparse()?;
         self.check_sizes()?;
         let least = 2 * self.common_slots();
@@ -103,6 +104,26 @@ impl Manifest {
             "must be 0 with private data: no other node can repeat a measurement"
         );
         self.check_founders()
+    }
+
+    fn check_own_rows(&self) -> Result<(), ManifestError> {
+        let has_files = self.has_own_rows() && !self.model.starts_with("program");
+        require!(
+            self.schema.as_ref().map_or(!has_files, |schema| has_files && schema.is_valid()),
+            "schema",
+            "does not fit itself, or the shards: rumormill init --shards own writes both"
+        );
+        require!(
+            !self.has_own_rows() || (self.is_hardened() && self.data_mode == DataMode::Private),
+            "shards",
+            "is own, which needs version {PROTOCOL_VERSION} and private data"
+        );
+        require!(
+            self.schema.is_none() || self.json().len() <= JSON_LEN_MAX,
+            "schema",
+            "has more than {JSON_LEN_MAX} bytes, as about ten thousand features have: leave columns out with --ignore-columns"
+        );
+        Ok(())
     }
 
     fn check_sparse(&self) -> Result<(), ManifestError> {
@@ -208,7 +229,7 @@ impl Manifest {
                     "is closed, so founders must name the members: founders = {{ members = [\"NODE ID\", …] }}"
                 );
                 require!(
-                    !is_invited || n < 2,
+                    !is_invited || n < 2 || self.has_own_rows(),
                     "admission",
                     "is invited, so the run begins with one node: the others join with their tickets"
                 );

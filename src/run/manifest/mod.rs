@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::id::{NodeId, RunId};
 use crate::base::keys::Scheme;
+use crate::data::schema::Schema;
 use crate::model::objective::SCRIPT;
 use crate::run::continuation::{Continuation, Succession};
 use crate::run::failure::Baseline;
@@ -104,8 +105,11 @@ pub struct Manifest {
     pub base_hash: String,
     /// Public data or private shards.
     pub data_mode: DataMode,
-    /// How private shards are cut (`iid`, `dirichlet:ALPHA`), or `all` for public data.
+    /// How private shards are cut (`iid`, `dirichlet:ALPHA`), `own` if each member brings its rows, or `all` for public data.
     pub shards: String,
+    /// The columns, classes and scales of the members' own files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema: Option<Schema>,
     /// Number of rounds; rounded up to whole heights.
     pub rounds: u64,
     /// Number of training rows that no member trains on. The run ends when their loss no longer falls. Zero turns this off.
@@ -195,6 +199,7 @@ impl Manifest {
             base_hash: String::new(),
             data_mode: DataMode::Public,
             shards: "all".into(),
+            schema: None,
             rounds: 400,
             validation_rows: 0,
             time_limit_ms: 0,
@@ -242,6 +247,25 @@ impl Manifest {
     /// The identity of the run: a hash over every field.
     pub fn run_id(&self) -> RunId {
         RunId(blake3::derive_key("rumormill v1 run", &self.hashed_bytes()))
+    }
+
+    /// The identity that tickets and data directories name. With own rows, friends need it before the schema is settled. Then it
+    /// follows from the run's key alone.
+    pub fn ticket_id(&self) -> RunId {
+        match self.key.filter(|_| self.has_own_rows()) {
+            Some(key) => Manifest::ticket_id_of(&key),
+            None => self.run_id(),
+        }
+    }
+
+    /// The [`Manifest::ticket_id`] of a run with own rows that has this key.
+    pub fn ticket_id_of(key: &NodeId) -> RunId {
+        RunId(blake3::derive_key("rumormill v20 run of a key", &key.0))
+    }
+
+    /// Whether each member brings rows of its own, as a file or in a program.
+    pub fn has_own_rows(&self) -> bool {
+        self.shards == "own"
     }
 
     /// Whether the run can end before its last round.

@@ -28,7 +28,7 @@ pub(super) const VERSIONS: [u16; 3] = [OLDEST_VERSION, LOCAL_STEPS_VERSION, PROT
 const COMMON_SLOTS: u32 = 128;
 
 /// Maximum length of a manifest's JSON, in bytes. With the most founders, it has about 300 kB. Parsing allocates a multiple of it.
-const JSON_LEN_MAX: usize = 1 << 19;
+pub(super) const JSON_LEN_MAX: usize = 1 << 19;
 
 /// Encodes and decodes the released layout. Between the first lists is the staleness, or both numbers of local steps in one.
 /// Validation rows and time limit are text behind the scales, because protocol 15 has no place for them.
@@ -123,7 +123,7 @@ impl Manifest {
         }
     }
 
-    fn json(&self) -> String {
+    pub(super) fn json(&self) -> String {
         serde_json::to_string(self).expect("all keys are text")
     }
 

@@ -6,7 +6,7 @@
 use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
-use rumormill::consensus::ticket::Guest;
+use rumormill::consensus::ticket::{Guest, Terms};
 use rumormill::consensus::voters::quorum;
 use rumormill::protocol::CatchUp;
 use rumormill::run::manifest::{Admission, Founders, Manifest, Subspace};
@@ -84,7 +84,8 @@ pub(super) fn friends(seed: u64) -> Result<(), String> {
     let n = 2 + rng.index(5) as usize;
     let mut network = long_run(n, members(1), seed, &mut rng);
     let run = network.manifest.run_id();
-    let guest = Guest::new(&run, &Keys::simulated(RUN_KEY), Keys::simulated(TICKET_KEY), 8);
+    let guest =
+        Guest::new(&run, &Keys::simulated(RUN_KEY), Keys::simulated(TICKET_KEY), Terms::lasting(8));
     network.nodes.iter_mut().for_each(|node| node.config.guest = Some(guest.clone()));
     network.plan(Time::ZERO, Action::Start(0));
     let gone_for_good = if n <= 3 { n - 1 } else { 1 };

@@ -100,6 +100,8 @@ impl<T: Trainer> Simulation<T> {
             Request::Checkpoint { .. }
             | Request::Here { .. }
             | Request::Pass(_)
+            | Request::Summary(_)
+            | Request::Unfit(_)
             | Request::Addresses => Response::Nothing,
             Request::Founders => {
                 let protocol = self.nodes[other].protocol.as_ref().expect("it is up");

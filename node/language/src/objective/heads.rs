@@ -10,6 +10,7 @@ use crate::model::Batch;
 use crate::op;
 use crate::spec::Head;
 use crate::view::{self, Source};
+use rumormill::data::Dataset;
 use rumormill::model::objective::{Confusion, Scratch, Split};
 use rumormill::model::params::State;
 
@@ -63,6 +64,9 @@ impl<'a> Passes<'a> {
         let sum = |mut logits: Vec<f32>| {
             let mut sum = Sum::default();
             for (logits, &row) in logits.chunks_exact_mut(self.core.classes).zip(rows) {
+                if split == Split::Train {
+                    Dataset::offset_logits(&self.core.logit_offsets, logits);
+                }
                 confusion.add_outputs(labels[row as usize].into(), logits);
                 sum.add(kernel::cross_entropy(logits, labels[row as usize].into()), 1.0);
             }

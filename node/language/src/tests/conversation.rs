@@ -70,7 +70,11 @@ fn a_model_without_a_template_gets_the_one_of_its_training() {
 
 /// A dataset of conversations, which are also the held-out ones.
 fn talks(json: &str) -> Dataset {
-    let raw = text::conversations(json.as_bytes(), true).unwrap();
+    let raw = text::conversations(
+        &DataFile::new(json.as_bytes().to_vec(), Some(FileFormat::Jsonl)),
+        true,
+    )
+    .unwrap();
     Dataset::assemble("talks", raw.clone(), Some(raw)).unwrap()
 }
 
@@ -133,7 +137,7 @@ fn a_backward_pass_has_the_grads_of_weighted_losses() {
 fn running_text_is_joined_and_cut_into_blocks() {
     let files = folder_files("llama", "model.");
     let text: String = (0..40).map(|_| "it was not a very good film\n").collect();
-    let raw = text::parse(text.as_bytes(), TextFormat::Plain, &Columns::default()).unwrap();
+    let raw = text::parse(text.as_bytes(), FileFormat::Plain, &Columns::default()).unwrap();
     let data = Dataset::assemble("text", raw.clone(), Some(raw)).unwrap();
     let (model, _) = joined(&files, "causal;tokens=11", &data).unwrap();
     // 280 words, ten per block after the mark.

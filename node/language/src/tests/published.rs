@@ -27,7 +27,7 @@ fn stories_has_its_golden_losses() {
             4.18970,
         ),
     ] {
-        let raw = text::parse(line.as_bytes(), TextFormat::Plain, &Columns::default()).unwrap();
+        let raw = text::parse(line.as_bytes(), FileFormat::Plain, &Columns::default()).unwrap();
         let data = Dataset::assemble("line", raw.clone(), Some(raw)).unwrap();
         let model = LanguageModel::new(&folder, &"causal".parse().unwrap(), &data).unwrap();
         let state = State::from_base(model.tensors(), model.base(1)).unwrap();
@@ -55,7 +55,7 @@ fn minilm_agrees_with_pytorch() {
         })
         .collect();
     let folder = Folder::read(&path, &|path| match path.is_dir() {
-        true => Ok(Found::Folder),
+        true => Ok(Found::Folder(Vec::new())),
         false => std::fs::read(path).map(Found::bytes),
     })
     .unwrap();

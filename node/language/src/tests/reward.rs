@@ -19,7 +19,11 @@ fn rewarded(reward: &str) -> (RewardedModel, State) {
     let files = folder_files("llama", "model.");
     let folder = read(&files, "m").unwrap();
     let rows = "{\"prompt\": \"a film\"}\n{\"prompt\": \"it was\"}\n{\"text\": \"not\"}\n";
-    let raw = text::conversations(rows.as_bytes(), false).unwrap();
+    let raw = text::conversations(
+        &DataFile::new(rows.as_bytes().to_vec(), Some(FileFormat::Jsonl)),
+        false,
+    )
+    .unwrap();
     let data = Dataset::assemble("prompts", raw.clone(), Some(raw)).unwrap();
     let spec: LanguageSpec = format!("chat;answer=4;samples=8;reward={reward}").parse().unwrap();
     let scorer = scorer(spec.reward.as_ref().unwrap(), None).unwrap();

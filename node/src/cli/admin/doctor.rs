@@ -65,7 +65,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8> {
     let file = args.run.exists().then(|| RunFile::read(&args.run));
     let directory = match (&args.data_dir, &file) {
         (Some(directory), _) => directory.clone(),
-        (None, Some(Ok(file))) => directory_or_default(None, &file.run.run_id().short())?,
+        (None, Some(Ok(file))) => directory_or_default(None, &file.run.ticket_id().short())?,
         (None, _) => existing_directory(None).or_else(|_| home())?,
     };
     let mut problems = 0;

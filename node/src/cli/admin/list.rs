@@ -1,7 +1,8 @@
-//! `rumormill list`: the user's running nodes.
+//! `rumormill list`: the user's runs, running or stopped.
 
 use anyhow::Result;
 
+use crate::cli::admin::resume::{Stopped, stopped};
 use crate::cli::common::directory::home;
 use crate::console::print;
 use crate::daemon::report::api::{Answer, Request};
@@ -25,9 +26,24 @@ pub(crate) fn run() -> Result<u8> {
                 };
                 format!("{} on {}, {state}", view.model, view.data.escape_debug())
             }
+            Ok(Answer::Refused { reason }) => reason,
             _ => "does not answer".into(),
         };
         print(&format!("{}  process {process}  {state}\n", directory.display()))?;
+    }
+    let stopped = stopped(&home()?);
+    for Stopped { directory, file, is_finished } in &stopped {
+        let (model, data) = (file.run.model.escape_debug(), file.run.data.escape_debug());
+        print(&format!(
+            "{}  stopped  {model} on {data}{}\n",
+            directory.display(),
+            if *is_finished { ", finished" } else { "" }
+        ))?;
+    }
+    if stopped.iter().any(|run| !run.is_finished) {
+        eprintln!(
+            "`rumormill resume DIRECTORY` goes on with a stopped run, and `rumormill start resume DIRECTORY` does so in the background"
+        );
     }
     Ok(0)
 }

@@ -7,6 +7,8 @@ pub(crate) mod leave;
 pub(crate) mod list;
 pub(crate) mod peers;
 pub(crate) mod relay;
+pub(crate) mod resume;
+pub(crate) mod revoke;
 #[cfg(unix)]
 pub(crate) mod service;
 pub(crate) mod start;

@@ -27,7 +27,7 @@ const TICKET_WAIT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct StartArgs {
     /// The command that runs the node
-    #[arg(default_value = "node", value_parser = ["node", "join", "share"])]
+    #[arg(default_value = "node", value_parser = ["node", "join", "share", "resume"])]
     command: String,
     /// Its arguments
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -45,7 +45,7 @@ pub(crate) fn run(args: &StartArgs) -> Result<u8> {
     let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
     let mut arguments = args.arguments.clone();
     // The parser has taken a `--` that comes first. `node` and `share` have no other argument that is no flag.
-    if args.command != "join"
+    if ["node", "share"].contains(&args.command.as_str())
         && arguments.first().is_some_and(|first| !first.as_encoded_bytes().starts_with(b"-"))
     {
         arguments.insert(0, "--".into());

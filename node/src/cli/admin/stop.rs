@@ -23,14 +23,14 @@ pub(crate) struct StopArgs {
     /// The node's data directory (default: that of the only running node)
     #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
     data_dir: Option<PathBuf>,
-    /// Stop all nodes that `rumormill list` shows
-    #[arg(long, conflicts_with = "data_dir")]
+    /// Stop all running nodes that `rumormill list` shows
+    #[arg(long)]
     all: bool,
 }
 
 /// Runs `rumormill stop`.
 pub(crate) fn run(args: &StopArgs) -> Result<u8> {
-    let directories = match &args.data_dir {
+    let directories = match args.data_dir.as_ref().filter(|_| !args.all) {
         Some(directory) => vec![directory.clone()],
         None => running::nodes(&home()?).into_iter().map(|(directory, _)| directory).collect(),
     };

@@ -39,7 +39,7 @@ pub(crate) fn existing_directory(named: Option<&Path>) -> Result<PathBuf> {
         return Ok(named.to_owned());
     }
     if let Ok(file) = RunFile::read(Path::new("run.toml")) {
-        let directory = home()?.join(file.run.run_id().short());
+        let directory = home()?.join(file.run.ticket_id().short());
         if directory.exists() {
             return Ok(directory);
         }
@@ -153,6 +153,13 @@ pub(crate) fn share_data(directory: &Path, files: Option<Vec<u8>>) -> Result<()>
     }
 }
 
+/// The ticket that a node has saved when it joined.
+pub(crate) fn saved_ticket(directory: &Path) -> Result<Option<TicketLine>> {
+    let path = directory.join("ticket");
+    let read = || TicketLine::parse(&std::fs::read_to_string(&path)?);
+    path.exists().then(read).transpose().with_context(|| path.display().to_string())
+}
+
 /// The ticket with which this node joins: the given one, or the one that was saved earlier. Also returns who has invited.
 pub(crate) fn guest(
     ticket: Option<&TicketLine>,
@@ -160,17 +167,10 @@ pub(crate) fn guest(
     manifest: &Manifest,
 ) -> Result<Option<(Guest, PeerId)>> {
     let path = directory.join("ticket");
-    let saved = match ticket {
-        None if path.exists() => {
-            let text =
-                std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-            Some(TicketLine::parse(&text).with_context(|| path.display().to_string())?)
-        }
-        _ => None,
-    };
+    let saved = if ticket.is_none() { saved_ticket(directory)? } else { None };
     let Some(ticket) = ticket.or(saved.as_ref()) else { return Ok(None) };
     let Some(guest) = ticket.secret.map(|secret| secret.guest()) else { return Ok(None) };
-    let run = manifest.run_id();
+    let run = manifest.ticket_id();
     let is_valid = |key: NodeId| guest.ticket.is_valid(&run, Scheme::Ed25519, &key);
     if !manifest.key.is_some_and(is_valid) {
         bail!(
@@ -283,7 +283,8 @@ pub(crate) fn check_run_file(directory: &Path, file: &RunFile) -> Result<()> {
 /// Saves the run file next to the ledger, so that the directory explains itself.
 pub(crate) fn keep_run_file(directory: &Path, file: &RunFile) -> Result<()> {
     let path = directory.join("run.toml");
-    if path.exists() {
+    // A member's own rows may be in another file by now.
+    if path.exists() && file.run.schema.is_none() {
         return Ok(());
     }
     write_atomically(&path, &file.render()?)

@@ -2,6 +2,7 @@
 
 pub(crate) mod directory;
 pub(crate) mod log;
+pub(crate) mod rows;
 pub(crate) mod signal;
 pub(crate) mod terminal;
 pub(crate) mod visit;

@@ -1,265 +1,160 @@
-//! Asks nodes about their runs, before this machine takes part in one.
+//! Asks a node about its run, before this machine takes part in it.
 
-use std::collections::BTreeMap;
+mod download;
+mod nearby;
+mod pieces;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::NodeId;
 use rumormill::consensus::ticket::Guest;
-use rumormill::data::source::DIGITS;
+use rumormill::data::summary::SUMMARY_LEN_MAX;
 use rumormill::protocol::message::{Request, Response};
-use rumormill::run::manifest::Manifest;
 
-use crate::config::amount::Bytes;
-use crate::config::data_files::SETTINGS_LEN_MAX;
 use crate::console::Unreachable;
-use crate::daemon::sync::download::Fetch;
-use crate::net::{Network, NetworkConfig, NetworkEvent, network_limits};
+use crate::net::{Network, NetworkConfig, NetworkEvent, network_limits, peer_of};
 use crate::storage::identity::Identity;
+pub(crate) use nearby::runs_nearby;
 
 /// Maximum time for reaching a node. The network limits the time of its answers.
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
 
-/// Maximum number of times that a piece is asked for.
+/// Maximum number of times that a question is asked.
 const ATTEMPTS_MAX: u32 = 4;
 
-/// Time between two lines about a download.
-const NEWS: Duration = Duration::from_secs(5);
-
-/// How long nodes of the local network have to answer.
-const SEARCH_TIME: Duration = Duration::from_secs(4);
-
-/// Maximum number of parameters of a base model that is fetched before anything is known about it.
-const BASE_PARAMETERS_MAX: u64 = 1 << 32;
-
-/// Maximum number of runs in a list.
-const RUNS_MAX: usize = 64;
-
-/// What a node tells about its run.
-pub(crate) struct Joined {
-    pub(crate) manifest: Manifest,
-    /// The file of the base model, if the run continues another one.
-    pub(crate) base: Option<Vec<u8>>,
-    /// How the node reads the training data, and the data themselves if they are needed and the node shares them.
-    pub(crate) data: Option<Vec<u8>>,
-}
+/// The longest request of a visitor: a summary of its rows.
+pub(crate) const REQUEST_LEN_MAX: usize = SUMMARY_LEN_MAX + 16;
 
 fn visitor(identity: &Identity, config: NetworkConfig) -> Result<Network> {
-    let config = network_limits(NetworkConfig { listen: Vec::new(), kad: None, ..config });
-    Ok(Network::new(identity.to_keypair(), config)?)
+    let config =
+        NetworkConfig { listen: Vec::new(), kad: None, request_len_max: REQUEST_LEN_MAX, ..config };
+    Ok(Network::new(identity.to_keypair(), network_limits(config))?)
 }
 
-/// The files that are still to be fetched.
-enum Download {
-    Base(Fetch),
-    Data(Fetch),
+/// A visit to a node, the *host*, under an identity that is thrown away.
+pub(crate) struct Visit {
+    network: Network,
+    me: NodeId,
+    guest: Option<Guest>,
+    addresses: Vec<Multiaddr>,
+    /// The peer at the end of these addresses, once it is known. A relay on the way may be a node of another run.
+    host: Option<PeerId>,
+    /// How long the host may be away.
+    pub(crate) patience: Duration,
+    /// Why the last call or question has failed.
+    problem: Option<String>,
 }
 
-/// Fetches the manifest of a node's run, and what this machine lacks to take part: the base model if the run continues
-/// another one, and the data if they are not built in.
-///
-/// # Errors
-/// The node cannot be reached in time, or does not send what is necessary.
-pub(crate) async fn visit(
-    addresses: &[Multiaddr],
-    guest: Option<&Guest>,
-    needs_data: bool,
-) -> Result<Joined> {
-    let identity = Identity::generate();
-    // The request that shows the ticket. Nodes of older programs do not know it, so it is sent only where it is needed.
-    let mut shown = None;
-    let mut network =
-        visitor(&identity, NetworkConfig { mdns: false, ..NetworkConfig::default() })?;
-    addresses.iter().for_each(|address| network.want_address(address.clone()));
-    let mut deadline = Instant::now() + ANSWER_WAIT;
-    let mut problem = String::new();
-    let mut joined: Option<Joined> = None;
-    let mut wanted: Vec<Download> = Vec::new();
-    let (mut asked, mut attempts, mut news_at) = (None, 0, Instant::now() + NEWS);
-    loop {
-        let due = if asked.is_some() { news_at } else { deadline };
-        let Ok(event) = tokio::time::timeout_at(due.into(), network.next_event()).await else {
-            if asked.is_some() {
-                let whole =
-                    wanted.last_mut().map(|file| file.fetch().progress()).unwrap_or_default();
-                eprintln!(
-                    "fetching the files of the run{whole}; {} have arrived",
-                    Bytes(network.counters().transport_bytes_in as f64)
+impl Visit {
+    /// Begins to call the node at these addresses. Call it inside a runtime.
+    pub(crate) fn new(addresses: &[Multiaddr], guest: Option<Guest>) -> Result<Visit> {
+        let identity = Identity::generate();
+        let config = NetworkConfig {
+            mdns: false,
+            redial_max: Duration::from_secs(2),
+            ..NetworkConfig::default()
+        };
+        let mut network = visitor(&identity, config)?;
+        addresses.iter().for_each(|address| network.want_address(address.clone()));
+        let (host, addresses) = (addresses.iter().find_map(peer_of), addresses.to_vec());
+        Ok(Visit {
+            network,
+            me: identity.node_id(),
+            guest,
+            addresses,
+            host,
+            patience: ANSWER_WAIT,
+            problem: None,
+        })
+    }
+
+    /// Asks the host. If its run is by invitation, this shows the ticket.
+    ///
+    /// # Errors
+    /// The host cannot be reached in time, or does not admit this node.
+    pub(crate) async fn ask(&mut self, request: &Request) -> Result<Response> {
+        for _ in 0..ATTEMPTS_MAX {
+            let answer = self.exchange(request).await?;
+            if answer != Response::Private {
+                return Ok(answer);
+            }
+            let Some(pass) = self.pass() else {
+                bail!(
+                    "this run is for invited members: ask the run's creator for a ticket, and use `rumormill join TICKET`"
                 );
-                news_at = Instant::now() + NEWS;
-                continue;
-            }
-            let names: Vec<String> = addresses.iter().map(Multiaddr::to_string).collect();
-            let problem = if problem.is_empty() { "no answer" } else { &problem };
-            let text = format!("cannot fetch the run from {}: {problem}", names.join(" or "));
-            return Err(Unreachable(text).into());
-        };
-        if let NetworkEvent::Response { id, .. } = &event {
-            // After a new connection, the question was asked again.
-            if asked.take_if(|asked| asked == id).is_none() {
-                continue;
-            }
-            attempts += 1;
-            if attempts < ATTEMPTS_MAX {
-                deadline = Instant::now() + ANSWER_WAIT;
+            };
+            if let Response::Refused(refusal) = self.exchange(&pass).await? {
+                bail!("{refusal}: ask the run's creator for a new ticket");
             }
         }
-        let (answer, peer) = match event {
-            NetworkEvent::Connected { peer, .. } if attempts < ATTEMPTS_MAX => {
-                asked = Some(network.request(peer, question(&wanted)));
-                continue;
-            }
-            NetworkEvent::Response { id, result: Ok(bytes), peer, .. } => {
-                match (Response::decode(&bytes), guest, shown == Some(id)) {
-                    (Ok(Response::Private), None, _) => bail!(
-                        "this run is for invited members: ask the run's creator for a ticket, and use `rumormill join TICKET`"
-                    ),
-                    (Ok(Response::Private), _, true) => {
-                        bail!(
-                            "this ticket is used up, or is for another run: ask the run's creator for a new one"
-                        )
-                    }
-                    (Ok(Response::Private), Some(guest), false) => {
-                        let pass = Request::Pass(guest.pass(&identity.node_id()));
-                        shown = Some(network.request(peer, pass.encode()));
-                        asked = shown;
-                        continue;
-                    }
-                    (_, _, true) => {
-                        asked = Some(network.request(peer, question(&wanted)));
-                        continue;
-                    }
-                    (answer, ..) => (answer, peer),
-                }
-            }
-            NetworkEvent::Response { result: Err(error), peer, .. } => {
-                if attempts < ATTEMPTS_MAX && network.is_connected(peer) {
-                    asked = Some(network.request(peer, question(&wanted)));
-                }
-                problem = error.to_string();
-                continue;
-            }
-            NetworkEvent::DialFailed { reason, hint, .. } => {
-                let first = problem.is_empty();
-                problem = format!("{reason} ({hint})");
-                if first {
-                    let left = deadline.saturating_duration_since(Instant::now()).as_secs();
-                    eprintln!("no answer yet: {problem}; trying for {left} s more");
-                }
-                continue;
-            }
-            _ => continue,
-        };
-        match (answer, wanted.pop()) {
-            (Ok(Response::Manifest(manifest)), None) if joined.is_none() => {
-                manifest.check()?;
-                if manifest.data != DIGITS {
-                    wanted.push(Download::Data(Fetch::of_data()));
-                }
-                if manifest.continues.is_some() {
-                    let fetch = Fetch::of_base(NodeId([0; 32]), BASE_PARAMETERS_MAX);
-                    wanted.push(Download::Base(fetch));
-                }
-                joined = Some(Joined { manifest: *manifest, base: None, data: None });
-            }
-            // This machine has the files already.
-            (Ok(Response::Checkpoint { total, .. }), Some(Download::Data(_)))
-                if !needs_data && total > SETTINGS_LEN_MAX => {}
-            (Ok(Response::Checkpoint { total, bytes }), Some(mut download)) => {
-                match download.fetch().take(total, &bytes) {
-                    None => bail!("the node does not send the files of its run"),
-                    Some(false) => wanted.push(download),
-                    Some(true) => match (&mut joined, download) {
-                        (Some(joined), Download::Base(file)) => {
-                            joined.base = Some(file.into_file())
-                        }
-                        (Some(joined), Download::Data(file)) => {
-                            joined.data = Some(file.into_file())
-                        }
-                        (None, _) => {}
-                    },
-                }
-            }
-            // The node does not share its data.
-            (Ok(_), Some(Download::Data(_))) => {}
-            (Ok(_), Some(download @ Download::Base(_))) => {
-                problem = "the node does not have the base model of its run".into();
-                wanted.push(download);
-                continue;
-            }
-            (Ok(_), None) => {}
-            (Err(error), download) => {
-                problem = error.to_string();
-                wanted.extend(download);
-                continue;
-            }
-        }
-        match wanted.last() {
-            Some(next) => {
-                (asked, attempts) = (Some(network.request(peer, next.question().encode())), 0);
-            }
-            None => {
-                if let Some(joined) = joined {
-                    network.close(Duration::from_secs(1)).await;
-                    return Ok(joined);
-                }
-            }
-        }
-    }
-}
-
-/// The next request of a visit.
-fn question(wanted: &[Download]) -> Vec<u8> {
-    wanted.last().map_or(Request::Manifest, Download::question).encode()
-}
-
-impl Download {
-    fn fetch(&mut self) -> &mut Fetch {
-        match self {
-            Download::Base(fetch) | Download::Data(fetch) => fetch,
-        }
+        bail!("the node does not accept this ticket: ask the run's creator for a new one")
     }
 
-    fn question(&self) -> Request {
-        match self {
-            Download::Base(fetch) | Download::Data(fetch) => fetch.question(),
-        }
+    /// The request that shows the ticket. Nodes of older programs do not know it.
+    fn pass(&self) -> Option<Request> {
+        self.guest.as_ref().map(|guest| Request::Pass(guest.pass(&self.me)))
     }
-}
 
-/// Finds the runs of the local network, each with the address of one of its nodes.
-///
-/// # Errors
-/// The search cannot be started.
-pub(crate) async fn runs_nearby() -> Result<Vec<(Manifest, Multiaddr)>> {
-    let mut network =
-        visitor(&Identity::generate(), NetworkConfig { nat: false, ..NetworkConfig::default() })?;
-    let deadline = Instant::now() + SEARCH_TIME;
-    let mut peer_addresses: BTreeMap<PeerId, Multiaddr> = BTreeMap::new();
-    let mut runs: Vec<(Manifest, Multiaddr)> = Vec::new();
-    loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let Ok(event) = tokio::time::timeout(left, network.next_event()).await else {
-            return Ok(runs);
-        };
-        match event {
-            NetworkEvent::Discovered { peer, addresses } if peer_addresses.len() < RUNS_MAX => {
-                network.dial_peer(peer, addresses);
+    async fn exchange(&mut self, request: &Request) -> Result<Response> {
+        for _ in 0..ATTEMPTS_MAX {
+            let host = self.reach().await?;
+            let mut asked = self.network.request(host, request.encode());
+            let answer = loop {
+                match self.network.next_event().await {
+                    // The old connection may be dead.
+                    NetworkEvent::Connected { peer, .. } if peer == host => {
+                        asked = self.network.request(host, request.encode())
+                    }
+                    NetworkEvent::Response { id, result, .. } if id == asked => break result,
+                    _ => {}
+                }
+            };
+            match answer
+                .map_err(|error| error.to_string())
+                .and_then(|bytes| Response::decode(&bytes).map_err(|error| error.to_string()))
+            {
+                Ok(response) => return Ok(response),
+                Err(problem) => self.problem = Some(problem),
             }
-            NetworkEvent::Connected { peer, address } => {
-                peer_addresses.insert(peer, address);
-                network.request(peer, Request::Manifest.encode());
+        }
+        Err(self.unreachable())
+    }
+
+    /// Waits until the host is connected.
+    async fn reach(&mut self) -> Result<PeerId> {
+        let deadline = Instant::now() + self.patience;
+        loop {
+            if let Some(host) = self.host.filter(|host| self.network.is_connected(*host)) {
+                return Ok(host);
             }
-            NetworkEvent::Response { result: Ok(bytes), peer, .. } => {
-                if let (Ok(Response::Manifest(manifest)), Some(address)) =
-                    (Response::decode(&bytes), peer_addresses.get(&peer))
-                    && runs.iter().all(|(known, _)| known.run_id() != manifest.run_id())
+            match tokio::time::timeout_at(deadline.into(), self.network.next_event()).await {
+                Err(_) => return Err(self.unreachable()),
+                Ok(NetworkEvent::Connected { peer, .. }) => _ = self.host.get_or_insert(peer),
+                Ok(NetworkEvent::DialFailed { peer, reason, hint, .. })
+                    if peer.is_none() || peer == self.host =>
                 {
-                    runs.push((*manifest, crate::net::with_peer(address.clone(), peer)));
+                    let problem = format!("{reason} ({hint})");
+                    if self.problem.is_none() && self.patience == ANSWER_WAIT {
+                        let left = deadline.saturating_duration_since(Instant::now()).as_secs();
+                        eprintln!("no answer yet: {problem}; trying for {left} s more");
+                    }
+                    self.problem = Some(problem);
                 }
+                Ok(_) => {}
             }
-            _ => {}
         }
+    }
+
+    fn unreachable(&self) -> anyhow::Error {
+        let names: Vec<String> = self.addresses.iter().map(Multiaddr::to_string).collect();
+        let problem = self.problem.as_deref().unwrap_or("no answer");
+        Unreachable(format!("cannot fetch the run from {}: {problem}", names.join(" or "))).into()
+    }
+
+    /// Ends the visit.
+    pub(crate) async fn leave(self) {
+        self.network.close(Duration::from_secs(1)).await;
     }
 }

@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::Result;
+use rumormill::data::file::{DataFile, FileFormat};
 use rumormill::data::kind::Kind;
-use rumormill::data::source::{Content, DataSource, holds_conversations};
-use rumormill::data::text::{TextFormat, format_of};
-use rumormill::data::{Raw, Values};
+use rumormill::data::source::{Content, DataSource, is_idx_folder};
+use rumormill::data::{Raw, Values, class_doubts, printable, text};
+use rumormill::model::objective::language::LanguageTask;
 
 use crate::config::given::Given;
 use crate::config::inputs::Inputs;
 use crate::config::language::look;
+use crate::config::own_rows::SummaryFile;
+use crate::config::run_args::TaskName;
 
 /// Show how a data file is read: its columns, what they hold, and the labels. The flags are those of training
 #[derive(Clone, Debug, clap::Args)]
@@ -20,6 +23,12 @@ use crate::config::language::look;
 pub(crate) struct LookArgs {
     /// The file
     file: String,
+    /// What the rows are for: regression, classify, causal or chat (default: what the file holds)
+    #[arg(long)]
+    task: Option<TaskName>,
+    /// Print all that a founder's rows tell the creator of a run with --shards own, as JSON for `rumormill init --summary`
+    #[arg(long)]
+    summary: bool,
     #[command(flatten)]
     inputs: Given<Inputs>,
 }
@@ -29,31 +38,66 @@ const SHOWN: usize = 20;
 
 /// Runs the command.
 pub(crate) fn run(args: &LookArgs) -> Result<u8> {
-    let path = Path::new(&args.file);
-    let is_table = matches!(format_of(path), Err(_) | Ok(TextFormat::Csv | TextFormat::Tsv));
-    let content = match () {
-        () if holds_conversations(path, &look) => Content::Conversations { needs_answer: false },
-        () if !is_table || args.inputs.text_column.is_some() || args.inputs.weights.is_some() => {
-            Content::Texts
-        }
-        () => Content::Classes,
-    };
     let inputs = Inputs { data: args.file.clone(), ..Inputs::clone(&args.inputs) };
     let source = inputs.source(&"softmax".parse()?);
-    let load = |content| DataSource { content, ..source.clone() }.load_file(&look);
-    // A table of texts has no numbers to show.
-    let raw = match load(content) {
-        Ok(raw) if content != Content::Classes || !has_texts_as_labels(&raw) => raw,
-        Ok(raw) => load(Content::Texts).unwrap_or(raw),
-        Err(error) => load(Content::Texts).map_err(|_| error)?,
+    if args.summary && is_idx_folder(Path::new(&args.file), &look) {
+        return summarize(&source);
+    }
+    let file = DataFile::open(Path::new(&args.file), &look)?;
+    let is_typed = matches!(file.format, Some(FileFormat::Jsonl | FileFormat::Parquet));
+    let content = match args.task {
+        Some(TaskName::Regression) => Content::Targets,
+        Some(TaskName::Language(LanguageTask::Classify)) => Content::Texts,
+        _ if inputs.label_column.is_none() && text::has_conversations(&file) => {
+            Content::Conversations { needs_answer: false }
+        }
+        Some(TaskName::Language(_)) => Content::Texts,
+        _ if inputs.text_column.is_some()
+            || inputs.weights.is_some()
+            || file.format == Some(FileFormat::Plain) =>
+        {
+            Content::Texts
+        }
+        _ if is_typed && text::has_texts(&file, &source.columns) => Content::Texts,
+        _ => Content::Classes,
     };
+    let read = |content| {
+        DataSource { content, ..source.clone() }.read(&file, None).map(|raw| (raw, content))
+    };
+    // A table of texts has no numbers to show.
+    let (raw, content) = match read(content) {
+        Ok((raw, Content::Classes)) if has_texts_as_labels(&raw) => {
+            read(Content::Texts).unwrap_or((raw, content))
+        }
+        Err(error) if content == Content::Classes => {
+            read(Content::Texts).ok().filter(|(raw, _)| has_words(raw)).ok_or(error)?
+        }
+        read => read?,
+    };
+    if args.summary {
+        return summarize(&DataSource { content, ..source });
+    }
     let named = [
         args.inputs.label_column.iter().collect(),
         args.inputs.ignore_columns.iter().collect::<Vec<_>>(),
     ];
     let apart = named.concat().iter().filter_map(|name| name.parse().ok()).collect();
-    crate::console::print(&described(&raw, &apart))?;
+    crate::console::print(&printable(&described(&raw, &apart, content)))?;
     Ok(0)
+}
+
+fn summarize(source: &DataSource) -> Result<u8> {
+    let (outline, summary) = source.outline(&look)?;
+    crate::console::print(
+        &(serde_json::to_string_pretty(&SummaryFile { outline, summary })? + "\n"),
+    )?;
+    Ok(0)
+}
+
+/// Whether most rows have a text that is no number.
+fn has_words(raw: &Raw) -> bool {
+    let Values::Texts(texts) = &raw.values else { return false };
+    2 * texts.iter().filter(|text| text.contains(char::is_alphabetic)).count() > texts.len()
 }
 
 /// Whether nearly every row has a label of its own that is no number.
@@ -64,9 +108,17 @@ fn has_texts_as_labels(raw: &Raw) -> bool {
 }
 
 /// The columns of a table, a line each. `apart` are the numbers of columns without features.
-fn described(raw: &Raw, apart: &BTreeSet<usize>) -> String {
+fn described(raw: &Raw, apart: &BTreeSet<usize>, content: Content) -> String {
     let mut numbers = (1..).filter(|number| !apart.contains(number));
-    let mut text = format!("{} rows\n", raw.values.rows());
+    let mut text = format!(
+        "{} {}\n",
+        raw.values.rows(),
+        if matches!(content, Content::Conversations { .. }) {
+            "rows of conversations"
+        } else {
+            "rows"
+        }
+    );
     raw.notes.iter().for_each(|note| text += &format!("{note}\n"));
     if let Values::Numbers(values) = &raw.values {
         let mut first = 0;
@@ -105,9 +157,23 @@ fn described(raw: &Raw, apart: &BTreeSet<usize>) -> String {
     let name = raw.head.label.as_deref().unwrap_or("labels");
     match labels.len() {
         1 if labels.contains_key("") => text += "no labels\n",
+        _ if content == Content::Targets => {
+            let numbers = raw.labels.iter().filter_map(|label| label.parse().ok());
+            let (low, high) = numbers
+                .fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), value: f64| {
+                    (low.min(value), high.max(value))
+                });
+            text += &format!("{name:<20}  the numbers to predict, from {low} to {high}\n");
+        }
         _ => {
+            let (names, rows): (Vec<String>, Vec<usize>) =
+                labels.iter().map(|(label, rows)| ((*label).to_owned(), *rows)).take(1000).unzip();
             let labels = labels.iter().map(|(label, rows)| format!("{label} ({rows})"));
             text += &format!("{name:<20}  the labels: {}\n", some(labels));
+            class_doubts(&names, &rows, raw.head.label.as_deref())
+                .iter()
+                .take(SHOWN)
+                .for_each(|doubt| text += &format!("{doubt}\n"));
         }
     }
     text

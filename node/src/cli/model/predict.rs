@@ -1,14 +1,14 @@
 //! `rumormill predict`: what a trained model says about other rows.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use rumormill::data::cells::{Columns, Missing, canonical};
-use rumormill::data::source::{
-    Content, DIGITS, DataFormat, DataSource, Found, Look, is_tsv, read_unpacked,
-};
-use rumormill::data::{Features, ModelInput, Values, csv};
+use rumormill::data::cells::{Columns, canonical};
+use rumormill::data::file::{DataFile, Found, Look};
+use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource, is_idx_folder};
+use rumormill::data::{Features, ModelInput, Purpose, Values, excerpt, listed, printable, tabular};
 
 use crate::cli::common::directory::home;
 use crate::cli::model::models::{description, named};
@@ -31,10 +31,13 @@ pub(crate) struct PredictArgs {
     /// (default: the model of the last run that has not failed)
     #[arg(long, value_name = "PATH")]
     model: Option<PathBuf>,
-    /// Rows in a .csv, .tsv or .libsvm file, with or without labels, or - for standard input; or a folder of idx files, of which the held-out rows are used.
-    /// A language model reads texts from a .csv, .tsv or .jsonl file, or from the lines of a .txt file
+    /// Rows in a table or a .libsvm file, with or without labels, or - for standard input; or a folder of idx files, of which the held-out rows are used.
+    /// A language model reads texts from a table, or from the lines of a .txt file
     #[arg(long)]
     data: String,
+    /// Sheet of a workbook, by name or by number from 1 (default: the first visible one that has a table)
+    #[arg(long)]
+    sheet: Option<String>,
     /// Whether the first line of the file names the columns (default: the file decides)
     #[arg(long, value_name = "YES|NO")]
     header: Option<YesOrNo>,
@@ -86,22 +89,29 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
     };
     let (predictions, labels) = predictions(&model, args, &look)?;
     let kept = kept(args, predictions.len(), &look)?;
-    let mut lines = ::csv::Writer::from_writer(Vec::new());
+    let mut lines = Lines::default();
     let names = ["prediction", "probability"].into_iter();
-    let names = names.take(1 + usize::from(!model.classes.is_empty()));
-    lines.write_record(args.keep.iter().map(String::as_str).chain(names))?;
+    lines.push(
+        args.keep
+            .iter()
+            .map(String::as_str)
+            .chain(names.take(1 + usize::from(!model.classes.is_empty()))),
+    )?;
     for (row, prediction) in predictions.iter().enumerate() {
-        kept.iter().try_for_each(|column| lines.write_field(&column[row]))?;
-        match prediction {
+        let cells = match prediction {
             // The model computes in f32, so more digits would be noise.
-            Prediction::Number(number) => lines.write_record([(*number as f32).to_string()])?,
+            Prediction::Number(number) => vec![(*number as f32).to_string()],
             Prediction::Class(class, probability) => {
-                let probability = probability.map(|share| format!("{share:.4}"));
-                lines.write_record([&model.classes[*class], &probability.unwrap_or_default()])?;
+                vec![
+                    model.classes[*class].clone(),
+                    probability.map(|share| format!("{share:.4}")).unwrap_or_default(),
+                ]
             }
-        }
+        };
+        lines.push(kept.get(row).into_iter().flatten().chain(&cells).map(String::as_str))?;
     }
-    write(lines, args)?;
+    lines.write(args)?;
+    warn_of_unknown(&model.classes, &labels);
     if let Some(score) = score(&model, &predictions, &labels) {
         eprintln!("{} rows, {score}", predictions.len());
         let classes = predictions.iter().map(|prediction| match prediction {
@@ -151,18 +161,72 @@ fn kept(args: &PredictArgs, rows: usize, look: Look<'_>) -> Result<Vec<Vec<Strin
     if args.keep.is_empty() {
         return Ok(Vec::new());
     }
-    let path = Path::new(&args.data);
-    let bytes = read_unpacked(path, look).context("--keep needs a table")?;
-    let column = |asked: &String| csv::column(&bytes, is_tsv(path), asked, rows);
-    args.keep.iter().map(column).collect::<Result<_, _>>().with_context(|| args.data.clone())
+    let file = DataFile::open(Path::new(&args.data), look).context("--keep needs a table")?;
+    tabular::cells(&file, &args.columns(), &args.keep, rows).with_context(|| args.data.clone())
 }
 
-/// Writes the result to where the user wants it.
-fn write(lines: ::csv::Writer<Vec<u8>>, args: &PredictArgs) -> Result<()> {
-    let text = String::from_utf8(lines.into_inner()?)?;
-    match &args.out {
-        Some(path) => write_atomically(path, text),
-        None => crate::console::print(&text),
+impl PredictArgs {
+    /// How the file is read. An empty cell stands for the mean of the training rows, as the model knows it.
+    fn columns(&self) -> Columns {
+        let (sheet, text, ignored) =
+            (self.sheet.clone(), self.text_column.clone(), self.ignore_columns.clone());
+        Columns {
+            sheet,
+            text,
+            ignored,
+            header: self.header.map(|answer| answer == YesOrNo::Yes),
+            ..Columns::default()
+        }
+    }
+}
+
+/// The result, as CSV.
+struct Lines(csv::Writer<Vec<u8>>);
+
+impl Default for Lines {
+    fn default() -> Lines {
+        Lines(csv::Writer::from_writer(Vec::new()))
+    }
+}
+
+impl Lines {
+    /// Adds a line. An apostrophe stands before a cell that a spreadsheet would compute, and no cell controls a terminal.
+    fn push<'a>(&mut self, cells: impl IntoIterator<Item = &'a str>) -> Result<()> {
+        let harmless = |cell: &str| {
+            let rest = cell.trim_start().strip_prefix(['=', '+', '-', '@']);
+            let is_formula = rest.is_some_and(|rest| rest.contains(char::is_alphanumeric))
+                && cell.trim().parse::<f64>().is_err();
+            format!("{}{}", if is_formula { "'" } else { "" }, printable(cell))
+        };
+        Ok(self.0.write_record(cells.into_iter().map(harmless))?)
+    }
+
+    /// Writes it to where the user wants it.
+    fn write(self, args: &PredictArgs) -> Result<()> {
+        let text = String::from_utf8(self.0.into_inner()?)?;
+        match &args.out {
+            Some(path) => write_atomically(path, text),
+            None => crate::console::print(&text),
+        }
+    }
+}
+
+/// Names the labels that are none of a model's classes.
+fn warn_of_unknown(classes: &[String], labels: &[String]) {
+    let known = BTreeSet::from_iter(classes.iter().map(|class| canonical(class)));
+    let unknown = Vec::from_iter(
+        labels.iter().filter(|label| !label.is_empty() && !known.contains(&canonical(label))),
+    );
+    if !unknown.is_empty() && !classes.is_empty() {
+        let names = |labels: BTreeSet<&String>| {
+            listed(labels.into_iter().map(|label| format!("{:?}", excerpt(label))))
+        };
+        eprintln!(
+            "warning: {} rows count as wrong, because the model does not know their labels: {}; its classes are {}",
+            unknown.len(),
+            names(unknown.iter().copied().collect()),
+            names(classes.iter().collect())
+        );
     }
 }
 
@@ -172,15 +236,8 @@ fn predictions(
     args: &PredictArgs,
     look: Look<'_>,
 ) -> Result<(Vec<Prediction>, Vec<String>)> {
-    let columns = Columns {
-        header: args.header.map(|answer| answer == YesOrNo::Yes),
-        // The mean of the training rows, as the model knows it.
-        missing: Missing::Mean,
-        ignored: args.ignore_columns.clone(),
-        ..Columns::default()
-    };
-    let path = Path::new(&args.data);
-    if args.data == DIGITS || path.is_dir() {
+    let (path, columns) = (Path::new(&args.data), args.columns());
+    if args.data == DIGITS || is_idx_folder(path, look) {
         let (content, format) = (Content::Classes, Some(DataFormat::Idx));
         let source = DataSource { data: args.data.clone(), test: None, format, content, columns };
         let dataset = source.load(look)?;
@@ -191,12 +248,19 @@ fn predictions(
         let labels = dataset.test.labels.iter().map(name).collect();
         return Ok((model.predict(&dataset.test.features)?, labels));
     }
-    let content = Content::Classes;
+    let content = if model.classes.is_empty() { Content::Targets } else { Content::Classes };
     let source = DataSource { data: args.data.clone(), test: None, format: None, content, columns };
-    let raw = source.load_rows(ModelInput { head: &model.head, features: model.features }, look)?;
+    let raw = source.read(
+        &DataFile::open(path, look)?,
+        Some(ModelInput {
+            head: &model.head,
+            features: model.features,
+            purpose: Purpose::Prediction,
+        }),
+    )?;
     raw.notes
         .iter()
-        .filter(|note| note.starts_with("warning"))
+        .filter(|note| note.starts_with("warning") || note.contains("sheet"))
         .for_each(|note| eprintln!("{note}"));
     if let Values::Numbers(rows) = &raw.values
         && let missing @ 1.. = rows.iter().filter(|value| value.is_nan()).count()

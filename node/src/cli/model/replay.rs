@@ -9,6 +9,7 @@ use rumormill::model::params::{State, Update};
 use rumormill::protocol::{Config, Protocol};
 
 use crate::cli::common::directory::existing_directory;
+use crate::cli::common::rows;
 use crate::config::prepared::{Prepared, cores};
 use crate::config::run_file::RunFile;
 use crate::storage::checkpoint::{self, Checkpoint, CheckpointId, path_in};
@@ -53,10 +54,10 @@ impl Replayed {
     /// Replays the log of a directory. Starts from the directory's checkpoint, unless `whole` is set.
     pub(crate) fn read(directory: &Path, whole: bool) -> Result<Replayed> {
         let directory = &newest(directory);
-        let file = run_file(directory)?;
+        let mut file = run_file(directory)?;
         let (run, frames) = (file.run.run_id(), file.run.basis());
         let (log, unfinished) = log::read(directory, run)?;
-        let prepared = file.prepare()?;
+        let prepared = rows::prepare(&mut file, directory)?;
         let keys = Keys::from_seed(Identity::load_or_any(directory)?.seed());
         let mut state = prepared.task.base.clone();
         let kept = path_in(directory);
@@ -110,8 +111,8 @@ const REPLAYED_TOGETHER: usize = 64;
 pub(crate) fn model(source: &ModelSource) -> Result<(RunFile, Prepared, CheckpointId, State)> {
     let directory = &existing_directory(source.data_dir.as_deref())?;
     if let Some(path) = &source.checkpoint {
-        let file = run_file(&newest(directory))?;
-        let prepared = file.prepare()?;
+        let mut file = run_file(&newest(directory))?;
+        let prepared = rows::prepare(&mut file, &newest(directory))?;
         let Checkpoint { id, state } =
             checkpoint::read(path, file.run.run_id(), &prepared.task.base)?;
         return Ok((file, prepared, id, state));

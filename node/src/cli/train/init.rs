@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Result, bail};
+use crate::console::refuse_if;
+use anyhow::{Context, Result, bail};
+use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
 use rumormill::model::objective::Split;
 use rumormill::run::manifest::{Admission, Founders, Manifest};
@@ -22,14 +24,17 @@ pub(crate) struct InitArgs {
     /// The file to write
     #[arg(long, default_value = "run.toml", value_name = "FILE")]
     pub out: PathBuf,
-    /// Number of founders, 1 to 128. The run starts when this many nodes are present, and they vote [default: 3; always
-    /// 1 with --admission invited]
+    /// Number of founders, 1 to 128. The run starts when this many nodes are present, and they vote [default: 3; with
+    /// --admission invited 1, which only own rows can raise; with --summary, one more than these]
     #[arg(long)]
     pub members: Option<u16>,
     /// Nodes that may join later: open (all nodes, but only members with a ticket get a vote), invited (only nodes with
-    /// a ticket of `rumormill invite`), closed (none; the file names the founders)
-    #[arg(long, default_value = "open", value_parser = admission)]
-    pub admission: Admission,
+    /// a ticket of `rumormill invite`), closed (none; the file names the founders) [default: open; invited with --shards own]
+    #[arg(long, value_parser = admission)]
+    pub admission: Option<Admission>,
+    /// With --shards own: what `rumormill look FILE --summary` has printed at another founder; may be given several times
+    #[arg(long, value_name = "FILE")]
+    pub summary: Vec<PathBuf>,
     /// Overwrite an existing file
     #[arg(long)]
     pub force: bool,
@@ -53,13 +58,22 @@ pub(crate) fn admission(name: &str) -> Result<Admission, String> {
     }
 }
 
-fn members(args: &InitArgs) -> u16 {
-    let is_invited = args.admission == Admission::Invited;
-    args.members.unwrap_or(if is_invited { 1 } else { 3 })
+/// Who may join a new run, if the user has chosen this.
+pub(crate) fn admitted(chosen: Option<Admission>, run: &RunArgs) -> Admission {
+    chosen.unwrap_or(if run.shards == Shards::Own { Admission::Invited } else { Admission::Open })
 }
 
-/// Writes the file of a new run, and its key next to it.
-pub(crate) fn create(args: &InitArgs) -> Result<RunFile> {
+fn members(args: &InitArgs) -> u16 {
+    let is_invited = admitted(args.admission, &args.run) == Admission::Invited;
+    args.members.unwrap_or(if is_invited || !args.summary.is_empty() {
+        1 + args.summary.len() as u16
+    } else {
+        3
+    })
+}
+
+/// Refuses to overwrite another run's file or key.
+pub(crate) fn check_out(args: &InitArgs) -> Result<()> {
     if args.out.exists() && !args.force {
         bail!("{} exists; --force overwrites it, --out names another file", args.out.display());
     }
@@ -70,8 +84,21 @@ pub(crate) fn create(args: &InitArgs) -> Result<RunFile> {
             key_path.display()
         );
     }
-    let run = crate::cli::model::models::with_earlier_model(&args.run).defended();
-    let key = Identity::generate();
+    Ok(())
+}
+
+/// Writes the file of a new run, and this key next to it.
+pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
+    check_out(args)?;
+    let mut run = crate::cli::model::models::with_earlier_model(&args.run).defended();
+    if !args.summary.is_empty() {
+        refuse_if(!run.has_own_files(), "--summary is for --shards own")?;
+        let mut rows = run.own_rows()?;
+        args.summary
+            .iter()
+            .try_for_each(|path| rows.add_file(path).with_context(|| path.display().to_string()))?;
+        run.founders_rows = Some(rows);
+    }
     let mut prepared = run.prepare(Founders::Minimum(members(args)), 1, 1, GradientChoice::Auto)?;
     if prepared.manifest.guard {
         prepared.set_baseline(&prepared.evaluate_base(Split::Sample));
@@ -89,7 +116,7 @@ pub(crate) fn create(args: &InitArgs) -> Result<RunFile> {
         run: Manifest {
             lab: args.lab,
             key: Some(key.node_id()),
-            admission: args.admission,
+            admission: admitted(args.admission, &run),
             ..prepared.manifest
         },
         faults: None,
@@ -100,7 +127,7 @@ pub(crate) fn create(args: &InitArgs) -> Result<RunFile> {
         file.node = file.node.with_base(&write_base(&path, &file.run, &prepared.task.base)?);
     }
     write_atomically(&args.out, &file.render()?)?;
-    crate::storage::run_key::write(&args.out, &key)?;
+    crate::storage::run_key::write(&args.out, key)?;
     Ok(file)
 }
 
@@ -131,7 +158,7 @@ pub(crate) fn run(args: &InitArgs) -> Result<u8> {
 }
 
 fn init(args: &InitArgs) -> Result<u8> {
-    let file = create(args)?;
+    let file = create(args, &Identity::generate())?;
     let members = members(args);
     eprintln!(
         "wrote {} (run {}) and {}, the secret key that starts the run: do not share it",
@@ -140,7 +167,12 @@ fn init(args: &InitArgs) -> Result<u8> {
         crate::storage::run_key::path_of(&args.out).display()
     );
     eprintln!("{}", crate::config::method::statement(&file.run));
-    match args.admission {
+    if file.run.schema.is_some() {
+        eprintln!(
+            "each other member names its own file with --data; the columns, classes and scales are settled now"
+        );
+    }
+    match file.run.admission {
         Admission::Invited => eprintln!(
             "start your node with `rumormill node --run {0}`; others join with the line that `rumormill invite --run {0}` \
              prints then",

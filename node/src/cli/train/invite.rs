@@ -1,20 +1,25 @@
 //! `rumormill invite`: prints the line with which others join a run.
 
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use libp2p::Multiaddr;
 use rumormill::base::id::RunId;
 use rumormill::base::keys::Keys;
-use rumormill::run::manifest::Admission;
+use rumormill::consensus::ticket::Terms;
+use rumormill::run::manifest::{Admission, PROTOCOL_VERSION};
 
 use crate::cli::common::directory::directory_or_default;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::{TicketLine, TicketSecret};
+use crate::console::refuse_if;
+use crate::daemon::peers::private_runs::unix_s;
 use crate::net::peer_of;
 use crate::storage::file::newest;
 use crate::storage::identity::random_bytes;
-use crate::storage::run_key;
+use crate::storage::{revoked, run_key};
 
 /// Print a `rumormill join` command for new members. Start your node first. With the run's key, new members vote after an
 /// hour of work
@@ -29,6 +34,34 @@ pub(crate) struct InviteArgs {
     /// Number of members that may join with the ticket
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     pub uses: u16,
+    /// Time after which nobody can join with the ticket, such as 30m, 12h or 7d [default: never]
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    pub expires: Option<Duration>,
+}
+
+/// Reads how long a ticket counts.
+pub(crate) fn lifetime(text: &str) -> Result<Duration, String> {
+    let units = [("s", 1), ("m", 60), ("min", 60), ("h", 3600), ("d", 86_400)];
+    let seconds = |(unit, seconds): (&str, u64)| {
+        Some(seconds * u64::from(text.strip_suffix(unit)?.trim().parse::<u32>().ok()?))
+    };
+    let found =
+        units.into_iter().find_map(seconds).filter(|seconds| (1..1 << 40).contains(seconds));
+    found
+        .map(Duration::from_secs)
+        .ok_or_else(|| "expected a number with its unit, such as 30m, 12h or 7d".into())
+}
+
+/// The terms of a ticket that is made now, for a run of this version.
+pub(crate) fn terms(uses: u16, lifetime: Option<Duration>, version: u16) -> Result<Terms> {
+    refuse_if(
+        lifetime.is_some() && version < PROTOCOL_VERSION,
+        "--expires: tickets of a run of rumormill 0.2 or older cannot expire; make a new run",
+    )?;
+    Ok(Terms {
+        uses,
+        expires: lifetime.and_then(|lifetime| NonZeroU64::new(unix_s() + lifetime.as_secs())),
+    })
 }
 
 /// Runs `rumormill invite`.
@@ -37,7 +70,7 @@ pub(crate) fn run(args: &InviteArgs) -> Result<u8> {
     let kept = args.data_dir.as_ref().map(|directory| newest(directory).join("run.toml"));
     let path = kept.filter(|_| !args.run.exists()).unwrap_or_else(|| args.run.clone());
     let file = RunFile::read(&path)?;
-    let run = file.run.run_id();
+    let run = file.run.ticket_id();
     let keys = run_key::find(&path, &file.run)?;
     let key_path = run_key::path_of(&path);
     if keys.is_none() && file.run.admission != Admission::Open {
@@ -46,20 +79,28 @@ pub(crate) fn run(args: &InviteArgs) -> Result<u8> {
             key_path.display()
         );
     }
-    let addresses = addresses_in(&directory_or_default(args.data_dir.as_deref(), &run.short())?)?;
+    let directory = directory_or_default(args.data_dir.as_deref(), &run.short())?;
+    let addresses = addresses_in(&directory)?;
     if keys.is_none() {
         eprintln!("without {}, new members get no vote", key_path.display());
     }
-    let secret = keys.map(|keys| secret(&run, &keys, args.uses));
+    let terms = terms(args.uses, args.expires, file.run.version)?;
+    let secret = keys.map(|keys| secret(&run, &keys, terms, &directory)).transpose()?;
     crate::console::print(&command(&run, &addresses, secret)?)?;
     Ok(0)
 }
 
-/// The secret of a new ticket.
-pub(crate) fn secret(run: &RunId, run_key: &Keys, uses: u16) -> TicketSecret {
+/// The secret of a new ticket. The data directory notes it.
+pub(crate) fn secret(
+    run: &RunId,
+    run_key: &Keys,
+    terms: Terms,
+    directory: &Path,
+) -> Result<TicketSecret> {
     let random = random_bytes();
-    let seed = std::array::from_fn(|index| random[index]);
-    TicketSecret::new(run, run_key, seed, uses)
+    let secret = TicketSecret::new(run, run_key, std::array::from_fn(|index| random[index]), terms);
+    revoked::note_ticket(directory, secret.guest().ticket.key)?;
+    Ok(secret)
 }
 
 /// The line with which others join.

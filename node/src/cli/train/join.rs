@@ -1,27 +1,31 @@
 //! `rumormill join`: takes part in a friend's run, with one line of text.
 
+mod fetch;
+
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use libp2p::Multiaddr;
-use rumormill::data::source::DIGITS;
+use rumormill::protocol::message::Request;
 use rumormill::run::manifest::{Admission, Manifest};
 
-use crate::cli::common::directory::directory_or_default;
-use crate::cli::common::visit::{Joined, runs_nearby, visit};
+use crate::cli::common::directory::{check_new_folder, directory_or_default, saved_ticket};
+use crate::cli::common::rows::Unfit;
+use crate::cli::common::visit::{Visit, runs_nearby};
 use crate::cli::runtime;
 use crate::cli::train::launch::{self, Launch};
 use crate::cli::train::options::Options;
 use crate::cli::train::share::contradiction::contradiction;
 use crate::config::address;
-use crate::config::data_files;
 use crate::config::inputs::Inputs;
-use crate::config::node_settings::NodeSettings;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
-use crate::console::{Unreachable, refuse_if, usage};
+use crate::console::{Unreachable, refuse_if};
+use crate::storage::file::newest;
+use fetch::fetch;
 
 /// Take part in a run: with the ticket that `rumormill share` or `invite` prints, or with a node's address. Without
 /// both, list the runs of the local network
@@ -53,9 +57,22 @@ pub(crate) const TICKET_VARIABLE: &str = "RUMORMILL_TICKET";
 
 /// The run that the user has named.
 pub(crate) struct Destination {
-    ticket: Option<TicketLine>,
+    pub(crate) ticket: Option<TicketLine>,
     addresses: Vec<Multiaddr>,
 }
+
+impl Destination {
+    /// Begins a visit to its node.
+    fn visit(&self) -> Result<Visit> {
+        Visit::new(
+            &self.addresses,
+            self.ticket.as_ref().and_then(|ticket| Some(ticket.secret?.guest())),
+        )
+    }
+}
+
+/// Maximum time for reaching the inviting node, to tell it that this one cannot join.
+const TELLING_WAIT: Duration = Duration::from_secs(3);
 
 impl JoinArgs {
     /// Takes the words of the ticket out of the arguments from which these were read. Returns the value for [`TICKET_VARIABLE`].
@@ -73,7 +90,12 @@ impl JoinArgs {
     pub(crate) fn target(&self) -> Result<Option<Destination>> {
         // People paste the whole line, and tickets that were broken into several.
         let words = self.from.iter().flat_map(|text| text.split_whitespace());
-        let from: String = words.filter(|word| !["rumormill", "join"].contains(word)).collect();
+        let is_command = |word: &&str| {
+            let word = word.trim_matches(['`', '"', '\'', '$']);
+            ["", "rumormill", "join"].iter().any(|command| word.eq_ignore_ascii_case(command))
+        };
+        let from =
+            TicketLine::found_in(&words.filter(|word| !is_command(word)).collect::<String>());
         if from.is_empty() {
             return Ok(None);
         }
@@ -99,28 +121,56 @@ pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
         args.settings.inputs.script.clear();
         return run(&args);
     }
-    let Some(Destination { ticket, addresses }) = args.target()? else {
-        if args.options.no_mdns {
-            return Err(usage(
-                "name a ticket or an address; --no-mdns forbids searching the local network",
-            ));
+    check_new_folder(args.options.export.as_deref())?;
+    let destination = match (args.target()?, &args.options.data_dir) {
+        (Some(destination), _) => destination,
+        // This node has joined before.
+        (None, Some(directory)) if directory.join("run.toml").exists() => {
+            let ticket = saved_ticket(&newest(directory))?;
+            Destination {
+                addresses: ticket.iter().flat_map(|ticket| ticket.addresses.clone()).collect(),
+                ticket,
+            }
         }
-        return list();
+        (None, _) => {
+            refuse_if(
+                args.options.no_mdns,
+                "name a ticket or an address; --no-mdns forbids searching the local network",
+            )?;
+            return list();
+        }
     };
-    let run = ticket.as_ref().map(TicketLine::run);
-    let run = run.as_deref();
-    let mut plan = match kept(run, &args.options)? {
-        Some(plan) => plan,
-        None => join(&addresses, ticket.as_ref(), args)?,
-    };
+    let run = destination.ticket.as_ref().map(TicketLine::run);
+    if let Some(plan) = kept(run.as_deref(), &args.options)? {
+        return take_part(plan, &destination, args);
+    }
+    // Nodes of older programs do not know the request that says why a friend cannot join.
+    let mut may_tell = false;
+    let ended = fetch(&destination, args, &mut may_tell)
+        .and_then(|plan| take_part(plan, &destination, args));
+    if let Some(Unfit { misfit, .. }) =
+        ended.as_ref().err().filter(|_| may_tell).and_then(|error| error.downcast_ref())
+    {
+        runtime()?.block_on(async {
+            let mut visit = destination.visit()?;
+            visit.patience = TELLING_WAIT;
+            // The error says enough if the other node is gone.
+            let _ = visit.ask(&Request::Unfit(*misfit)).await;
+            anyhow::Ok(())
+        })?;
+    }
+    ended
+}
+
+fn take_part(mut plan: Launch, destination: &Destination, args: &JoinArgs) -> Result<u8> {
     args.settings.inputs.put_into(&mut plan.file.node.inputs);
     let settings = RunArgs { from: None, ..args.settings.clone() };
     if let Some(contradiction) = contradiction(&settings, None, &plan.file, Path::new("the run"))? {
         bail!("{contradiction}; leave it out");
     }
-    plan.ticket = ticket;
+    plan.ticket.clone_from(&destination.ticket);
     let mut options = args.options.clone();
-    options.peer.extend(addresses);
+    options.peer.extend(destination.addresses.iter().cloned());
     super::with_scripts(&settings.inputs, 1, options.json, |sessions| {
         plan.file.node.inputs.session = sessions.first().cloned();
         launch::run(plan, &options, None)
@@ -143,55 +193,8 @@ fn kept(expected: Option<&str>, options: &Options) -> Result<Option<Launch>> {
         return Ok(None);
     }
     let file = RunFile::read(&path)?;
-    let is_same = expected.is_none_or(|expected| file.run.run_id().short() == expected);
+    let is_same = expected.is_none_or(|expected| file.run.ticket_id().short() == expected);
     Ok(is_same.then(|| Launch::in_directory(file, directory)))
-}
-
-/// Fetches the run from a node.
-fn join(addresses: &[Multiaddr], ticket: Option<&TicketLine>, args: &JoinArgs) -> Result<Launch> {
-    let (expected, guest) =
-        (ticket.map(TicketLine::run), ticket.and_then(|ticket| Some(ticket.secret?.guest())));
-    eprintln!("asking the node that invites about its run…");
-    let has_data = args.settings.inputs.has("data");
-    let Joined { manifest, base, data } =
-        runtime()?.block_on(visit(addresses, guest.as_ref(), !has_data))?;
-    let found = manifest.run_id().short();
-    if let Some(expected) = expected.filter(|expected| *expected != found) {
-        bail!(
-            "the node that invites takes part in run {found} now, but the ticket is for run {expected}: ask for a \
-             new ticket"
-        );
-    }
-    let file = RunFile { run: manifest, node: NodeSettings::default(), faults: None };
-    let mut plan = Launch { base, ..Launch::new(file, None, &args.options)? };
-    if let Some(data) = data {
-        let folder = plan.directory.join("data");
-        if data_files::unpack(&data, &folder, &mut plan.file.node.inputs)? {
-            tracing::info!("the training data were fetched into {}", folder.display());
-        }
-    }
-    if !has_data && plan.file.node.inputs.data == DIGITS {
-        check_data(&plan.file.run)?;
-    }
-    if plan.file.run.model.starts_with("language") && args.settings.inputs.weights.is_none() {
-        bail!(
-            "this run tunes a pretrained model, which every node needs: ask for its folder or its name on the hub, \
-             and start with --weights PATH"
-        );
-    }
-    Ok(plan)
-}
-
-/// Says which file is missing.
-fn check_data(run: &Manifest) -> Result<()> {
-    if run.data != DIGITS && !run.model.starts_with("program") && !run.has_scripts() {
-        bail!(
-            "this run trains on '{}', which this machine does not have: ask for the file and start with --data PATH, \
-             or let your friend start with `rumormill share --with-data`",
-            run.data
-        );
-    }
-    Ok(())
 }
 
 /// Lists the runs of the local network.
@@ -228,6 +231,6 @@ fn list() -> Result<u8> {
 }
 
 fn is_here(run: &Manifest) -> bool {
-    let directory = directory_or_default(None, &run.run_id().short());
+    let directory = directory_or_default(None, &run.ticket_id().short());
     directory.is_ok_and(|directory| directory.join("run.toml").exists())
 }

@@ -6,14 +6,19 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rumormill::base::id::NodeId;
+use rumormill::model::objective::Split;
 use rumormill::protocol::{Config, LogSource};
 
+use crate::cli::admin::resume;
 use crate::cli::common::directory::{
-    check_admission, check_new_folder, check_owner, check_run_file, checkpoints_of,
-    directory_or_default, guest, home, keep_base, keep_run_file, share_data,
+    check_admission, check_owner, check_run_file, checkpoints_of, directory_or_default, guest,
+    home, keep_base, keep_run_file, share_data,
 };
+use crate::cli::common::rows;
 use crate::cli::runtime;
 use crate::cli::train::r#continue::follow;
+use crate::cli::train::gain;
+use crate::cli::train::init::with_whole_paths;
 use crate::cli::train::options::{Options, neighbors, network_config, protocol_config};
 use crate::cli::train::progress::watch;
 use crate::cli::train::running::{AbortOnDrop, run_nodes};
@@ -53,8 +58,8 @@ pub(crate) struct Launch {
     pub base: Option<Vec<u8>>,
     /// The ticket with which the node joins.
     pub ticket: Option<TicketLine>,
-    /// The packed data files, if other nodes may fetch them.
-    pub shared_data: Option<Vec<u8>>,
+    /// Whether other nodes may fetch the data files.
+    pub shares_data: bool,
 }
 
 impl Launch {
@@ -64,7 +69,7 @@ impl Launch {
         run_path: Option<PathBuf>,
         options: &Options,
     ) -> Result<Launch> {
-        let run = file.run.run_id().short();
+        let run = file.run.ticket_id().short();
         let directory = directory_or_default(options.data_dir.as_deref(), &run)?;
         match Launch::followed(&directory)? {
             Some(followed) => Ok(followed),
@@ -84,8 +89,7 @@ impl Launch {
 
     /// A node of this run with this data directory.
     pub(crate) fn in_directory(file: RunFile, directory: PathBuf) -> Launch {
-        let (run_path, base, ticket, shared_data) = (None, None, None, None);
-        Launch { file, run_path, directory, base, ticket, shared_data }
+        Launch { file, run_path: None, directory, base: None, ticket: None, shares_data: false }
     }
 }
 
@@ -131,18 +135,12 @@ async fn start(
     timeout: Option<Duration>,
     on_started: Option<OnStarted>,
 ) -> Result<Option<u8>> {
-    let Launch { mut file, run_path, directory, base, ticket, shared_data } = plan;
-    check_new_folder(args.export.as_deref())?;
+    let Launch { mut file, run_path, directory, base, ticket, shares_data } = plan;
     let run = file.run.run_id();
     let _lock = DirectoryLock::acquire(&directory)?;
     make_private(&directory);
     keep_base(&mut file, &directory, base)?;
     remove_parts(&directory);
-    let shared = match shared_data {
-        Some(files) => Some(files),
-        None => data_files::pack_settings(&file.node.inputs)?,
-    };
-    share_data(&directory, shared)?;
     // A key that is older than its log may have signed more than the log says.
     // The key of a local run's process is as new as its log.
     let known = Identity::exists(&directory) && !args.with_parent;
@@ -152,8 +150,11 @@ async fn start(
         &file.run,
         file.node.inputs.reward.as_deref().unwrap_or_default(),
     )?;
-    let mut prepared = file.prepare()?;
+    let has_own_rows = file.run.has_own_rows();
+    let mut prepared =
+        rows::prepare(&mut file, &directory).map_err(|error| rows::unfit(error, has_own_rows))?;
     prepared.works()?;
+    file.node.inputs = with_whole_paths(&file.node.inputs);
     if let Some(fixed) = prepared.script.as_ref().and_then(|session| session.fixed.as_ref()) {
         write_atomically_with(&directory.join(FIXED_NAME), |file| {
             Ok(std::io::copy(&mut std::fs::File::open(fixed)?, file).map(drop)?)
@@ -161,7 +162,15 @@ async fn start(
     }
     prepared.task.threads = cores();
     let notes = [prepared.dataset.notes(), prepared.task.objective.notes()].concat();
-    notes.iter().for_each(|note| tracing::info!("{note}"));
+    for note in notes {
+        match note.strip_prefix("warning: ") {
+            Some(warning) => tracing::warn!("{warning}"),
+            None => tracing::info!("{note}"),
+        }
+    }
+    if has_own_rows {
+        prepared.set_baseline(&prepared.evaluate_base(Split::Sample));
+    }
     let mut part = file.node.part.clone();
     args.part.put_into(&mut part);
     if file.run.sparse.is_some() && !file.run.has_scripts() {
@@ -205,6 +214,16 @@ async fn start(
     check_owner(&directory, &entries, &file.run, &identity)?;
     check_run_file(&directory, &file)?;
     keep_run_file(&directory, &file)?;
+    // Only files that fit the run replace the last copy.
+    let shared = match (shares_data, has_own_rows) {
+        (true, _) => data_files::pack(&file.node.inputs)?,
+        (false, false) => data_files::pack_settings(&file.node.inputs)?,
+        (false, true) => None,
+    };
+    share_data(&directory, shared)?;
+    if file.run.schema.is_some() {
+        rows::note_own(&directory, &prepared.dataset)?;
+    }
     let (run_key, founding) = match &run_path {
         None => (None, None),
         Some(path) => (run_key::take(path, &file.run)?, run_key::read_start(path)?),
@@ -256,7 +275,7 @@ async fn start(
         model_wait: rumormill::base::time::Time::from_millis(1_000),
         ..protocol_config(args, &part, &identity, file.run.method)?
     };
-    let network = network_config(args, &file.run, &part, &peers, &directory)?;
+    let network = network_config(args, Some(&file.run), &part, &peers, &directory)?;
     let neighbors = neighbors(args, &part, peers)?;
     let objective = Arc::clone(&prepared.task.objective);
     let keeper = Keeper {
@@ -267,6 +286,7 @@ async fn start(
     };
     let folder = NodeFolder::default();
     let (on_model, was_written) = keeper.clone().for_node(Arc::clone(&folder), &directory);
+    let (on_model, alone) = gain::after(on_model, &prepared, !args.with_parent);
     let peer = identity.peer_id().to_string();
     let curves = format!("{}-{}", run.short(), &peer[peer.len().saturating_sub(6)..]);
     let setup = Setup {
@@ -311,6 +331,11 @@ async fn start(
         .ok();
     // Without a place for this, only `rumormill list` misses the node.
     let _listed = home().ok().and_then(|home| Registration::new(&home, &directory).ok());
+    if !args.with_parent {
+        resume::note(&directory).unwrap_or_else(|error| {
+            tracing::warn!("`rumormill resume` will not know this command: {error:#}")
+        });
+    }
     let _watcher = AbortOnDrop::spawn(watch(handle.clone(), has_run_key, args.stay));
     if args.with_parent {
         let handle = handle.clone();
@@ -324,7 +349,7 @@ async fn start(
         on_started(handle.clone());
     }
     let outcomes = run_nodes(vec![daemon], vec![handle], &args.show, page).await?;
-    let outcome = outcomes.into_iter().next().context("one node has one outcome")?;
+    let mut outcome = outcomes.into_iter().next().context("one node has one outcome")?;
     if let Some(next) = &outcome.next {
         follow(&directory, file.node, next)?;
         tracing::info!("this node goes on in run {}", next.manifest.run_id().short());
@@ -334,6 +359,12 @@ async fn start(
     if let Some(failure) = objective.failure() {
         anyhow::bail!("{failure}; the same command goes on from the last certified height");
     }
+    if let Some(refusal) = outcome.refusal {
+        anyhow::bail!(
+            "{refusal}; to take part, ask the run's creator for a new ticket, and join with a new --data-dir"
+        );
+    }
+    outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
     finish(args, &file.run.model, &outcome).map(Some)
 }
 

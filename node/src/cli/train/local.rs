@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 pub(crate) mod baselines;
+mod own_rows;
 pub(crate) mod processes;
 pub(crate) mod report;
 mod scripts;
@@ -64,6 +65,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     }
     check_new_folder(args.export.as_deref())?;
     let topology = topology(args)?;
+    own_rows::check(args, topology.node_count())?;
     if !args.algorithm.is_record_set() {
         if !args.faulty.is_empty() {
             return Err(usage(
@@ -97,7 +99,11 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     let identities: Vec<Identity> =
         (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
-    let mut settings = RunArgs { method: method(args)?, ..args.run.clone() };
+    let mut settings = RunArgs {
+        method: method(args)?,
+        founders_rows: own_rows::summaries(args)?,
+        ..args.run.clone()
+    };
     if args.algorithm == AlgorithmName::Justonebyte {
         settings.staleness = Some(1);
     }
@@ -127,6 +133,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     let before = prepared.evaluate_base(if is_long { Split::Sample } else { Split::Test });
     prepared.set_baseline(&before);
     announce(args, &topology, &prepared);
+    let members = own_rows::members(args, &prepared, identities.len())?;
     let results = (!args.processes).then(|| Arc::new(Results::open(args, &prepared)));
     let runtime = runtime(&topology)?;
     let run = |faults: &[Option<Fault>], results: Option<&Arc<Results>>| {
@@ -134,12 +141,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
         let nodes = Cast { args, topology: &topology, shares: &shares, gradients, faults };
         match args.processes {
             true => crate::cli::train::local::processes::run(&nodes, &identities, &prepared),
-            false => runtime.block_on(tasks(
-                &nodes,
-                &identities,
-                vec![prepared.clone(); identities.len()],
-                results,
-            )),
+            false => runtime.block_on(tasks(&nodes, &identities, members.clone(), results)),
         }
     };
     let baseline = match args.baseline {
@@ -156,9 +158,11 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
         false => None,
     };
     let started = Instant::now();
-    let lines = run(&faults, results.as_ref())?;
+    let mut lines = run(&faults, results.as_ref())?;
     prepared.works()?;
-    let mut summary = Summary::new(args, &topology, started.elapsed().as_secs_f64(), lines);
+    let seconds = started.elapsed().as_secs_f64();
+    own_rows::tell_gains(&members, &mut lines);
+    let mut summary = Summary::new(args, &topology, seconds, lines);
     summary.measure = Measure::new(&prepared.manifest.model);
     summary.slots_per_round = Some(prepared.manifest.subspace.slots_per_round)
         .filter(|_| prepared.manifest.sparse.is_none());
@@ -225,7 +229,7 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
         topology.node_count(),
         topology.edge_count(),
         manifest.model,
-        manifest.data,
+        prepared.dataset.name,
         prepared.task.base.layout().dim(),
         prepared.task.population,
         prepared.dataset.test.rows(),
@@ -340,7 +344,11 @@ async fn tasks(
         let setup = Setup {
             on_model: on_model.take_if(|_| is_first_honest),
             timeout: timeout_s.map(Duration::from_secs_f64),
-            lab: fault.map(|fault| Lab { fault: Some(fault), ..lab.clone() }),
+            lab: fault.map(|fault| Lab {
+                fault: Some(fault),
+                crowds: lab.crowds.clone(),
+                ..Lab::new(&prepared, lab.colluders.clone())
+            }),
             follows_history: is_first_honest,
             gradient_s: Some(round_s(&prepared.spec, prepared.measuring_s, nodes))
                 .filter(|_| sessions.is_empty()),

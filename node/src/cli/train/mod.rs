@@ -1,6 +1,7 @@
 //! Commands that create a run or train in one.
 
 pub(crate) mod r#continue;
+mod gain;
 pub(crate) mod init;
 pub(crate) mod invite;
 pub(crate) mod join;

@@ -1,9 +1,10 @@
 //! `rumormill node`: runs one node until the run is certified or the node is told to stop.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
+use crate::cli::common::directory::check_new_folder;
 use crate::cli::train::launch::{self, Launch};
 use crate::cli::train::options::Options;
 use crate::config::given::Given;
@@ -29,6 +30,13 @@ pub(crate) fn run(args: &NodeArgs) -> Result<u8> {
     let NodeArgs { run, inputs, options } = args;
     // The directory of a node that has followed another run suffices.
     let followed = options.data_dir.as_deref().map(Launch::followed).transpose()?.flatten();
+    // So does that of any node that has run before.
+    let kept = options.data_dir.as_ref().map(|directory| directory.join("run.toml"));
+    let run = kept
+        .as_ref()
+        .filter(|kept| kept.exists() && !run.exists() && run == Path::new("run.toml"))
+        .unwrap_or(run);
+    check_new_folder(options.export.as_deref())?;
     let mut plan = match followed {
         Some(followed) => followed,
         None => Launch::new(RunFile::read(run)?, Some(run.clone()), options)?,

@@ -37,8 +37,8 @@ pub(crate) struct ShowArgs {
     /// Address of the page about this run, which also has metrics for Prometheus at /metrics [default: 127.0.0.1:7118]
     #[arg(long, value_name = "ADDRESS", env = "RUMORMILL_PAGE")]
     pub page: Option<SocketAddr>,
-    /// Serve no page
-    #[arg(long, conflicts_with = "page")]
+    /// Serve no page, even if one is named
+    #[arg(long)]
     no_page: bool,
     /// Show the run in the terminal: curves, members, and what it waits for
     #[arg(long, conflicts_with = "json")]
@@ -193,10 +193,10 @@ pub(crate) fn protocol_config(
     })
 }
 
-/// The network's settings.
+/// The network's settings. A `run` that is not made yet tells nobody about itself.
 pub(crate) fn network_config(
     args: &Options,
-    run: &Manifest,
+    run: Option<&Manifest>,
     part: &Participation,
     peers: &[Multiaddr],
     directory: &Path,
@@ -221,16 +221,18 @@ pub(crate) fn network_config(
     let mut config = network_limits(NetworkConfig {
         listen: with_port(usable_here(listen), directory)?,
         mdns: part.mdns && !args.no_mdns && !args.only_peers,
-        kad: (part.kad && !args.only_peers && !run.is_private()).then(|| run.run_id().short()),
+        kad: run
+            .filter(|run| part.kad && !args.only_peers && !run.is_private())
+            .map(|run| run.run_id().short()),
         nat: part.nat && !is_loopback_only,
         dns: true,
-        up_limit_bytes_per_s: Limits::new(part, run).sent_per_s,
+        up_limit_bytes_per_s: run.and_then(|run| Limits::new(part, run).sent_per_s),
         announce: args.announce.clone(),
         relays,
         allow,
         ..usual
     });
-    if run.lab {
+    if run.is_some_and(|run| run.lab) {
         allow_oversized(&mut config);
     }
     Ok(config)

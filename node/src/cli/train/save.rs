@@ -44,7 +44,7 @@ pub(crate) struct Keeper {
 pub(crate) type NodeFolder = Arc<OnceLock<Option<RunFolder>>>;
 
 /// The file of a data directory that has the name of the finished run's model.
-const NAME_FILE: &str = "model-name";
+pub(crate) const NAME_FILE: &str = "model-name";
 
 impl Keeper {
     /// Makes the folder in which the model gets its name. Returns `None` if there is no place for it.

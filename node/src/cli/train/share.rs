@@ -1,38 +1,35 @@
 //! `rumormill share`: starts a run for friends, and prints the line with which they join.
 
 pub(crate) mod contradiction;
+mod gather;
+mod invitation;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-use libp2p::Multiaddr;
-use rumormill::base::id::RunId;
-use rumormill::consensus::voters::quorum;
-use rumormill::run::manifest::{Admission, Manifest};
+use anyhow::{Result, bail, ensure};
+use rumormill::base::keys::Keys;
+use rumormill::data::shard::Shards;
+use rumormill::run::manifest::{Admission, Manifest, Method, PROTOCOL_VERSION};
 
-use crate::cli::common::directory::kept_relays;
-use crate::cli::train::init::{InitArgs, admission, create};
-use crate::cli::train::invite::{command, secret};
+use crate::cli::common::directory::{check_new_folder, directory_or_default};
+use crate::cli::model::models::with_earlier_model;
+use crate::cli::runtime;
+use crate::cli::train::init::{InitArgs, admission, admitted, check_out, create};
+use crate::cli::train::invite::lifetime;
 use crate::cli::train::launch::{self, Launch};
 use crate::cli::train::options::Options;
 use crate::cli::train::share::contradiction::contradiction;
-use crate::config::data_files;
+use crate::cli::train::share::gather::Gathering;
+use crate::cli::train::share::invitation::{Invitation, exposure};
 use crate::config::gradient::GradientChoice;
 use crate::config::node_settings::Participation;
+use crate::config::own_rows::FoundersRows;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
-use crate::config::ticket::TicketSecret;
-use crate::daemon::report::api::{Handle, Status};
-use crate::net::{Reach, reach};
+use crate::console::refuse_if;
+use crate::storage::identity::Identity;
 use crate::storage::run_key;
-use rumormill::run::manifest::Method;
-
-/// Time for finding out how others reach this machine.
-const SEARCH_TIME: Duration = Duration::from_secs(6);
-
-/// Time for getting a place at a relay that the user has named.
-const RELAY_TIME: Duration = Duration::from_secs(20);
 
 /// Train with friends: make a run if there is none, start a node, and print the line with which the others join.
 #[derive(Clone, Debug, clap::Args)]
@@ -40,16 +37,19 @@ pub(crate) struct ShareArgs {
     /// Run file. If there is none, it is written
     #[arg(long, default_value = "run.toml", value_name = "FILE", env = "RUMORMILL_RUN")]
     pub run: PathBuf,
-    /// Number of nodes with which a new run starts, including this one [default: 2; always 1 with --admission invited]
+    /// Number of nodes with which a new run starts, including this one [default: 2; always 1 with --admission invited, unless members have own rows]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=128))]
     pub members: Option<u16>,
     /// Nodes that may join a new run: open (all, but only friends with the ticket get a vote), invited (only friends with the
-    /// ticket; others learn nothing about the run) [default: open]
+    /// ticket; others learn nothing about the run) [default: open; invited with --shards own]
     #[arg(long, value_parser = admission)]
     pub admission: Option<Admission>,
     /// Number of friends that get a vote with this line
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
     pub uses: u16,
+    /// Time after which nobody can join with this line, such as 30m, 12h or 7d [default: never]
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    pub expires: Option<Duration>,
     /// Send your data files to nodes that join. In an open run, every node that can connect can then download them
     #[arg(long, conflicts_with_all = ["program", "script"])]
     pub with_data: bool,
@@ -67,40 +67,46 @@ pub(crate) struct ShareArgs {
 /// Runs the command.
 pub(crate) fn run(args: &ShareArgs) -> Result<u8> {
     args.settings.check_for_script()?;
+    check_new_folder(args.options.export.as_deref())?;
+    refuse_if(
+        args.with_data && args.settings.shards == Shards::Own,
+        "--shards own keeps each member's rows on its machine; leave --with-data out",
+    )?;
     super::with_scripts(&args.settings.inputs, 1, args.options.json, |sessions| {
         share(&ShareArgs { settings: args.settings.with_session(sessions), ..args.clone() })
     })
 }
 
 fn share(args: &ShareArgs) -> Result<u8> {
-    let file = match args.run.exists() {
-        true => existing(args)?,
-        false => make_run(args)?,
+    let (file, has_told) = match args.run.exists() {
+        true => (existing(args)?, false),
+        false => match make_run(args)? {
+            Some(made) => made,
+            None => return Ok(0),
+        },
     };
     let mut plan = Launch::new(file, Some(args.run.clone()), &args.options)?;
-    plan.file.node.inputs.take_commands(&args.settings.inputs);
-    let run = plan.file.run.run_id();
-    let keys = run_key::find(&args.run, &plan.file.run)?;
-    let secret = keys.map(|keys| secret(&run, &keys, args.uses));
-    if args.with_data {
-        plan.shared_data = data_files::pack(&plan.file.node.inputs)?;
+    let (run, inputs) = (&plan.file.run, &mut plan.file.node.inputs);
+    if run.schema.is_some() {
+        refuse_if(
+            args.with_data,
+            "each member of this run keeps its rows on its machine; leave --with-data out",
+        )?;
+        args.settings.inputs.put_into(inputs);
     }
-    let relays = kept_relays(&plan.directory, &args.options.relay)?;
-    let has_relay = !relays.is_empty() || !plan.file.node.part.relays.is_empty();
+    inputs.take_commands(&args.settings.inputs);
+    plan.shares_data = args.with_data;
     // Friends may come late, or may have been away at the end. But a command with a script ends as the script would.
-    let stay = !args.no_stay && (args.options.stay || !plan.file.run.has_scripts());
-    let options = Options { stay, ..args.options.clone() };
-    let script =
-        shlex::try_join(args.settings.inputs.script.iter().map(String::as_str)).unwrap_or_default();
-    let exposed = exposure(&plan.file.run, args.with_data);
-    let on_started = move |handle: Handle| {
-        tokio::spawn(async move {
-            if let Err(error) = tell(handle, run, secret, has_relay, exposed, script).await {
-                tracing::error!("no ticket: {error:#}");
-            }
-        });
-    };
-    launch::run(plan, &options, Some(Box::new(on_started)))
+    let stay = !args.no_stay && (args.options.stay || !run.has_scripts());
+    let teller = (!has_told).then(|| {
+        let (keys, exposed) =
+            (run_key::find(&args.run, run)?, exposure(run.is_private(), args.with_data));
+        let mut invitation =
+            Invitation::new(args, run.ticket_id(), run.version, keys, &plan.directory, exposed)?;
+        invitation.has_relay = !plan.file.node.part.relays.is_empty();
+        invitation.teller(args, &plan.directory)
+    });
+    launch::run(plan, &Options { stay, ..args.options.clone() }, teller.transpose()?)
 }
 
 pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
@@ -118,23 +124,37 @@ pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
     Ok(file)
 }
 
-fn make_run(args: &ShareArgs) -> Result<RunFile> {
-    let admission = args.admission.unwrap_or(Admission::Open);
-    let members = args.members.unwrap_or(if admission == Admission::Invited { 1 } else { 2 });
+/// Makes a new run. Also returns whether its ticket was printed on the way. `None` if the user has stopped it.
+fn make_run(args: &ShareArgs) -> Result<Option<(RunFile, bool)>> {
+    let admission = admitted(args.admission, &args.settings);
+    let is_alone = admission == Admission::Invited && args.settings.shards != Shards::Own;
+    let members = args.members.unwrap_or(if is_alone { 1 } else { 2 });
     let mut part = Participation::default();
     args.options.part.put_into(&mut part);
     let probes = part.gradient == GradientChoice::Probe;
-    let file = create(&InitArgs {
+    let method = args.settings.method.or(probes.then_some(Method::Subspace));
+    let (key, run) = (Identity::generate(), RunArgs { method, ..args.settings.clone() });
+    let mut init = InitArgs {
         out: args.run.clone(),
         members: Some(members),
-        admission,
+        admission: Some(admission),
+        summary: Vec::new(),
         force: false,
         lab: false,
-        run: RunArgs {
-            method: args.settings.method.or(probes.then_some(Method::Subspace)),
-            ..args.settings.clone()
-        },
-    })?;
+        run,
+    };
+    let gathers = init.run.has_own_files() && members > 1;
+    if gathers {
+        check_out(&init)?;
+        let Some(rows) = gather(args, &init, &key)? else {
+            eprintln!(
+                "stopped before all founders were there; no run was made, and its ticket is void"
+            );
+            return Ok(None);
+        };
+        init.run.founders_rows = Some(rows);
+    }
+    let file = create(&init, &key)?;
     let start = match members {
         1 => "at once, and others join while it runs".into(),
         _ => format!("as soon as {members} nodes are present"),
@@ -143,95 +163,37 @@ fn make_run(args: &ShareArgs) -> Result<RunFile> {
         "made a new run, {}: {} on {}; it starts {start}",
         args.run.display(),
         file.run.model,
-        file.run.data,
+        file.run.data
     );
-    Ok(file)
+    Ok(Some((file, gathers)))
 }
 
-/// Waits until it is known how others reach this machine. Then prints the line for friends, and says where it works.
-async fn tell(
-    mut handle: Handle,
-    run: RunId,
-    secret: Option<TicketSecret>,
-    has_relay: bool,
-    exposed: String,
-    script: String,
-) -> Result<()> {
-    let is_ipv6 = |address: &Multiaddr| address.to_string().starts_with("/ip6/");
-    // An IPv6 address is there at once, but many friends cannot use it.
-    let is_enough = |address: &Multiaddr| match reach(address) {
-        Reach::Relayed => true,
-        Reach::Public => !has_relay && !is_ipv6(address),
-        Reach::Private | Reach::Loopback => false,
-    };
-    let found = handle.progress.wait_for(|progress| progress.addresses.iter().any(is_enough));
-    // Without such an address, the ticket has those of the local network.
-    let patience = if has_relay { RELAY_TIME } else { SEARCH_TIME };
-    if matches!(tokio::time::timeout(patience, found).await, Ok(Err(_))) {
-        // The node has ended.
-        return Ok(());
-    }
-    let addresses = handle.progress.borrow().addresses.clone();
-    let line = command(&run, &addresses, secret)?;
-    eprintln!("\nSend this line to your friends:\n");
-    crate::console::print(&line)?;
-    if !["", "-"].contains(&script.as_str()) {
-        eprintln!("\nThey add their own script to it, such as: -- {script}");
-    }
-    const RELAY: &str =
-        "run `rumormill relay` on any server, then `rumormill share --relay ADDRESS` here";
+/// Prints the ticket of a run that is not made yet, and waits for the summaries of its founders' rows.
+fn gather(args: &ShareArgs, init: &InitArgs, key: &Identity) -> Result<Option<FoundersRows>> {
+    let rows = with_earlier_model(&init.run).own_rows()?;
+    let (run, needs_ticket) =
+        (Manifest::ticket_id_of(&key.node_id()), init.admission != Some(Admission::Open));
+    let directory = directory_or_default(args.options.data_dir.as_deref(), &run.short())?;
+    ensure!(
+        !directory.join("run.toml").exists(),
+        "{} is of another run; use another data directory",
+        directory.display()
+    );
+    let members = init.members.unwrap_or(1);
     eprintln!(
-        "\n{}\n",
-        match addresses.iter().map(reach).min() {
-            _ if addresses.iter().any(is_enough) =>
-                "It works from every network, unless a firewall blocks this machine's port.".into(),
-            _ if has_relay =>
-                "It works on this network only, because the relay does not answer: see `rumormill doctor --relay ADDRESS`."
-                    .into(),
-            Some(Reach::Public | Reach::Relayed) => format!(
-                "It works on this network, and for friends with IPv6 if no firewall is in between. For others, {RELAY}."
-            ),
-            Some(Reach::Private) =>
-                format!("It works on this network only. For friends elsewhere, {RELAY}."),
-            Some(Reach::Loopback) | None =>
-                "It works on this machine only, because this machine has no network.".into(),
-        }
+        "the run is made when {members} founders are there, from summaries of their rows; --members sets their number"
     );
-    if let Some(status_report) = handle.status_report().await {
-        eprintln!(
-            "{}",
-            decides(&status_report.status, status_report.gathering.map(|(_, needed)| needed))
-        );
-        eprintln!("The run now {}.\n{exposed}\n", status_report.status.defense);
-    }
-    Ok(())
-}
-
-/// What nodes without a ticket can get.
-fn exposure(run: &Manifest, with_data: bool) -> String {
-    if run.is_private() {
-        return "This run is by invitation: nodes without the ticket learn nothing about it."
-            .into();
-    }
-    format!(
-        "Anybody who reaches a member can download {}the model, all gradients, and the names of columns and members; a new run \
-         with --admission invited prevents that.",
-        if with_data { "your data files, " } else { "" }
-    )
-}
-
-/// Who decides which records count, for the creator of a run.
-fn decides(status: &Status, founders: Option<usize>) -> String {
-    if let Some(founders @ 3..) = founders {
-        return format!("The first {founders} nodes will decide together which records count.");
-    }
-    match status.voters.len() {
-        0..3 => "Your node decides alone which records count. Once there are three friends who have joined with this line and \
-                 worked for an hour, all four decide. Then the run needs three of them."
-            .into(),
-        voters => format!(
-            "{voters} members decide which records count. The run goes on while {} of them are there.",
-            quorum(voters, status.tolerated)
-        ),
-    }
+    let keys = Some(Keys::from_seed(key.seed()));
+    let teller = Invitation::new(
+        args,
+        run,
+        PROTOCOL_VERSION,
+        keys,
+        &directory,
+        exposure(needs_ticket, false),
+    )?
+    .teller(args, &directory)?;
+    let gathering =
+        Gathering { rows, members, key: key.node_id(), needs_ticket, friends: Default::default() };
+    runtime()?.block_on(gathering.wait(&directory, &args.options, teller))
 }

@@ -8,7 +8,7 @@ use rumormill::learner::Task;
 use rumormill::model::objective::Evaluation;
 use rumormill::model::params::State;
 use rumormill::protocol::Protocol;
-use rumormill::run::failure::Failure;
+use rumormill::run::failure::{Baseline, Failure};
 use rumormill::run::manifest::Manifest;
 use rumormill::subspace::projected_gradient::Gradient;
 use tokio::sync::{mpsc, oneshot};
@@ -35,12 +35,27 @@ impl Compute {
     ) -> Compute {
         let said = ScriptLines(script.as_ref().and_then(|session| session.take_lines()));
         let (trainer, measured) = Trainer::start(task, manifest, script);
-        Compute { trainer, measured, said, gradient, shards, labels, on_model, report: None }
+        Compute {
+            trainer,
+            measured,
+            said,
+            gradient,
+            shards,
+            labels,
+            on_model,
+            baseline: None,
+            report: None,
+        }
+    }
+
+    /// Lets the final model be compared with this.
+    pub(crate) fn with_baseline(self, baseline: Option<Baseline>) -> Compute {
+        Compute { baseline, ..self }
     }
 
     /// With private data, takes the shard for this node's position among the members.
     pub(crate) fn take_shard(&mut self, protocol: &Protocol) -> Result<(), DaemonError> {
-        if self.shards == Shards::Public {
+        if !self.shards.are_dealt() {
             return Ok(());
         }
         let roster = protocol.state().roster();
@@ -82,7 +97,7 @@ impl Compute {
                 .tell_script(ScriptEvent::RunEnded(plan.first_step + u64::from(plan.steps)));
         }
         let keep = self.on_model.take().map(|on_model| -> Keep {
-            let baseline = manifest.baseline.filter(|_| is_finished);
+            let baseline = self.baseline.filter(|_| is_finished);
             Box::new(move |state, test| {
                 let failure = baseline.and_then(|baseline| baseline.failure(test));
                 on_model(FinalModel { state, test, round, is_finished, failure });
@@ -122,6 +137,7 @@ pub(crate) struct Compute {
     pub(crate) shards: Shards,
     pub(crate) labels: Arc<Vec<u16>>,
     on_model: Option<OnModel>,
+    pub(crate) baseline: Option<Baseline>,
     /// The report on the final model, once it was asked for.
     report: Option<oneshot::Receiver<ModelReport>>,
 }

@@ -16,9 +16,6 @@ use crate::script::message::{Order, Said, Steps};
 /// A script is behind if it has taken less than this part of the run's steps.
 const BEHIND: f64 = 0.9;
 
-/// A script that is behind sends nothing in this number of rounds without records of others to compare with. They may only pause.
-const BLIND_ROUNDS: u64 = 3;
-
 /// What happens to a member with a script.
 pub(crate) enum ScriptEvent {
     /// The script has said something.
@@ -47,21 +44,11 @@ pub(super) struct ScriptMember {
     steps: u64,
     /// The number of its rounds that could not be sent.
     unfit: u64,
-    /// The number of its rounds since it last knew the length of the others' records.
-    blind: u64,
 }
 
 impl ScriptMember {
     pub(super) fn new(session: Arc<Session>) -> ScriptMember {
-        ScriptMember {
-            session,
-            phase: Phase::Training,
-            open: None,
-            next: None,
-            steps: 0,
-            unfit: 0,
-            blind: 0,
-        }
+        ScriptMember { session, phase: Phase::Training, open: None, next: None, steps: 0, unfit: 0 }
     }
 
     /// Begins a round. Returns its result if it has no steps.
@@ -71,9 +58,7 @@ impl ScriptMember {
             return None;
         }
         let (steps, step, member) = (job.steps, job.plan.first_step, job.member);
-        self.blind = if job.usual_length.is_some() { 0 } else { self.blind + 1 };
-        let usual_length = job.usual_length.or((self.blind <= BLIND_ROUNDS).then_some(0.0));
-        let open = learner.open_round(Job { usual_length, ..job });
+        let open = learner.open_round(job);
         match self.phase {
             Phase::Training => {
                 self.hand_out(learner, Some(&open), 0, Order::Train { steps, step, member });

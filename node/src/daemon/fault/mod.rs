@@ -162,7 +162,7 @@ impl Faults {
             .collect();
         let founders = roster.len_at(rumormill::base::id::Height(0)).max(1);
         let shards = match (compute.shards, attacker.lie.needs_crowd()) {
-            (Shards::Public, _) | (_, false) => None,
+            (Shards::Public | Shards::Own, _) | (_, false) => None,
             (shards, true) => {
                 let seed = protocol.manifest().seed;
                 let cut = shards.split(&compute.labels, founders, seed);

@@ -3,7 +3,7 @@
 //! A few bytes of a request can ask for a long answer, and a frame can be full of signatures to check. So every peer
 //! has a budget that refills over time. It counts in bytes sent. Requests and signatures have a price in bytes, too.
 //! Once the budget is used up, the next answer waits. The node disconnects a stranger that exceeds twice its budget.
-//! Members may cost much more, because they have work to do.
+//! Members and peers with a ticket may cost much more, because they have work to do.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

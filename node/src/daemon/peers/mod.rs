@@ -52,7 +52,9 @@ pub(crate) struct Peers {
     pub(super) requests: BTreeMap<RequestId, Pending>,
     /// libp2p names of the connected neighbors.
     pub(super) links: BTreeMap<NodeId, PeerId>,
-    door: Door,
+    pub(super) door: Door,
+    /// The nodes of whose refusal the user was told.
+    told_refused: BTreeSet<NodeId>,
     offences: BTreeMap<NodeId, u32>,
     budget: Budget,
     /// Requests of peers that have used up their budget, and when they are answered. One per peer.
@@ -90,6 +92,7 @@ impl Peers {
             foreign: BTreeSet::new(),
             neighbors,
             door,
+            told_refused: BTreeSet::new(),
             requests: BTreeMap::new(),
             links: BTreeMap::new(),
             offences: BTreeMap::new(),
@@ -340,7 +343,7 @@ impl Peers {
         to: NodeId,
         bytes: usize,
     ) -> bool {
-        let (is_member, now) = (protocol.state().roster().origin(&to).is_some(), Instant::now());
+        let (is_member, now) = (self.is_known(protocol, &to), Instant::now());
         self.budget.spend(to, is_member, bytes, now);
         let is_overdrawn = self.budget.is_overdrawn(&to, is_member, now);
         if is_overdrawn && !is_member {
@@ -353,7 +356,7 @@ impl Peers {
     /// Whether a piece of a large record fits a peer's budget. Then it is charged, at a discount: a late node is a stranger until it
     /// has caught up with the run.
     pub(crate) fn affords_piece(&mut self, protocol: &Protocol, to: NodeId, bytes: usize) -> bool {
-        let (is_member, now) = (protocol.state().roster().origin(&to).is_some(), Instant::now());
+        let (is_member, now) = (self.is_known(protocol, &to), Instant::now());
         const PIECE_DISCOUNT: usize = 8;
         let fits = self.budget.wait(&to, is_member, now).is_zero();
         self.budget.spend(to, is_member, if fits { bytes / PIECE_DISCOUNT } else { 0 }, now);
@@ -370,11 +373,11 @@ impl Peers {
     ) -> Option<(Vec<u8>, ResponseToken)> {
         let now = Instant::now();
         if let Some(node) = node_of(peer) {
-            let is_member = protocol.state().roster().origin(&node).is_some();
+            let is_member = self.is_known(protocol, &node);
             self.budget.spend(node, is_member, budget::REQUEST, now);
         }
         let wait = node_of(peer).map_or(Duration::ZERO, |node| {
-            self.budget.wait(&node, protocol.state().roster().origin(&node).is_some(), now)
+            self.budget.wait(&node, self.is_known(protocol, &node), now)
         });
         if wait.is_zero() {
             return Some((bytes, token));
@@ -401,7 +404,7 @@ impl Peers {
     ) {
         let answer = response.encode();
         if let Some(node) = node_of(peer) {
-            let is_member = protocol.state().roster().origin(&node).is_some();
+            let is_member = self.is_known(protocol, &node);
             self.budget.spend(node, is_member, answer.len(), Instant::now());
         }
         if let Err(error) = network.respond(token, answer) {

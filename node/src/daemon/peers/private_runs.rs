@@ -1,20 +1,21 @@
 //! Who may learn anything about a run that is not open.
 //!
-//! A peer gets a link and answers only if it is a member, has invited this node, or shows a ticket that is not used up. All
+//! A peer gets a link and answers only if it is a member, has invited this node, or shows a ticket that counts. All
 //! others hear nothing but [`Response::Private`], and are disconnected. Kademlia would tell anybody who takes part. So such a run
 //! has none, and its members ask each other for addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::fmt::Display;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use libp2p::{Multiaddr, PeerId};
-use rumormill::base::id::NodeId;
+use rumormill::base::id::{NodeId, RunId};
 use rumormill::base::keys::Scheme;
 use rumormill::consensus::ticket::{Guest, Pass};
 use rumormill::protocol::Protocol;
-use rumormill::protocol::message::{Request, Response};
+use rumormill::protocol::message::{Refusal, Request, Response};
 
-use crate::daemon::peers::Peers;
+use crate::daemon::peers::{OTHERS_MAX, Peers};
 use crate::net::{Network, RequestId};
 use crate::storage::identity::{node_of, peer_of};
 
@@ -25,6 +26,34 @@ const PASS_WAIT: Duration = Duration::from_secs(20);
 const MEMBERS_MAX: usize = 64;
 const ADDRESSES_MAX: usize = 8;
 
+/// Time between a peer's removal and the end of its link.
+const LAST_WORDS: Duration = Duration::from_secs(2);
+
+/// The seconds since 1970.
+pub(crate) fn unix_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+/// Why the pass of this `bearer` does not count, if its ticket was `used` so often.
+pub(crate) fn refusal(
+    pass: &Pass,
+    run: &RunId,
+    run_key: &NodeId,
+    bearer: &NodeId,
+    used: u16,
+) -> Option<Refusal> {
+    match pass.ticket.terms {
+        _ if !pass.is_for(run, Scheme::Ed25519, run_key, bearer) => Some(Refusal::Foreign),
+        terms if terms.has_expired(unix_s()) => Some(Refusal::Expired),
+        terms => (used >= terms.uses).then_some(Refusal::UsedUp),
+    }
+}
+
+/// Tells the user that a friend cannot take part, and why.
+pub(crate) fn tell_refused(why: impl Display) {
+    tracing::warn!("a friend cannot join: {why}");
+}
+
 /// The connected peers that are no members, as far as this node knows.
 #[derive(Default)]
 pub(crate) struct Door {
@@ -32,8 +61,14 @@ pub(crate) struct Door {
     pub(crate) inviter: Option<NodeId>,
     /// This node's own ticket.
     guest: Option<Guest>,
-    /// Peers that have shown a ticket.
-    admitted: BTreeSet<NodeId>,
+    /// Peers that have shown a ticket, with its key.
+    admitted: BTreeMap<NodeId, NodeId>,
+    /// The tickets and members that this node's user has revoked. They need not be certified yet.
+    pub(crate) revoked: BTreeSet<NodeId>,
+    /// The request with which this node has last shown its ticket to the inviter.
+    shown: Option<RequestId>,
+    /// Why the inviter does not admit this node, if it has said so.
+    pub(crate) refusal: Option<Refusal>,
     /// Peers that have not yet.
     waiting: BTreeSet<NodeId>,
     /// The last request for addresses to each neighbor, until it is answered.
@@ -56,10 +91,33 @@ impl Door {
 impl Peers {
     /// Whether a peer may learn about the run.
     pub(crate) fn admits(&self, protocol: &Protocol, node: &NodeId) -> bool {
+        let is_member = protocol.state().roster().origin(node).is_some();
+        // A member is to hear of its removal, unless no decision can follow.
+        if self.is_revoked(protocol, node) && (!is_member || protocol.is_finished()) {
+            return false;
+        }
         !protocol.manifest().is_private()
-            || protocol.state().roster().origin(node).is_some()
             || self.door.inviter == Some(*node)
-            || self.door.admitted.contains(node)
+            || self.is_known(protocol, node)
+    }
+
+    /// Whether a peer is a member, or has shown a ticket that counts.
+    pub(crate) fn is_known(&self, protocol: &Protocol, node: &NodeId) -> bool {
+        protocol.state().roster().origin(node).is_some()
+            || self.door.admitted.get(node).is_some_and(|ticket| !self.is_revoked(protocol, ticket))
+    }
+
+    fn is_revoked(&self, protocol: &Protocol, key: &NodeId) -> bool {
+        self.door.revoked.contains(key) || protocol.state().voters().is_revoked(key)
+    }
+
+    /// Ends the links of peers that were removed, or whose tickets were withdrawn. They have a moment to learn the reason.
+    pub(crate) fn expel(&mut self, protocol: &Protocol) {
+        let expelled =
+            Vec::from_iter(self.links.keys().copied().filter(|node| !self.admits(protocol, node)));
+        for node in expelled {
+            self.refused.entry(node).or_insert_with(|| Instant::now() + LAST_WORDS);
+        }
     }
 
     /// Takes a new connection with a neighbor. This node shows its own ticket, because the neighbor may not know it as a member.
@@ -74,7 +132,9 @@ impl Peers {
         self.unreachable.retain(|(about, _)| !about.ends_with(&name));
         let Some(node) = self.neighbor(peer) else { return false };
         if let Some(guest) = self.door.guest.as_ref().filter(|_| protocol.manifest().is_private()) {
-            network.request(peer, Request::Pass(guest.pass(&protocol.id())).encode());
+            let request = network.request(peer, Request::Pass(guest.pass(&protocol.id())).encode());
+            self.door.shown =
+                Some(request).filter(|_| self.door.inviter == Some(node)).or(self.door.shown);
         }
         if self.admits(protocol, &node) {
             return true;
@@ -95,18 +155,44 @@ impl Peers {
         admitted
     }
 
-    /// Checks a peer's ticket.
+    /// Checks a peer's ticket, and tells the user if it does not count.
     pub(crate) fn on_pass(&mut self, protocol: &Protocol, node: NodeId, pass: &Pass) -> Response {
-        let (rules, ticket) = (protocol.rules(), pass.ticket);
-        let used = protocol.state().voters().tickets().get(&ticket.key).copied().unwrap_or(0);
-        let is_signed = |key: NodeId| pass.is_for(&rules.id, Scheme::Ed25519, &key, &node);
-        if !self.admits(protocol, &node)
-            && used < ticket.uses
-            && rules.manifest.key.is_some_and(is_signed)
-        {
-            self.door.admitted.insert(node);
+        let (rules, key) = (protocol.rules(), pass.ticket.key);
+        let used = protocol.state().voters().tickets().get(&key).copied().unwrap_or(0);
+        let refusal = match () {
+            () if self.is_revoked(protocol, &node) && !self.admits(protocol, &node) => {
+                Some(Refusal::Removed)
+            }
+            () if self.is_known(protocol, &node) => return Response::Nothing,
+            () if self.is_revoked(protocol, &key) => Some(Refusal::Withdrawn),
+            () => rules.manifest.key.map_or(Some(Refusal::Foreign), |run_key| {
+                refusal(pass, &rules.ticket_id, &run_key, &node, used)
+            }),
+        };
+        match refusal {
+            None => _ = self.door.admitted.insert(node, key),
+            Some(refusal) if !self.admits(protocol, &node) => self.tell_refused(&node, refusal),
+            Some(_) => {}
         }
-        if self.admits(protocol, &node) { Response::Nothing } else { Response::Private }
+        refusal.map_or(Response::Nothing, Response::Refused)
+    }
+
+    /// Tells the user once that a node cannot take part, and why.
+    pub(crate) fn tell_refused(&mut self, node: &NodeId, why: impl Display) {
+        if self.told_refused.len() < OTHERS_MAX && self.told_refused.insert(*node) {
+            tell_refused(why);
+        }
+    }
+
+    /// Takes the inviter's answer to this node's ticket. Returns whether it is that one.
+    pub(crate) fn on_shown(&mut self, id: RequestId, answer: Option<&[u8]>) -> bool {
+        let is_awaited = self.door.shown.take_if(|shown| *shown == id).is_some();
+        if let Some(Ok(Response::Refused(refusal))) =
+            answer.filter(|_| is_awaited).map(Response::decode)
+        {
+            self.door.refusal = Some(refusal);
+        }
+        is_awaited
     }
 
     /// The addresses of members, as far as this node knows them.

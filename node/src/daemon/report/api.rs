@@ -78,6 +78,8 @@ pub enum Request {
     Checkpoint,
     /// Stop, and keep the vote.
     Stop,
+    /// Read the revocations in the data directory again.
+    Revoke,
     /// Give up this node's vote for good, and stop.
     Leave {
         /// The member that gets the vote: its name, or the end of it.

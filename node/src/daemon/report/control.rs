@@ -7,6 +7,7 @@
 pub const SOCKET_NAME: &str = "control";
 
 /// Maximum length of a request or an answer, in bytes. A full roster of identities fits.
+#[cfg(unix)]
 const LINE_LEN_MAX: u64 = 1 << 20;
 
 #[cfg(unix)]
@@ -46,12 +47,12 @@ mod unix {
         /// Listens in a data directory whose lock is held.
         ///
         /// # Errors
-        /// The system refused, for instance because the path is too long.
+        /// The system refused.
         pub fn open(directory: &Path, handle: Handle) -> std::io::Result<Socket> {
             let path = directory.join(SOCKET_NAME);
             // This process holds the directory's lock. So an existing socket is left over from a node that has ended.
             let _ = std::fs::remove_file(&path);
-            let listener = UnixListener::bind(&path)?;
+            let listener = by_short_path(directory, |path| UnixListener::bind(path))?;
             let task = tokio::spawn(listen(listener, handle));
             let socket = Socket { path, task };
             std::fs::set_permissions(&socket.path, std::fs::Permissions::from_mode(0o600))?;
@@ -64,6 +65,22 @@ mod unix {
             self.task.abort();
             let _ = std::fs::remove_file(&self.path);
         }
+    }
+
+    /// Opens the socket of a directory. The system takes only short paths, so a long one goes through a temporary link.
+    fn by_short_path<T>(
+        directory: &Path,
+        open: impl FnOnce(&Path) -> std::io::Result<T>,
+    ) -> std::io::Result<T> {
+        const PATH_LEN_MAX: usize = 100;
+        let path = directory.join(SOCKET_NAME);
+        if path.as_os_str().len() <= PATH_LEN_MAX {
+            return open(&path);
+        }
+        let folder = tempfile::tempdir()?;
+        let link = folder.path().join("node");
+        std::os::unix::fs::symlink(directory.canonicalize()?, &link)?;
+        open(&link.join(SOCKET_NAME))
     }
 
     async fn listen(listener: UnixListener, handle: Handle) {
@@ -105,9 +122,11 @@ mod unix {
     /// # Errors
     /// No node runs there, or its answer cannot be read.
     pub fn ask(directory: &Path, request: &Request) -> Result<Answer> {
-        let path = crate::storage::file::newest(directory).join(SOCKET_NAME);
+        let newest = crate::storage::file::newest(directory);
+        let path = newest.join(SOCKET_NAME);
         let none = || format!("no node runs with data directory {}", directory.display());
-        let mut stream = UnixStream::connect(&path).with_context(none)?;
+        let mut stream =
+            by_short_path(&newest, |path| UnixStream::connect(path)).with_context(none)?;
         let broken = || format!("the node at {} does not answer", path.display());
         let (reading, writing) = (Some(2 * PATIENCE), Some(PATIENCE));
         stream.set_read_timeout(reading).with_context(broken)?;
@@ -126,6 +145,9 @@ mod unix {
 /// # Errors
 /// Always: this system has no Unix domain sockets.
 #[cfg(not(unix))]
-pub fn ask(directory: &std::path::Path, _request: &Request) -> Result<Answer> {
+pub fn ask(
+    directory: &std::path::Path,
+    _: &super::api::Request,
+) -> anyhow::Result<super::api::Answer> {
     anyhow::bail!("{}: this system has no Unix domain sockets", directory.display())
 }

@@ -35,6 +35,7 @@ impl Reports {
             Event::Certified { height, view, records, digest } => {
                 debug!(height = height.0, view, records, %digest, "certified");
             }
+            Event::Removed(member) => info!("the run's creator has removed {}", name_of(member)),
             Event::Left => info!("this node has given up its vote"),
             Event::Elected { voters } => {
                 let names = voters.iter().map(name_of).collect::<Vec<String>>().join(", ");

@@ -37,6 +37,9 @@ pub struct NodeSummary {
     pub accuracy: f64,
     /// Mean held-out loss.
     pub loss: f64,
+    /// With own rows: what `accuracy` is for a model of this member's rows alone, if that takes only seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accuracy_alone: Option<f64>,
     /// Vector algorithms: mean loss over all training rows, with the model's penalty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub train_loss: Option<f64>,

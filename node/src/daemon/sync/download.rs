@@ -17,7 +17,6 @@ use rumormill::protocol::Snapshot;
 use rumormill::protocol::message::{Part, Request};
 
 use crate::config::amount::Bytes;
-use crate::config::data_files::DATA_LEN_MAX;
 use crate::daemon::sync::helpers::{HASH_LEN, Helpers, hashes_of};
 use crate::net::RequestId;
 use crate::storage::checkpoint;
@@ -149,12 +148,6 @@ impl Fetch {
     pub fn of_base(from: NodeId, parameters: u64) -> Fetch {
         let fetch = Fetch::new(from, Height(0), [0; 32], Vec::new(), 0, parameters);
         Fetch { part: Part::Model, ..fetch }
-    }
-
-    /// Prepares the download of the training data.
-    pub fn of_data() -> Fetch {
-        let fetch = Fetch::of_base(NodeId([0; 32]), 0);
-        Fetch { part: Part::Data, room: [0, DATA_LEN_MAX as u64], ..fetch }
     }
 
     /// The bytes of the file that was fetched last.

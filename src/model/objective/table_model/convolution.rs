@@ -301,6 +301,7 @@ mod tests {
             class_names: ["a", "b", "c"].map(str::to_owned).to_vec(),
             columns: Vec::new(),
             target: None,
+            logit_offsets: Vec::new(),
             head: Default::default(),
             notes: Vec::new(),
             train: table.clone(),

@@ -8,7 +8,7 @@ use super::convolution::Images;
 use super::goal::Goal;
 use super::layer::{self, Layer};
 use super::{Sparse, TableModel, kernel};
-use crate::data::{Features, Table};
+use crate::data::{Dataset, Features, Table};
 use crate::model::objective::{Confusion, Evaluation, Scratch, Split, parts};
 
 /// Rows that pass through the layers together: without convolutions, and with them.
@@ -41,6 +41,7 @@ struct Pass<'a> {
     model: &'a TableModel,
     params: &'a [f32],
     table: &'a Table,
+    logit_offsets: &'a [f32],
     /// Whether the first layer skips zeros.
     is_sparse: bool,
     buffers: &'a mut Buffers,
@@ -80,6 +81,7 @@ impl TableModel {
                 self.layers[1..]
                     .iter()
                     .for_each(|layer| forward(layer, ends[end], inputs, outputs));
+                Dataset::offset_logits(self.logit_offsets(), outputs);
                 sums[end] += self.goal(table, row).loss(outputs);
             }
         }
@@ -103,7 +105,12 @@ impl TableModel {
         let rows = Vec::from_iter((0..table.rows() as u32).step_by(stride));
         let blocks = Vec::from_iter(rows.chunks(self.block_rows()));
         let order = parts(blocks.len(), scratch.hurry.clone().filter(|_| is_slow));
-        let mut pass = Pass { table, is_sparse: self.is_exact(), ..self.pass(params, scratch) };
+        let mut pass = Pass {
+            table,
+            logit_offsets: &[],
+            is_sparse: self.is_exact(),
+            ..self.pass(params, scratch)
+        };
         let (mut sum, mut count, mut confusion) = (0.0, 0, Confusion::default());
         for block in order.map(|block| blocks[block]) {
             count += block.len();
@@ -162,6 +169,11 @@ impl TableModel {
         loss / count + self.penalty(&scratch.table.ends[0])
     }
 
+    /// The exact models have none, because their gradients are computed elsewhere.
+    fn logit_offsets(&self) -> &[f32] {
+        if self.is_exact() { &[] } else { &self.dataset.logit_offsets }
+    }
+
     fn block_rows(&self) -> usize {
         BLOCK_ROWS[usize::from(self.convolutions.is_some())]
     }
@@ -172,7 +184,14 @@ impl TableModel {
         let table = &self.dataset.train;
         let has_bytes = matches!(table.features, Features::U8 { .. });
         let is_sparse = has_bytes && self.convolutions.is_none();
-        Pass { model: self, params, table, is_sparse, buffers: &mut scratch.table }
+        Pass {
+            model: self,
+            params,
+            table,
+            logit_offsets: self.logit_offsets(),
+            is_sparse,
+            buffers: &mut scratch.table,
+        }
     }
 }
 
@@ -188,7 +207,7 @@ impl Pass<'_> {
 
     /// Takes a block through all layers. `each` gets every row's goal and outputs.
     fn forward(&mut self, rows: &[u32], mut each: impl FnMut(Goal, &mut [f32])) {
-        let Pass { model, params, table, is_sparse, .. } = *self;
+        let Pass { model, params, table, logit_offsets, is_sparse, .. } = *self;
         let features = &table.features;
         let Buffers { sparse_rows, biases: [bias, _], values, images, .. } = self.buffers;
         let first = &model.layers[0];
@@ -218,7 +237,10 @@ impl Pass<'_> {
             layer.forward(params, &before[index], &mut after[0], rows.len());
         }
         let outputs = values[model.layers.len()].chunks_exact_mut(model.last().outputs);
-        rows.iter().zip(outputs).for_each(|(&row, outputs)| each(model.goal(table, row), outputs));
+        for (&row, outputs) in rows.iter().zip(outputs) {
+            Dataset::offset_logits(logit_offsets, outputs);
+            each(model.goal(table, row), outputs);
+        }
     }
 
     /// Adds the gradients of the last block's losses, multiplied by `share`. Its outputs must have been replaced by their gradients.

@@ -75,6 +75,8 @@ pub(super) struct Worker {
     overhead_s: f64,
     /// The part of its steps that this node leaves out, so that its record is on time.
     spared: f64,
+    /// The last known length of the others' records. It counts while they are there, even if they are too slow for any round.
+    usual_length: Option<f32>,
     /// When it last reported the run's time.
     reported_at: Option<Time>,
 }
@@ -195,6 +197,9 @@ impl Worker {
         let takes_all = run.config.is_lockstep
             || (run.rules.manifest.has_scripts()
                 && (is_alone || (lag_s < GRACE_MIN_S && self.spared == 0.0)));
+        let has_company = node.neighbors.greeted().any(|(peer, _)| deciding.origin(peer).is_some());
+        self.usual_length =
+            deciding.state().usual_length(origin).or(self.usual_length.filter(|_| has_company));
         out.push(Output::Train(Job {
             rated,
             rated_group_log2,
@@ -202,7 +207,7 @@ impl Worker {
             owner: run.me,
             plan: round.plan,
             steps: if takes_all { round.plan.steps } else { self.steps(&round.plan) },
-            usual_length: deciding.state().usual_length(origin),
+            usual_length: self.usual_length,
             member: origin.0,
             is_alone,
             rate: settings.step,

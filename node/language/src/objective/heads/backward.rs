@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use candle_core::{Result, Tensor};
+use rumormill::data::Dataset;
 
 use super::{PROTOTYPE_SCALE, Passes, Rows, Targets, write_logits};
 use crate::gradient::TensorGradients;
@@ -89,6 +90,7 @@ impl<'a> Passes<'a> {
         for ((vector, &label), dv) in texts.iter().zip(labels).zip(by_text.chunks_exact_mut(width))
         {
             write_logits(vector, classifier.as_ref(), prototypes, &mut logits);
+            Dataset::offset_logits(&self.core.logit_offsets, &mut logits);
             loss += kernel::backward::cross_entropy(&mut logits, label, share);
             if let Some([weight, _]) = &classifier {
                 add(&mut by_bias, 1.0, &logits);
@@ -139,6 +141,7 @@ impl<'a> Passes<'a> {
             let mut loss = 0.0;
             change(&logits, [], |logits, []| {
                 for (row, &label) in logits.chunks_exact_mut(answers.len()).zip(labels) {
+                    Dataset::offset_logits(&self.core.logit_offsets, row);
                     loss += kernel::backward::cross_entropy(row, label, share);
                 }
             })?;

@@ -4,16 +4,15 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
 use rumormill::data::Values;
-use rumormill::data::cells::{Columns, canonical};
+use rumormill::data::cells::canonical;
 use rumormill::data::conversation::Example;
-use rumormill::data::source::{holds_conversations, read_unpacked};
-use rumormill::data::text::{self, TextFormat, format_of};
+use rumormill::data::file::{DataFile, FileFormat};
+use rumormill::data::text;
 use rumormill_language::{Conversations, Folder, Sampling, Trained};
 
-use super::{PredictArgs, write};
+use super::{Lines, PredictArgs, warn_of_unknown};
 use crate::cli::model::chat::Writer;
 use crate::config::busy::busy;
-use crate::config::inputs::YesOrNo;
 use crate::config::language::look;
 
 /// Number of texts that are continued side by side.
@@ -21,23 +20,20 @@ const BATCH: usize = 16;
 
 /// Runs `rumormill predict` for a language model.
 pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
-    let data = Path::new(&args.data);
-    let format = format_of(data).map_err(anyhow::Error::msg)?;
-    let columns = Columns {
-        text: args.text_column.clone(),
-        header: args.header.map(|answer| answer == YesOrNo::Yes),
-        ..Columns::default()
-    };
-    let bytes = read_unpacked(data, &look)?;
+    let file = DataFile::open(Path::new(&args.data), &look)?;
     let located = crate::config::hub::located(path)?;
     let folder = Folder::read(&located, &look)?;
     let trained = trained(&located, &folder)?;
-    if trained.is_none() && args.text_column.is_none() && holds_conversations(data, &look) {
-        let raw = text::conversations(&bytes, false).with_context(|| args.data.clone())?;
+    if trained.is_none() && args.text_column.is_none() && text::has_conversations(&file) {
+        let raw = text::conversations(&file, false).with_context(|| args.data.clone())?;
         let Values::Texts(rows) = raw.values else { bail!("{} has no texts", args.data) };
         return answer(path, &rows, folder, args);
     }
-    let raw = text::parse_unlabeled(&bytes, format, &columns).with_context(|| args.data.clone())?;
+    let raw = text::read_unlabeled(&file, &args.columns()).with_context(|| args.data.clone())?;
+    raw.notes
+        .iter()
+        .filter(|note| note.starts_with("warning"))
+        .for_each(|note| eprintln!("{note}"));
     let Values::Texts(texts) = raw.values else { bail!("{} has no texts", args.data) };
     let Some(trained) = trained else {
         drop(folder);
@@ -48,19 +44,20 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
     };
     let count = texts.len();
     let probabilities = busy("classifying the texts", || trained.probabilities(&folder, texts))?;
-    let mut lines = csv::Writer::from_writer(Vec::new());
-    lines.write_record(["prediction", "probability"])?;
+    let mut lines = Lines::default();
+    lines.push(["prediction", "probability"])?;
     let (mut right, mut predicted) = (0, Vec::new());
     for (classes, label) in probabilities.iter().zip(&raw.labels) {
         let best =
             classes.iter().zip(trained.labels.iter().enumerate()).max_by(|a, b| a.0.total_cmp(b.0));
         let Some((probability, (number, class))) = best else { bail!("the model has no classes") };
-        lines.write_record([class, &format!("{probability:.4}")])?;
+        lines.push([class.as_str(), &format!("{probability:.4}")])?;
         predicted.push(number);
         right += usize::from(canonical(class) == canonical(label));
     }
-    write(lines, args)?;
-    if format != TextFormat::Plain && raw.labels.iter().any(|label| !label.is_empty()) {
+    lines.write(args)?;
+    warn_of_unknown(&trained.labels, &raw.labels);
+    if file.format != Some(FileFormat::Plain) && raw.labels.iter().any(|label| !label.is_empty()) {
         eprintln!("{count} rows, accuracy {:.2} %", 100.0 * right as f64 / count as f64);
         if let Some(report) =
             super::ClassReport::compare(&trained.labels, predicted.into_iter(), &raw.labels)
@@ -118,18 +115,18 @@ fn answer(path: &Path, rows: &[String], folder: Folder, args: &PredictArgs) -> R
 /// Writes what the model writes after each prompt.
 fn complete(writer: &Writer, prompts: &[Vec<u32>], args: &PredictArgs) -> Result<Vec<String>> {
     let sampling = Sampling { max_tokens: args.max_tokens, ..Sampling::default() };
-    let mut lines = csv::Writer::from_writer(Vec::new());
-    lines.write_record(["completion"])?;
+    let mut lines = Lines::default();
+    lines.push(["completion"])?;
     let mut texts = Vec::new();
     busy("writing answers", || {
         for prompts in rumormill::base::progress::through("the texts", prompts.chunks(BATCH)) {
             for completion in writer.complete(prompts, &sampling)? {
-                lines.write_record([&completion.text])?;
+                lines.push([completion.text.as_str()])?;
                 texts.push(completion.text);
             }
         }
         anyhow::Ok(())
     })?;
-    write(lines, args)?;
+    lines.write(args)?;
     Ok(texts)
 }

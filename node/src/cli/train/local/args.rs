@@ -28,8 +28,9 @@ pub(crate) const NODES_MAX: usize = 256;
 
 /// Train on this machine, with N nodes that have their own sockets on the loopback interface.
 #[derive(Clone, Debug, clap::Args)]
+#[command(mut_arg("data", |data| data.action(clap::ArgAction::Append)))]
 pub(crate) struct LocalArgs {
-    /// Number of nodes (default: 8, or the number in the topology file; 2 for a script, and for a language model without
+    /// Number of nodes (default: 8, the number in the topology file, or with --shards own one per --data; 2 for a script, and for a language model without
     /// --rounds, --family or --faulty)
     #[arg(long)]
     pub nodes: Option<usize>,
@@ -39,7 +40,7 @@ pub(crate) struct LocalArgs {
     /// one-byte-dadao, acid, gossip, monna. For SPSA with DADAO's clocks and MoNNA together, see --method
     #[arg(long, default_value = "rumormill", conflicts_with = "script")]
     pub algorithm: AlgorithmName,
-    /// Graph: complete, ring, line, star, grid, … (default: ring; complete for monna and for scripts)
+    /// Graph: complete, ring, line, star, grid, … (default: ring; complete for monna, scripts and own rows)
     #[arg(long, conflicts_with = "topology")]
     pub family: Option<Family>,
     /// Graph from a file: petgraph JSON, edge list, …
@@ -167,7 +168,7 @@ rumormill::base::named!(AlgorithmName, "algorithm");
 pub(crate) fn family(args: &LocalArgs) -> Family {
     args.family.unwrap_or(match args.algorithm {
         AlgorithmName::Monna => Family::Complete,
-        _ if !args.run.inputs.script.is_empty() => Family::Complete,
+        _ if !args.run.inputs.script.is_empty() || args.run.has_own_files() => Family::Complete,
         _ => Family::Ring,
     })
 }
@@ -198,6 +199,7 @@ pub(crate) fn topology(args: &LocalArgs) -> Result<Topology> {
         None => {
             let nodes = args
                 .nodes
+                .or(Some(super::own_rows::inputs(args).len()).filter(|files| *files > 0))
                 .unwrap_or(if is_lean(args) || !args.run.inputs.script.is_empty() { 2 } else { 8 });
             refuse_if(nodes == 0, "--nodes is 0, at least one node is needed")?;
             let family = family(args);

@@ -64,7 +64,10 @@ fn spawn(
     for (index, identity) in identities.iter().enumerate() {
         let directory = folder.join(index.to_string());
         identity.save(&directory)?;
-        let (run, node) = (prepared.manifest.clone(), node.clone());
+        let (run, mut node) = (prepared.manifest.clone(), node.clone());
+        if let Some(own) = super::own_rows::inputs(args).get(index) {
+            node.inputs.data.clone_from(&own.data);
+        }
         let file = RunFile { run, node, faults: faults[index] };
         let run_file = folder.join(format!("{index}.toml"));
         crate::storage::file::write_atomically(&run_file, &file.render()?)?;

@@ -41,7 +41,9 @@ pub(crate) fn contradiction(
         Founders::Members(members) => members.len(),
         Founders::Minimum(minimum) => usize::from(*minimum),
     };
+    // A member may name other own rows at each start.
     let found = in_inputs(&args, file)?
+        .filter(|_| file.run.schema.is_none())
         .or(in_model(&args, &defaults, file)?)
         .or(in_manifest(&args, &defaults, &file.run))
         .or(differs("members", members, founders));
@@ -132,7 +134,11 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
         differs("seconds", args.seconds.filter(is_other_time), limit),
         differs("seed", (args.seed != defaults.seed).then_some(args.seed), run.seed),
         differs("name", (args.name != defaults.name).then_some(&args.name), &run.name),
-        differs("shards", (args.shards != defaults.shards).then_some(args.shards), &run.shards),
+        differs(
+            "shards",
+            (args.shards != defaults.shards && !run.has_scripts()).then_some(args.shards),
+            &run.shards,
+        ),
         differs(
             "window",
             (args.window != defaults.window).then_some(args.window),

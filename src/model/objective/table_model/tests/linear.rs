@@ -17,6 +17,7 @@ fn five_rows(bytes: bool) -> Arc<Dataset> {
         class_names: ["a", "b", "c"].map(str::to_owned).to_vec(),
         columns: Vec::new(),
         target: None,
+        logit_offsets: Vec::new(),
         head: Default::default(),
         notes: Vec::new(),
         train: table.clone(),

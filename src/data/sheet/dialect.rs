@@ -1,4 +1,4 @@
-//! The first step of reading a table: how its file writes cells.
+//! How a text writes the cells of a table.
 //!
 //! [`Cells`] finds the separator, the quoting, and the first line of the table. Its iterator returns plain rows.
 
@@ -6,8 +6,10 @@ use std::borrow::Cow;
 
 use csv::{Position, StringRecord};
 
-/// Rows that are looked at to find out how a file is written.
-pub(super) const SAMPLE: usize = 4096;
+use super::COLUMNS_MAX;
+
+/// Maximum length of a line, in bytes.
+const LINE_LEN_MAX: usize = 32 << 20;
 
 /// Rows that are looked at for each separator that a file may have.
 const TRIED: usize = 256;
@@ -34,28 +36,24 @@ pub(super) struct Cells<'a> {
 }
 
 impl<'a> Cells<'a> {
-    /// The cells of a file. `is_tsv` says that tabs separate them.
-    pub(super) fn new(text: &'a str, is_tsv: bool) -> Cells<'a> {
-        Cells::from_text(Cow::Borrowed(text), is_tsv)
-    }
-
     /// The cells of a table of numbers. Blanks can separate its cells, too.
     pub(super) fn of_numbers(text: Cow<'a, str>, is_tsv: bool) -> Cells<'a> {
-        let cells = Cells::from_text(text, is_tsv);
+        let cells = Cells::new(text, is_tsv);
         if cells.fit(cells.separator) > 0.5 {
             return cells;
         }
         match with_tabs(&cells.text[cells.start..]) {
             Some(text) => {
                 let notes = ["blanks separate the cells".into()].into_iter();
-                let cells = Cells::from_text(Cow::Owned(text), true);
+                let cells = Cells::new(Cow::Owned(text), true);
                 Cells { notes: notes.chain(cells.notes).collect(), ..cells }
             }
             None => cells,
         }
     }
 
-    fn from_text(text: Cow<'a, str>, is_tsv: bool) -> Cells<'a> {
+    /// The cells of a file. `is_tsv` says that tabs separate them.
+    pub(super) fn new(text: Cow<'a, str>, is_tsv: bool) -> Cells<'a> {
         let (start, named) = named_separator(&text);
         let mut cells = Cells {
             separator: named.unwrap_or(if is_tsv { b'\t' } else { b',' }),
@@ -243,6 +241,26 @@ impl<'a> Cells<'a> {
     }
 }
 
+/// Refuses a line that is too long, or has too many cells, before it takes any memory.
+pub(super) fn check_lines(text: &str) -> Result<(), String> {
+    for (line, text) in (1..).zip(text.lines()).filter(|(_, text)| text.len() > COLUMNS_MAX) {
+        if text.len() > LINE_LEN_MAX {
+            return Err(format!(
+                "line {line} has more than {LINE_LEN_MAX} bytes; write a line per row"
+            ));
+        }
+        if SEPARATORS
+            .iter()
+            .any(|separator| text.bytes().filter(|byte| byte == separator).count() >= COLUMNS_MAX)
+        {
+            return Err(format!(
+                "line {line} has more than {COLUMNS_MAX} columns; write a line per row"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// The row without blanks around its cells. The reader's own way makes a new row in any case.
 fn trimmed(mut row: StringRecord) -> StringRecord {
     let is_blank = |byte: Option<&u8>| byte.is_some_and(|byte| !(b'!'..=b'~').contains(byte));
@@ -369,7 +387,7 @@ mod tests {
     use super::*;
 
     fn rows(text: &str) -> Vec<String> {
-        let cells = Cells::new(text, false);
+        let cells = Cells::new(text.into(), false);
         cells.rows().map(|row| row.iter().collect::<Vec<_>>().join("|")).collect()
     }
 
@@ -379,7 +397,7 @@ mod tests {
         assert_eq!(rows("a;b;c\r\n1,5;2;3\r\n"), ["a|b|c", "1,5|2|3"]);
         assert_eq!(rows("a;b\r1,5;2,5\r3,5;1,5\r"), ["a|b", "1,5|2,5", "3,5|1,5"]);
         assert_eq!(rows("\"a,b,c\"\tb\n1\t2\n"), ["a,b,c|b", "1|2"]);
-        let tsv = Cells::new("a \"b\tc\n", true);
+        let tsv = Cells::new("a \"b\tc\n".into(), true);
         assert_eq!(&tsv.rows().next().unwrap()[0], "a \"b");
     }
 
@@ -402,7 +420,7 @@ mod tests {
             assert_eq!(rows(text), table, "{text}");
         }
         let r = "\"x\"\t\"kind\"\n\"1\"\t0.5\t\"a\"\n\"2\"\t0.7\t\"b\"\n";
-        let cells = Cells::new(r, true);
+        let cells = Cells::new(r.into(), true);
         let rows: Vec<Vec<String>> =
             cells.rows().map(|row| row.iter().map(str::to_owned).collect()).collect();
         assert_eq!(rows, [["", "x", "kind"], ["1", "0.5", "a"], ["2", "0.7", "b"]]);
@@ -420,7 +438,7 @@ mod tests {
 
     #[test]
     fn a_stray_quote_is_found() {
-        let line = |text: &str| Cells::new(text, false).stray_quote();
+        let line = |text: &str| Cells::new(text.into(), false).stray_quote();
         assert_eq!(line("x,kind\n1,a\n2,\"b\n3,a\n"), Some(3));
         assert_eq!(line("text,kind\n\"I saw,a\nno,b\n\"you did,a\n"), Some(2));
         assert_eq!(line("x,y,kind\n1,2,\"a\n3,4,b\n5,6,a\n7,8,b\"\n"), Some(2));

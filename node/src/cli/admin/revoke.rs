@@ -1,0 +1,134 @@
+//! `rumormill withdraw` and `rumormill remove`: the run's creator revokes a ticket or a member.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail, ensure};
+use rumormill::base::id::{NodeId, RunId};
+use rumormill::base::keys::{Keys, Scheme};
+use rumormill::consensus::ticket::Revocation;
+
+use crate::cli::common::directory::directory_or_default;
+use crate::config::run_file::RunFile;
+use crate::config::ticket::TicketLine;
+use crate::daemon::report::api::{Answer, Request};
+use crate::daemon::report::control::ask;
+use crate::storage::file::newest;
+use crate::storage::identity::{FILE_NAME, Identity, name_of, node_of};
+use crate::storage::{revoked, run_key};
+
+/// Withdraw tickets of your run, so that nobody joins with them any more. Members stay
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct WithdrawArgs {
+    /// The ticket [default: all that `share` and `invite` have printed here]
+    ticket: Option<String>,
+    #[command(flatten)]
+    run: OwnRun,
+}
+
+/// Remove a member from your run. Its records no longer count, and the others no longer talk to it
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RemoveArgs {
+    /// Its name as `rumormill peers` shows it, or the end of it
+    member: String,
+    #[command(flatten)]
+    run: OwnRun,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct OwnRun {
+    /// Run file. The run's key must be next to it
+    #[arg(long, default_value = "run.toml", value_name = "FILE", env = "RUMORMILL_RUN")]
+    run: PathBuf,
+    /// Data directory of your node
+    #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
+    data_dir: Option<PathBuf>,
+}
+
+/// What the creator of a run has.
+struct Creator {
+    run: RunId,
+    keys: Keys,
+    directory: PathBuf,
+}
+
+impl Creator {
+    fn find(OwnRun { run: path, data_dir }: &OwnRun) -> Result<Creator> {
+        let manifest = RunFile::read(path)?.run;
+        ensure!(
+            manifest.is_hardened(),
+            "a run of rumormill 0.2 or older cannot revoke anything; make a new one, with --from for its model"
+        );
+        let keys = run_key::find(path, &manifest)?.with_context(|| {
+            format!("{} is missing, or it is the key of another run: only the run's creator can do this", run_key::path_of(path).display())
+        })?;
+        let run = manifest.ticket_id();
+        let directory = newest(&directory_or_default(data_dir.as_deref(), &run.short())?);
+        ensure!(
+            directory.join(FILE_NAME).exists(),
+            "{} is no data directory of a node; name yours with --data-dir",
+            directory.display()
+        );
+        Ok(Creator { run, keys, directory })
+    }
+
+    /// Revokes these keys. Returns when that takes effect.
+    fn revoke(&self, keys: &[NodeId]) -> Result<&'static str> {
+        revoked::add(
+            &self.directory,
+            keys.iter().map(|key| Revocation::new(&self.run, &self.keys, *key)),
+        )?;
+        match ask(&self.directory, &Request::Revoke) {
+            Ok(answer) => answer.accepted().map(|_| "with the run's next decision"),
+            Err(_) => Ok("when your node runs again"),
+        }
+    }
+}
+
+/// Runs `rumormill withdraw`.
+pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<u8> {
+    let creator = Creator::find(&args.run)?;
+    let keys = match &args.ticket {
+        None => revoked::tickets(&creator.directory),
+        Some(text) => {
+            let word = text.split_whitespace().last().unwrap_or_default();
+            let ticket = TicketLine::parse(&TicketLine::found_in(word))?
+                .secret
+                .map(|secret| secret.guest().ticket);
+            let ticket = ticket.filter(|ticket| {
+                ticket.is_valid(&creator.run, Scheme::Ed25519, &creator.keys.id())
+            });
+            vec![ticket.context("this is no ticket that the key of this run has signed")?.key]
+        }
+    };
+    eprintln!(
+        "tickets that are withdrawn {}: {}; `rumormill invite` prints a new one",
+        creator.revoke(&keys)?,
+        keys.len()
+    );
+    Ok(0)
+}
+
+/// Runs `rumormill remove`.
+pub(crate) fn remove(args: &RemoveArgs) -> Result<u8> {
+    let (creator, name) = (Creator::find(&args.run)?, args.member.trim_start_matches('…'));
+    let names = match ask(&creator.directory, &Request::Peers) {
+        Ok(Answer::Peers { members }) => members.into_iter().map(|member| member.node).collect(),
+        _ => vec![name.to_owned()],
+    };
+    let named = names.iter().filter(|whole| !name.is_empty() && whole.ends_with(name));
+    let member = match Vec::from_iter(named.filter_map(|whole| node_of(whole.parse().ok()?)))[..] {
+        [member] => member,
+        [] => bail!(
+            "no member is named {name:?}; `rumormill peers` lists them. While your node is stopped, give the whole name"
+        ),
+        _ => bail!("several members end with {name:?}; give more of the name"),
+    };
+    let own = Identity::load(&creator.directory.join(FILE_NAME))?.node_id();
+    ensure!(member != own, "that is your own node; `rumormill leave` gives up its vote");
+    eprintln!(
+        "{} is removed {}. It keeps the model so far. With a ticket that still counts, it can join under a new name; `rumormill withdraw` prevents that",
+        name_of(&member),
+        creator.revoke(&[member])?
+    );
+    Ok(0)
+}

@@ -1,0 +1,156 @@
+//! A visitor's downloads: the base model of a run, and the data that its creator shares.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use libp2p::{Multiaddr, PeerId};
+use rumormill::protocol::message::{Part, Request, Response};
+use rumormill::run::manifest::Manifest;
+
+use super::pieces::Pieces;
+use super::{ATTEMPTS_MAX, Visit};
+use crate::config::amount::Bytes;
+use crate::daemon::sync::download::CHUNK;
+use crate::net::{NetworkEvent, RequestId};
+use crate::storage::identity::peer_of;
+
+/// Time between two lines about a download.
+const NEWS: Duration = Duration::from_secs(5);
+
+/// A line on which a piece takes longer gains nothing from further requests.
+const QUICK: Duration = Duration::from_secs(3);
+
+/// Maximum number of other members that send pieces.
+const HELPERS_MAX: usize = 7;
+
+fn question(part: Part, piece: usize) -> Request {
+    Request::Checkpoint { certified: 0, part, offset: (piece * CHUNK) as u64 }
+}
+
+impl Visit {
+    /// Fetches a file of the host's run. `None` if the host has none, or one of more than `len_max` bytes.
+    ///
+    /// # Errors
+    /// The host cannot be reached in time, or sends something else.
+    pub(crate) async fn download(
+        &mut self,
+        run: &Manifest,
+        part: Part,
+        len_max: u64,
+    ) -> Result<Option<Vec<u8>>> {
+        let Response::Checkpoint { total, bytes } = self.ask(&question(part, 0)).await? else {
+            return Ok(None);
+        };
+        if !(1..=len_max).contains(&total) {
+            return Ok(None);
+        }
+        let host = self.reach().await?;
+        let mut pieces = Pieces::new(host, total as usize);
+        ensure!(pieces.take(host, 0, &bytes, true), "the node does not send the files of its run");
+        let mut helpers = BTreeSet::new();
+        if run.is_hardened() && total > 2 * CHUNK as u64 {
+            // With a ticket, a visitor may cost as much as a member.
+            if let Some(pass) = self.pass() {
+                self.exchange(&pass).await?;
+            }
+            // Every member has the base model, but only the host has agreed to hand out data.
+            if part == Part::Model
+                && let Response::Checkpoint { bytes, .. } =
+                    self.ask(&question(Part::Pieces, 0)).await?
+            {
+                pieces.hashes = bytes;
+                helpers = self.call_members().await?;
+            }
+        }
+        self.fetch(part, pieces, helpers, total).await.map(Some)
+    }
+
+    /// Calls some other members of the run, and returns them.
+    async fn call_members(&mut self) -> Result<BTreeSet<PeerId>> {
+        let Response::Addresses(members) = self.ask(&Request::Addresses).await? else {
+            return Ok(BTreeSet::new());
+        };
+        let call = |(node, addresses): (_, Vec<Vec<u8>>)| {
+            let peer = peer_of(node).filter(|peer| Some(*peer) != self.host)?;
+            let addresses =
+                addresses.into_iter().take(8).filter_map(|bytes| Multiaddr::try_from(bytes).ok());
+            self.network.dial_peer(peer, addresses.collect());
+            Some(peer)
+        };
+        Ok(members.into_iter().filter_map(call).take(HELPERS_MAX).collect())
+    }
+
+    async fn fetch(
+        &mut self,
+        part: Part,
+        mut pieces: Pieces,
+        mut helpers: BTreeSet<PeerId>,
+        total: u64,
+    ) -> Result<Vec<u8>> {
+        // A request without a piece shows the ticket to a helper.
+        let mut asked = BTreeMap::<RequestId, (Option<usize>, Instant)>::new();
+        let (mut failures, mut news_at) = (0, Instant::now() + NEWS);
+        loop {
+            if let Some(file) = pieces.take_file() {
+                return Ok(file);
+            }
+            let host = self.reach().await?;
+            while let Some((peer, piece)) = pieces.next() {
+                asked.insert(
+                    self.network.request(peer, question(part, piece).encode()),
+                    (Some(piece), Instant::now()),
+                );
+            }
+            let Ok(event) =
+                tokio::time::timeout_at(news_at.into(), self.network.next_event()).await
+            else {
+                let arrived = Bytes(self.network.counters().transport_bytes_in as f64);
+                eprintln!(
+                    "fetching the files of the run ({} of {}); {arrived} have arrived",
+                    Bytes(pieces.held() as f64),
+                    Bytes(total as f64)
+                );
+                news_at = Instant::now() + NEWS;
+                continue;
+            };
+            let (peer, (piece, since), answer) = match event {
+                NetworkEvent::Connected { peer, .. } if helpers.remove(&peer) => {
+                    let greeting = self.pass().unwrap_or(Request::Manifest);
+                    asked.insert(
+                        self.network.request(peer, greeting.encode()),
+                        (None, Instant::now()),
+                    );
+                    continue;
+                }
+                NetworkEvent::Response { id, peer, result } => match asked.remove(&id) {
+                    Some(asked) => {
+                        (peer, asked, result.ok().and_then(|bytes| Response::decode(&bytes).ok()))
+                    }
+                    None => continue,
+                },
+                _ => continue,
+            };
+            let Some(piece) = piece else {
+                pieces.add_helper(peer);
+                continue;
+            };
+            let bytes = if let Some(Response::Checkpoint { bytes, .. }) = &answer {
+                &bytes[..]
+            } else {
+                &[]
+            };
+            if pieces.take(peer, piece, bytes, since.elapsed() < QUICK) {
+                tracing::debug!(%peer, piece, "a piece has arrived");
+                failures = 0;
+            } else if peer == host {
+                failures += 1;
+                ensure!(failures < 4 * ATTEMPTS_MAX, "the node does not send the files of its run");
+                // The host forgets a ticket with the connection.
+                if let Some(pass) = self.pass().filter(|_| answer == Some(Response::Private)) {
+                    self.network.request(host, pass.encode());
+                }
+            }
+        }
+    }
+}

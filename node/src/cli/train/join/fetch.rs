@@ -1,0 +1,150 @@
+//! What a friend fetches before its node starts: the manifest, the base model, and shared data. A founder with a file of its own first
+//! sends a summary of it.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use rumormill::data::schema::Outline;
+use rumormill::data::source::{DIGITS, DataSource};
+use rumormill::data::summary::SUMMARY_LEN_MAX;
+use rumormill::protocol::message::{Misfit, Part, Request, Response};
+use rumormill::run::manifest::Manifest;
+
+use super::{Destination, JoinArgs};
+use crate::cli::common::rows::{COPY, Unfit, unfit};
+use crate::cli::common::visit::Visit;
+use crate::cli::runtime;
+use crate::cli::train::launch::Launch;
+use crate::config::busy::busy;
+use crate::config::data_files::{self, DATA_LEN_MAX, SETTINGS_LEN_MAX};
+use crate::config::inputs::Inputs;
+use crate::config::language::look;
+use crate::config::node_settings::NodeSettings;
+use crate::config::run_file::RunFile;
+use crate::config::ticket::TicketLine;
+
+/// Maximum length of a base model, in bytes.
+const BASE_LEN_MAX: u64 = 17 << 30;
+
+/// Time between two questions to a creator that waits for founders.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// How long a creator may take to make its run, once all founders are there.
+const MAKING_WAIT: Duration = Duration::from_secs(600);
+
+/// Fetches the run from its node. `is_recent` becomes whether that node speaks the present protocol.
+pub(super) fn fetch(
+    destination: &Destination,
+    args: &JoinArgs,
+    is_recent: &mut bool,
+) -> Result<Launch> {
+    eprintln!("asking the node that invites about its run…");
+    let (inputs, has_data) = (&args.settings.inputs, args.settings.inputs.has("data"));
+    let (manifest, base, data) = runtime()?.block_on(async {
+        let mut visit = destination.visit()?;
+        let run = manifest(&mut visit, inputs, is_recent).await?;
+        let found = run.ticket_id().short();
+        if let Some(expected) = destination.ticket.as_ref().map(TicketLine::run).filter(|expected| *expected != found) {
+            bail!("the node that invites takes part in run {found} now, but the ticket is for run {expected}: ask for a new ticket");
+        }
+        check_weights(run.model.starts_with("language"), inputs)?;
+        let (mut base, mut data) = (None, None);
+        if run.continues.is_some() {
+            let file = visit.download(&run, Part::Model, BASE_LEN_MAX).await?;
+            base = Some(file.context("the node that invites does not have the base model of its run")?);
+        }
+        if run.data != DIGITS && !run.has_own_rows() {
+            // A machine that has the files needs only the settings by which they are read.
+            data = visit.download(&run, Part::Data, if has_data { SETTINGS_LEN_MAX } else { DATA_LEN_MAX as u64 }).await?;
+        }
+        visit.leave().await;
+        Ok((run, base, data))
+    })?;
+    let file = RunFile { run: manifest, node: NodeSettings::default(), faults: None };
+    let mut plan = Launch { base, ..Launch::new(file, None, &args.options)? };
+    let folder = plan.directory.join(COPY);
+    if data
+        .map_or(Ok(false), |data| data_files::unpack(&data, &folder, &mut plan.file.node.inputs))?
+    {
+        tracing::info!("the training data were fetched into {}", folder.display());
+    } else if !has_data {
+        check_data(&plan.file.run).map_err(|error| Unfit { misfit: Misfit::Data, error })?;
+    }
+    Ok(plan)
+}
+
+/// The manifest of the host's run. While that is not made yet, this sends a summary of this machine's rows, and waits.
+async fn manifest(visit: &mut Visit, inputs: &Inputs, is_recent: &mut bool) -> Result<Manifest> {
+    let (mut summary, mut told) = (None, None);
+    loop {
+        let mut answer = visit.ask(&Request::Manifest).await?;
+        if let Response::Gathering { outline: Some(outline), .. } = &answer {
+            *is_recent = true;
+            let summary = match summary.as_ref().filter(|(of, _)| of == outline) {
+                Some((_, known)) => known,
+                None => &summary.insert((outline.clone(), summarize(outline, inputs)?)).1,
+            };
+            answer = visit.ask(&Request::Summary(summary.clone())).await?;
+        }
+        match answer {
+            Response::Manifest(manifest) => {
+                manifest.check()?;
+                *is_recent = manifest.is_hardened();
+                return Ok(*manifest);
+            }
+            Response::Gathering { missing, .. } if told.replace(missing) != Some(missing) => {
+                visit.patience = MAKING_WAIT;
+                match missing {
+                    0 => eprintln!("all founders are there; the run is being made"),
+                    _ => eprintln!(
+                        "the run's creator has a summary of your rows; founders that are still missing: {missing}"
+                    ),
+                }
+            }
+            Response::Gathering { .. } => {}
+            _ => ensure!(told.is_some(), "the node that invites does not tell its run"),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// The summary of this machine's rows for a run with this outline. Both are JSON.
+fn summarize(outline: &str, inputs: &Inputs) -> Result<String> {
+    let outline = serde_json::from_str(outline).ok().filter(Outline::is_valid);
+    let outline = outline.context("the node that invites describes its columns wrongly; install the same version on both machines")?;
+    check_weights(outline.content.is_text(), inputs)?;
+    let source = DataSource { content: outline.content, ..inputs.source(&"softmax".parse()?) };
+    let read = busy("reading the data", || source.summarize(&outline, &look));
+    let (summary, notes) = read.map_err(|error| unfit(error.into(), true))?;
+    notes.iter().filter(|note| note.starts_with("warning")).for_each(|note| eprintln!("{note}"));
+    let json = serde_json::to_string(&summary)?;
+    ensure!(
+        json.len() <= SUMMARY_LEN_MAX,
+        "the summary of {} has more than {SUMMARY_LEN_MAX} bytes; the run needs fewer columns",
+        inputs.data
+    );
+    Ok(json)
+}
+
+fn check_weights(is_language: bool, inputs: &Inputs) -> Result<()> {
+    let error = anyhow!(
+        "this run tunes a pretrained model, which every node needs: ask for its folder or its name on the hub, and start with --weights PATH"
+    );
+    ensure!(!is_language || inputs.weights.is_some(), Unfit { misfit: Misfit::Model, error });
+    Ok(())
+}
+
+/// Says which file is missing.
+fn check_data(run: &Manifest) -> Result<()> {
+    ensure!(
+        run.schema.is_none(),
+        "each member of this run has rows of its own; name your file with --data"
+    );
+    ensure!(
+        run.data == DIGITS || run.model.starts_with("program") || run.has_scripts(),
+        "this run trains on '{}', which this machine does not have: ask for the file and start with --data PATH, or let your friend \
+         start with `rumormill share --with-data`",
+        run.data
+    );
+    Ok(())
+}

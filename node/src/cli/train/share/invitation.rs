@@ -1,0 +1,153 @@
+//! The line for friends, and what its owner should know of it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+use libp2p::Multiaddr;
+use rumormill::base::id::RunId;
+use rumormill::base::keys::Keys;
+use rumormill::consensus::voters::quorum;
+
+use super::ShareArgs;
+use crate::cli::common::directory::kept_relays;
+use crate::cli::train::invite::{command, secret, terms};
+use crate::cli::train::launch::OnStarted;
+use crate::config::ticket::TicketSecret;
+use crate::daemon::report::api::{Handle, Status};
+use crate::net::{Reach, reach};
+
+/// Time for finding out how others reach this machine.
+const SEARCH_TIME: Duration = Duration::from_secs(6);
+
+/// Time for getting a place at a relay that the user has named.
+const RELAY_TIME: Duration = Duration::from_secs(20);
+
+/// What the user is told as soon as others can reach the node.
+pub(super) struct Invitation {
+    run: RunId,
+    secret: Option<TicketSecret>,
+    pub(super) has_relay: bool,
+    /// What nodes without a ticket can get.
+    exposed: String,
+    /// What friends add to the line.
+    addition: Option<String>,
+}
+
+impl Invitation {
+    pub(super) fn new(
+        args: &ShareArgs,
+        run: RunId,
+        version: u16,
+        keys: Option<Keys>,
+        directory: &Path,
+        exposed: String,
+    ) -> Result<Invitation> {
+        let terms = terms(args.uses, args.expires, version)?;
+        let secret = keys.map(|keys| secret(&run, &keys, terms, directory)).transpose()?;
+        let inputs = &args.settings.inputs;
+        let addition =
+            match shlex::try_join(inputs.script.iter().map(String::as_str)).unwrap_or_default() {
+                _ if args.settings.has_own_files() => Some(format!(
+                    "their own file to it: --data FILE{}",
+                    if inputs.weights.is_some() { " --weights PATH" } else { "" }
+                )),
+                script => (!["", "-"].contains(&script.as_str()))
+                    .then(|| format!("their own script to it, such as: -- {script}")),
+            };
+        Ok(Invitation { run, secret, has_relay: false, exposed, addition })
+    }
+
+    /// What tells it, once the node runs.
+    pub(super) fn teller(mut self, args: &ShareArgs, directory: &Path) -> Result<OnStarted> {
+        self.has_relay |= !kept_relays(directory, &args.options.relay)?.is_empty();
+        Ok(Box::new(move |handle: Handle| {
+            tokio::spawn(async move {
+                if let Err(error) = tell(handle, self).await {
+                    tracing::error!("no ticket: {error:#}");
+                }
+            });
+        }))
+    }
+}
+
+/// Waits until it is known how others reach this machine. Then prints the line for friends, and says where it works.
+async fn tell(mut handle: Handle, invitation: Invitation) -> Result<()> {
+    let Invitation { run, secret, has_relay, exposed, addition } = invitation;
+    let is_ipv6 = |address: &Multiaddr| address.to_string().starts_with("/ip6/");
+    // An IPv6 address is there at once, but many friends cannot use it.
+    let is_enough = |address: &Multiaddr| match reach(address) {
+        Reach::Relayed => true,
+        Reach::Public => !has_relay && !is_ipv6(address),
+        Reach::Private | Reach::Loopback => false,
+    };
+    let found = handle.progress.wait_for(|progress| progress.addresses.iter().any(is_enough));
+    // Without such an address, the ticket has those of the local network.
+    let patience = if has_relay { RELAY_TIME } else { SEARCH_TIME };
+    if matches!(tokio::time::timeout(patience, found).await, Ok(Err(_))) {
+        // The node has ended.
+        return Ok(());
+    }
+    let addresses = handle.progress.borrow().addresses.clone();
+    let line = command(&run, &addresses, secret)?;
+    eprintln!("\nSend this line to your friends:\n");
+    crate::console::print(&line)?;
+    addition.iter().for_each(|addition| eprintln!("\nThey add {addition}"));
+    const RELAY: &str =
+        "run `rumormill relay` on any server, then `rumormill share --relay ADDRESS` here";
+    eprintln!(
+        "\n{}\n",
+        match addresses.iter().map(reach).min() {
+            _ if addresses.iter().any(is_enough) =>
+                "It works from every network, unless a firewall blocks this machine's port.".into(),
+            _ if has_relay =>
+                "It works on this network only, because the relay does not answer: see `rumormill doctor --relay ADDRESS`."
+                    .into(),
+            Some(Reach::Public | Reach::Relayed) => format!(
+                "It works on this network, and for friends with IPv6 if no firewall is in between. For others, {RELAY}."
+            ),
+            Some(Reach::Private) =>
+                format!("It works on this network only. For friends elsewhere, {RELAY}."),
+            Some(Reach::Loopback) | None =>
+                "It works on this machine only, because this machine has no network.".into(),
+        }
+    );
+    if let Some(status_report) = handle.status_report().await {
+        eprintln!(
+            "{}",
+            decides(&status_report.status, status_report.gathering.map(|(_, needed)| needed))
+        );
+        eprintln!("The run now {}.", status_report.status.defense);
+    }
+    eprintln!("{exposed}\n");
+    Ok(())
+}
+
+/// What nodes without a ticket can get.
+pub(super) fn exposure(is_private: bool, with_data: bool) -> String {
+    if is_private {
+        return "This run is by invitation: nodes without the ticket learn nothing about it."
+            .into();
+    }
+    format!(
+        "Anybody who reaches a member can download {}the model, all gradients, and the names of columns and members; a new run \
+         with --admission invited prevents that.",
+        if with_data { "your data files, " } else { "" }
+    )
+}
+
+/// Who decides which records count, for the creator of a run.
+fn decides(status: &Status, founders: Option<usize>) -> String {
+    if let Some(founders @ 3..) = founders {
+        return format!("The first {founders} nodes will decide together which records count.");
+    }
+    match status.voters.len() {
+        0..3 => "Your node decides alone which records count. Once there are three friends who have joined with this line and \
+                 worked for an hour, all four decide. Then the run needs three of them."
+            .into(),
+        voters => format!(
+            "{voters} members decide which records count. The run goes on while {} of them are there.",
+            quorum(voters, status.tolerated)
+        ),
+    }
+}

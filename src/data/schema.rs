@@ -1,0 +1,363 @@
+//! The columns, classes and scales of a run in which each member has rows of its own.
+//!
+//! The run's creator names the columns in an [`Outline`]. Each founder answers with a [`Summary`]. From these, the [`Schema`] is
+//! settled once, and stands in the manifest. So the same row becomes the same features at every member.
+//!
+//! A member's classes may be far more or less common than the run's. Its gradients would then pull the model away from those of the
+//! others. So it adds the logarithm of that ratio to its logits in training (Menon et al. 2021, *logit adjustment*).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::assembly::{classes, numbered, scaled, targets, to_numbers, widen};
+use super::cells::{Columns, canonical};
+use super::kind::{Kind, WORDS_MAX, place_of};
+use super::source::Content;
+use super::summary::{ColumnSummary, Moments, Summary};
+use super::{
+    AssembleError, CELLS_MAX, Dataset, Features, Raw, Scaling, Table, TableHead, Values, excerpt,
+    holdout, listed,
+};
+
+/// The part of the run's class shares in those of a member. Without it, a member would never learn that its rows are of no class
+/// that it lacks.
+const SMOOTHING: f64 = 0.1;
+
+/// Of three founders or more, one does not count for a column's scale if it is this many usual deviations from the others.
+const OUTLYING: f64 = 100.0;
+
+/// A member is warned if the numbers of a column are spread this many times as far as the run's, or lie so far apart.
+const UNUSUAL: f64 = 8.0;
+
+/// What the rows of a run are like, by the file of its creator.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Outline {
+    /// What they are for.
+    pub content: Content,
+    /// The columns.
+    pub head: TableHead,
+    /// The number of features that they become.
+    pub features: usize,
+    /// How these are scaled.
+    pub scaling: Scaling,
+    /// The name of the column of texts, if the creator has given one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub text_column: Option<String>,
+    /// The name of the column of their labels, in the same way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label_column: Option<String>,
+}
+
+impl Outline {
+    pub(super) fn new(rows: &Raw, content: Content, columns: &Columns) -> Outline {
+        let name = |column: &Option<String>| {
+            column.clone().filter(|name| content.is_text() && name.contains(char::is_alphabetic))
+        };
+        let (text_column, label_column) = (name(&columns.text), name(&columns.label));
+        Outline {
+            content,
+            head: rows.head.clone(),
+            features: rows.values.columns(),
+            scaling: rows.scaling,
+            text_column,
+            label_column,
+        }
+    }
+
+    /// The number of columns in a summary, unless the table is sparse.
+    pub(super) fn summarized(&self) -> usize {
+        match self.scaling {
+            _ if self.content.is_text() => 0,
+            Scaling::Global => 1,
+            _ if self.head.kinds.is_empty() => self.features,
+            _ => self.head.kinds.len(),
+        }
+    }
+
+    /// Whether its numbers fit each other. It may come from a peer.
+    pub fn is_valid(&self) -> bool {
+        let TableHead { names, kinds, .. } = &self.head;
+        let columns = if kinds.is_empty() { self.features } else { kinds.len() };
+        (1..=CELLS_MAX).contains(&self.features)
+            && (names.is_empty() || names.len() == columns)
+            && (kinds.is_empty()
+                || (self.scaling == Scaling::PerColumn
+                    && kinds.iter().map(Kind::features).sum::<usize>() == self.features))
+    }
+}
+
+/// What all members of a run with own rows agree on.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Schema {
+    /// The columns, with the words of all founders.
+    pub outline: Outline,
+    /// The founders' rows.
+    pub rows: u64,
+    /// The classes in order, with the founders' rows of each.
+    pub classes: Vec<(String, u64)>,
+    /// What is subtracted from each feature, and what it is then divided by. A single pair stands for all features.
+    pub scales: Vec<(f64, f64)>,
+    /// The same for the numbers to predict.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<(f64, f64)>,
+}
+
+impl Schema {
+    /// Settles the schema. Each summary must [fit](Summary::checked) the outline.
+    ///
+    /// # Errors
+    /// The founders have only one class together, or too many.
+    pub fn settle(mut outline: Outline, summaries: &[Summary]) -> Result<Schema, AssembleError> {
+        let rows = summaries.iter().map(|summary| summary.rows).sum();
+        let labels = summaries
+            .iter()
+            .flat_map(|summary| &summary.classes)
+            .map(|(label, rows)| (label, *rows));
+        let classes = match labels.clone().all(|(label, _)| label.is_empty()) {
+            true => vec![(String::new(), rows)],
+            false => classes(labels)?,
+        };
+        let target = Vec::from_iter(summaries.iter().filter_map(|summary| summary.target));
+        let target = (!target.is_empty()).then(|| scale_of(target));
+        let width = summaries.iter().map(|summary| summary.columns.len()).max().unwrap_or(0);
+        let mut scales = Vec::new();
+        for index in 0..width {
+            let (mut moments, mut words, mut bound) = (Vec::new(), Vec::new(), 1.0);
+            for column in summaries.iter().filter_map(|summary| summary.columns.get(index)) {
+                match column {
+                    ColumnSummary::Numbers(own) => moments.push(*own),
+                    ColumnSummary::Words(own) => words.push(own),
+                    ColumnSummary::Bound(own) => bound = own.max(bound),
+                }
+            }
+            match outline.head.kinds.get_mut(index) {
+                _ if outline.scaling == Scaling::Magnitude => scales.push((0.0, bound)),
+                Some(Kind::Words(known)) => scales.extend(merge_words(known, &words)),
+                Some(Kind::Text) => {}
+                _ => scales.push(scale_of(moments)),
+            }
+        }
+        if outline.scaling != Scaling::Global {
+            outline.features = scales.len();
+        }
+        if scales.windows(2).all(|pair| pair[0] == pair[1]) {
+            scales.truncate(1);
+        }
+        Ok(Schema { outline, rows, classes, scales, target })
+    }
+
+    /// Whether its numbers fit each other. It may come from a peer.
+    pub fn is_valid(&self) -> bool {
+        let Outline { content, features, .. } = self.outline;
+        let is_scale = |(mean, deviation): &(f64, f64)| {
+            mean.is_finite() && (0.0..f64::INFINITY).contains(deviation)
+        };
+        self.outline.is_valid()
+            && (1..=super::CLASSES_MAX).contains(&self.classes.len())
+            && self.classes.iter().all(|(_, rows)| (1..=self.rows).contains(rows))
+            && (content.is_text() || [1, features].contains(&self.scales.len()))
+            && self.target.is_some() == (content == Content::Targets)
+            && self.scales.iter().chain(&self.target).all(is_scale)
+    }
+
+    /// The dataset of a member. Without a test table, a fifth of its rows is held out.
+    pub(super) fn dataset(
+        &self,
+        name: String,
+        train: Raw,
+        test: Option<Raw>,
+    ) -> Result<Dataset, AssembleError> {
+        let mut notes = train.notes.clone();
+        let class_names = Vec::from_iter(self.classes.iter().map(|(name, _)| name.clone()));
+        let train = self.with_known_classes(train, &class_names, &mut notes)?;
+        let (train, test) = match test {
+            Some(test) => (train, self.with_known_classes(test, &class_names, &mut Vec::new())?),
+            None => {
+                let rows = train.labels.len();
+                holdout::split(train, self.target.is_none()).ok_or(AssembleError::Holdout(rows))?
+            }
+        };
+        let is_compact = self.scales.len() == 1
+            && [&train, &test].iter().all(|raw| matches!(raw.values, Values::Bytes(_)));
+        let scales =
+            self.scales.iter().cycle().take(self.outline.features).map(|scale| affine(*scale));
+        let (columns, target) = (Vec::from_iter(scales), self.target.map(affine));
+        let numbers = numbered(&class_names);
+        let mut table = |mut raw: Raw, set| {
+            self.fit_width(&mut raw, &mut notes)?;
+            if !is_compact {
+                to_numbers(&mut raw.values);
+            }
+            let features = match raw.values {
+                Values::Texts(texts) => Features::Text(texts),
+                Values::Bytes(values) => {
+                    Features::U8 { values, scale: columns[0].0 as f32, offset: columns[0].1 as f32 }
+                }
+                Values::Numbers(values) => scaled(&values, &columns),
+            };
+            let class = |label: &String| numbers.get(&canonical(label)).copied().unwrap_or(0);
+            let targets = match target {
+                Some((scale, offset)) => targets(&raw.labels, set)?
+                    .iter()
+                    .map(|number| (number * scale + offset) as f32)
+                    .collect(),
+                None => Vec::new(),
+            };
+            Ok(Table { features, labels: raw.labels.iter().map(class).collect(), targets })
+        };
+        let (train, test) = (table(train, "training")?, table(test, "test")?);
+        notes.dedup();
+        notes.extend(self.unusual_columns(&train));
+        Ok(Dataset {
+            name,
+            features: self.outline.features,
+            classes: class_names.len(),
+            class_names,
+            columns: if is_compact { Vec::new() } else { columns },
+            target,
+            logit_offsets: self.logit_offsets(&train.labels),
+            head: self.outline.head.clone(),
+            notes,
+            train,
+            test,
+        })
+    }
+
+    /// Leaves out the rows of classes that no founder had.
+    fn with_known_classes(
+        &self,
+        raw: Raw,
+        names: &[String],
+        notes: &mut Vec<String>,
+    ) -> Result<Raw, AssembleError> {
+        let numbers = numbered(names);
+        let is_known = |row: &usize| {
+            self.target.is_some() || numbers.contains_key(&canonical(&raw.labels[*row]))
+        };
+        let (known, unknown): (Vec<usize>, Vec<usize>) = (0..raw.labels.len()).partition(is_known);
+        if known.is_empty() {
+            return Err(AssembleError::NoClass(listed(names.iter().map(|name| excerpt(name)))));
+        }
+        if unknown.is_empty() {
+            return Ok(raw);
+        }
+        let new = std::collections::BTreeSet::from_iter(
+            unknown.iter().map(|row| excerpt(&raw.labels[*row])),
+        );
+        notes.push(format!(
+            "warning: {} rows are left out, because no founder of the run had their classes: {}; a new run can have them",
+            unknown.len(),
+            listed(new.into_iter())
+        ));
+        Ok(holdout::select(&raw, &known))
+    }
+
+    /// A sparse file leaves out columns of zeros at its end, and may have some that no founder had.
+    fn fit_width(&self, raw: &mut Raw, notes: &mut Vec<String>) -> Result<(), AssembleError> {
+        let (found, run) = (raw.values.columns(), self.outline.features);
+        if found == run && raw.head.kinds == self.outline.head.kinds {
+            return Ok(());
+        }
+        if raw.scaling != Scaling::Magnitude
+            || !self.outline.head.kinds.is_empty()
+            || raw.labels.len().saturating_mul(run) > CELLS_MAX
+        {
+            return Err(AssembleError::Features { found, run });
+        }
+        notes.extend((found > run).then(|| format!("warning: features after the first {run} are left out, because no founder of the run had them")));
+        widen(&mut raw.values, run);
+        Ok(())
+    }
+
+    /// A warning of columns whose numbers are far from those of the other members.
+    fn unusual_columns(&self, train: &Table) -> Option<String> {
+        let (Features::F32(values), head) = (&train.features, &self.outline.head) else {
+            return None;
+        };
+        let is_number = |kind: &Kind| std::iter::repeat_n(*kind == Kind::Number, kind.features());
+        let are_numbers = head.kinds.iter().flat_map(is_number).chain(std::iter::repeat(true));
+        let is_unusual = |column: ndarray::ArrayView1<'_, f32>| {
+            let Moments { mean, deviation, .. } =
+                Moments::of(column.iter().map(|value| f64::from(*value)));
+            mean.hypot(deviation) > UNUSUAL
+                || (deviation > 0.0
+                    && deviation * UNUSUAL < 1.0
+                    && mean.abs() > UNUSUAL * deviation)
+        };
+        let columns = head.features().into_iter().zip(are_numbers).zip(values.columns());
+        let names = listed(
+            columns
+                .filter(|((_, is_number), column)| *is_number && is_unusual(*column))
+                .map(|((name, _), _)| excerpt(&name)),
+        );
+        (!names.is_empty()).then(|| format!("warning: the numbers in {names} are far from those of other members; do all have the same units?"))
+    }
+
+    fn logit_offsets(&self, labels: &[u16]) -> Vec<f32> {
+        let mut own = vec![0.0; self.classes.len()];
+        labels.iter().for_each(|class| own[usize::from(*class)] += 1.0 / labels.len() as f64);
+        let smoothing = crate::base::tune("SMOOTHING", SMOOTHING);
+        let offset = |((_, rows), own): (&(String, u64), f64)| {
+            (smoothing + (1.0 - smoothing) * own * self.rows as f64 / *rows as f64).ln() as f32
+        };
+        self.classes.iter().zip(own).map(offset).filter(|_| self.classes.len() > 1).collect()
+    }
+}
+
+/// A mean and a deviation as `(scale, offset)`. A constant becomes zero.
+fn affine((mean, deviation): (f64, f64)) -> (f64, f64) {
+    Some((1.0 / deviation, -mean / deviation))
+        .filter(|(scale, offset)| scale.is_finite() && offset.is_finite())
+        .unwrap_or_default()
+}
+
+/// The mean and the deviation of the founders' numbers.
+fn scale_of(mut founders: Vec<Moments>) -> (f64, f64) {
+    founders.retain(|own| own.count > 0);
+    let median = |value: &dyn Fn(&Moments) -> f64| {
+        let mut values = Vec::from_iter(founders.iter().map(value));
+        values.sort_by(f64::total_cmp);
+        values.get(values.len() / 2).copied().unwrap_or(0.0)
+    };
+    let middle = median(&|own| own.mean);
+    let distance = |own: &Moments| (own.mean - middle).hypot(own.deviation);
+    let usual = median(&distance);
+    let counts =
+        |own: &Moments| founders.len() < 3 || usual == 0.0 || distance(own) <= OUTLYING * usual;
+    let Moments { mean, deviation, .. } = Moments::pooled(founders.iter().copied().filter(counts));
+    (mean, deviation)
+}
+
+/// Adds the founders' words to the `known` ones, as far as there is room for the most common. Returns the scales of their features.
+fn merge_words(known: &mut Vec<String>, founders: &[&BTreeMap<String, u64>]) -> Vec<(f64, f64)> {
+    let mut rows = vec![0; known.len()];
+    for (word, count) in founders.iter().copied().flatten() {
+        let place = place_of(word, known).unwrap_or_else(|| {
+            known.push(word.clone());
+            rows.push(0);
+            rows.len() - 1
+        });
+        rows[place] += count;
+    }
+    let all: u64 = rows.iter().sum();
+    let mut words = Vec::from_iter(known.drain(..).zip(rows));
+    words.sort_by_key(|(_, rows)| std::cmp::Reverse(*rows));
+    words.truncate(WORDS_MAX + 1);
+    words.sort();
+    let scale = |(_, rows): &(String, u64)| {
+        let part = |count, mean| Moments { count, mean, deviation: 0.0 };
+        let Moments { mean, deviation, .. } =
+            Moments::pooled([part(all - rows, 0.0), part(*rows, 1.0)].into_iter());
+        (mean, deviation)
+    };
+    known.extend(words.iter().map(|(word, _)| word.clone()));
+    // Two words are one feature, which marks the second one.
+    let scales = words.iter().skip(usize::from(words.len() == 2)).map(scale);
+    scales.chain(words.is_empty().then_some((0.0, 0.0))).collect()
+}
+
+#[cfg(test)]
+mod tests;

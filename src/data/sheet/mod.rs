@@ -1,0 +1,138 @@
+//! The typed table that every file becomes. Numbers, texts and labels are read from it, so they mean the same in each format.
+//!
+//! A text has no types: [`dialect`] finds its cells. Workbooks, Parquet and JSON fill a [`Grid`], whose numbers are marked. So
+//! nobody guesses at their decimal marks. Dates and truth values have one spelling there.
+
+mod dialect;
+mod grid;
+pub(super) mod json;
+pub(super) mod parquet;
+pub(super) mod workbook;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use csv::StringRecord;
+
+use dialect::Cells;
+use grid::Grid;
+
+/// Rows that are looked at to find out how a file is written.
+pub(super) const SAMPLE: usize = 4096;
+
+/// Maximum number of columns.
+const COLUMNS_MAX: usize = 1 << 20;
+
+/// A row as JSON has it.
+pub(super) type Object = serde_json::Map<String, serde_json::Value>;
+
+/// The rows of a file.
+pub(super) struct Sheet<'a> {
+    source: Source<'a>,
+    /// Whether the format says that the first row names the columns.
+    pub(super) has_names: bool,
+    /// The columns whose formulas have no computed values.
+    pub(super) uncomputed: Vec<usize>,
+    /// What is unusual about the file, for people.
+    pub(super) notes: Vec<String>,
+}
+
+enum Source<'a> {
+    Text(Cells<'a>),
+    Typed(Grid),
+}
+
+impl<'a> Sheet<'a> {
+    /// The cells of a text. In a table `of_numbers`, blanks can separate them.
+    pub(super) fn of_text(
+        bytes: &'a [u8],
+        is_tsv: bool,
+        of_numbers: bool,
+    ) -> Result<Sheet<'a>, String> {
+        let (text, note) = super::encoding::text(bytes)?;
+        dialect::check_lines(&text)?;
+        let cells =
+            if of_numbers { Cells::of_numbers(text, is_tsv) } else { Cells::new(text, is_tsv) };
+        if let Some(line) = cells.stray_quote() {
+            return Err(format!("line {line}: a quoted cell is not closed"));
+        }
+        let notes = note.into_iter().chain(cells.notes.iter().cloned()).collect();
+        Ok(Sheet { source: Source::Text(cells), has_names: false, uncomputed: Vec::new(), notes })
+    }
+
+    fn of_grid(grid: Grid, notes: Vec<String>) -> Sheet<'a> {
+        Sheet {
+            has_names: grid.has_names(),
+            source: Source::Typed(grid),
+            uncomputed: Vec::new(),
+            notes,
+        }
+    }
+
+    /// The rows that have any content, without blanks around their cells.
+    pub(super) fn rows(&self) -> Box<dyn Iterator<Item = StringRecord> + '_> {
+        match &self.source {
+            Source::Text(cells) => Box::new(cells.rows()),
+            Source::Typed(grid) => Box::new(grid.rows()),
+        }
+    }
+
+    /// The rows after the first one that help to tell whether it names the columns. Files that were joined have a few copies of it.
+    pub(super) fn sample(&self, first: &StringRecord) -> Vec<StringRecord> {
+        let mut rows: Vec<StringRecord> = self.rows().skip(1).take(SAMPLE).collect();
+        if 20 * rows.iter().filter(|row| repeats(row, first)).count() <= rows.len() {
+            rows.retain(|row| !repeats(row, first));
+        }
+        rows
+    }
+
+    /// The value of a cell that the file marks as a number.
+    pub(super) fn number(&self, row: &StringRecord, column: usize) -> Option<f64> {
+        let Source::Typed(grid) = &self.source else { return None };
+        grid.is_number(row, column).then(|| row[column].parse().ok()).flatten()
+    }
+
+    /// A cell with the blanks that a string of JSON has around it.
+    pub(super) fn whole<'b>(&'b self, row: &'b StringRecord, column: usize) -> &'b str {
+        match &self.source {
+            Source::Text(_) => &row[column],
+            Source::Typed(grid) => grid.whole(row, column),
+        }
+    }
+
+    /// What separates the cells. It hints at the decimal mark of numbers that are written as text.
+    pub(super) fn separator(&self) -> u8 {
+        match &self.source {
+            Source::Text(cells) => cells.separator,
+            Source::Typed(_) => b',',
+        }
+    }
+
+    /// The line where a row begins, from 1. Parquet and lists of JSON count rows.
+    pub(super) fn line_of(&self, row: &StringRecord) -> usize {
+        match &self.source {
+            Source::Text(cells) => cells.line_of(row),
+            Source::Typed(_) => row.position().map_or(0, |position| position.line() as usize),
+        }
+    }
+
+    /// Reports that a pass over the table has come to this row.
+    pub(super) fn report(&self, pass: &'static str, row: &StringRecord) {
+        match &self.source {
+            Source::Text(cells) => cells.report(pass, row),
+            Source::Typed(grid) => {
+                crate::base::progress::report(pass, grid::index_of(row), grid.len())
+            }
+        }
+    }
+}
+
+/// Whether a row is the first one again. A file that was joined to another one may have brought its byte order mark.
+pub(super) fn repeats(row: &StringRecord, first: &StringRecord) -> bool {
+    row.iter().map(|cell| cell.trim_start_matches('\u{feff}')).eq(first)
+}
+
+/// Runs a library that may panic on a damaged file. That must not end the program.
+fn guarded<T>(read: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(read))
+        .unwrap_or_else(|_| Err("its reader gave up; the file is damaged".into()))
+}

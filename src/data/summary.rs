@@ -1,0 +1,250 @@
+//! What a founder tells the run's creator about its own rows. Nothing else of them leaves its machine before training.
+
+use std::collections::BTreeMap;
+use std::mem::discriminant;
+
+use ndarray::{Array2, ArrayView1};
+use serde::{Deserialize, Serialize};
+
+use super::assembly::{are_targets, different, targets};
+use super::cells::position;
+use super::kind::{Kind, WORDS_MAX};
+use super::schema::Outline;
+use super::source::Content;
+use super::{AssembleError, CLASSES_MAX, ROWS_MAX, Raw, Scaling, TableHead, Values};
+
+/// Maximum length of a summary's JSON, in bytes.
+pub const SUMMARY_LEN_MAX: usize = 1 << 20;
+
+/// The summary of a founder's rows.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Summary {
+    /// The number of rows.
+    pub rows: u64,
+    /// The rows of each class.
+    pub classes: BTreeMap<String, u64>,
+    /// The numbers to predict.
+    pub target: Option<Moments>,
+    /// One entry for each column of the run. Images have one for all pixels, and texts none.
+    pub columns: Vec<ColumnSummary>,
+}
+
+/// The summary of a column.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ColumnSummary {
+    /// Numbers, dates, or yes and no.
+    Numbers(Moments),
+    /// The rows of each word.
+    Words(BTreeMap<String, u64>),
+    /// In a sparse table: the least power of two, from 1 on, that no magnitude exceeds.
+    Bound(f64),
+}
+
+/// How many numbers there are, and where. They are rounded to about a hundredth of the deviation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Moments {
+    /// How many are not missing.
+    pub count: u64,
+    /// Their mean.
+    pub mean: f64,
+    /// Their standard deviation.
+    pub deviation: f64,
+}
+
+impl Moments {
+    pub(super) fn of(numbers: impl Iterator<Item = f64> + Clone) -> Moments {
+        let known = numbers.filter(|number| !number.is_nan());
+        Moments::pooled(known.map(|mean| Moments { count: 1, mean, deviation: 0.0 }))
+    }
+
+    /// Those of all numbers of some parts.
+    pub(super) fn pooled(parts: impl Iterator<Item = Moments> + Clone) -> Moments {
+        let parts = parts.filter(|part| part.count > 0);
+        let Some(first) = parts.clone().next() else { return Moments::default() };
+        let count: u64 = parts.clone().map(|part| part.count).sum();
+        let mean_of = |value: &dyn Fn(Moments) -> f64| {
+            parts.clone().map(|part| part.count as f64 * value(part)).sum::<f64>() / count as f64
+        };
+        // Counted from the first mean, equal numbers have no deviation at all.
+        let mean = first.mean + mean_of(&|part| part.mean - first.mean);
+        let deviation = mean_of(&|part| part.deviation.powi(2) + (part.mean - mean).powi(2)).sqrt();
+        if !(deviation > 0.0 && deviation.is_finite()) {
+            return Moments { count, mean: first.mean, deviation: 0.0 };
+        }
+        let digits = (mean.abs() / deviation).log10().ceil().clamp(0.0, 14.0) as usize;
+        let rounded =
+            |value: f64, digits: usize| format!("{value:.digits$e}").parse().unwrap_or(value);
+        Moments { count, mean: rounded(mean, digits + 2), deviation: rounded(deviation, 2) }
+    }
+
+    fn is_valid(&self, rows: u64) -> bool {
+        self.count <= rows
+            && self.mean.is_finite()
+            && (0.0..f64::INFINITY).contains(&self.deviation)
+    }
+}
+
+impl Summary {
+    /// The summary of rows that were read for a run with this outline.
+    pub(super) fn new(raw: &Raw, outline: &Outline) -> Result<Summary, AssembleError> {
+        let (mut classes, mut target) = (BTreeMap::new(), None);
+        match outline.content {
+            Content::Targets => {
+                target = Some(Moments::of(targets(&raw.labels, "training")?.into_iter()))
+            }
+            // Such labels would be rows themselves, and must not leave the machine.
+            _ if are_targets(&raw.labels) => return Err(AssembleError::Numbers),
+            _ if different(&raw.labels).is_some() => return Err(AssembleError::Texts),
+            _ => {
+                raw.labels.iter().for_each(|label| *classes.entry(label.clone()).or_default() += 1)
+            }
+        }
+        if classes.len() > CLASSES_MAX {
+            return Err(AssembleError::ManyClasses(classes.len()));
+        }
+        let columns = match &raw.values {
+            Values::Texts(_) => Vec::new(),
+            Values::Bytes(bytes) => columns(bytes, &raw.head.kinds, outline)?,
+            Values::Numbers(numbers) => columns(numbers, &raw.head.kinds, outline)?,
+        };
+        Ok(Summary { rows: raw.labels.len() as u64, classes, target, columns })
+    }
+
+    /// This summary of a file that was read by its `own` outline, for a run with another one. Columns are matched by their names.
+    /// Also returns the names of those that the file lacks, or has of another kind.
+    pub fn aligned(mut self, own: &Outline, run: &Outline) -> (Summary, Vec<String>) {
+        let (names, mut lacking) = (own.head.names.iter().collect(), Vec::new());
+        if run.head.names.is_empty() {
+            return (self, lacking);
+        }
+        let kind = |head: &TableHead, index: usize| {
+            discriminant(head.kinds.get(index).unwrap_or(&Kind::Number))
+        };
+        let column = |(index, name): (usize, &String)| {
+            let place = position(name, &names)
+                .filter(|place| kind(&own.head, *place) == kind(&run.head, index));
+            place.and_then(|place| self.columns.get(place).cloned()).unwrap_or_else(|| {
+                lacking.push(name.clone());
+                match run.head.kinds.get(index) {
+                    Some(Kind::Words(_)) => ColumnSummary::Words(BTreeMap::new()),
+                    _ => ColumnSummary::Numbers(Moments::default()),
+                }
+            })
+        };
+        self.columns = run.head.names.iter().enumerate().map(column).collect();
+        (self, lacking)
+    }
+
+    /// Reads another founder's summary.
+    ///
+    /// # Errors
+    /// It is malformed, or of other columns than the outline has.
+    pub fn decode(json: &str, outline: &Outline) -> Result<Summary, String> {
+        let summary: Summary =
+            serde_json::from_str(json).map_err(|_| "it is no summary of rows")?;
+        summary.checked(outline)
+    }
+
+    /// This summary, if it is well-formed.
+    ///
+    /// # Errors
+    /// It is not, or is of other columns than the outline has.
+    pub fn checked(self, outline: &Outline) -> Result<Summary, String> {
+        let Summary { rows, classes, target, columns } = &self;
+        let are_counts = |counts: &BTreeMap<String, u64>, most: usize| {
+            counts.len() <= most && counts.values().all(|count| (1..=*rows).contains(count))
+        };
+        let fits = |(index, column): (usize, &ColumnSummary)| match (
+            outline.scaling,
+            column,
+            outline.head.kinds.get(index),
+        ) {
+            (Scaling::Magnitude, ColumnSummary::Bound(bound), _) => {
+                (1.0..f64::INFINITY).contains(bound)
+            }
+            (Scaling::Global, ColumnSummary::Numbers(moments), _) => moments.is_valid(*rows),
+            (Scaling::PerColumn, ColumnSummary::Words(words), Some(Kind::Words(_))) => {
+                are_counts(words, 2 * WORDS_MAX + 1)
+            }
+            (Scaling::PerColumn, ColumnSummary::Numbers(moments), kind) => {
+                !matches!(kind, Some(Kind::Words(_))) && moments.is_valid(*rows)
+            }
+            _ => false,
+        };
+        let is_valid = (1..=ROWS_MAX as u64).contains(rows)
+            && are_counts(classes, CLASSES_MAX)
+            && classes.is_empty() == (outline.content == Content::Targets)
+            && target.is_some_and(|target| target.is_valid(*rows)) == classes.is_empty()
+            && (outline.scaling == Scaling::Magnitude || columns.len() == outline.summarized())
+            && columns.iter().enumerate().all(fits);
+        is_valid.then_some(self).ok_or_else(|| "it does not fit the columns of this run".into())
+    }
+}
+
+/// The summaries of a table's columns, which hold these `kinds`.
+fn columns<T: Copy + Into<f64>>(
+    values: &Array2<T>,
+    kinds: &[Kind],
+    outline: &Outline,
+) -> Result<Vec<ColumnSummary>, AssembleError> {
+    fn numbers<T: Copy + Into<f64>>(
+        column: ArrayView1<'_, T>,
+    ) -> impl Iterator<Item = f64> + Clone {
+        column.into_iter().map(|value| (*value).into())
+    }
+    let has_words = !kinds.is_empty();
+    if outline.scaling != Scaling::Magnitude
+        && !has_words
+        && (values.ncols() != outline.features || !outline.head.kinds.is_empty())
+    {
+        return Err(AssembleError::Features { found: values.ncols(), run: outline.features });
+    }
+    let bound = |column| {
+        ColumnSummary::Bound(
+            numbers(column).fold(1.0, |most, value| value.abs().max(most)).log2().ceil().exp2(),
+        )
+    };
+    let moments = |column| ColumnSummary::Numbers(Moments::of(numbers(column)));
+    Ok(match outline.scaling {
+        Scaling::Magnitude => values.columns().into_iter().map(bound).collect(),
+        Scaling::Global => {
+            let all = Moments::of(values.iter().map(|value| (*value).into()));
+            vec![ColumnSummary::Numbers(Moments { count: values.nrows() as u64, ..all })]
+        }
+        Scaling::PerColumn if !has_words => values.columns().into_iter().map(moments).collect(),
+        Scaling::PerColumn => {
+            let mut first = 0;
+            let column = |kind: &Kind| {
+                first += kind.features();
+                let feature = |index: usize| values.column(first - kind.features() + index);
+                let Kind::Words(words) = kind else {
+                    return if *kind == Kind::Text {
+                        ColumnSummary::Numbers(Moments::default())
+                    } else {
+                        moments(feature(0))
+                    };
+                };
+                let rows = |word: usize| {
+                    let (feature, marks) = if words.len() > 2 {
+                        (feature(word), 1.0)
+                    } else {
+                        (feature(0), word as f64)
+                    };
+                    numbers(feature).filter(|value| *value == marks).count() as u64
+                };
+                ColumnSummary::Words(
+                    words
+                        .iter()
+                        .cloned()
+                        .zip((0..words.len()).map(rows))
+                        .filter(|(_, rows)| *rows > 0)
+                        .collect(),
+                )
+            };
+            kinds.iter().map(column).collect()
+        }
+    })
+}
