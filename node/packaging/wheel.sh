@@ -4,6 +4,8 @@ set -eu
 cd "$(dirname "$0")/../python"
 target=$(cd ../.. && pwd)/target
 host=$(rustc -vV | sed -n 's/^host: //p')
+trap 'rm -f LICENSE-THIRD-PARTY' EXIT
+python3 ../packaging/notices.py "$host" > LICENSE-THIRD-PARTY
 # Naming the target keeps the flag away from build scripts and macros.
 RUSTFLAGS='-C target-feature=+crt-static' \
     MATURIN_PEP517_ARGS="--target $host --compatibility manylinux2014" \

@@ -29,7 +29,7 @@ fn friends_train_in_the_background_until_they_are_stopped() {
     home.run("stop --data-dir a", 0);
     wait_until("the friend waits", || is_checked(4));
     home.run("stop", 0);
-    assert!(is_checked(1) && home.run("list", 0).stdout.is_empty());
+    assert!(is_checked(1) && !home.run("list", 0).stdout.contains("process"));
 }
 
 #[test]
@@ -42,5 +42,22 @@ fn a_start_that_fails_says_why_and_a_killed_node_is_not_listed() {
     let listed = home.run("list", 0).stdout;
     let process = listed.split_whitespace().skip_while(|word| *word != "process").nth(1).unwrap();
     assert!(Command::new("kill").args(["-KILL", process]).status().unwrap().success());
-    wait_until("the node is gone", || home.run("list", 0).stdout.is_empty());
+    wait_until("the node is gone", || !home.run("list", 0).stdout.contains("process"));
+}
+
+#[test]
+fn a_long_data_directory_works_and_flags_win_over_variables() {
+    let (home, directory) = (Home::new(), "long-".repeat(30));
+    home.run("init --members 1 --data clean.csv --rounds 100000", 0);
+    let run = |line: &str| {
+        let mut command = home.command(line);
+        command.env("RUMORMILL_DATA_DIR", &directory).env("RUMORMILL_PAGE", "127.0.0.1:0");
+        run_command(&mut command)
+    };
+    let started = run(&format!("start node {FLAGS}"));
+    assert!(started.code == 0 && !started.stderr.contains("http://"), "{started:#?}");
+    wait_until("the node trains", || run("status --check").code == 0);
+    let stopped = run("stop --all");
+    assert!(stopped.code == 0 && stopped.stderr.contains(&directory), "{stopped:#?}");
+    assert!(!home.run("list", 0).stdout.contains("process"));
 }

@@ -11,6 +11,7 @@ fn service(home: &Home, line: &str, code: i32) -> Ended {
         let _ = std::os::unix::fs::symlink(script, home.path(name));
     }
     let mut command = home.command(&format!("service {line}"));
+    command.env("CUDA_VISIBLE_DEVICES", "1").env("no_proxy", "localhost").env("EDITOR", "ed");
     let ended =
         run_command(command.env("PATH", home.path("")).env("XDG_CONFIG_HOME", home.path("")));
     assert_eq!(ended.code, code, "{line}: {ended:#?}");
@@ -21,7 +22,7 @@ fn service(home: &Home, line: &str, code: i32) -> Ended {
 fn a_service_waits_for_a_late_disk_stops_cleanly_and_is_removed() {
     let home = Home::new();
     home.run("init --members 1 --data clean.csv --rounds 8", 0);
-    service(
+    let installed = service(
         &home,
         "install --name t node --no-mdns --no-page --listen 127.0.0.1:0 --timeout 120",
         0,
@@ -30,6 +31,10 @@ fn a_service_waits_for_a_late_disk_stops_cleanly_and_is_removed() {
         (home.path("systemd/user/rumormill-t.service"), home.path("rumormill/rumormill-t.json"));
     assert!(std::fs::read_to_string(&unit).unwrap().contains(&format!("\"run\" {job:?}")));
     assert_eq!(job.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(installed.stderr.contains("disable-linger"), "{installed:#?}");
+    let kept = std::fs::read_to_string(&job).unwrap();
+    let is_kept = ["CUDA_VISIBLE_DEVICES", "no_proxy", "\"EDITOR"].map(|name| kept.contains(name));
+    assert_eq!(is_kept, [true, true, false]);
 
     std::fs::rename(home.path("clean.csv"), home.path("away")).unwrap();
     let running =

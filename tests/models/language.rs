@@ -94,7 +94,7 @@ fn write_reviews(path: &Path) {
 }
 
 /// Writes a model and data to a folder. Returns the arguments that name them.
-fn prepared(folder: &Path, seed: u32) -> Vec<String> {
+pub(super) fn prepared(folder: &Path, seed: u32) -> Vec<String> {
     let (model, data) = (folder.join(format!("model-{seed}")), folder.join("reviews.tsv"));
     write_model(&model, seed);
     write_reviews(&data);

@@ -4,5 +4,7 @@ pub(crate) mod checkpoints;
 pub(crate) mod convergence;
 pub(crate) mod device;
 #[cfg(feature = "language")]
+pub(crate) mod hub;
+#[cfg(feature = "language")]
 pub(crate) mod language;
 pub(crate) mod python;

@@ -175,7 +175,7 @@ fn an_invited_run_lets_in_who_has_a_ticket_and_each_ticket_once() {
     let second = start("join", &folder.path().join("b"), &guest);
     second.wait_for("this node is a member");
     let third = start("join", &folder.path().join("c"), &guest).end();
-    assert!(third.code == 1 && third.stderr.contains("this ticket is used up"), "{third:#?}");
+    assert!(third.code == 1 && third.stderr.contains("ticket is used up"), "{third:#?}");
     first.wait_for(&certified(119));
     second.wait_for(&certified(119));
     let hashes = [first, second].map(|node| {

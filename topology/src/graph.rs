@@ -208,6 +208,35 @@ pub struct TopologyBuilder {
     merged: Option<Merged>,
     /// Whether a reader took a bare number at an edge as its rate. The user is then warned.
     pub(crate) has_bare_rates: bool,
+    /// They become the rates of edges that have none.
+    pub(crate) weights: Weights,
+    /// What a reader has guessed or left out.
+    pub(crate) warnings: Vec<Warning>,
+}
+
+/// The attribute `weight` of edges, by their ends. A weight that cannot be a rate is `None`.
+#[derive(Debug, Default)]
+pub(crate) struct Weights(BTreeMap<(usize, usize), Option<f64>>);
+
+impl Weights {
+    /// Reads a weight as a file has it. Text that is no number gives NaN.
+    pub(crate) fn number(text: &str) -> f64 {
+        text.trim().trim_matches(['"', '\'']).parse().unwrap_or(f64::NAN)
+    }
+
+    /// Notes the weight of an edge that was added, if it has one. The weights of a repeated edge must agree.
+    pub(crate) fn note(&mut self, a: usize, b: usize, weight: Option<f64>) {
+        let Some(weight) = weight else { return };
+        let rate = Some(weight).filter(|weight| weight.is_finite() && *weight > 0.0);
+        let known = self.0.entry((a.min(b), a.max(b))).or_insert(rate);
+        if *known != rate {
+            *known = None;
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
 }
 
 #[derive(Debug)]
@@ -331,22 +360,55 @@ impl TopologyBuilder {
         Ok(())
     }
 
+    /// Whether these nodes are joined.
+    pub(crate) fn has_edge(&self, a: usize, b: usize) -> bool {
+        self.edges.contains_key(&(a.min(b), a.max(b)))
+    }
+
+    /// Names the nodes by their labels, one for each. If a label is repeated or cannot be a name, all names stay, with a
+    /// warning.
+    pub(crate) fn name_by(&mut self, labels: &[String]) {
+        assert_eq!(labels.len(), self.names.len());
+        let mut named = Self::new();
+        match labels.iter().position(|label| named.add_node(label).is_err()) {
+            None => (self.names, self.indices) = (named.names, named.indices),
+            Some(i) => self.warnings.push(Warning::LabelsIgnored { node: self.names[i].clone() }),
+        }
+    }
+
+    /// Gives each edge without a rate its weight as rate. If one of these weights cannot be a rate, they mean something
+    /// else, and none is used.
+    fn take_weights_as_rates(&mut self) {
+        let Weights(mut weights) = std::mem::take(&mut self.weights);
+        weights.retain(|ends, _| self.edges.get(ends).is_some_and(|edge| edge.rate.is_none()));
+        if let Some((&(a, b), _)) = weights.iter().find(|(_, rate)| rate.is_none()) {
+            let (a, b) = (self.names[a].clone(), self.names[b].clone());
+            self.warnings.push(Warning::WeightsIgnored { a, b });
+            return;
+        }
+        self.has_bare_rates |= !weights.is_empty();
+        for (ends, rate) in weights {
+            self.edges.entry(ends).or_default().rate = rate;
+        }
+    }
+
     /// The finished topology, and warnings for the user about how it was made.
     ///
     /// # Errors
     ///
     /// [`TopologyError::Empty`] if no node was added.
-    pub fn finish(self) -> Result<(Topology, Vec<Warning>), TopologyError> {
+    pub fn finish(mut self) -> Result<(Topology, Vec<Warning>), TopologyError> {
         if self.names.is_empty() {
             return Err(TopologyError::Empty);
         }
+        self.take_weights_as_rates();
         let merged = self.merged.map(|Merged { first: (a, b), count }| Warning::MergedEdges {
             count,
             a: self.names[a].clone(),
             b: self.names[b].clone(),
         });
         let guessed = self.has_bare_rates.then_some(Warning::NumbersReadAsRates);
-        let warnings = merged.into_iter().chain(guessed).collect();
+        let warnings = merged.into_iter().chain(guessed).chain(self.warnings).collect();
         let mut graph = UnGraph::with_capacity(self.names.len(), self.edges.len());
         for name in self.names {
             graph.add_node(name);
@@ -429,8 +491,27 @@ pub enum Warning {
         /// Its other end.
         b: String,
     },
-    /// A bare number at an edge was read as its rate.
+    /// A weight or a bare number at an edge was read as its rate.
     NumbersReadAsRates,
+    /// The weight of an edge cannot be a rate, so no weight is used.
+    WeightsIgnored {
+        /// One end of the first such edge.
+        a: String,
+        /// Its other end.
+        b: String,
+    },
+    /// The labels of the nodes cannot be their names, so their numbers are.
+    LabelsIgnored {
+        /// The first node whose label is repeated or cannot be a name.
+        node: String,
+    },
+    /// The first line of an edge list joins two nodes that have no other edge. It may be a header.
+    PossibleHeader {
+        /// The first word of the line.
+        a: String,
+        /// The second word.
+        b: String,
+    },
 }
 
 impl fmt::Display for Warning {
@@ -445,8 +526,23 @@ impl fmt::Display for Warning {
                  reversed edges are one edge here"
             ),
             Self::NumbersReadAsRates => {
-                write!(f, "bare numbers at the edges were read as rates in exchanges a second")
+                write!(
+                    f,
+                    "weights or bare numbers at the edges were read as rates in exchanges a second"
+                )
             }
+            Self::WeightsIgnored { a, b } => write!(
+                f,
+                "the weights of the edges are not read as rates: that of {a:?} – {b:?} is not one number above 0"
+            ),
+            Self::LabelsIgnored { node } => write!(
+                f,
+                "nodes are named by their numbers: the label of node {node} is repeated or cannot be a name"
+            ),
+            Self::PossibleHeader { a, b } => write!(
+                f,
+                "the first line was read as an edge, but {a:?} and {b:?} occur nowhere else; if it is a header, begin it with #"
+            ),
         }
     }
 }

@@ -512,6 +512,11 @@ impl Scenario {
         let shown = path.display();
         let text = std::fs::read_to_string(path)
             .map_err(|error| Usage(format!("cannot read scenario {shown}: {error}")))?;
+        if text.parse::<toml::Table>().is_ok_and(|keys| keys.is_empty()) {
+            return Err(Usage(format!(
+                "{shown} is empty; a scenario needs at least one key, such as `nodes = 8`"
+            )));
+        }
         let mut scenario: Scenario =
             toml::from_str(&text).map_err(|error| Usage(format!("{shown}: {error}")))?;
         if let Some(probe_ms) = scenario.compute.probe_ms {

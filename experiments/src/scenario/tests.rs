@@ -416,3 +416,12 @@ fn a_slow_member_or_one_that_withholds_its_records_does_not_hold_the_sparse_meth
         );
     }
 }
+
+#[test]
+fn a_scenario_without_a_key_is_refused() {
+    let folder = folder();
+    for text in ["", "\n# later\n"] {
+        let said = prepared(folder.path(), text).map(drop).unwrap_err().to_string();
+        assert!(said.contains("scenario.toml is empty"), "{said}");
+    }
+}

@@ -193,9 +193,14 @@ fn raise_file_limit() {
     #[cfg(unix)]
     {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-        let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-        // Without success, the old limit stays. It is named when it is hit.
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+        /// macOS calls its maximum unlimited, but may refuse more than this.
+        const OPEN_MAX: u64 = 10_240;
+        let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+        let set = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
+        if set(maximum).is_err() && current.is_some_and(|current| current < OPEN_MAX) {
+            // Without success, the old limit stays. It is named when it is hit.
+            let _ = set(Some(OPEN_MAX));
+        }
     }
 }
 

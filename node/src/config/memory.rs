@@ -1,10 +1,62 @@
 //! The system's memory figures. They are `None` on systems without Linux's `/proc`.
 
 use std::fs::read_to_string;
+use std::path::Path;
 
-/// Bytes of memory that are still available to programs.
+/// Bytes of memory that are still available to this process: on the machine, and within the limits of its container or service.
 pub fn available() -> Option<usize> {
-    bytes(&read_to_string("/proc/meminfo").ok()?, "MemAvailable:")
+    let machine = bytes(&read_to_string("/proc/meminfo").ok()?, "MemAvailable:")?;
+    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    Some(machine.min(left_in_cgroups(Path::new("/sys/fs/cgroup"), &groups).unwrap_or(usize::MAX)))
+}
+
+/// The fewest bytes that a cgroup of this process, or one above it, has left. `groups` is the text of `/proc/self/cgroup`.
+fn left_in_cgroups(root: &Path, groups: &str) -> Option<usize> {
+    let left = groups.lines().filter_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (root, files) = match controllers {
+            "" => (root.to_owned(), &CGROUP_V2),
+            "memory" => (root.join("memory"), &CGROUP_V1),
+            _ => return None,
+        };
+        // A container may see its own group as the root, whatever its name is.
+        let above = Path::new(group.trim_start_matches('/')).ancestors();
+        above.filter_map(|group| files.left(&root.join(group))).min()
+    });
+    left.min()
+}
+
+/// How a version of cgroups names its figures of memory.
+struct CgroupFiles {
+    limit: &'static str,
+    used: &'static str,
+    /// The lines of `memory.stat` for the page cache, which counts as used but is given back.
+    cache: [&'static str; 2],
+}
+
+const CGROUP_V1: CgroupFiles = CgroupFiles {
+    limit: "memory.limit_in_bytes",
+    used: "memory.usage_in_bytes",
+    cache: ["total_active_file", "total_inactive_file"],
+};
+
+const CGROUP_V2: CgroupFiles = CgroupFiles {
+    limit: "memory.max",
+    used: "memory.current",
+    cache: ["active_file", "inactive_file"],
+};
+
+impl CgroupFiles {
+    /// Bytes until the limit of the group with this folder. `None` without a limit.
+    fn left(&self, group: &Path) -> Option<usize> {
+        let number = |name| read_to_string(group.join(name)).ok()?.trim().parse::<usize>().ok();
+        let (limit, used) = (number(self.limit)?, number(self.used)?);
+        let stat = read_to_string(group.join("memory.stat")).unwrap_or_default();
+        let lines = stat.lines().filter_map(|line| line.split_once(' '));
+        let cache = lines.filter(|(name, _)| self.cache.contains(name));
+        let cache: usize = cache.filter_map(|(_, bytes)| bytes.parse::<usize>().ok()).sum();
+        Some(limit.saturating_sub(used.saturating_sub(cache)))
+    }
 }
 
 /// The largest number of bytes that this process has used so far.
@@ -22,6 +74,28 @@ fn bytes(text: &str, name: &str) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_tightest_cgroup_counts_without_its_page_cache() {
+        let root = tempfile::tempdir().unwrap();
+        for (name, text) in [
+            ("pod/memory.max", "1000\n"),
+            ("pod/memory.current", "700\n"),
+            ("pod/memory.stat", "anon 400\nactive_file 100\ninactive_file 200\n"),
+            ("pod/node/memory.max", "max\n"),
+            ("pod/node/memory.current", "50\n"),
+            ("memory/memory.limit_in_bytes", "500\n"),
+            ("memory/memory.usage_in_bytes", "100\n"),
+        ] {
+            let path = root.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        let left = |groups| left_in_cgroups(root.path(), groups);
+        assert_eq!(left("0::/pod/node\n"), Some(600));
+        assert_eq!(left("5:cpu:/pod\n4:memory:/docker/1f\n0::/\n"), Some(400));
+        assert_eq!((left("0::/\n"), left("")), (None, None));
+    }
 
     #[test]
     fn a_line_is_read_in_bytes() {

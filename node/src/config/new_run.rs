@@ -189,6 +189,10 @@ impl RunArgs {
             || schema.map_or_else(|| source.load(&look), |schema| source.load_own(schema, &look));
         let dataset = Arc::new(busy("reading the data", load)?);
         defaults::question_classes(self, &dataset)?;
+        if let Some(weights) = &self.inputs.weights {
+            // The size of the weights decides on adapters. A failed download must not count as small weights.
+            crate::config::hub::located(weights.as_ref())?;
+        }
         let (spec, trial_score) =
             busy("choosing a model", || defaults::model(self, named, &dataset, schema));
         let (objective, mut base) =

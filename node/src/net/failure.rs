@@ -78,7 +78,7 @@ fn describe_transport(
         TransportError::MultiaddrNotSupported(_) => {
             return (
                 "this kind of address is not supported".into(),
-                "use /ip4/…/tcp/PORT or /ip4/…/udp/PORT/quic-v1, or turn on DNS for names",
+                "use HOST:PORT, /ip4/…/tcp/PORT or /ip4/…/udp/PORT/quic-v1",
             );
         }
         TransportError::Other(error) => error,

@@ -50,6 +50,7 @@ mod failure;
 mod fetch;
 mod heartbeat;
 mod limits;
+mod names;
 mod network;
 mod redial;
 mod relay_server;

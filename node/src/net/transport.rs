@@ -19,9 +19,10 @@ use libp2p::core::transport::Boxed;
 use libp2p::core::upgrade;
 use libp2p::futures::{AsyncRead, AsyncWrite};
 use libp2p::identity::Keypair;
-use libp2p::{PeerId, Transport, dns, noise, quic, relay, tcp, yamux};
+use libp2p::{PeerId, Transport, noise, quic, relay, tcp, yamux};
 
 use super::heartbeat::Heartbeat;
+use super::names::WithNames;
 use super::throttle::{Throttle, Turn};
 
 /// Bytes since the start over all connections, and the limit on those that are sent.
@@ -69,15 +70,8 @@ pub(super) fn build(
     let mut yamux = yamux::Config::default();
     yamux.set_max_num_streams(STREAMS_MAX);
 
-    let direct = || tcp_and_quic(keypair, counts, silence_max, &noise, &yamux);
-    let direct = if with_dns {
-        dns::tokio::Transport::system(direct()).map(Transport::boxed).unwrap_or_else(|error| {
-            tracing::warn!(%error, "no name resolution: only numeric addresses can be dialed");
-            direct()
-        })
-    } else {
-        direct()
-    };
+    let direct = tcp_and_quic(keypair, counts, silence_max, &noise, &yamux);
+    let direct = if with_dns { WithNames::new(direct).boxed() } else { direct };
     Ok(match relay {
         Some(relay) => {
             let relayed = relay

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::OPEN_HEIGHTS;
+use super::announcing::Announcing;
 use crate::base::clock::PoissonClock;
 use crate::base::id::{NodeId, Origin};
 use crate::base::time::Time;
@@ -27,6 +28,7 @@ pub(super) struct Link {
     /// Heights below this one are forgotten.
     oldest: u64,
     pub(super) exchanges: Exchanges,
+    pub(super) announcing: Announcing,
     pub(super) frames: LinkFrames,
     pub(super) records: KnownRecords,
     pub(super) news: LinkNews,
@@ -160,6 +162,7 @@ impl Link {
                 answered_at: None,
                 round_trip_s: None,
             },
+            announcing: Announcing::default(),
             frames: LinkFrames { send_full: true, ..LinkFrames::default() },
             records: KnownRecords::default(),
             news: LinkNews::default(),

@@ -5,6 +5,7 @@
 //! trips, both nodes hold the same, unless a frame was full. Lists of what a node holds contain only changes since the last
 //! list on the link.
 
+mod announcing;
 mod edge_rate;
 mod history;
 mod link;
@@ -188,10 +189,16 @@ impl Neighbors {
             return false;
         }
         if let Some(present) = deciding.present(now) {
-            self.send_frame(peer, &Frame::Start { present, founding: None }, out);
+            if link.announcing.sends(present.iter().map(|node| node.id).collect(), now) {
+                self.send_frame(peer, &Frame::Start { present, founding: None }, out);
+            }
             return false;
         }
-        link.fire(run.config.answer_wait_min, now)
+        if link.announcing.end() {
+            let founding = deciding.state().founding().cloned();
+            self.send_frame(peer, &Frame::Start { present: Vec::new(), founding }, out);
+        }
+        self.link_mut(peer).fire(run.config.answer_wait_min, now)
     }
 
     /// Tells neighbors on slow links at once what this node said in the decision. An exchange with them may be under

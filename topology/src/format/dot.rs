@@ -3,9 +3,14 @@
 //! Supported are `graph`, node and edge statements with attributes, chains `a -- b -- c`, flat groups `a -- {b c}` and
 //! defaults such as `edge [rate=2]`. Subgraphs are read as parts of the graph. Ports are ignored. In a quoted name,
 //! `\"` is a quote and `\\` is one backslash. (Graphviz itself keeps both characters.) Directed graphs are refused.
+//!
+//! petgraph's `Dot` numbers the nodes, and writes all weights as labels. So if all nodes are whole numbers, their labels
+//! are their names, and the labels of edges are their weights.
+
+use std::collections::BTreeMap;
 
 use super::{ParseError, Parsed, Source, set_attribute};
-use crate::graph::{Attributes, EDGES_MAX, Topology, TopologyBuilder, TopologyError};
+use crate::graph::{Attributes, EDGES_MAX, Topology, TopologyBuilder, TopologyError, Weights};
 
 pub(super) fn detect(content: &str) -> bool {
     let mut lexer = Lexer { content, offset: 0 };
@@ -32,6 +37,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let mut parser = Parser::new(source, lexer)?;
     parser.header()?;
     parser.statements()?;
+    parser.use_labels();
     source.finish(parser.builder)
 }
 
@@ -159,14 +165,58 @@ struct Parser<'a> {
     token: Token,
     builder: TopologyBuilder,
     /// The edge defaults of the graph and of each open subgraph.
-    defaults: Vec<Attributes>,
+    defaults: Vec<List>,
+    /// The labels of nodes, by their numbers.
+    node_labels: BTreeMap<usize, String>,
+    edge_labels: Weights,
+}
+
+/// What the attribute lists of an edge say.
+#[derive(Clone, Copy, Default)]
+struct List {
+    attributes: Attributes,
+    weight: Option<f64>,
+    /// The label as a weight, if it has a digit.
+    label: Option<f64>,
+}
+
+/// A label without what Rust's `{:?}` adds to a string, and `{:#?}` to any value.
+fn plain_label(label: &str) -> String {
+    let label = label.strip_suffix("\\l").unwrap_or(label);
+    serde_json::from_str(label).unwrap_or_else(|_| label.to_owned())
 }
 
 impl<'a> Parser<'a> {
     fn new(source: &'a Source<'a>, mut lexer: Lexer<'a>) -> Result<Self, ParseError> {
         let token = lexer.next().map_err(|(offset, expected)| source.expected(offset, expected))?;
         let builder = TopologyBuilder::new();
-        Ok(Self { source, lexer, token, builder, defaults: vec![Attributes::default()] })
+        let (node_labels, edge_labels) = Default::default();
+        Ok(Self {
+            source,
+            lexer,
+            token,
+            builder,
+            defaults: vec![List::default()],
+            node_labels,
+            edge_labels,
+        })
+    }
+
+    /// Takes labels as names and weights, if the nodes are numbered as petgraph does it.
+    fn use_labels(&mut self) {
+        let count = self.builder.node_count();
+        let is_number = |i| self.builder.name(i).is_some_and(|name| name.parse::<usize>().is_ok());
+        if !(0..count).all(is_number) {
+            return;
+        }
+        if self.builder.weights.is_empty() {
+            self.builder.weights = std::mem::take(&mut self.edge_labels);
+        }
+        let labels: Vec<String> = std::mem::take(&mut self.node_labels).into_values().collect();
+        // Nodes without a weight have the label "()".
+        if labels.len() == count && labels.iter().any(|label| label != "()") {
+            self.builder.name_by(&labels);
+        }
     }
 
     /// Returns the current token and moves to the next one.
@@ -249,7 +299,7 @@ impl<'a> Parser<'a> {
                 }
                 TokenKind::Id(_) if self.at_word("graph") || self.at_word("node") => {
                     self.take()?;
-                    self.lists(&mut Attributes::default())?;
+                    self.lists(&mut List::default())?;
                 }
                 TokenKind::Id(_) if self.at_word("edge") => {
                     self.take()?;
@@ -263,7 +313,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn default(&self) -> Attributes {
+    fn default(&self) -> List {
         *self.defaults.last().expect("the graph itself is open")
     }
 
@@ -284,7 +334,8 @@ impl<'a> Parser<'a> {
             self.text("a value")?;
             return Ok(());
         }
-        let mut group = vec![self.node(&name, offset)?];
+        let first = self.node(&name, offset)?;
+        let mut group = vec![first];
         let mut edges = Vec::new();
         while matches!(self.token.kind, TokenKind::Line | TokenKind::Arrow) {
             let dash = self.take()?;
@@ -300,12 +351,17 @@ impl<'a> Parser<'a> {
             }
             group = next;
         }
-        let mut attributes = self.default();
-        self.lists_of(&mut attributes, edges.is_empty())?;
+        let mut list = self.default();
+        let label = self.lists_of(&mut list, edges.is_empty())?;
+        if let Some(label) = label.filter(|_| group == [first] && edges.is_empty()) {
+            self.node_labels.insert(first, label);
+        }
         for (a, b, offset) in edges {
             self.builder
-                .add_edge(a, b, attributes)
+                .add_edge(a, b, list.attributes)
                 .map_err(|error| self.source.refuse(offset, error))?;
+            self.builder.weights.note(a, b, list.weight);
+            self.edge_labels.note(a, b, list.label);
         }
         Ok(())
     }
@@ -339,19 +395,26 @@ impl<'a> Parser<'a> {
         Ok(group)
     }
 
-    fn lists(&mut self, attributes: &mut Attributes) -> Result<(), ParseError> {
-        self.lists_of(attributes, false)
+    fn lists(&mut self, list: &mut List) -> Result<(), ParseError> {
+        self.lists_of(list, false).map(drop)
     }
 
-    /// Reads attribute lists `[a=1, b=2][c=3]` of an edge or a node. Those of a node are ignored.
-    fn lists_of(&mut self, attributes: &mut Attributes, is_node: bool) -> Result<(), ParseError> {
+    /// Reads attribute lists `[a=1, b=2][c=3]` of an edge or a node. Returns the label, which alone counts for a node.
+    fn lists_of(&mut self, list: &mut List, is_node: bool) -> Result<Option<String>, ParseError> {
+        let mut label = None;
         while self.take_if(&TokenKind::OpenList)? {
             while !self.take_if(&TokenKind::CloseList)? {
                 let (name, _) = self.text("an attribute or ]")?;
                 if self.take_if(&TokenKind::Equals)? {
                     let (value, offset) = self.text("a value")?;
-                    if !is_node {
-                        set_attribute(attributes, &name, &value).map_err(|()| {
+                    if name == "label" {
+                        let text = label.insert(plain_label(&value));
+                        let has_digit = text.contains(|c: char| c.is_ascii_digit());
+                        list.label = has_digit.then(|| Weights::number(text));
+                    } else if name == "weight" {
+                        list.weight = Some(Weights::number(&value));
+                    } else if !is_node {
+                        set_attribute(&mut list.attributes, &name, &value).map_err(|()| {
                             self.source.expected(offset, format!("a number for {name}"))
                         })?;
                     }
@@ -359,7 +422,7 @@ impl<'a> Parser<'a> {
                 self.take_if(&TokenKind::Separator)?;
             }
         }
-        Ok(())
+        Ok(label)
     }
 }
 

@@ -15,13 +15,14 @@
 //! - A single name on a line is a node.
 //! - A single whole number on the first line is a number of nodes (decentralizepy). They are named "0", "1", …, and
 //!   edges may use only these names.
-//! - A file with a header line such as `source,target,weight` is read as a table.
+//! - A file with a header line such as `source,target,weight` is read as a table. Other words in a header cannot be
+//!   told from an edge, so they only get a warning.
 
 use super::adjacency::{lines, plain_number};
 use super::edge_table;
 use super::json::{members_of, quote};
 use super::{ParseError, Parsed, Source, set_attribute};
-use crate::graph::{Attributes, Topology, TopologyBuilder, TopologyError};
+use crate::graph::{Attributes, Topology, TopologyBuilder, TopologyError, Warning, Weights};
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     if let Some(table) = edge_table::read(source) {
@@ -43,7 +44,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
 /// Reads the list. `separator` alone separates the parts, if it is given.
 fn read_with(source: &Source<'_>, separator: Option<char>) -> Result<Parsed, ParseError> {
     let mut builder = TopologyBuilder::new();
-    let mut counted = false;
+    let (mut counted, mut begins_with_edge) = (false, false);
     for (offset, text) in lines(source.content) {
         let mut line = Line { source, rest: text.trim_end(), offset, separator };
         let Some(first) = line.name()? else { continue };
@@ -62,6 +63,7 @@ fn read_with(source: &Source<'_>, separator: Option<char>) -> Result<Parsed, Par
             }
             continue;
         };
+        begins_with_edge |= builder.node_count() == 0;
         let mut node = |token: &ListToken| match counted {
             true => builder
                 .node(&token.name)
@@ -70,10 +72,23 @@ fn read_with(source: &Source<'_>, separator: Option<char>) -> Result<Parsed, Par
         };
         let a = node(&first).map_err(|error| source.refuse(first.offset, error))?;
         let b = node(&second).map_err(|error| source.refuse(second.offset, error))?;
-        let attributes = line.attributes(&mut builder)?;
+        let (attributes, weight) = line.attributes(&mut builder)?;
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(first.offset, error))?;
+        builder.weights.note(a, b, weight);
     }
-    source.finish(builder)
+    let mut parsed = source.finish(builder)?;
+    if begins_with_edge && may_be_header(&parsed.topology) {
+        let [a, b] = [0, 1].map(|i| parsed.topology.name(i).to_owned());
+        parsed.warnings.push(Warning::PossibleHeader { a, b });
+    }
+    Ok(parsed)
+}
+
+/// Whether the first two nodes are named by words, and are joined to each other but not to the rest.
+fn may_be_header(topology: &Topology) -> bool {
+    let is_apart = |i: usize| topology.neighbors(i) == [1 - i];
+    let is_word = |i: usize| topology.name(i).parse::<f64>().is_err();
+    topology.node_count() > 2 && (0..2).all(|i| is_apart(i) && is_word(i))
 }
 
 struct ListToken {
@@ -147,12 +162,15 @@ impl<'a> Line<'a> {
         Err(self.source.expected_but(self.offset, format!("a closing {quote}"), "none on the line"))
     }
 
-    /// Reads the rest of the line: nothing, a rate, or a dictionary.
-    fn attributes(&mut self, builder: &mut TopologyBuilder) -> Result<Attributes, ParseError> {
-        let mut attributes = Attributes::default();
+    /// Reads the rest of the line: nothing, a rate, or a dictionary. Returns the attributes and the weight.
+    fn attributes(
+        &mut self,
+        builder: &mut TopologyBuilder,
+    ) -> Result<(Attributes, Option<f64>), ParseError> {
+        let (mut attributes, mut weight) = (Attributes::default(), None);
         match self.rest.bytes().next() {
-            None | Some(b'#' | b'%') => return Ok(attributes),
-            Some(b'{') => self.dictionary(&mut attributes)?,
+            None | Some(b'#' | b'%') => return Ok((attributes, weight)),
+            Some(b'{') => weight = self.dictionary(&mut attributes)?,
             Some(_) => {
                 let start = self.offset;
                 let number = self.word();
@@ -165,7 +183,7 @@ impl<'a> Line<'a> {
         }
         self.skip_blank();
         match self.rest.bytes().next() {
-            None | Some(b'#' | b'%') => Ok(attributes),
+            None | Some(b'#' | b'%') => Ok((attributes, weight)),
             Some(_) => Err(self.source.expected(self.offset, "the end of the line")),
         }
     }
@@ -178,8 +196,9 @@ impl<'a> Line<'a> {
         self.advance(end.unwrap_or(self.rest.len()))
     }
 
-    /// Reads a flat dictionary. Values that are not numbers are allowed only for unknown names.
-    fn dictionary(&mut self, attributes: &mut Attributes) -> Result<(), ParseError> {
+    /// Reads a flat dictionary and returns its weight. Values that are not numbers are allowed only for unknown names.
+    fn dictionary(&mut self, attributes: &mut Attributes) -> Result<Option<f64>, ParseError> {
+        let mut weight = None;
         self.advance(1);
         loop {
             self.skip_blank();
@@ -197,6 +216,9 @@ impl<'a> Line<'a> {
                     let start = self.offset;
                     let value = self.value()?;
                     if value != "None" && value != "null" {
+                        if key == "weight" {
+                            weight = Some(Weights::number(value));
+                        }
                         set_attribute(attributes, key, value).map_err(|()| {
                             self.source.expected(start, format!("a number for {key}"))
                         })?;
@@ -212,7 +234,7 @@ impl<'a> Line<'a> {
             }
         }
         self.advance(1);
-        Ok(())
+        Ok(weight)
     }
 
     fn value(&mut self) -> Result<&'a str, ParseError> {
@@ -249,7 +271,7 @@ pub(super) fn write(topology: &Topology) -> String {
         node < next
     });
     let mut text = String::new();
-    if !in_order || next < names.len() || edge_table::detect(&edges) {
+    if !in_order || next < names.len() || edge_table::detect(&edges) || may_be_header(topology) {
         for (i, name) in names.iter().enumerate() {
             // A whole number on the first line would be read as a number of nodes.
             let bare = is_bare(name) && !(i == 0 && name.parse::<usize>().is_ok());

@@ -8,16 +8,16 @@
 //!
 //! - The header is the first line. It names the two columns of nodes: `source` and `target`, or another pair of
 //!   [`PAIRS`], in upper or lower case.
-//! - The columns `rate`, `latency_ms` and `loss` are the attributes. `weight` is the rate if there is no `rate`.
+//! - The columns `rate`, `latency_ms` and `loss` are the attributes. `weight` is the rate if an edge has no `rate`.
 //! - Gephi's column `type` says whether an edge is directed. Other columns are ignored.
 //! - Cells are separated by commas, semicolons, tabs or blanks, as in the header. An empty cell is an unknown value.
 
 use super::adjacency::{Cell, cells, lines, plain_number};
 use super::{ParseError, Parsed, Source, set_attribute};
-use crate::graph::{Attributes, TopologyBuilder};
+use crate::graph::{Attributes, TopologyBuilder, Weights};
 
 /// The names of the columns that hold the two ends of an edge.
-const PAIRS: [(&str, &str); 10] = [
+const PAIRS: [(&str, &str); 20] = [
     ("source", "target"),
     ("from", "to"),
     ("src", "dst"),
@@ -28,6 +28,16 @@ const PAIRS: [(&str, &str); 10] = [
     ("node_a", "node_b"),
     ("from_node", "to_node"),
     ("u", "v"),
+    ("sender", "receiver"),
+    ("sender", "recipient"),
+    ("source", "destination"),
+    ("origin", "destination"),
+    ("source_id", "target_id"),
+    ("source_node", "target_node"),
+    ("from_id", "to_id"),
+    ("src_id", "dst_id"),
+    ("id1", "id2"),
+    ("fromnodeid", "tonodeid"),
 ];
 
 /// Whether the first line that is no comment is a header.
@@ -90,14 +100,13 @@ impl TableHeader {
         if names.iter().any(|name| name.starts_with('{') || name.parse::<f64>().is_ok()) {
             return None;
         }
-        let has_rate = place("rate").is_some();
         let column = |i: usize| match names[i].to_ascii_lowercase().as_str() {
             _ if i == a => ColumnRole::A,
             _ if i == b => ColumnRole::B,
             "rate" => ColumnRole::Attribute("rate"),
             "latency_ms" => ColumnRole::Attribute("latency_ms"),
             "loss" => ColumnRole::Attribute("loss"),
-            "weight" if !has_rate => ColumnRole::Weight,
+            "weight" => ColumnRole::Weight,
             "type" => ColumnRole::Type,
             _ => ColumnRole::Ignored,
         };
@@ -112,7 +121,7 @@ impl TableHeader {
         line: &str,
         builder: &mut TopologyBuilder,
     ) -> Result<(), ParseError> {
-        let (mut a, mut b) = (None, None);
+        let (mut a, mut b, mut weight) = (None, None, None);
         let mut attributes = Attributes::default();
         for (i, cell) in split(line, start, self.separator).enumerate() {
             let Some(column) = self.columns.get(i) else {
@@ -139,8 +148,7 @@ impl TableHeader {
                 _ if cell.text.is_empty() => {}
                 ColumnRole::Attribute(name) => set(name)?,
                 ColumnRole::Weight => {
-                    builder.has_bare_rates = true;
-                    set("rate")?;
+                    weight = Some(Weights::number(&plain_number(&cell.text, self.separator)));
                 }
             }
         }
@@ -148,7 +156,9 @@ impl TableHeader {
             let expected = format!("a cell for {} and one for {}", self.ends[0], self.ends[1]);
             return Err(source.expected(start, expected));
         };
-        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(start, error))
+        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(start, error))?;
+        builder.weights.note(a, b, weight);
+        Ok(())
     }
 }
 

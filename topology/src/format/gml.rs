@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ParseError, Parsed, Source, set_attribute};
-use crate::graph::{Attributes, NODES_MAX, TopologyBuilder, TopologyError};
+use crate::graph::{Attributes, NODES_MAX, TopologyBuilder, TopologyError, Weights};
 
 /// Whether a few plain keys and `graph [` begin the text.
 pub(super) fn detect(content: &str) -> bool {
@@ -79,18 +79,13 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         let (a, b) = (end("source")?, end("target")?);
         let mut attributes = Attributes::default();
         for (key, value) in &record.fields {
-            let key = match *key {
-                "weight" if !record.fields.contains_key("rate") => {
-                    builder.has_bare_rates = true;
-                    "rate"
-                }
-                key => key,
-            };
             set_attribute(&mut attributes, key, value).map_err(|()| {
                 source.expected(record.offset, format!("an edge with a number as {key}"))
             })?;
         }
-        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(record.offset, error))
+        builder.add_edge(a, b, attributes).map_err(|error| source.refuse(record.offset, error))?;
+        builder.weights.note(a, b, record.fields.get("weight").map(|text| Weights::number(text)));
+        Ok(())
     })?;
     source.finish(builder)
 }

@@ -2,14 +2,14 @@
 //!
 //! A node's name is its `id`. igraph and yEd number the nodes there, so their own names are used instead. yEd writes all
 //! edges as directed, and draws an undirected one as a line without arrowheads. Such a line is read as undirected. Nested graphs, hyperedges, document type definitions and
-//! custom entities are refused. `weight` is read as the rate if no edge has a `rate`. Ports and unknown data are ignored.
+//! custom entities are refused. `weight` is read as the rate if an edge has no `rate`. Ports and unknown data are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use roxmltree::{Document, Node, ParsingOptions};
 
 use super::{ParseError, Parsed, Source, line_start, set_attribute};
-use crate::graph::{Attributes, NAME_LEN_MAX, Topology, TopologyBuilder, TopologyError};
+use crate::graph::{Attributes, NAME_LEN_MAX, Topology, TopologyBuilder, TopologyError, Weights};
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let options =
@@ -27,7 +27,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     }
 
     let mut names_of_keys = BTreeMap::new();
-    let mut defaults = Attributes::default();
+    let (mut defaults, mut default_weight) = (Attributes::default(), None);
     let mut graphs = Vec::new();
     for child in root.children().filter(Node::is_element) {
         if child.has_tag_name("graph") {
@@ -43,6 +43,9 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
             let default = child.children().find(|node| node.has_tag_name("default"));
             if let Some(default) = default {
                 set(source, default, &mut defaults, name)?;
+                if name == "weight" {
+                    default_weight = default.text().map(Weights::number);
+                }
             }
         }
     }
@@ -52,7 +55,6 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         return Err(source.expected_but(offset, expected, graphs.len().to_string()));
     };
 
-    let has_rates = names_of_keys.values().any(|name| *name == "rate");
     let mut builder = TopologyBuilder::new();
     let mut places = BTreeMap::new();
     let names = igraph_names(graph).or_else(|| yed_names(graph));
@@ -85,18 +87,16 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
             places.get(name).copied().ok_or_else(|| source.refuse(offset, unknown()))
         };
         let (a, b) = (end("source")?, end("target")?);
-        let mut attributes = defaults;
+        let (mut attributes, mut weight) = (defaults, default_weight);
         for data in element.children().filter(|child| child.has_tag_name("data")) {
             match data.attribute("key").and_then(|key| names_of_keys.get(key)) {
-                Some(&"weight") if !has_rates => {
-                    builder.has_bare_rates = true;
-                    set(source, data, &mut attributes, "rate")?;
-                }
+                Some(&"weight") => weight = data.text().map(Weights::number),
                 Some(name) => set(source, data, &mut attributes, name)?,
                 None => {}
             }
         }
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;
+        builder.weights.note(a, b, weight);
     }
     source.finish(builder)
 }

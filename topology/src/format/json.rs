@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{Format, ParseError, Source, line_start};
-use crate::graph::{Attributes, TopologyBuilder};
+use crate::graph::{Attributes, TopologyBuilder, Weights};
 
 pub(super) type Members<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -91,15 +91,19 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The attributes among the members of an edge. Null means absent.
-    pub(super) fn json_attributes(&self, members: &Members<'a>) -> Result<Attributes, ParseError> {
+    /// The attributes and the weight among the members of an edge. Null means absent.
+    pub(super) fn json_attributes(
+        &self,
+        members: &Members<'a>,
+    ) -> Result<(Attributes, Option<f64>), ParseError> {
         let mut attributes = Attributes::default();
         for (name, raw) in members {
             if let Some(field) = attributes.field(name) {
                 *field = self.json(raw.get(), &format!("a number for {name}"))?;
             }
         }
-        Ok(attributes)
+        let weight = members.get("weight").map(|raw| raw.get()).filter(|text| *text != "null");
+        Ok((attributes, weight.map(Weights::number)))
     }
 
     /// The weight of a petgraph edge: an object with attributes, or a number, which is the rate. Other values are
@@ -108,15 +112,15 @@ impl<'a> Source<'a> {
         &self,
         raw: &'a RawValue,
         builder: &mut TopologyBuilder,
-    ) -> Result<Attributes, ParseError> {
+    ) -> Result<(Attributes, Option<f64>), ParseError> {
         match raw.get().as_bytes().first() {
             Some(b'{') => self.json_attributes(&self.json_members(raw)?),
             Some(b'-' | b'0'..=b'9') => {
                 builder.has_bare_rates = true;
                 let rate = self.json(raw.get(), "a number for the rate")?;
-                Ok(Attributes { rate: Some(rate), ..Attributes::default() })
+                Ok((Attributes { rate: Some(rate), ..Attributes::default() }, None))
             }
-            _ => Ok(Attributes::default()),
+            _ => Ok((Attributes::default(), None)),
         }
     }
 }

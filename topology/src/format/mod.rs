@@ -5,8 +5,9 @@
 //! ([`CONTENT_LEN_MAX`]) and by the limits of a topology.
 //!
 //! A graph has the same meaning in every format. It is undirected and has no self-loops. Repeated edges are merged. The
-//! edge attributes are `rate`, `latency_ms` and `loss`; others are ignored. A file without any edge is refused, because
-//! it is usually a file of another format.
+//! edge attributes are `rate`, `latency_ms` and `loss`. `weight` is the rate of an edge without `rate`, unless one such
+//! weight is no number above 0. Other attributes are ignored. A file without any edge is refused, because it is usually a
+//! file of another format.
 //!
 //! | format | names | attributes | reads | writes |
 //! |---|---|---|---|---|

@@ -2,7 +2,7 @@
 //! "target": …}]}`, with `links` for `edges` in files of networkx before 3.6 and of D3.
 //!
 //! A node without `id` is named by its `name`, or else by its number. Edges may then refer to nodes by number, as in
-//! files of D3.
+//! files of D3. networkx' `adjacency_data` is read, too: `"adjacency"` has a list of neighbors for each node.
 
 use serde_json::value::RawValue;
 
@@ -32,6 +32,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     }
 
     let edges = root.get("edges").or_else(|| root.get("links"));
+    let has_edges = edges.is_some();
     let edges = edges.map(|edges| source.json_elements(edges)).transpose()?;
     for raw in edges.unwrap_or_default() {
         let offset = source.offset_of(raw.get());
@@ -41,10 +42,38 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
             None => Err(source.expected_but(offset, format!("an edge with {key:?}"), "none")),
         };
         let (a, b) = (end("source")?, end("target")?);
-        let attributes = source.json_attributes(&members)?;
+        let (attributes, weight) = source.json_attributes(&members)?;
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;
+        builder.weights.note(a, b, weight);
+    }
+    if let Some(lists) = root.get("adjacency").filter(|_| !has_edges) {
+        read_adjacency(source, &mut builder, lists, has_ids)?;
     }
     source.finish(builder)
+}
+
+fn read_adjacency<'a>(
+    source: &Source<'a>,
+    builder: &mut TopologyBuilder,
+    lists: &'a RawValue,
+    has_ids: bool,
+) -> Result<(), ParseError> {
+    for (a, list) in source.json_elements(lists)?.into_iter().enumerate() {
+        for raw in source.json_elements(list)? {
+            let offset = source.offset_of(raw.get());
+            let members = source.json_members(raw)?;
+            let missing = || source.expected_but(offset, "a neighbor with \"id\"", "none");
+            let b = find_node(source, builder, members.get("id").ok_or_else(missing)?, has_ids)?;
+            // Both ends list an edge.
+            if b < a && builder.has_edge(a, b) {
+                continue;
+            }
+            let (attributes, weight) = source.json_attributes(&members)?;
+            builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;
+            builder.weights.note(a, b, weight);
+        }
+    }
+    Ok(())
 }
 
 fn find_node<'a>(

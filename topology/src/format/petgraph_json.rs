@@ -2,8 +2,8 @@
 //!
 //! `{"nodes": […], "node_holes": […], "edge_property": "undirected", "edges": [[a, b, weight]]}`.
 //!
-//! - A node weight is a name, a number, an object with `id`, `name` or `label`, or null. With null, the node's number
-//!   is its name.
+//! - A node weight is a name, a number, an object with `id`, `name` or `label`, or null. With null or another
+//!   object, the node's number is its name. If names are repeated, as roles are, all nodes are named by their numbers.
 //! - An edge weight is null, a number (the rate), or an object with attributes.
 //! - A `StableGraph` lists the numbers of removed nodes in `node_holes`. Its removed edges are null.
 //! - Text that is written by hand needs only `nodes` and `edges`.
@@ -32,16 +32,19 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let mut builder = TopologyBuilder::new();
     // Maps each place in the file, including holes, to a node number; `None` for a hole.
     let mut numbers = Vec::with_capacity(nodes.len() + holes.len());
+    let mut labels = Vec::with_capacity(nodes.len());
     let mut holes = holes.into_iter().peekable();
     for raw in nodes {
         while holes.next_if_eq(&numbers.len()).is_some() {
             numbers.push(None);
         }
         let offset = source.offset_of(raw.get());
-        let name = read_name(source, raw)?.unwrap_or_else(|| numbers.len().to_string());
-        let node = builder.add_node(&name).map_err(|error| source.refuse(offset, error))?;
+        let place = numbers.len().to_string();
+        let node = builder.add_node(&place).map_err(|error| source.refuse(offset, error))?;
         numbers.push(Some(node));
+        labels.push(read_name(source, raw)?.unwrap_or(place));
     }
+    builder.name_by(&labels);
 
     let edges = root.get("edges").map(|edges| source.json_elements(edges)).transpose()?;
     for raw in edges.unwrap_or_default().into_iter().filter(|raw| raw.get() != "null") {
@@ -58,11 +61,12 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         };
         let a = number(a, source.json_index(a)?)?;
         let b = number(b, source.json_index(b)?)?;
-        let attributes = match parts.get(2) {
+        let (attributes, weight) = match parts.get(2) {
             Some(weight) => source.json_weight(weight, &mut builder)?,
-            None => Attributes::default(),
+            None => (Attributes::default(), None),
         };
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;
+        builder.weights.note(a, b, weight);
     }
     source.finish(builder)
 }
@@ -97,8 +101,8 @@ fn read_name<'a>(source: &Source<'a>, raw: &'a RawValue) -> Result<Option<String
     }
     let members = source.json_members(raw)?;
     match ["id", "name", "label"].iter().find_map(|&key| members.get(key)) {
-        Some(name) => source.json_name(name),
-        None => Ok(None),
+        Some(name) if !name.get().starts_with('{') => source.json_name(name),
+        _ => Ok(None),
     }
 }
 

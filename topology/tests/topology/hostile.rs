@@ -126,7 +126,9 @@ fn every_single_byte_change_of_every_sample_is_read_or_refused() {
                     }
                 }
             }
-            read_every_way(&text[..text.floor_char_boundary(offset)]);
+            if let Some(start) = text.get(..offset) {
+                read_every_way(start);
+            }
         }
     }
 }

@@ -2,5 +2,6 @@
 //! implementations confirm.
 
 mod files;
+mod foreign;
 mod hostile;
 mod vectors;

@@ -432,6 +432,29 @@ fn an_exchange_that_meets_a_node_before_its_start_is_answered() {
 }
 
 #[test]
+fn founders_wait_quietly_and_start_as_soon_as_the_last_one_comes() {
+    for seed in 0..8 {
+        let mut network = network(4, open(4, manifest(4, 16)), LinkModel::default(), seed);
+        // News of the last founder must pass all others, and the list of founders must come back.
+        network.edges = vec![(0, 1), (1, 2), (2, 3)];
+        (0..3).for_each(|node| network.start(node));
+        let comes = Time::from_millis(600_000);
+        network.plan(comes, Action::Start(3));
+        network.run(Time::from_millis(599_000));
+        let sent = network.nodes[0].protocol.as_ref().unwrap().stats().bytes_sent;
+        assert!(sent < 100_000, "seed {seed}: {sent} bytes");
+        network.run(Time::from_millis(3_600_000));
+        assert_identical(&network, seed);
+        for node in &network.nodes {
+            let started =
+                node.events.iter().find(|(_, event)| matches!(event, Event::Started { .. }));
+            let after = started.unwrap().0.since(comes);
+            assert!(after < Time::from_millis(1_500), "seed {seed}: {after:?}");
+        }
+    }
+}
+
+#[test]
 fn founders_that_find_each_other_start_and_a_joiner_becomes_a_member() {
     let open = open(4, manifest(4, 40));
     let mut network = network(5, open, LinkModel::default(), 1);

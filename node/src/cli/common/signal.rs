@@ -76,7 +76,8 @@ async fn hangup() {
         // A closed terminal is none any more, so this is asked before.
         let (is_stdout_terminal, is_stderr_terminal) =
             (stdout().is_terminal(), stderr().is_terminal());
-        if !ignores_hangup()
+        // Where the system does not tell, the output does: `nohup` takes it away from the terminal.
+        if !ignores_hangup().unwrap_or(!is_stdout_terminal && !is_stderr_terminal)
             && let Ok(mut hangup) = signal(SignalKind::hangup())
             && hangup.recv().await.is_some()
         {
@@ -91,15 +92,15 @@ async fn hangup() {
     std::future::pending::<()>().await;
 }
 
-/// Whether this program was started so that the end of its terminal does not matter, or cannot tell.
+/// Whether this program was started so that the end of its terminal does not matter. `None` without Linux's `/proc`.
 #[cfg(unix)]
-fn ignores_hangup() -> bool {
-    static IGNORES: LazyLock<bool> = LazyLock::new(|| {
+fn ignores_hangup() -> Option<bool> {
+    static IGNORES: LazyLock<Option<bool>> = LazyLock::new(|| {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
         let ignored = ignored.and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
         // The signal's number is 1, and so is its bit.
-        ignored.is_none_or(|signals| signals & 1 == 1)
+        ignored.map(|signals| signals & 1 == 1)
     });
     *IGNORES
 }

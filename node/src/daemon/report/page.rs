@@ -11,6 +11,7 @@
 //! that points to this machine (DNS rebinding). If the user has named the address, `/metrics` answers to all names,
 //! because Prometheus asks by name.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
 
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::metrics;
@@ -42,8 +43,8 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 /// Port of the page, if it is free.
 const PORT: u16 = 7118;
 
-/// Maximum number of connections that are served at a time.
-const CONNECTIONS_MAX: usize = 8;
+/// Maximum number of connections that are served at a time. One more ends the oldest, so idle ones hold nothing up.
+const CONNECTIONS_MAX: usize = 32;
 
 /// Maximum time for a connection, which is one request.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -65,25 +66,29 @@ pub async fn listen(address: Option<SocketAddr>) -> std::io::Result<TcpListener>
 
 /// Answers requests until the task is dropped. With several nodes of one run, the page shows them together.
 pub async fn serve(listener: TcpListener, handles: Vec<Handle>, is_named: bool) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut connections: VecDeque<JoinHandle<()>> = VecDeque::new();
     let handles = Arc::new(handles);
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
         let Ok((stream, _)) = listener.accept().await else {
             // Most likely the process has too many open files. That passes.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
         let handles = Arc::clone(&handles);
-        tokio::spawn(async move {
+        connections.retain(|connection| !connection.is_finished());
+        if connections.len() == CONNECTIONS_MAX
+            && let Some(oldest) = connections.pop_front()
+        {
+            oldest.abort();
+        }
+        connections.push_back(tokio::spawn(async move {
             let service = service_fn(|request| answer(request, Arc::clone(&handles), is_named));
             let mut server = http1::Builder::new();
             server.timer(TokioTimer::new()).keep_alive(false);
             let served = server.serve_connection(TokioIo::new(stream), service);
             // A client that is too slow or hangs up gets no answer.
             let _ = tokio::time::timeout(PATIENCE, served).await;
-            drop(place);
-        });
+        }));
     }
 }
 
@@ -94,7 +99,8 @@ fn is_direct(host: Option<&HeaderValue>) -> bool {
         Some((name, port)) if port.parse::<u16>().is_ok() => name,
         _ => host,
     };
-    name == "localhost" || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+    name.eq_ignore_ascii_case("localhost")
+        || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
 }
 
 async fn answer(
@@ -172,11 +178,30 @@ async fn numbers(handles: &[Handle]) -> Option<String> {
 mod tests {
     use super::*;
 
+    #[tokio::test]
+    async fn idle_connections_make_room_for_a_request() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        let listener = listen(Some((Ipv4Addr::LOCALHOST, 0).into())).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(serve(listener, Vec::new(), false));
+        let mut streams = Vec::new();
+        for _ in 0..=CONNECTIONS_MAX {
+            streams.push(tokio::net::TcpStream::connect(address).await.unwrap());
+        }
+        // The newest is answered while the second oldest is still open. The oldest has made room.
+        for (index, is_answered) in [(CONNECTIONS_MAX, true), (1, true), (0, false)] {
+            let (stream, mut text) = (&mut streams[index], String::new());
+            let _ = stream.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+            let _ = stream.read_to_string(&mut text).await;
+            assert_eq!(text.starts_with("HTTP/1.1 200"), is_answered, "{index}");
+        }
+    }
+
     #[test]
     fn foreign_host_names_are_refused() {
         let is = |host: &'static str| is_direct(Some(&HeaderValue::from_static(host)));
         assert!(is("127.0.0.1:7118") && is("localhost") && is("localhost:80") && is("[::1]:7118"));
-        assert!(is("192.168.1.20"));
+        assert!(is("192.168.1.20") && is("LOCALHOST:7118"));
         assert!(!is("evil.example:7118") && !is("localhost.evil.example") && !is(""));
         assert!(!is_direct(None));
     }

@@ -16,6 +16,19 @@ use crate::storage::file::write_secret;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
+/// How the names of the variables begin that a service keeps, beside those of proxies.
+const KEPT_VARIABLES: [&str; 9] = [
+    "RUMORMILL_",
+    "HF_",
+    "CUDA_",
+    "XDG_DATA_HOME",
+    "XDG_CACHE_HOME",
+    "PATH",
+    "PYTHONPATH",
+    "LD_LIBRARY_PATH",
+    "SSL_CERT_",
+];
+
 /// What a service runs. Tickets and tokens are secret, so this is a file of its own, which only its user can read.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ServiceJob {
@@ -31,9 +44,8 @@ impl ServiceJob {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let matters = |name: &str| {
-            ["RUMORMILL_", "HF_", "XDG_DATA_HOME", "PATH", "PYTHONPATH"]
-                .iter()
-                .any(|start| name.starts_with(start))
+            KEPT_VARIABLES.iter().any(|start| name.starts_with(start))
+                || name.to_ascii_lowercase().ends_with("_proxy")
         };
         Ok(ServiceJob {
             program: program().context("cannot find this program")?,

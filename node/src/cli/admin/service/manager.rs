@@ -74,14 +74,18 @@ impl Service {
     pub(super) fn definition(&self, job: &ServiceJob) -> Result<String> {
         let file = self.job_file()?;
         let words = [text(&job.program)?, "service", "run", text(&file)?];
-        Ok(if IS_LAUNCHD {
-            self.property_list(words, text(&self.log_file()?)?)
+        if IS_LAUNCHD {
+            Ok(self.property_list(words, text(&self.log_file()?)?))
         } else {
             self.unit(words)
-        })
+        }
     }
 
-    fn unit(&self, words: [&str; 4]) -> String {
+    fn unit(&self, [program, arguments @ ..]: [&str; 4]) -> Result<String> {
+        ensure!(
+            !program.contains(['\'', '"', '\\']),
+            "systemd starts no program with a quote or a backslash in its path; copy {program} to a folder such as /usr/local/bin"
+        );
         let quoted = |word: &str| {
             format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%"))
         };
@@ -93,15 +97,16 @@ impl Service {
             ),
             false => ("", String::new(), "default"),
         };
-        // With the colon, systemd leaves dollar signs alone.
-        let command = words.map(quoted).join(" ").replacen('"', "\":", 1);
-        format!(
+        // systemd expands variables in arguments, but not in the program's path.
+        let arguments = arguments.map(|word| quoted(&word.replace('$', "$$")));
+        let command = format!("{} {}", quoted(program), arguments.join(" "));
+        Ok(format!(
             include_str!("unit.service"),
             network = network,
             command = command,
             user = user,
             target = target
-        )
+        ))
     }
 
     fn property_list(&self, words: [&str; 4], log: &str) -> String {
@@ -177,7 +182,14 @@ impl Service {
         self.reload()?;
         self.systemctl(&["enable", &self.name()])?;
         self.systemctl(&["restart", &self.name()])?;
-        if !self.system && call("loginctl", &["enable-linger"]).is_err() {
+        if self.system {
+            return Ok(());
+        }
+        if call("loginctl", &["enable-linger"]).is_ok() {
+            eprintln!(
+                "your services now start at boot and outlast your logins; `loginctl disable-linger` undoes that"
+            );
+        } else {
             eprintln!(
                 "warning: the service runs only while you are logged in; `sudo loginctl enable-linger $USER` lets it start at boot"
             );
@@ -225,11 +237,14 @@ mod tests {
     #[test]
     fn paths_stay_text() {
         let service = Service { system: false, name: None };
-        let words = ["/a b/100%", "service", "run", "/R&D/\"<x>\""];
+        let words = ["/a $b/100%", "service", "${run}", "/R&D/\"<x>\""];
+        let refused = service.unit(["/home/o'brien/rumormill", "", "", ""]).unwrap_err();
+        assert!(refused.to_string().contains("o'brien"), "{refused}");
         assert!(
             service
                 .unit(words)
-                .contains(r#"ExecStart=":/a b/100%%" "service" "run" "/R&D/\"<x>\"""#)
+                .unwrap()
+                .contains(r#"ExecStart="/a $b/100%%" "service" "$${run}" "/R&D/\"<x>\"""#)
         );
         assert!(
             service

@@ -128,13 +128,14 @@ fn job(line: &[String]) -> Result<ServiceJob> {
 
 fn install(service: &Service, job: &ServiceJob) -> Result<()> {
     let (definition, job_file) = (service.definition_file()?, service.job_file()?);
+    let text = service.definition(job)?;
     service.check_manager()?;
     for folder in [&definition, &job_file].into_iter().filter_map(|file| file.parent()) {
         std::fs::create_dir_all(folder)
             .with_context(|| format!("cannot make {}", folder.display()))?;
     }
     job.write(&job_file, service.user().id)?;
-    write_atomically(&definition, service.definition(job)?)?;
+    write_atomically(&definition, text)?;
     service.start()?;
     eprintln!("installed {}; `{}` shows its log", definition.display(), service.log_command()?);
     Ok(())

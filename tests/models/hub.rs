@@ -1,0 +1,128 @@
+//! Tests `--weights hub:…` against a server that stands in for the hub.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::sync::{Arc, Mutex};
+
+use crate::support::{Ended, Home, run_command};
+
+const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
+const OPTIONAL: &str = "tokenizer_config.json";
+
+/// How the server fails.
+#[derive(Clone, Copy)]
+enum Fault {
+    Status(u16),
+    /// The answer ends before its stated length.
+    Cut,
+    /// The connection stays open, and no answer comes.
+    Silence,
+}
+
+/// The hub with one small model, and a user who has not downloaded it yet.
+struct Hub {
+    home: Home,
+    address: String,
+    /// The paths that were asked for.
+    asked: Arc<Mutex<Vec<String>>>,
+}
+
+impl Hub {
+    /// The first requests for `file` get these faults.
+    fn new(file: &'static str, faults: &[Fault]) -> Hub {
+        let (home, listener) = (Home::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+        super::language::prepared(&home.path(""), 1);
+        let address = format!("http://{}", listener.local_addr().unwrap());
+        let hub = Hub { home, address, asked: Arc::default() };
+        let (folder, asked, mut faults) =
+            (hub.home.path("model-1"), hub.asked.clone(), faults.to_vec());
+        std::thread::spawn(move || {
+            let mut silent = Vec::new();
+            for mut stream in listener.incoming().flatten() {
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+                let Some(path) = head.first().and_then(|line| line.split(' ').nth(1)) else {
+                    continue;
+                };
+                asked.lock().unwrap().push(path.to_owned());
+                let name = path.rsplit('/').next().unwrap();
+                let body = std::fs::read(folder.join(name)).unwrap_or_default();
+                let (status, sent) = match (name == file).then(|| faults.pop()).flatten() {
+                    Some(Fault::Status(status)) => (status, body.len()),
+                    Some(Fault::Cut) => (200, body.len() / 2),
+                    Some(Fault::Silence) => {
+                        silent.push(stream);
+                        continue;
+                    }
+                    None if body.is_empty() => (404, 0),
+                    None => (200, if head[0].starts_with("HEAD") { 0 } else { body.len() }),
+                };
+                let fields = format!(
+                    "x-repo-commit: {COMMIT}\r\ncontent-length: {}\r\nconnection: close",
+                    body.len()
+                );
+                let head = format!("HTTP/1.1 {status} -\r\n{fields}\r\n\r\n");
+                let _ = stream.write_all(&[head.as_bytes(), &body[..sent]].concat());
+            }
+        });
+        hub
+    }
+
+    /// Makes a run on the model at this revision.
+    fn init(&self, revision: &str, variables: &[(&str, &str)], code: i32) -> Ended {
+        self.asked.lock().unwrap().clear();
+        for file in ["run.toml", "run.key"] {
+            let _ = std::fs::remove_file(self.home.path(file));
+        }
+        let line =
+            format!("init --members 1 --data reviews.tsv --tokens 16 --weights hub:a/b{revision}");
+        let mut command = self.home.command(&line);
+        for (name, _) in
+            std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HF_"))
+        {
+            command.env_remove(name);
+        }
+        command.env("HF_ENDPOINT", &self.address).env("HF_HOME", self.home.path("hf"));
+        let ended =
+            run_command(command.env("NO_PROXY", "127.0.0.1").envs(variables.iter().copied()));
+        assert_eq!(ended.code, code, "{ended:#?}");
+        ended
+    }
+
+    fn asked(&self) -> Vec<String> {
+        self.asked.lock().unwrap().clone()
+    }
+}
+
+#[test]
+fn all_files_are_of_one_commit_and_are_asked_for_once() {
+    let hub = Hub::new("", &[]);
+    let offline = hub.init("@refs/pr/1", &[("HF_HUB_OFFLINE", "1")], 1);
+    assert!(offline.stderr.contains("HF_HUB_OFFLINE") && hub.asked().is_empty(), "{offline:#?}");
+    hub.init("@refs/pr/1", &[], 0);
+    let asked = hub.asked();
+    assert_eq!(asked[0], "/a/b/resolve/refs%2Fpr%2F1/config.json");
+    assert!(asked[1..].iter().all(|path| path.contains(COMMIT)), "{asked:?}");
+    for revision in ["refs/pr/1", COMMIT] {
+        hub.init(&format!("@{revision}"), &[], 0);
+        assert_eq!(hub.asked(), [""; 0]);
+    }
+}
+
+#[test]
+fn a_file_that_fails_is_not_taken_as_absent() {
+    let hub = Hub::new(OPTIONAL, &[Fault::Status(503), Fault::Status(429), Fault::Status(503)]);
+    assert!(hub.init("", &[], 1).stderr.contains(OPTIONAL));
+    hub.init("", &[], 0);
+    assert!(hub.asked()[0].ends_with(OPTIONAL), "{:?}", hub.asked());
+}
+
+#[test]
+fn a_download_that_breaks_off_or_stalls_is_repeated() {
+    let hub = Hub::new("model.safetensors", &[Fault::Cut, Fault::Silence]);
+    hub.init("", &[("HF_HUB_DOWNLOAD_TIMEOUT", "5")], 0);
+    let folders = [format!("hf/hub/models--a--b/snapshots/{COMMIT}"), "model-1".into()];
+    let [cached, served] = folders
+        .map(|folder| std::fs::read(hub.home.path(&folder).join("model.safetensors")).unwrap());
+    assert!(cached == served);
+}
