@@ -2,11 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use unicode_normalization::UnicodeNormalization;
+
 use super::cells::is_missing;
 use super::excerpt;
 
 /// Number of classes that are shown.
 const SHOWN: usize = 10;
+
+/// Up to this number of classes, each may have a single row in a small example.
+const FEW: usize = 20;
 
 /// The classes with their rows.
 pub(super) fn shown(names: &[String], rows: &[usize]) -> String {
@@ -20,6 +25,14 @@ pub(super) fn shown(names: &[String], rows: &[usize]) -> String {
 /// Warnings about classes that are probably a mistake in the file. `column` is the name of their column.
 pub fn doubts(names: &[String], rows: &[usize], column: Option<&str>) -> Vec<String> {
     let mut doubts = Vec::new();
+    let all: usize = rows.iter().sum();
+    if names.len() > FEW && 2 * names.len() > all {
+        return vec![
+            "warning: most classes have only one or two rows; name another column with --label-column, or predict numbers with \
+             --task regression"
+                .into(),
+        ];
+    }
     let mut seen: BTreeMap<String, &String> = BTreeMap::new();
     for (name, rows) in names.iter().zip(rows) {
         let shown = excerpt(name);
@@ -27,7 +40,7 @@ pub fn doubts(names: &[String], rows: &[usize], column: Option<&str>) -> Vec<Str
             continue;
         }
         let letters =
-            name.chars().filter(|letter| letter.is_alphanumeric() || "<>≤≥+".contains(*letter));
+            name.nfkc().filter(|letter| letter.is_alphanumeric() || "<>≤≥+".contains(*letter));
         let letters: String = letters.flat_map(char::to_lowercase).collect();
         match seen.get(&letters).filter(|_| !letters.is_empty()) {
             Some(other) => doubts.push(format!(

@@ -184,6 +184,15 @@ impl Example {
         !self.messages.is_empty() && self.columns.get("label") == Some(&Value::Bool(false))
     }
 
+    /// The keys of the row that have a value, but mean nothing to the model.
+    pub(super) fn unread_keys(&self) -> impl Iterator<Item = &String> {
+        let is_mark = |key: &str, value: &Value| {
+            !self.messages.is_empty() && key == "label" && value.is_boolean()
+        };
+        let filled = self.columns.iter().filter(|(_, value)| !value.is_null() && *value != "");
+        filled.filter(move |(key, value)| !is_mark(key, value)).map(|(key, _)| key)
+    }
+
     /// The messages before the last answer: the question. All messages if there is no answer.
     pub fn prompt(&self) -> &[Message] {
         let last = self.messages.iter().rposition(Message::is_answer);

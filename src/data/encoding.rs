@@ -97,7 +97,7 @@ mod tests {
     fn what_is_no_text_is_named() {
         for (bytes, says) in [
             (&b"\xd0\xcf\x11\xe0..."[..], "spreadsheet"),
-            (b"PAR1", "parquet"),
+            (b"PAR1\x15\0", "Parquet"),
             (b"BZh91AY", "bzip2"),
             (b"a\n\xff\x01\x02", "line 2"),
             (b"\xff\xfea", "UTF-16"),

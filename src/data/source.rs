@@ -267,6 +267,8 @@ impl DataSource {
             (None, None | Some(FileFormat::Plain)) => looks_like_libsvm(&file.bytes),
             (None, format) => format == Some(FileFormat::Libsvm),
         };
+        // Beside its numbers, a table may have a column that is called as in conversations.
+        let has_chosen = model.is_some() || columns.label.is_some() || !columns.ignored.is_empty();
         let raw = match self.content {
             Content::Conversations { needs_answer } => {
                 text::conversations(file, needs_answer).map_err(|error| error.to_string())
@@ -279,7 +281,7 @@ impl DataSource {
                 let from_zero = model.is_some_and(|model| model.head.from_zero);
                 libsvm::parse_like(&file.bytes, from_zero).map_err(|error| error.to_string())
             }
-            _ if text::has_conversations(file) => {
+            _ if !has_chosen && text::has_conversations(file) => {
                 Err("these are texts; name a language model with --weights".into())
             }
             _ => tabular::read(file, &columns, model).map_err(|error| error.to_string()),

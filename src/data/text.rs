@@ -14,7 +14,7 @@ use thiserror::Error;
 use super::cells::{Columns, Missing, is_name_of_labels, position};
 use super::conversation::{self, Example};
 use super::file::{DataFile, FileFormat};
-use super::sheet::{SAMPLE, Sheet, repeats};
+use super::sheet::{Object, SAMPLE, Sheet, repeats};
 use super::{Raw, Scaling, Values, excerpt, listed};
 
 /// Minimum length of a row of running text, in bytes. The row ends with the line in which it reaches this length.
@@ -112,20 +112,24 @@ fn rows(
     }
 }
 
-/// Whether a file has a column with one of the usual names of texts.
-pub fn has_texts(file: &DataFile, columns: &Columns) -> bool {
-    let names = file.sheet(columns, false).ok().and_then(|sheet| sheet.rows().next());
-    names.is_some_and(|names| named(&names, &TEXT_NAMES).next().is_some())
+/// Whether the first row of a JSON or Parquet file has a key with one of the usual names of texts.
+pub fn has_texts(file: &DataFile) -> bool {
+    first_object(file)
+        .is_some_and(|first| named(&first.keys().collect(), &TEXT_NAMES).next().is_some())
 }
 
 /// Whether a file holds conversations, by its first row. False if it cannot be read; then loading it says why.
 pub fn has_conversations(file: &DataFile) -> bool {
-    let mut is_example = false;
-    let _ = file.objects(&mut |first, _| {
-        is_example = conversation::is_example(&first, &LABEL_NAMES);
+    first_object(file).is_some_and(|first| conversation::is_example(&first, &LABEL_NAMES))
+}
+
+fn first_object(file: &DataFile) -> Option<Object> {
+    let mut first = None;
+    let _ = file.objects(&mut |object, _| {
+        first = Some(object);
         Ok(false)
     });
-    is_example
+    first
 }
 
 /// Reads instruction data. With `needs_answer`, every conversation must have an answer, and unwanted ones are left out.
@@ -137,10 +141,11 @@ pub fn conversations(file: &DataFile, needs_answer: bool) -> Result<Raw, TextErr
     let note = file.objects(&mut |object, line| {
         let example = Example::from_json(object, needs_answer)
             .map_err(|problem| format!("line {line}: {problem}"))?;
-        unused.extend(example.columns.keys().take(SAMPLE.saturating_sub(unused.len())).cloned());
-        match needs_answer && example.is_unwanted() {
-            true => unwanted += 1,
-            false => texts.push(example.to_row()),
+        let keys = example.unread_keys().take(SAMPLE.saturating_sub(unused.len()));
+        unused.extend(keys.cloned());
+        unwanted += usize::from(example.is_unwanted());
+        if !(needs_answer && example.is_unwanted()) {
+            texts.push(example.to_row());
         }
         Ok(true)
     });
@@ -149,7 +154,7 @@ pub fn conversations(file: &DataFile, needs_answer: bool) -> Result<Raw, TextErr
         note.map_err(TextError::File)?,
         (unwanted > 0).then(|| {
             format!(
-                "rows that \"label\": false marks as unwanted, and that are left out: {unwanted}"
+                "rows that \"label\": false marks as unwanted, whose answers are not learned: {unwanted}"
             )
         }),
         (!unused.is_empty()).then(|| {

@@ -43,3 +43,8 @@ fn unchanged_scripts_train_behind_the_commands() {
 fn loops_train_together() {
     pytest("tests/test_together.py", "pytest, peft, lightning");
 }
+
+#[test]
+fn files_of_other_programs_are_read() {
+    pytest("tests/test_files.py", "pytest, openpyxl, pandas, pyarrow, xlsxwriter");
+}

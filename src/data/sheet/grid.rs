@@ -38,6 +38,8 @@ pub(super) struct Grid {
     rows: Vec<(usize, usize)>,
     /// The columns by their names, if the format has any.
     names: BTreeMap<String, usize>,
+    /// For each column with a name, the number of rows whose last key it is.
+    endings: BTreeMap<usize, usize>,
     /// The columns of the table are those from `left` to `width`, and its rows those from `top` on.
     left: usize,
     width: usize,
@@ -50,8 +52,15 @@ pub(super) fn index_of(row: &StringRecord) -> usize {
 }
 
 impl Grid {
+    /// The columns of a row with these keys.
+    pub(super) fn columns<'a>(&mut self, keys: impl Iterator<Item = &'a str>) -> Vec<usize> {
+        let columns = Vec::from_iter(keys.map(|key| self.column(key)));
+        columns.last().inspect(|last| *self.endings.entry(**last).or_default() += 1);
+        columns
+    }
+
     /// The column with this name. A new name gets the next one.
-    pub(super) fn column(&mut self, name: &str) -> usize {
+    fn column(&mut self, name: &str) -> usize {
         let next = self.names.len();
         self.names.get(name).copied().unwrap_or_else(|| {
             self.width = self.width.max(next + 1);
@@ -113,6 +122,27 @@ impl Grid {
         }
         if self.cells.len() > start {
             self.rows.push((self.cells.len(), line));
+        }
+    }
+
+    /// Makes the key with which rows end the last column, since that has the labels. A key that the first row lacks, or that few
+    /// rows have, would come after it.
+    pub(super) fn keep_last_key_last(&mut self) {
+        let rows: usize = self.endings.values().sum();
+        let usual = self.endings.iter().rfind(|(_, endings)| 10 * **endings >= rows);
+        let Some((&usual, _)) = usual.filter(|(column, _)| **column + 1 < self.width) else {
+            return;
+        };
+        let last = self.width - 1;
+        let moved = |column: usize| {
+            if column == usual { last } else { column - usize::from(column > usual) }
+        };
+        self.names.values_mut().for_each(|column| *column = moved(*column));
+        self.cells.iter_mut().for_each(|cell| cell.column = moved(cell.column as usize) as u32);
+        let mut start = 0;
+        for &(end, _) in &self.rows {
+            self.cells[start..end].sort_by_key(|cell| cell.column);
+            start = end;
         }
     }
 

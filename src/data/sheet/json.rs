@@ -1,16 +1,17 @@
 //! JSON objects as rows: one per line, or a list of them. Their keys name the columns, in the order in which they first occur.
 
 use std::fmt;
-use std::marker::PhantomData;
 
-use serde::de::{
-    Deserialize, DeserializeOwned, Deserializer, Error, MapAccess, SeqAccess, Visitor,
-};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::Value as Json;
 
-use super::Sheet;
 use super::dialect::check_lines;
 use super::grid::{Grid, Value};
+use super::{COLUMNS_MAX, Object, Sheet};
+
+/// What helps if a file is JSON of another shape.
+const SHAPE: &str =
+    "write an object per line, or a list of objects (in pandas: orient=\"records\")";
 
 /// The keys and values of an object, in the file's order.
 struct Entries(Vec<(String, Json)>);
@@ -30,6 +31,9 @@ impl<'de> Visitor<'de> for Entries {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Entries, A::Error> {
         while let Some(entry) = map.next_entry()? {
+            if self.0.len() == COLUMNS_MAX {
+                return Err(A::Error::custom(format!("a row has more than {COLUMNS_MAX} columns")));
+            }
             self.0.push(entry);
         }
         Ok(self)
@@ -38,16 +42,21 @@ impl<'de> Visitor<'de> for Entries {
 
 /// The table of a file.
 pub(in crate::data) fn read(bytes: &[u8]) -> Result<Sheet<'static>, String> {
-    let mut grid = Grid::default();
-    let note = objects(bytes, &mut |Entries(entries), line| {
+    let (mut grid, mut is_nested) = (Grid::default(), false);
+    let note = rows(bytes, &mut |Entries(entries), line| {
+        let nested = entries.iter().filter(|(_, value)| value.is_object() || value.is_array());
+        is_nested = grid.len() == 0 && 2 * nested.count() >= entries.len().max(1);
         // Of two equal keys, the last one counts.
-        let columns = Vec::from_iter(entries.iter().map(|(key, _)| grid.column(key)));
+        let columns = grid.columns(entries.iter().map(|(key, _)| key.as_str()));
         for (column, (_, value)) in columns.into_iter().zip(&entries).rev() {
             push(&mut grid, column, value)?;
         }
         grid.end_row(line);
         Ok(true)
     })?;
+    if is_nested {
+        return Err(format!("this is one object, with lists or objects in it; {SHAPE}"));
+    }
     Ok(Sheet::of_grid(grid, note.into_iter().collect()))
 }
 
@@ -67,41 +76,55 @@ pub(super) fn push(grid: &mut Grid, column: usize, value: &Json) -> Result<(), S
 
 /// Passes each object to `take`, with its line or its place in the list, until that returns `false`. Returns what people should know
 /// of the encoding.
-pub(in crate::data) fn objects<T: DeserializeOwned>(
+pub(in crate::data) fn objects(
     bytes: &[u8],
-    take: &mut dyn FnMut(T, usize) -> Result<bool, String>,
+    take: &mut dyn FnMut(Object, usize) -> Result<bool, String>,
 ) -> Result<Option<String>, String> {
+    rows(bytes, &mut |Entries(entries), line| take(Object::from_iter(entries), line))
+}
+
+/// Takes a row with its line. Returns whether the next one is wanted.
+type Take<'a> = &'a mut dyn FnMut(Entries, usize) -> Result<bool, String>;
+
+fn rows(bytes: &[u8], take: Take<'_>) -> Result<Option<String>, String> {
     let (text, note) = crate::data::encoding::text(bytes)?;
     if text.trim_start().starts_with('[') {
         let (text, mut ended) = (without_nan(&text), None);
         let mut json = serde_json::Deserializer::from_str(&text);
-        let read = json
-            .deserialize_seq(List { take, ended: &mut ended, item: PhantomData })
-            .and_then(|()| json.end());
-        ended.unwrap_or_else(|| read.map_err(|error| format!("line {}: {error}", error.line())))?;
+        let read = json.deserialize_seq(List { take, ended: &mut ended }).and_then(|()| json.end());
+        ended.unwrap_or_else(|| read.map_err(|error| located(&error, error.line())))?;
         return Ok(note);
     }
     check_lines(&text)?;
-    let lines =
-        crate::base::progress::lines(&text).zip(1..).filter(|(text, _)| !text.trim().is_empty());
-    for (text, line) in lines {
+    // A fence stands around rows that were copied out of a chat.
+    let is_row = |text: &str| !text.trim().is_empty() && !text.starts_with("```");
+    for (text, line) in
+        crate::base::progress::lines(&text).zip(1..).filter(|(text, _)| is_row(text))
+    {
         let object = serde_json::from_str(&without_nan(text));
-        if !take(object.map_err(|error| format!("line {line}: {error}"))?, line)? {
+        if !take(object.map_err(|error| located(&error, line))?, line)? {
             break;
         }
     }
     Ok(note)
 }
 
-/// Reads the items of a list one by one, so that memory need not hold them all.
-struct List<'a, T> {
-    take: &'a mut dyn FnMut(T, usize) -> Result<bool, String>,
-    /// Why `take` has ended the reading, if it has.
-    ended: &'a mut Option<Result<(), String>>,
-    item: PhantomData<T>,
+/// An error in this line of the file.
+fn located(error: &serde_json::Error, line: usize) -> String {
+    let message = error.to_string();
+    let problem = message.rsplit_once(" at line ").map_or(&*message, |(problem, _)| problem);
+    let advice = if error.is_eof() && line == 1 { format!("; {SHAPE}") } else { String::new() };
+    format!("line {line}, character {}: {problem}{advice}", error.column().max(1))
 }
 
-impl<'de, T: DeserializeOwned> Visitor<'de> for List<'_, T> {
+/// Reads the items of a list one by one, so that memory need not hold them all.
+struct List<'a> {
+    take: Take<'a>,
+    /// Why `take` has ended the reading, if it has.
+    ended: &'a mut Option<Result<(), String>>,
+}
+
+impl<'de> Visitor<'de> for List<'_> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

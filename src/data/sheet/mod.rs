@@ -7,6 +7,8 @@ mod dialect;
 mod grid;
 pub(super) mod json;
 pub(super) mod parquet;
+#[cfg(test)]
+mod tests;
 pub(super) mod workbook;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -59,7 +61,8 @@ impl<'a> Sheet<'a> {
         Ok(Sheet { source: Source::Text(cells), has_names: false, uncomputed: Vec::new(), notes })
     }
 
-    fn of_grid(grid: Grid, notes: Vec<String>) -> Sheet<'a> {
+    fn of_grid(mut grid: Grid, notes: Vec<String>) -> Sheet<'a> {
+        grid.keep_last_key_last();
         Sheet {
             has_names: grid.has_names(),
             source: Source::Typed(grid),

@@ -1,9 +1,12 @@
 //! Apache Parquet: one file, or the parts of a dataset. A folder such as `year=2025` gives its parts one more column.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
 use parquet::basic::{LogicalType, TimeUnit};
+use parquet::errors::ParquetError;
+use parquet::file::metadata::FileMetaData;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
 use serde_json::Value as Json;
@@ -13,8 +16,11 @@ use super::{Object, Sheet, guarded, json};
 
 const DAY_US: i64 = 86_400_000_000;
 
-/// pandas writes the numbers of its rows into such a column.
-const INDEX: &str = "__index_level_0__";
+/// pandas writes an index without a name into a column whose name begins so.
+const INDEX: &str = "__index_level_";
+
+/// The value in the name of a folder whose rows have none.
+const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 
 /// The files, each with its path in their folder.
 type Parts<'a> = [(&'a Path, &'a [u8])];
@@ -22,19 +28,17 @@ type Parts<'a> = [(&'a Path, &'a [u8])];
 /// The table of these files.
 pub(in crate::data) fn read(parts: &Parts<'_>) -> Result<Sheet<'static>, String> {
     let (mut grid, mut has_index) = (Grid::default(), false);
-    rows(parts, &mut |cells, line| {
-        for (name, field) in &cells {
-            has_index |= name == INDEX;
-            if name != INDEX {
-                let column = grid.column(name);
-                push(&mut grid, column, field)?;
-            }
+    rows(parts, &mut |mut cells, line| {
+        has_index |= cells.extract_if(.., |(name, _)| name.starts_with(INDEX)).count() > 0;
+        let columns = grid.columns(cells.iter().map(|(name, _)| name.as_str()));
+        for (column, (_, field)) in columns.into_iter().zip(&cells) {
+            push(&mut grid, column, field)?;
         }
         grid.end_row(line);
         Ok(true)
     })?;
     let parts = (parts.len() > 1).then(|| format!("{} Parquet files", parts.len()));
-    let index = has_index.then(|| format!("{INDEX}, the index of pandas, is left out"));
+    let index = has_index.then(|| "the index of pandas has no name, and is left out".into());
     Ok(Sheet::of_grid(grid, parts.into_iter().chain(index).collect()))
 }
 
@@ -60,20 +64,23 @@ fn rows(
             true => format!("this is no whole Parquet file: {error}"),
             false => format!("{} is no whole Parquet file: {error}", path.display()),
         };
-        let folders = path
-            .parent()
-            .into_iter()
-            .flatten()
-            .filter_map(|folder| folder.to_str()?.split_once('='));
-        let partition = Vec::from_iter(
-            folders.map(|(name, value)| (name.to_owned(), Field::Str(value.into()))),
-        );
         let goes_on = guarded(|| {
             let reader =
                 SerializedFileReader::new(Bytes::copy_from_slice(bytes)).map_err(damaged)?;
+            // The library would panic.
+            let mut chunks = reader.metadata().row_groups().iter().flat_map(|rows| rows.columns());
+            if chunks.any(|chunk| {
+                let start = chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset());
+                start < 0 || chunk.compressed_size() < 0
+            }) {
+                return Err(damaged(ParquetError::General("a column lies outside of it".into())));
+            }
             let about = reader.metadata().file_metadata();
             let fields = about.schema().get_fields();
             check_size(line as u64 + about.num_rows().max(0) as u64, fields.len())?;
+            let mut partition = partition(path);
+            partition.retain(|(name, _)| fields.iter().all(|field| field.name() != name));
+            let ranks = ranks(about, &partition);
             // The library takes times in nanoseconds, as pandas writes them, for plain numbers.
             let are_nanoseconds = Vec::from_iter(fields.iter().map(|field| {
                 matches!(field.get_basic_info().logical_type_ref(), Some(LogicalType::Timestamp(time)) if time.unit == TimeUnit::NANOS)
@@ -87,6 +94,11 @@ fn rows(
                     }
                 }
                 cells.extend(partition.iter().cloned());
+                if !ranks.is_sorted() {
+                    let mut ranked = Vec::from_iter(ranks.iter().zip(cells));
+                    ranked.sort_by_key(|(rank, _)| **rank);
+                    cells = ranked.into_iter().map(|(_, cell)| cell).collect();
+                }
                 line += 1;
                 if !take(cells, line)? {
                     return Ok(false);
@@ -99,6 +111,45 @@ fn rows(
         }
     }
     Ok(())
+}
+
+/// The cells that the folders of a part give to each of its rows.
+fn partition(path: &Path) -> Cells {
+    let folders = path.parent().into_iter().flatten();
+    let field = |value| if value == NO_VALUE { Field::Null } else { Field::Str(unescaped(value)) };
+    folders
+        .filter_map(|folder| folder.to_str()?.split_once('='))
+        .map(|(name, value)| (unescaped(name), field(value)))
+        .collect()
+}
+
+/// A text in which `%20` stands for a blank, as in URLs.
+fn unescaped(text: &str) -> String {
+    let mut parts = text.split('%');
+    let mut bytes = Vec::from(parts.next().unwrap_or_default());
+    for part in parts {
+        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+            Some(byte) => bytes.extend([byte].into_iter().chain(part.bytes().skip(2))),
+            None => bytes.extend("%".bytes().chain(part.bytes())),
+        }
+    }
+    String::from_utf8_lossy(&bytes).into()
+}
+
+/// Numbers that sort the columns of a file, and then those of its `partition`, so that the labels stay last.
+///
+/// pandas notes the order of its columns, and writes its index after them. The index and other partitions come first.
+fn ranks(about: &FileMetaData, partition: &Cells) -> Vec<usize> {
+    let noted = about.key_value_metadata().into_iter().flatten().find(|pair| pair.key == "pandas");
+    let noted: Json = noted.and_then(|pair| pair.value.as_ref()?.parse().ok()).unwrap_or_default();
+    let list = |key| noted[key].as_array().into_iter().flatten();
+    let columns = list("columns").filter_map(|column| column["field_name"].as_str()).zip(1..);
+    let index = list("index_columns").filter_map(Json::as_str).map(|name| (name, 0));
+    let mut known: BTreeMap<&str, usize> = columns.collect();
+    known.extend(index);
+    let rank = |name: &str, otherwise| known.get(name).copied().unwrap_or(otherwise);
+    let own = about.schema().get_fields().iter().map(|field| rank(field.name(), usize::MAX));
+    own.chain(partition.iter().map(|(name, _)| rank(name, 0))).collect()
 }
 
 fn push(grid: &mut Grid, column: usize, field: &Field) -> Result<(), String> {

@@ -38,12 +38,12 @@ pub(in crate::data) fn read(bytes: &[u8], asked: Option<&str>) -> Result<Sheet<'
                     sheet.visible == SheetVisible::Visible
                 }
         };
-        let (is_unsaved, mut chosen) = (is_unsaved(bytes), None);
+        let (is_unsaved, mut chosen, mut chosen_rows) = (is_unsaved(bytes), None, 0);
         for sheet in all.iter().filter(is_candidate) {
             let (table, rows, columns) = table(&mut book, &sheet.name, is_unsaved)?;
             let is_table = rows >= TABLE_ROWS_MIN && columns > 1;
-            if is_table || (chosen.is_none() && rows >= 2) {
-                chosen = Some((sheet, table));
+            if is_table || rows.min(2) > chosen_rows {
+                (chosen, chosen_rows) = (Some((sheet, table)), rows);
             }
             if is_table {
                 break;

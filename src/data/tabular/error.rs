@@ -135,6 +135,9 @@ pub enum TableError {
         /// The column of cells.
         column: usize,
     },
+    /// No row has a label.
+    #[error("column {0} has no labels; name the column that has them with --label-column")]
+    Unlabeled(usize),
     /// A column that the first line does not have.
     #[error("no column {asked:?}; the first line has {found}")]
     Column {

@@ -318,11 +318,13 @@ impl<'a> TableReader<'a> {
             }
         }
         if self.columns.decimal.is_none() {
-            let has_point = plain.points.iter().zip(&plain.odd).any(|(points, odd)| {
-                *points == (true, false) && (odd.is_none() || separator != b',')
-            });
-            let marks = evidence.iter().filter_map(Clues::mark);
-            self.marks = marks.chain(has_point.then_some(DecimalMark::Point)).collect();
+            self.marks = evidence.iter().filter_map(Clues::mark).collect();
+            // A point in a date or a text is the last hint, and none between semicolons, where decimal commas are usual.
+            let any_counts = self.marks.is_empty() && !b",;".contains(&separator);
+            let mut points = plain.points.iter().zip(&plain.odd);
+            let has_point = points
+                .any(|(points, odd)| *points == (true, false) && (odd.is_none() || any_counts));
+            self.marks.extend(has_point.then_some(DecimalMark::Point));
         }
         let learns_words =
             self.model.is_some_and(|model| model.purpose == Purpose::Member { learns_words: true });
@@ -529,10 +531,16 @@ impl<'a> TableReader<'a> {
             };
             left_out.entry(why).or_insert((0, row)).0 += 1;
         }
-        if let Some(label) =
-            self.choice.label.filter(|_| kept == 0 && left_out.contains_key("without a label"))
-        {
-            return Err(TableError::Label { line: self.line(0), column: label + 1 });
+        let unlabeled = left_out.get("without a label").map_or(0, |(rows, _)| *rows);
+        if let Some(index) = self.choice.label.filter(|_| unlabeled > kept) {
+            if kept == 0 {
+                return Err(TableError::Unlabeled(index + 1));
+            }
+            self.notes.push(format!(
+                "warning: most rows have no label in column {}{}; --label-column names another one",
+                index + 1,
+                self.name(index)
+            ));
         }
         values.truncate(kept * width);
         labels.truncate(kept);

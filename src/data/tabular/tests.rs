@@ -1,4 +1,3 @@
-
 use proptest::prelude::*;
 
 use super::*;
@@ -111,8 +110,9 @@ fn a_word_among_numbers_is_an_error_and_no_header() {
 /// 900 rows of 3,100 columns with 100 words each would need 2 GiB.
 #[test]
 fn words_that_would_fill_the_memory_are_refused() {
-    let row =
-        |row: usize| format!("w{}", row % 100) + &format!(",w{}", row % 100).repeat(3100) + "\n";
+    let row = |row: usize| {
+        format!("w{}", row % 100) + &format!(",w{}", (row + row / 100) % 100).repeat(3100) + "\n"
+    };
     let text: String = (0..900).map(row).collect();
     assert!(matches!(error(&text), TableError::ManyWords { rows: 900, features: 310_000 }));
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::Result;
+use rumormill::data::cells::canonical;
 use rumormill::data::file::{DataFile, FileFormat};
 use rumormill::data::kind::Kind;
 use rumormill::data::source::{Content, DataSource, is_idx_folder};
@@ -44,11 +45,11 @@ pub(crate) fn run(args: &LookArgs) -> Result<u8> {
         return summarize(&source);
     }
     let file = DataFile::open(Path::new(&args.file), &look)?;
-    let is_typed = matches!(file.format, Some(FileFormat::Jsonl | FileFormat::Parquet));
+    let ignores = !inputs.ignore_columns.is_empty();
     let content = match args.task {
         Some(TaskName::Regression) => Content::Targets,
         Some(TaskName::Language(LanguageTask::Classify)) => Content::Texts,
-        _ if inputs.label_column.is_none() && text::has_conversations(&file) => {
+        _ if inputs.label_column.is_none() && !ignores && text::has_conversations(&file) => {
             Content::Conversations { needs_answer: false }
         }
         Some(TaskName::Language(_)) => Content::Texts,
@@ -58,7 +59,7 @@ pub(crate) fn run(args: &LookArgs) -> Result<u8> {
         {
             Content::Texts
         }
-        _ if is_typed && text::has_texts(&file, &source.columns) => Content::Texts,
+        _ if !ignores && text::has_texts(&file) => Content::Texts,
         _ => Content::Classes,
     };
     let read = |content| {
@@ -125,7 +126,7 @@ fn described(raw: &Raw, apart: &BTreeSet<usize>, content: Content) -> String {
         let count = if raw.head.kinds.is_empty() { values.ncols() } else { raw.head.kinds.len() };
         for column in 0..count.min(SHOWN) {
             let kind = raw.head.kinds.get(column).unwrap_or(&Kind::Number);
-            let name = raw.head.names.get(column).cloned();
+            let name = raw.head.names.get(column).filter(|name| !name.is_empty()).cloned();
             let number = numbers.next().unwrap_or_default();
             let name = name.unwrap_or_else(|| format!("column {number}"));
             let range = || {
@@ -152,8 +153,7 @@ fn described(raw: &Raw, apart: &BTreeSet<usize>, content: Content) -> String {
             text += &format!("and {} more columns\n", count - SHOWN);
         }
     }
-    let mut labels = BTreeMap::<&str, usize>::new();
-    raw.labels.iter().for_each(|label| *labels.entry(label).or_default() += 1);
+    let labels = classes(&raw.labels);
     let name = raw.head.label.as_deref().unwrap_or("labels");
     match labels.len() {
         1 if labels.contains_key("") => text += "no labels\n",
@@ -177,6 +177,17 @@ fn described(raw: &Raw, apart: &BTreeSet<usize>, content: Content) -> String {
         }
     }
     text
+}
+
+/// The number of rows of each class. Of several spellings of a class, such as `1` and `1.0`, one stands for all.
+fn classes(labels: &[String]) -> BTreeMap<&str, usize> {
+    let mut spellings = BTreeMap::<&str, usize>::new();
+    labels.iter().for_each(|label| *spellings.entry(label).or_default() += 1);
+    let mut classes = BTreeMap::new();
+    for (label, rows) in spellings {
+        classes.entry(canonical(label)).or_insert((label, 0)).1 += rows;
+    }
+    classes.into_values().collect()
 }
 
 /// The first of these texts, and how many more there are.

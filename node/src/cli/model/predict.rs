@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use rumormill::data::cells::{Columns, canonical};
 use rumormill::data::file::{DataFile, Found, Look};
+use rumormill::data::kind::DecimalMark;
 use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource, is_idx_folder};
 use rumormill::data::{Features, ModelInput, Purpose, Values, excerpt, listed, printable, tabular};
 
@@ -41,6 +42,9 @@ pub(crate) struct PredictArgs {
     /// Whether the first line of the file names the columns (default: the file decides)
     #[arg(long, value_name = "YES|NO")]
     header: Option<YesOrNo>,
+    /// What separates the decimals of numbers: point (1,234.5) or comma (1.234,5) (default: the file decides)
+    #[arg(long, value_name = "MARK")]
+    decimal: Option<DecimalMark>,
     /// Columns to leave out, by name or by number from 1, separated by commas. Needed if the file does not name them
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     ignore_columns: Vec<String>,
@@ -174,6 +178,7 @@ impl PredictArgs {
             sheet,
             text,
             ignored,
+            decimal: self.decimal,
             header: self.header.map(|answer| answer == YesOrNo::Yes),
             ..Columns::default()
         }

@@ -1,0 +1,95 @@
+//! Typed files, whole and damaged. `node/python/tests/test_files.py` has those that other programs write.
+
+use std::io::{Cursor, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use parquet::data_type::DoubleType;
+use parquet::file::writer::SerializedFileWriter;
+use parquet::schema::parser::parse_message_type;
+use zip::ZipWriter;
+use zip::write::SimpleFileOptions;
+
+use crate::data::cells::Columns;
+use crate::data::file::{DataFile, Found};
+
+/// The table of a file, with `|` between its cells and a blank between its rows.
+fn table(bytes: &[u8]) -> Result<String, String> {
+    let look = |_: &Path| Ok(Found::bytes(bytes.to_vec()));
+    let file = DataFile::open(Path::new("table"), &look).map_err(|error| error.to_string())?;
+    let sheet = file.sheet(&Columns::default(), true)?;
+    Ok(Vec::from_iter(sheet.rows().map(|row| Vec::from_iter(&row).join("|"))).join(" "))
+}
+
+fn archive(files: &[(&str, &str)]) -> Vec<u8> {
+    let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
+    for (name, text) in files {
+        archive.start_file(*name, SimpleFileOptions::default()).unwrap();
+        archive.write_all(text.as_bytes()).unwrap();
+    }
+    archive.finish().unwrap().into_inner()
+}
+
+/// A workbook whose table begins in B3, and has one more cell in the last row that a sheet can have.
+fn workbook() -> Vec<u8> {
+    let kinds = "http://schemas.openxmlformats.org/officeDocument/2006/relationships";
+    let relation = |kind: &str, target: &str| {
+        format!(
+            r#"<Relationships><Relationship Id="r1" Type="{kinds}/{kind}" Target="{target}"/></Relationships>"#
+        )
+    };
+    let book = format!(
+        r#"<workbook xmlns:r="{kinds}"><sheets><sheet name="a" sheetId="1" r:id="r1"/></sheets></workbook>"#
+    );
+    let styles =
+        r#"<styleSheet><cellXfs><xf numFmtId="0"/><xf numFmtId="14"/></cellXfs></styleSheet>"#;
+    let sheet = r#"<worksheet><sheetData>
+        <row r="3"><c r="B3" t="inlineStr"><is><t>x</t></is></c><c r="C3" t="inlineStr"><is><t>day</t></is></c></row>
+        <row r="4"><c r="B4"><v>1.5</v></c><c r="C4" s="1"><v>45943.5</v></c></row>
+        <row r="1048576"><c r="C1048576" s="1"><v>45944</v></c></row></sheetData></worksheet>"#;
+    archive(&[
+        ("_rels/.rels", &relation("officeDocument", "xl/workbook.xml")),
+        ("xl/workbook.xml", &book),
+        ("xl/_rels/workbook.xml.rels", &relation("worksheet", "worksheets/1.xml")),
+        ("xl/styles.xml", styles),
+        ("xl/worksheets/1.xml", sheet),
+    ])
+}
+
+fn parquet() -> Vec<u8> {
+    let schema = parse_message_type("message table { required double x; required double y; }");
+    let mut file =
+        SerializedFileWriter::new(Vec::new(), Arc::new(schema.unwrap()), Arc::default()).unwrap();
+    let mut rows = file.next_row_group().unwrap();
+    while let Some(mut column) = rows.next_column().unwrap() {
+        column.typed::<DoubleType>().write_batch(&[1.5, 2.0], None, None).unwrap();
+        column.close().unwrap();
+    }
+    rows.close().unwrap();
+    file.into_inner().unwrap()
+}
+
+#[test]
+fn cut_files_are_errors_and_damaged_ones_do_not_panic() {
+    for (whole, is) in [
+        (workbook(), "x|day 1.5|2025-10-13T12:00:00 |2025-10-14"),
+        (archive(&[("table.csv", "x,kind\n1,a\n")]), "x|kind 1|a"),
+        (parquet(), "x|y 1.5|1.5 2|2"),
+    ] {
+        assert_eq!(table(&whole).unwrap(), is);
+        // The first bytes of a file may be a text.
+        for len in 32..whole.len() {
+            assert!(table(&whole[..len]).is_err(), "{is}: cut at {len}");
+            let mut flipped = whole.clone();
+            flipped[len] ^= 0xff;
+            // Some bytes do not matter.
+            let _ = table(&flipped);
+        }
+    }
+}
+
+#[test]
+fn the_key_with_which_rows_end_is_the_last_column() {
+    let text = r#"[{"a": 1, "kind": "x"}, {"a": 2, "b": 3, "kind": "y"}]"#;
+    assert_eq!(table(text.as_bytes()).unwrap(), "a|b|kind 1||x 2|3|y");
+}
