@@ -10,8 +10,3 @@ pub mod names;
 pub mod progress;
 pub mod sample;
 pub mod time;
-
-/// TEMPORARY
-pub fn tune(name: &str, usual: f64) -> f64 {
-    std::env::var(name).ok().and_then(|v| v.parse().ok()).unwrap_or(usual)
-}

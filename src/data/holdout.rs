@@ -14,6 +14,9 @@ const PART: u64 = 5;
 /// number, its accuracy is known to one point.
 const TEXTS_MAX: usize = 2000;
 
+/// Of a smaller table, no row is held out unless its hash says so.
+const ROWS_MIN: usize = 20;
+
 /// Splits a table into rows to train on and rows to hold out, or `None` when either is empty.
 ///
 /// The BLAKE3 hash of a row's values decides. A row is held out if the first eight bytes of the hash, as a
@@ -21,6 +24,7 @@ const TEXTS_MAX: usize = 2000;
 /// does not depend on the order of the rows. Rows of equal values are never on both sides.
 ///
 /// If `has_classes`, no class is held out as a whole. Of such a class, the row with the smallest hash stays in training.
+/// If a table has so few different rows that none is chosen, those with the largest hash are.
 pub fn split(raw: Raw, has_classes: bool) -> Option<(Raw, Raw)> {
     let rows = crate::base::progress::through("the choice of held-out rows", 0..raw.labels.len());
     let hashes: Vec<u64> = rows.map(|row| hash(&raw.values, row)).collect();
@@ -39,7 +43,12 @@ pub fn split(raw: Raw, has_classes: bool) -> Option<(Raw, Raw)> {
         }
         kept.extend(first.into_values().map(|(_, hash)| hash));
     }
-    let is_held = |hash: &u64| hash.is_multiple_of(part) && !kept.contains(hash);
+    let free = || hashes.iter().filter(|hash| !kept.contains(hash));
+    let only = free()
+        .max()
+        .filter(|_| !free().any(|hash| hash.is_multiple_of(part)) && hashes.len() >= ROWS_MIN);
+    let is_held =
+        |hash: &u64| (hash.is_multiple_of(part) && !kept.contains(hash)) || Some(hash) == only;
     let rows = |out: bool| -> Vec<usize> {
         (0..hashes.len()).filter(|&row| is_held(&hashes[row]) == out).collect()
     };

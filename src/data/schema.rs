@@ -20,12 +20,20 @@ use super::{
     holdout, listed,
 };
 
-/// The part of the run's class shares in those of a member. Without it, a member would never learn that its rows are of no class
-/// that it lacks.
-const SMOOTHING: f64 = 0.1;
+/// Two classes are *apart* if the founders keep less than this part of what the pooled rows say about their border.
+const APART: f64 = 0.02;
+
+/// The least [`Schema::smoothing`], and how it grows with the share of pairs of classes that are apart.
+const SMOOTHING: [f64; 2] = [0.01, 3.0];
+
+/// Only pairs of so many of the largest classes are looked at.
+const PAIRED_MAX: usize = 100;
 
 /// Of three founders or more, one does not count for a column's scale if it is this many usual deviations from the others.
 const OUTLYING: f64 = 100.0;
+
+/// The largest founder counts for at most this many times the rows of the next one.
+const LEAD_MAX: u64 = 4;
 
 /// A member is warned if the numbers of a column are spread this many times as far as the run's, or lie so far apart.
 const UNUSUAL: f64 = 8.0;
@@ -96,8 +104,12 @@ pub struct Schema {
     pub outline: Outline,
     /// The founders' rows.
     pub rows: u64,
+    /// A member with this many rows takes all steps of a round.
+    pub full_rows: u64,
     /// The classes in order, with the founders' rows of each.
     pub classes: Vec<(String, u64)>,
+    /// The part of the run's class shares in those by which a member adjusts its logits. With 1, it adjusts nothing.
+    pub smoothing: f64,
     /// What is subtracted from each feature, and what it is then divided by. A single pair stands for all features.
     pub scales: Vec<(f64, f64)>,
     /// The same for the numbers to predict.
@@ -146,7 +158,14 @@ impl Schema {
         if scales.windows(2).all(|pair| pair[0] == pair[1]) {
             scales.truncate(1);
         }
-        Ok(Schema { outline, rows, classes, scales, target })
+        let (full_rows, smoothing) = (full_rows(summaries), smoothing(&classes, summaries));
+        Ok(Schema { outline, rows, full_rows, classes, smoothing, scales, target })
+    }
+
+    /// The part of a round's steps that a member with this many rows takes. So each row counts about the same, and a few rows are not
+    /// learned by heart.
+    pub fn share(&self, rows: usize) -> f64 {
+        (rows as f64 / self.full_rows.max(1) as f64).min(1.0)
     }
 
     /// Whether its numbers fit each other. It may come from a peer.
@@ -156,6 +175,7 @@ impl Schema {
             mean.is_finite() && (0.0..f64::INFINITY).contains(deviation)
         };
         self.outline.is_valid()
+            && (SMOOTHING[0]..=1.0).contains(&self.smoothing)
             && (1..=super::CLASSES_MAX).contains(&self.classes.len())
             && self.classes.iter().all(|(_, rows)| (1..=self.rows).contains(rows))
             && (content.is_text() || [1, features].contains(&self.scales.len()))
@@ -299,12 +319,48 @@ impl Schema {
     fn logit_offsets(&self, labels: &[u16]) -> Vec<f32> {
         let mut own = vec![0.0; self.classes.len()];
         labels.iter().for_each(|class| own[usize::from(*class)] += 1.0 / labels.len() as f64);
-        let smoothing = crate::base::tune("SMOOTHING", SMOOTHING);
+        let smoothing = self.smoothing;
         let offset = |((_, rows), own): (&(String, u64), f64)| {
             (smoothing + (1.0 - smoothing) * own * self.rows as f64 / *rows as f64).ln() as f32
         };
         self.classes.iter().zip(own).map(offset).filter(|_| self.classes.len() > 1).collect()
     }
+}
+
+/// With adjusted logits, only a member that has two classes teaches their border. If none has both, members must also learn that their
+/// rows are of no class that they lack.
+fn smoothing(classes: &[(String, u64)], summaries: &[Summary]) -> f64 {
+    let mut largest = Vec::from_iter(classes);
+    largest.sort_by_key(|(_, rows)| std::cmp::Reverse(*rows));
+    let places = BTreeMap::from_iter(
+        largest.iter().take(PAIRED_MAX).map(|(name, _)| canonical(name)).zip(0..),
+    );
+    let mut rows = vec![vec![0.0; summaries.len()]; places.len()];
+    for (founder, summary) in summaries.iter().enumerate() {
+        for (name, own) in &summary.classes {
+            places
+                .get(&canonical(name))
+                .inspect(|place: &&usize| rows[**place][founder] += *own as f64);
+        }
+    }
+    let border = |a: f64, b: f64| a * b / (a + b).max(1.0);
+    let (mut apart, mut all) = (0.0, 0.0);
+    for (a, b) in rows.iter().enumerate().flat_map(|(at, a)| rows[..at].iter().map(move |b| (a, b)))
+    {
+        let pooled = border(a.iter().sum(), b.iter().sum());
+        let kept: f64 = a.iter().zip(b).map(|(a, b)| border(*a, *b)).sum();
+        all += pooled;
+        apart += if kept < APART * pooled { pooled } else { 0.0 };
+    }
+    (100.0 * SMOOTHING[1] * apart / all.max(1.0) + 100.0 * SMOOTHING[0]).round().min(100.0) / 100.0
+}
+
+/// The training rows of the largest founder. One that boasts cannot make the others idle.
+fn full_rows(summaries: &[Summary]) -> u64 {
+    let mut rows = Vec::from_iter(summaries.iter().map(|summary| summary.rows));
+    rows.sort_unstable();
+    let largest = rows.pop().unwrap_or(0);
+    rows.pop().map_or(largest, |second| largest.min(LEAD_MAX * second)) * 4 / 5
 }
 
 /// A mean and a deviation as `(scale, offset)`. A constant becomes zero.

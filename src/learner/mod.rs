@@ -74,6 +74,8 @@ pub struct Learner {
     shortened: f64,
     /// This member's own weights and optimizer, in runs of the sparse method.
     member: Option<sparse::Member>,
+    /// The part of such a run's steps that this member takes.
+    share: f64,
     feedback: ErrorFeedback,
 }
 
@@ -108,6 +110,7 @@ impl Learner {
             base_loss: f64::INFINITY,
             shortened: 1.0,
             member: None,
+            share: manifest.schema.as_ref().map_or(1.0, |schema| schema.share(population)),
             feedback: ErrorFeedback::default(),
         };
         if manifest.has_local_steps() {
@@ -170,7 +173,8 @@ impl Learner {
         let Learner { objective, state, validation, scratch, batch, .. } = self;
         let loss = objective.validation_loss(state, &validation.own, batch.len(), scratch);
         self.apply(&inverse(taken_back));
-        Some(self.validation.reference.as_mut().map_or(loss, |reference| reference.ratio(loss)))
+        let Validation { reference, own, .. } = &mut self.validation;
+        Some(reference.as_mut().map_or(loss, |reference| reference.ratio(loss, own.len())))
     }
 
     /// Whether a parameter is near the end of its integer range.

@@ -26,6 +26,7 @@ impl Learner {
     /// Trains a round. A Byzantine member may use another objective.
     pub(crate) fn train_on(&mut self, job: &Job, objective: Option<&dyn Objective>) -> Trained {
         let ratings = self.rate(job);
+        let steps = (self.share * f64::from(job.steps)).ceil() as u16;
         let codec = job.sends.then(|| self.codec(job));
         let Learner { member, feedback, state, scratch, rows, frames, .. } = self;
         let objective = objective.unwrap_or(&*self.objective);
@@ -35,7 +36,7 @@ impl Learner {
             *optimizer = AdamW::default();
         }
         feedback.begin(job.last, state, weights);
-        let mut drawn = vec![0; self.batch.len() * usize::from(job.steps)];
+        let mut drawn = vec![0; self.batch.len() * usize::from(steps)];
         minibatch(
             &frames.draws,
             &job.owner,
@@ -59,7 +60,7 @@ impl Learner {
                 optimizer.step(
                     weights,
                     &gradient,
-                    job.rate * job.plan.rate_factor(step as f64 / f64::from(job.steps)),
+                    job.rate * job.plan.rate_factor(step as f64 / f64::from(steps)),
                 );
             }
         }
@@ -67,7 +68,7 @@ impl Learner {
         feedback.end(state, weights);
         Trained {
             round: job.round,
-            steps: job.steps,
+            steps,
             ratings,
             record: codec.and_then(|codec| feedback.record(codec, job.round, &[])),
             own_loop: None,

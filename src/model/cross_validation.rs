@@ -45,16 +45,9 @@ const RARE_MARGIN: f64 = 1.1;
 pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> (ModelSpec, Option<f64>) {
     let is_small = dataset.train.rows() < SMALL_TABLE;
     let usual_l2 = if is_small { 1.0 / dataset.train.rows() as f64 } else { 0.0 };
-    let hidden = usual_hidden(dataset);
     let margin =
         if has_rare_class(dataset) { RARE_MARGIN } else { CLEARLY_LOWER[usize::from(!is_small)] };
-    let (hidden, trial) = match best_penalty(dataset, &hidden, seed) {
-        None if !is_small => (hidden, None),
-        deep => match (best_penalty(dataset, &[], seed), deep) {
-            (Some(linear), Some(deep)) if deep.loss < margin * linear.loss => (hidden, Some(deep)),
-            (linear, _) => (Vec::new(), linear),
-        },
-    };
+    let (hidden, trial) = best_model(dataset, margin, seed);
     let spec = spec(dataset, hidden, trial.as_ref().map_or(usual_l2, |trial| trial.l2));
     let score = |trial: Trial| {
         let model = TableModel::new(&spec, Arc::clone(dataset)).ok()?;
@@ -65,15 +58,28 @@ pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> (ModelSpec, Option<f64>) {
 }
 
 /// The model for members that have `rows` rows together, of which this dataset has a part. A small part cannot show what a hidden layer
-/// would learn from many rows. So these get one, and their run stops early.
+/// would learn from many rows, so these get one. A class that is rare here need not be so in the run.
 pub fn choose_for(dataset: &Arc<Dataset>, rows: usize, seed: u64) -> ModelSpec {
-    let (hidden, l2) = match (rows < SMALL_TABLE).then(|| choose(dataset, seed).0) {
-        Some(ModelSpec::Mlp { hidden, l2 } | ModelSpec::Regression { hidden, l2 }) => {
-            (hidden, l2 * (dataset.train.rows() + dataset.test.rows()) as f64 / rows as f64)
-        }
-        _ => (usual_hidden(dataset), crate::base::tune("L2", 0.0) / rows as f64),
+    let own = dataset.train.rows();
+    let margin = match (own < SMALL_TABLE, rows < SMALL_TABLE) {
+        (true, false) => f64::INFINITY,
+        (is_small, _) => CLEARLY_LOWER[usize::from(!is_small)],
     };
-    spec(dataset, hidden, l2)
+    let (hidden, trial) = best_model(dataset, margin, seed);
+    let usual_penalty = f64::from(rows < SMALL_TABLE);
+    spec(dataset, hidden, trial.map_or(usual_penalty, |trial| trial.l2 * own as f64) / rows as f64)
+}
+
+/// The hidden layers of the better model, and its trial. A hidden layer must lower the loss to the part `margin`.
+fn best_model(dataset: &Arc<Dataset>, margin: f64, seed: u64) -> (Vec<usize>, Option<Trial>) {
+    let hidden = usual_hidden(dataset);
+    match best_penalty(dataset, &hidden, seed) {
+        None if dataset.train.rows() >= SMALL_TABLE || margin.is_infinite() => (hidden, None),
+        deep => match (best_penalty(dataset, &[], seed), deep) {
+            (Some(linear), Some(deep)) if deep.loss < margin * linear.loss => (hidden, Some(deep)),
+            (linear, _) => (Vec::new(), linear),
+        },
+    }
 }
 
 fn usual_hidden(dataset: &Dataset) -> Vec<usize> {

@@ -12,22 +12,27 @@ const FALLEN: f32 = 0.994;
 /// A best loss is partly luck. So a later one counts as worse only by what it exceeds this part of it.
 const NOISE: f32 = 0.1;
 
-/// A member's own best loss. A restart forgets it.
+/// The loss of few rows is noisier. So a member reports less of a rise: by this part, divided by the root of its rows.
+const ROW_NOISE: f64 = 1.5;
+
+/// A member's own first loss, and its best one. A restart forgets them.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Reference(Option<f64>);
+pub struct Reference(Option<(f64, f64)>);
 
 impl Reference {
-    /// What the member reports for this loss: 1 if it equals the best one. A program's loss may be negative.
-    pub fn ratio(&mut self, loss: f64) -> f64 {
+    /// What the member reports for the loss of these rows: 1 if it equals the best one. A program's loss may be negative.
+    pub fn ratio(&mut self, loss: f64, rows: usize) -> f64 {
         if !loss.is_finite() {
             return loss;
         }
-        let best = *self.0.get_or_insert(loss);
-        let ratio = 1.0 + (loss - best) / best.abs().max(f64::MIN_POSITIVE);
+        let (first, best) = *self.0.get_or_insert((loss, loss));
+        // A loss near zero may double without harm.
+        let size = if loss > best { best.abs().max(first - best) } else { best.abs() };
+        let ratio = 1.0 + (loss - best) / size.max(f64::MIN_POSITIVE);
         if ratio as f32 <= FALLEN {
-            self.0 = Some(loss);
+            self.0 = Some((first, loss));
         }
-        ratio
+        (ratio - ROW_NOISE / (rows as f64).sqrt()).max(ratio.min(1.0))
     }
 }
 
@@ -63,7 +68,7 @@ mod tests {
     fn slow_progress_adds_up() {
         let mut reference = Reference::default();
         let fallen = (0..20)
-            .filter(|round| reference.ratio(1.0 - 0.002 * f64::from(*round)) as f32 <= FALLEN);
+            .filter(|round| reference.ratio(1.0 - 0.002 * f64::from(*round), 100) as f32 <= FALLEN);
         assert!((5..=7).contains(&fallen.count()));
     }
 }

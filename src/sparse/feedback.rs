@@ -77,7 +77,7 @@ impl ErrorFeedback {
         for tensor in agreed.layout().tensors() {
             let (range, own) = (
                 tensor.offset..tensor.offset + tensor.len,
-                crate::base::tune("OWN", OWN.into()) as f32 * pow2_f64(-tensor.lsb_log2) as f32,
+                OWN * pow2_f64(-tensor.lsb_log2) as f32,
             );
             let from = agreed.values()[range.clone()].iter().zip(&self.rest[range.clone()]);
             for (weight, (agreed, rest)) in weights[range].iter_mut().zip(from) {
@@ -116,9 +116,8 @@ impl ErrorFeedback {
 /// The round began at `agreed + OWN · rest`, so no copy of those weights is needed.
 #[multiversion(targets("x86_64+avx2+bmi2", "aarch64+neon"))]
 fn fold(rest: &mut [f32], agreed: &[i32], weights: &[i32], lsb: f32) {
-    let own = crate::base::tune("OWN", OWN.into()) as f32;
     for ((rest, agreed), weight) in rest.iter_mut().zip(agreed).zip(weights) {
-        *rest = (KEPT - own) * *rest + lsb * weight.wrapping_sub(*agreed) as f32;
+        *rest = (KEPT - OWN) * *rest + lsb * weight.wrapping_sub(*agreed) as f32;
     }
 }
 

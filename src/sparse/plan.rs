@@ -20,8 +20,8 @@ const WORK_PER_WAIT: f64 = 5.0;
 /// Members need the seventh root of the staleness times as many steps for the same loss. Measured on the same GPT.
 const TIME_POWER: u32 = 7;
 
-/// Rounds do not grow so long that a run has fewer.
-const ROUNDS_MIN: f64 = 12.0;
+/// Rounds do not grow so long that a run has fewer. Members with own files drift apart sooner, so they have the second number.
+const ROUNDS_MIN: [f64; 2] = [12.0, 100.0];
 
 /// Joining does not pay if a run has fewer steps than this multiple of the staleness. Measured on the same GPT.
 const PAYING_STALENESSES: f64 = 6.0;
@@ -141,13 +141,19 @@ impl Plan {
             .map_or(f64::INFINITY, |limit_s| limit_s / step_s)
             .min(sparse.steps as f64);
         let least = f64::from(sparse.local_steps);
-        let most = (run_steps / ROUNDS_MIN).floor().clamp(least, sparse.local_steps_max.into());
+        let has_own_files = manifest.schema.is_some();
+        let most = (run_steps / ROUNDS_MIN[usize::from(has_own_files)])
+            .floor()
+            .clamp(least, sparse.local_steps_max.into());
         let choice = |group_log2: u8| {
             let exchange_s = latency_s + byte_s * sparse.record_len(group_log2) as f64;
             let needed = (WORK_PER_WAIT * exchange_s / step_s).ceil().max(least);
             let staleness = needed * (1.0 + f64::from(1_u32 << (2 * group_log2)) / (48.0 * 48.0));
-            let is_too_slow =
-                senders > 1 && needed > least && PAYING_STALENESSES * staleness > run_steps;
+            // Members with own files join for the others' rows.
+            let is_too_slow = !has_own_files
+                && senders > 1
+                && needed > least
+                && PAYING_STALENESSES * staleness > run_steps;
             let steps = needed.min(most);
             let slowdown = 1.0 + exchange_s / (steps * step_s);
             let cost = (0..TIME_POWER).fold(staleness * steps / needed, |cost, _| cost * slowdown);

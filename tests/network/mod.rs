@@ -5,6 +5,7 @@ pub(crate) mod fault;
 pub(crate) mod hosts;
 pub(crate) mod limits;
 pub(crate) mod members;
+pub(crate) mod own_rows;
 pub(crate) mod safety;
 pub(crate) mod sparse;
 pub(crate) mod trouble;

@@ -51,7 +51,7 @@ fn founders_with_other_columns_words_and_classes_get_the_same_features() {
     let schema = settled(&creator(), &[&friend]);
     assert_eq!(schema.outline.head.features(), ["size", "city=Bern", "city=Oslo", "city=Rome"]);
     assert_eq!(schema.classes, [("a".into(), 30), ("b".into(), 60), ("c".into(), 30)]);
-    assert_eq!(schema.scales[..2], [(59.8, 34.9), (0.25, 0.433)]);
+    assert_eq!(schema.scales[..2], [(59.75, 34.8), (0.25, 0.433)]);
     let [ours, theirs] =
         [creator(), friend].map(|text| source().load_own(&schema, &look(&text)).unwrap());
     assert_eq!((&ours.columns, &ours.class_names), (&theirs.columns, &theirs.class_names));
@@ -60,11 +60,8 @@ fn founders_with_other_columns_words_and_classes_get_the_same_features() {
         "{:?}",
         theirs.notes
     );
-    assert!(
-        ours.logit_offsets[0] > 0.5
-            && ours.logit_offsets[2] < -2.0
-            && theirs.logit_offsets[0] < -2.0
-    );
+    // No founder has both a and c.
+    assert!(schema.smoothing > 0.5 && ours.logit_offsets[2] < 0.0 && theirs.logit_offsets[0] < 0.0);
 }
 
 #[test]
@@ -119,4 +116,26 @@ proptest! {
             prop_assert!(schema.is_valid() && source().load_own(&schema, &look(&creator())).is_ok());
         }
     }
+}
+
+#[test]
+fn logits_are_adjusted_fully_if_a_founder_has_all_classes() {
+    let rows = |classes: &'static [&str]| {
+        table("size,kind", move |row| format!("{row},{}", classes[row % classes.len()]))
+    };
+    let (all, few) = (rows(&["a", "b", "c"]), rows(&["a", "b"]));
+    let schema = settled(&all, &[&few]);
+    let offsets = source().load_own(&schema, &look(&few)).unwrap().logit_offsets;
+    assert!(offsets[0] > 0.0 && offsets[2] < -4.0, "{offsets:?}");
+    assert_eq!(settled(&few, &[&rows(&["c"])]).smoothing, 1.0);
+}
+
+#[test]
+fn members_take_steps_by_their_rows_and_a_boast_is_bounded() {
+    let summary =
+        |rows| Summary { rows, classes: BTreeMap::new(), target: None, columns: Vec::new() };
+    assert_eq!(full_rows(&[100, 250, 500].map(summary)), 400);
+    assert_eq!(full_rows(&[100, 250, 1 << 30].map(summary)), 800);
+    let schema = settled(&creator(), &[&creator()]);
+    assert_eq!([12, 48, 480].map(|rows| schema.share(rows)), [0.25, 1.0, 1.0]);
 }

@@ -1,0 +1,157 @@
+//! Tests runs in which each member has a file of its own: who takes part, what each is told, and how they come back.
+
+use serde_json::Value;
+
+use crate::support::{Home, Running, clusters, csv, number, run_command, wait_until};
+
+/// The nodes end by themselves if a test fails.
+const FLAGS: &str = "--no-mdns --no-page --listen 127.0.0.1:0 --timeout 110 --log debug";
+
+/// A run that lasts longer than any test.
+const ENDLESS: &str = "--rounds 1000000 --gradient-rate 200";
+
+/// Rows of some of three classes, which lie along `x`. `row` writes one from its `x`, a number without meaning, and its class.
+fn table(names: &str, classes: &[usize], row: impl Fn(f64, f64, &str) -> String) -> String {
+    let line = |(index, (noise, _)): (usize, ([f64; 6], bool))| {
+        let class = classes[index % classes.len()];
+        row(4.0 * class as f64 + noise[5], noise[4], ["low", "middle", "high"][class]) + "\n"
+    };
+    format!("{names}\n{}", String::from_iter(clusters(240, 0).into_iter().enumerate().map(line)))
+}
+
+/// Each friend lacks a class, and their files differ in format and in the order of the columns.
+fn friends() -> Home {
+    let (home, plain) = (Home::new(), |x, y, class: &str| format!("{x:.3},{y:.3},{class}"));
+    let json = |x, y, class: &str| format!(r#"{{"kind": "{class}", "Y": {y:.3}, "x": {x:.3}}}"#);
+    for (name, text) in [
+        ("mine.csv", table("x,y,kind", &[0, 1], plain)),
+        ("theirs.jsonl", table("", &[1, 2], json).trim_start().to_owned()),
+        ("all.csv", table("x,y,kind", &[0, 1, 2], plain)),
+        ("other.csv", csv(&clusters(50, 0)).replace("kind", "sort")),
+    ] {
+        std::fs::write(home.path(name), text).unwrap();
+    }
+    home
+}
+
+fn start(home: &Home, line: &str) -> Running {
+    Running::start(&mut home.command(&format!("{line} {FLAGS}")))
+}
+
+fn ticket_in(line: &str) -> String {
+    line.split_whitespace().last().expect("a ticket").to_owned()
+}
+
+/// A creator and a friend whose run has begun, and their ticket.
+fn begin(home: &Home) -> (Running, Running, String) {
+    let creator =
+        start(home, &format!("share --shards own --data mine.csv --data-dir a {ENDLESS}"));
+    let ticket = ticket_in(&creator.first_line());
+    let friend = start(home, &format!("join {ticket} --data theirs.jsonl --data-dir b"));
+    friend.wait_for("certified height=1 ");
+    (creator, friend, ticket)
+}
+
+#[test]
+fn two_files_teach_all_classes_and_each_alone_does_not() {
+    let line =
+        "local --json --no-page --shards own --data mine.csv --data theirs.jsonl --test all.csv";
+    let ended = friends().run(line, 0);
+    let result = ended.json();
+    assert_eq!(result["agreement"]["identical"], true);
+    for node in result["per_node"].as_array().unwrap() {
+        assert!(number(&node["accuracy"]) > 0.85, "{ended:#?}");
+        assert!(number(&node["accuracy_alone"]) < 0.7, "{ended:#?}");
+    }
+}
+
+#[test]
+fn friends_end_with_one_model_and_read_what_it_has_brought() {
+    let home = friends();
+    let creator = start(&home, "share --shards own --data mine.csv --data-dir a");
+    let ticket = ticket_in(&creator.first_line());
+    let refused = start(&home, &format!("join {ticket} --data other.csv --data-dir c")).end();
+    assert!(refused.code == 1 && refused.stderr.contains("other.csv"), "{refused:#?}");
+    creator.wait_for("lacks the run's columns");
+    let friend = start(&home, &format!("join {ticket} --json --data theirs.jsonl --data-dir b"));
+    let ended = [creator.end(), friend.end()];
+    for ended in &ended {
+        assert!(ended.code == 0 && ended.stderr.contains("its rows alone has"), "{ended:#?}");
+    }
+    let [first, second] = ["a", "b"]
+        .map(|node| home.run(&format!("verify --json {node}"), 0).json()["state_hash"].clone());
+    assert!(first != Value::Null && first == second);
+    let predicted = home.run("predict --data all.csv", 0).stdout;
+    assert!(["low", "middle", "high"].iter().all(|class| predicted.contains(class)));
+}
+
+#[test]
+fn founders_of_init_pass_their_summaries_as_files() {
+    let home = friends();
+    let summary = home.run("look theirs.jsonl --label-column kind --summary", 0).stdout;
+    std::fs::write(home.path("theirs.json"), summary).unwrap();
+    home.run("init --shards own --data mine.csv --summary theirs.json --admission open", 0);
+    let first = start(&home, "node --json --data-dir a");
+    let peer = super::daemon::address(&first);
+    let second =
+        start(&home, &format!("node --json --data theirs.jsonl --data-dir b --peer {peer}"));
+    let [first, second] = [first, second].map(Running::end);
+    assert_eq!((first.code, second.code), (0, 0), "{first:#?}\n{second:#?}");
+    assert_eq!(first.json()["state_hash"], second.json()["state_hash"]);
+    assert!(home.run("predict --data all.csv", 0).stdout.contains("high"));
+}
+
+#[test]
+fn a_friend_adds_rows_and_comes_back_without_the_ticket() {
+    let home = friends();
+    let (_creator, friend, _) = begin(&home);
+    friend.signal("KILL");
+    friend.end();
+    assert!(home.run("list", 0).stdout.contains("b  stopped"));
+    let rows = std::fs::read_to_string(home.path("theirs.jsonl")).unwrap();
+    let more = r#"{"kind": "high", "Y": 0.1, "x": 8.1}"#;
+    std::fs::write(home.path("theirs.jsonl"), format!("{rows}{more}\n")).unwrap();
+    let friend = Running::start(&mut home.command("resume"));
+    friend.wait_for("it had 240 rows, and this node goes on with its 241");
+    friend.wait_for("certified height=");
+}
+
+#[test]
+fn the_creator_withdraws_tickets_and_removes_a_member() {
+    let home = friends();
+    let (creator, friend, ticket) = begin(&home);
+    let join = |ticket: &str, directory: &str| {
+        start(&home, &format!("join {ticket} --data all.csv --data-dir {directory}"))
+    };
+    let is_refused = |ticket: &str, directory: &str, reason: &str| {
+        let ended = join(ticket, directory).end();
+        assert!(ended.code != 0 && ended.stderr.contains(reason), "{ended:#?}");
+        creator.wait_for(reason);
+    };
+    let short = ticket_in(&home.run("invite --data-dir a --expires 1s", 0).stdout);
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    is_refused(&short, "c", "has expired");
+    home.run(&format!("withdraw {ticket} --data-dir a"), 0);
+    let name = home.run("id --data-dir b", 0).stdout;
+    home.run(&format!("remove {} --data-dir a", name.split_whitespace().nth(2).unwrap()), 0);
+    let removed = friend.end();
+    assert!(removed.code != 0 && removed.stderr.contains("removed"), "{removed:#?}");
+    is_refused(&ticket, "d", "was withdrawn");
+    let late = join(&ticket_in(&home.run("invite --data-dir a", 0).stdout), "e");
+    late.wait_for("this node is a member");
+}
+
+#[test]
+fn an_edited_file_of_a_common_table_leaves_the_copy_that_fits() {
+    let home = Home::new();
+    let line = format!("share --data clean.csv --with-data --members 1 --data-dir a {ENDLESS}");
+    let creator = start(&home, &line);
+    creator.wait_for("certified height=1 ");
+    creator.signal("INT");
+    creator.end();
+    std::fs::write(home.path("clean.csv"), csv(&clusters(310, 500))).unwrap();
+    let creator = Running::start(&mut home.command("resume a"));
+    creator.wait_for("clean.csv has changed since this run began, so this node reads the copy");
+    let trains = || run_command(&mut home.command("status --check --data-dir a")).code == 0;
+    wait_until("the node trains", trains);
+}
