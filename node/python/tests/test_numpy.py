@@ -115,3 +115,14 @@ def test_friends_end_with_the_same_weights_and_other_programs_are_refused():
                 join(*wrong)
         assert join(friend)["state_hash"] == shared.result()["state_hash"]
     assert (maker.model["weights"] == friend.model["weights"]).all() and friend.error() < 0.1
+
+
+def test_friends_with_rows_of_their_own_end_with_the_same_weights():
+    maker, friend, tickets = Plane(), Plane(first=7.0), queue.Queue()
+    with ThreadPoolExecutor() as pool:
+        flags = {"rows": 300, "rounds": 200, "data_dir": "maker", "on_ticket": tickets.put, **LOOPBACK}
+        shared = pool.submit(rumormill.share, maker.model, maker.loss, shards="own", **flags)
+        ticket, flags = tickets.get(timeout=60), {"rows": ROWS - 300, "data_dir": "friend", **LOOPBACK}
+        joined = rumormill.join(ticket, friend.model, lambda rows: friend.loss(rows + 300), **flags)
+        assert joined["state_hash"] == shared.result()["state_hash"] and joined["passes"]["backward"] > 0
+    assert (maker.model["weights"] == friend.model["weights"]).all() and friend.error() < 0.2
