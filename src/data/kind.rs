@@ -413,9 +413,17 @@ impl Clues {
         words
     }
 
-    /// These words, and the column's other ones, in order. Too many are texts, which stay unknown.
-    pub(super) fn with_words(&self, known: &[String]) -> Vec<String> {
-        let own = self.different_words().into_iter().filter(|_| self.words.len() <= WORDS_MAX);
+    /// These words, and the column's other ones, in order. They will leave this machine. So numbers and texts stay unknown, whatever
+    /// another node says of their column.
+    pub(super) fn with_words(
+        &self,
+        known: &[String],
+        marks: &[DecimalMark],
+        separator: u8,
+    ) -> Vec<String> {
+        let has_words =
+            self.judge(marks, separator).is_ok_and(|column| matches!(column.kind, Kind::Words(_)));
+        let own = self.different_words().into_iter().filter(|_| has_words);
         let new = own
             .chain((self.missing > 0).then(String::new))
             .filter(|word| place_of(word, known).is_none());

@@ -32,6 +32,9 @@ const PAIRED_MAX: usize = 100;
 /// Of three founders or more, one does not count for a column's scale if it is this many usual deviations from the others.
 const OUTLYING: f64 = 100.0;
 
+/// Maximum number of features. A member keeps a scale for each.
+const FEATURES_MAX: usize = 1 << 22;
+
 /// The largest founder counts for at most this many times the rows of the next one.
 const LEAD_MAX: u64 = 4;
 
@@ -88,7 +91,7 @@ impl Outline {
     pub fn is_valid(&self) -> bool {
         let TableHead { names, kinds, .. } = &self.head;
         let columns = if kinds.is_empty() { self.features } else { kinds.len() };
-        (1..=CELLS_MAX).contains(&self.features)
+        (1..=FEATURES_MAX).contains(&self.features)
             && (names.is_empty() || names.len() == columns)
             && (kinds.is_empty()
                 || (self.scaling == Scaling::PerColumn

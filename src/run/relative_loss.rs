@@ -39,12 +39,14 @@ impl Reference {
 /// The run's loss after these reports, of which `median` is the median loss. `lowest` is the lowest one before.
 pub fn loss(lowest: Option<f32>, reports: &[Report], median: f32) -> f32 {
     let has_fallen = reports.iter().any(|report| report.loss <= FALLEN);
-    let ratio = match median - NOISE {
-        worse if worse > 1.0 || worse.is_nan() => worse,
-        _ if has_fallen => median.clamp(NOISE, FALLEN),
-        _ => 1.0,
+    let lowest = lowest.unwrap_or(1.0).max(1e-30);
+    let loss = match median - NOISE {
+        // As at a member, a rise is a part of the best loss, or of what was gained.
+        worse if worse > 1.0 || worse.is_nan() => lowest + (worse - 1.0) * lowest.max(1.0 - lowest),
+        _ if has_fallen => lowest * median.clamp(NOISE, FALLEN),
+        _ => lowest,
     };
-    (lowest.unwrap_or(1.0).max(1e-30) * ratio).clamp(0.0, f32::MAX)
+    loss.clamp(0.0, f32::MAX)
 }
 
 #[cfg(test)]
@@ -62,6 +64,17 @@ mod tests {
         assert_eq!(of([1.0, 1.02, 1.05, 0.98, 1.0]), FALLEN);
         assert_eq!(of([1.0, 1.02, 1.05, 1e9, 1.0]), 1.0);
         assert!(of([2.0, 3.0, 2.5, 0.5, 1.0]) > 1.8);
+    }
+
+    #[test]
+    fn a_loss_that_returns_to_its_start_does_so_in_the_run() {
+        let (mut reference, mut lowest) = (Reference::default(), None);
+        let run = [2.3, 0.4, 2.3].map(|own| {
+            let report = Report { loss: reference.ratio(own, 2000) as f32, elapsed_s: 0.0 };
+            lowest = Some(loss(lowest, &[report], report.loss));
+            lowest.unwrap()
+        });
+        assert!(run[1] < 0.2 && run[2] > 0.85, "{run:?}");
     }
 
     #[test]

@@ -187,7 +187,7 @@ fn bad_cells_are_named_by_file_line_and_column() {
         ("order.libsvm", "+1 2:2 1:3\n", &["line 1, column 8", "above 2"]),
     ] {
         let path = file(name, text);
-        refused_data(folder.path(), &path, &[], &[says, &[name]].concat());
+        refused_data(folder.path(), &path, &["--missing", "error"], &[says, &[name]].concat());
     }
     let good = file("good.csv", &csv(&clusters(50, 0)));
     let other = file("other.csv", "1,2,first\n3,4,second\n");
@@ -238,12 +238,12 @@ fn numbers_out_of_their_range_are_refused_with_the_range() {
     let here = folder();
     let out = text(here.path()).to_owned() + "/run.toml";
     for (args, says) in [
-        (&["--rounds", "0"][..], &["rounds", "between 1"][..]),
+        (&["--rounds", "0"][..], &["--rounds", "at least 1"][..]),
         (&["--redundancy", "0"], &["redundancy", "between 1 and 4096"]),
         (&["--step=-1"], &["--step", "above 0"]),
         (&["--decay-from", "101"], &["--decay-from", "between 0 and 100"]),
         (&["--slots-per-round", "16385"], &["--slots-per-round", "between 1 and 4096"]),
-        (&["--batch", "0"], &["batch", "between 1"]),
+        (&["--batch", "0"], &["--batch", "at least 1"]),
         (&["--members", "0"], &["founders", "at least 1"]),
         (&["--members", "129"], &["founders", "at most 128", "join"]),
         (&["--members", "4", "--tolerate", "2"], &["faulty", "at most 1", "3f + 1"]),
@@ -269,7 +269,7 @@ fn graphs_that_cannot_train_are_refused() {
     let graph = |args: &[&str], code: i32, says: &[&str]| {
         refused(folder.path(), &[&["local", "--json"], args].concat(), code, says);
     };
-    let split = file("split.edges", "a b\nc d\n");
+    let split = file("split.edges", "a b\nb e\nc d\n");
     graph(&["--topology", &split], 1, &["split.edges", "not connected", "\"c\"", "add an edge"]);
     let empty = file("empty.json", r#"{"nodes": [], "edges": []}"#);
     graph(&["--topology", &empty], 1, &["empty.json", "at least one"]);
@@ -348,7 +348,7 @@ fn other_data_and_another_base_model_than_the_runs_are_refused() {
     let table = solo.folder.path().join("table.csv");
     fs::write(&table, csv(&clusters(100, 0))).unwrap();
     let ended = run(&solo.args(&["--data", text(&table)]));
-    check(&ended, 1, &["table.csv", "data_hash", "use the same files"]);
+    check(&ended, 1, &["table.csv", "data_hash", "the same rows", "--shards own"]);
     let text = fs::read_to_string(&solo.run).unwrap();
     let hash = text.lines().find(|line| line.starts_with("base_hash")).unwrap().to_owned();
     solo.edit(&hash, &format!("base_hash = \"{}\"", "0".repeat(64)));

@@ -15,6 +15,10 @@ use rumormill::consensus::block::{CertifiedBlock, Control};
 use rumormill::consensus::ledger::{Context, Segment, SegmentDelta, SegmentLimits};
 use rumormill::consensus::simplex::Question;
 use rumormill::data::cells::{Columns, Missing};
+use rumormill::data::file::Found;
+use rumormill::data::schema::{Outline, Schema};
+use rumormill::data::source::{Content, DataSource};
+use rumormill::data::summary::Summary;
 use rumormill::data::{idx, libsvm, tabular};
 use rumormill::model::params::{State, TensorSpec};
 use rumormill::protocol::message::{Frame, Part, Request, Response};
@@ -34,7 +38,7 @@ pub struct Target {
 }
 
 /// All decoders of bytes from peers or files, except files that only the node itself uses.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 17] = [
     Target { name: "frame", check: frame, samples: || trained().frames },
     Target { name: "request", check: request, samples: requests },
     Target { name: "response", check: response, samples: || trained().responses },
@@ -55,6 +59,8 @@ pub const TARGETS: [Target; 15] = [
     Target { name: "manifest", check: manifest, samples: || vec![manifest_text()] },
     Target { name: "idx", check: idx_file, samples: idx_files },
     Target { name: "csv", check: csv_table, samples: csv_files },
+    Target { name: "table", check: any_table, samples: json_files },
+    Target { name: "summary", check: summary, samples: summaries },
     Target { name: "libsvm", check: |bytes| drop(libsvm::parse(bytes)), samples: libsvm_files },
     Target { name: "gguf", check: gguf, samples: gguf_files },
     Target { name: "topology", check: topology, samples: topologies },
@@ -320,6 +326,55 @@ fn csv_table(bytes: &[u8]) {
     }
 }
 
+fn source(content: Content) -> DataSource {
+    DataSource {
+        data: "file".into(),
+        test: None,
+        format: None,
+        content,
+        columns: Columns::default(),
+    }
+}
+
+/// A file of whatever format its bytes show: JSON, a workbook, Parquet or an archive.
+fn any_table(bytes: &[u8]) {
+    for content in [Content::Classes, Content::Targets] {
+        let _ = source(content).load(&|_| Ok(Found::bytes(bytes.to_vec())));
+    }
+}
+
+fn json_files() -> Vec<Vec<u8>> {
+    let row = |row: usize| {
+        format!(r#"{{"x": {row}.5, "city": "c{}", "on": null, "label": {}}}"#, row % 3, row % 2)
+    };
+    let rows = Vec::from_iter((0..12).map(row));
+    vec![rows.join("\n").into_bytes(), format!("[{}]", rows.join(",")).into_bytes()]
+}
+
+/// An outline and a summary from other founders settle a schema, with which a member reads its file.
+fn summary(bytes: &[u8]) {
+    let Ok((outline, summary)) = serde_json::from_slice::<(Outline, Summary)>(bytes) else {
+        return;
+    };
+    let (source, look) =
+        (source(Content::Classes), |_: &std::path::Path| Ok(Found::bytes(json_files().remove(0))));
+    if !outline.is_valid() {
+        return;
+    }
+    let own = source.summarize(&outline, &look).ok().map(|(own, _)| own);
+    let summaries = Vec::from_iter(
+        own.into_iter().chain([summary]).filter_map(|summary| summary.checked(&outline).ok()),
+    );
+    if let Some(schema) = Schema::settle(outline, &summaries).ok().filter(Schema::is_valid) {
+        let _ = source.load_own(&schema, &look);
+    }
+}
+
+fn summaries() -> Vec<Vec<u8>> {
+    let both = source(Content::Classes).outline(&|_| Ok(Found::bytes(json_files().remove(0))));
+    vec![serde_json::to_vec(&both.expect("a table")).expect("JSON")]
+}
+
 fn idx_file(bytes: &[u8]) {
     let _ = idx::parse_images(bytes);
     let _ = idx::parse_labels(bytes);
@@ -327,7 +382,6 @@ fn idx_file(bytes: &[u8]) {
 
 /// Reads a model, and widens the numbers of all its tensors.
 fn gguf(bytes: &[u8]) {
-    use rumormill::data::file::Found;
     let look = |_: &std::path::Path| Ok(Found::bytes(bytes.to_vec()));
     if let Ok(folder) = rumormill_language::Folder::read("model.gguf".as_ref(), &look) {
         let _ = folder.tokenizer.encode(&["It's 12  words".into()], 16);

@@ -253,7 +253,7 @@ fn mistakes_with_language_models_are_named() {
         (vec!["--weights", text(&empty)], 1, "no config.json"),
         (vec!["--weights", "hub:model"], 1, "not hub:OWNER/NAME"),
         (vec!["--weights", "hub:owner/model"], 1, "from the hub"),
-        (vec!["--data", text(&rows)], 1, "line 3: the text is empty"),
+        (vec!["--data", text(&rows), "--missing", "error"], 1, "line 3: the text is empty"),
         (vec!["--tokens", "17"], 1, "at most 16"),
         (vec!["--train", "decoder.*"], 1, "matches the whole name of no tensor"),
         (vec!["--template", "It was"], 2, "{}"),

@@ -57,7 +57,7 @@ def local(*more: str) -> str:
     command = ["rumormill", "local", "--json", "--no-page", f"--seed={seed}", *more, *flags]
     command += [f"--test={test}"] * (data != "fashion")
     ended = subprocess.run(command, capture_output=True, text=True)
-    if ended.returncode:
+    if ended.returncode not in (0, 6):
         sys.exit(ended.stderr)
     Path("last.log").write_text(ended.stderr + ended.stdout)
     node = json.loads(ended.stdout)["per_node"][0]

@@ -149,11 +149,13 @@ def test_the_run_goes_on_when_its_maker_ends_early():
     maker = start(f"share {NODE} --data-dir a", *LOOP, "a.pt", STEPS="23")
     try:
         join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b --json"
-        result = json.loads(end(start(join, *LOOP, "b.pt"))[0])
+        # The friend must not end before the maker does.
+        friend = start(join, *LOOP, "b.pt", "while step == 40 and not os.path.exists('gone'): time.sleep(0.05)")
         assert "given up its vote" in end(maker)[1]
     finally:
         maker.kill()
-    assert result["length"]["pace"]["steps"] > 60
+        Path("gone").touch()
+    assert json.loads(end(friend)[0])["length"]["pace"]["steps"] > 60
 
 
 def test_a_torchrun_group_is_one_member():

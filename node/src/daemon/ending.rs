@@ -28,7 +28,10 @@ impl Daemon {
     /// Why this node may not take part, if it knows.
     pub(super) fn refusal(&self) -> Option<Refusal> {
         let is_removed = self.protocol.state().voters().is_revoked(&self.protocol.id());
-        is_removed.then_some(Refusal::Removed).or(self.peers.door.refusal)
+        // An inviter that is behind may not know that this node has joined in time.
+        let is_member = self.protocol.state().roster().origin(&self.protocol.id()).is_some();
+        let told = self.peers.door.refusal.filter(|told| !is_member || *told == Refusal::Removed);
+        is_removed.then_some(Refusal::Removed).or(told)
     }
 
     pub(super) async fn finish(mut self, ending: Ending) -> Result<NodeEnd, DaemonError> {

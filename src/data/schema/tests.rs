@@ -139,3 +139,14 @@ fn members_take_steps_by_their_rows_and_a_boast_is_bounded() {
     let schema = settled(&creator(), &[&creator()]);
     assert_eq!([12, 48, 480].map(|rows| schema.share(rows)), [0.25, 1.0, 1.0]);
 }
+
+#[test]
+fn numbers_and_names_stay_at_home_if_the_creator_calls_them_words() {
+    let words = table("size,name,kind", |row| format!("s{0},n{0},{0}", row % 3));
+    let (outline, _) = source().outline(&look(&words)).unwrap();
+    let friend =
+        table("size,name,kind", |row| format!("{},Secret{row}x,{}", 7700 + row % 5, row % 3));
+    let sent =
+        serde_json::to_string(&source().summarize(&outline, &look(&friend)).unwrap().0).unwrap();
+    assert!(!sent.contains("770") && !sent.contains("Secret"), "{sent}");
+}

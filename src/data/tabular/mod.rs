@@ -331,7 +331,7 @@ impl<'a> TableReader<'a> {
         for (evidence, &column) in evidence.iter().zip(&looked_at) {
             let found = match self.choice.kinds.get(column) {
                 Some(Kind::Words(known)) if learns_words => evidence.judge_as(
-                    &Kind::Words(evidence.with_words(known)),
+                    &Kind::Words(evidence.with_words(known, &self.marks, separator)),
                     &self.marks,
                     separator,
                 ),

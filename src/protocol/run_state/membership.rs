@@ -124,17 +124,24 @@ impl RunState {
             .map_or(0, |outcome| outcome.quotas.iter().filter(|quota| **quota > 0).count());
         let strangers_max = 1 + workers / WORKERS_PER_STRANGER;
         let mut room = self.free_places(rules).count();
-        // One vote changes at a time, and the last one stays.
-        let mut may_remove = wishes.iter().all(|wish| !matches!(wish.key(), ControlKey::Leave(_)));
+        // One vote changes at a time, and the last one stays. A removal comes first, or a voter could put it off with wishes of its own.
+        let can_go = |origin: Origin| {
+            self.voters.is_elector(origin)
+                && self.voters.may_leave(origin, vote_rule)
+                && self.voters.voting() != [origin]
+        };
+        let removed = wishes.iter().find_map(|wish| match wish {
+            Control::Revoke(Revocation { key, .. }) => {
+                self.roster.origin(key).filter(|origin| can_go(*origin))
+            }
+            _ => None,
+        });
         wishes.retain(|wish| match wish {
             Control::Revoke(Revocation { key, .. }) => match self.roster.origin(key) {
-                Some(origin) if self.voters.is_elector(origin) => {
-                    self.voters.may_leave(origin, vote_rule)
-                        && self.voters.voting() != [origin]
-                        && std::mem::take(&mut may_remove)
-                }
+                Some(origin) if self.voters.is_elector(origin) => removed == Some(origin),
                 _ => !self.voters.is_revoked(key),
             },
+            Control::Leave { .. } | Control::Hand { .. } if removed.is_some() => false,
             Control::Leave { id, .. } => self
                 .roster
                 .origin(id)

@@ -119,6 +119,11 @@ impl Manifest {
             "is own, which needs version {PROTOCOL_VERSION} and private data"
         );
         require!(
+            !self.has_own_rows() || self.guard || self.validation_rows == 0,
+            "guard",
+            "must be true in a run with own rows and validation rows"
+        );
+        require!(
             self.schema.is_none() || self.json().len() <= JSON_LEN_MAX,
             "schema",
             "has more than {JSON_LEN_MAX} bytes, as about ten thousand features have: leave columns out with --ignore-columns"

@@ -13,6 +13,7 @@ use rumormill::consensus::ticket::Guest;
 use rumormill::data::summary::SUMMARY_LEN_MAX;
 use rumormill::protocol::message::{Request, Response};
 
+use crate::config::amount::Bytes;
 use crate::console::Unreachable;
 use crate::net::{Network, NetworkConfig, NetworkEvent, network_limits, peer_of};
 use crate::storage::identity::Identity;
@@ -20,6 +21,9 @@ pub(crate) use nearby::runs_nearby;
 
 /// Maximum time for reaching a node. The network limits the time of its answers.
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
+
+/// Time between two lines about a download.
+const NEWS: Duration = Duration::from_secs(5);
 
 /// Maximum number of times that a question is asked.
 const ATTEMPTS_MAX: u32 = 4;
@@ -45,6 +49,8 @@ pub(crate) struct Visit {
     pub(crate) patience: Duration,
     /// Why the last call or question has failed.
     problem: Option<String>,
+    /// When the next line about a download is due.
+    news_at: Instant,
 }
 
 impl Visit {
@@ -67,6 +73,7 @@ impl Visit {
             host,
             patience: ANSWER_WAIT,
             problem: None,
+            news_at: Instant::now() + NEWS,
         })
     }
 
@@ -102,7 +109,12 @@ impl Visit {
             let host = self.reach().await?;
             let mut asked = self.network.request(host, request.encode());
             let answer = loop {
-                match self.network.next_event().await {
+                let Some(event) =
+                    self.next_event(matches!(request, Request::Checkpoint { .. })).await
+                else {
+                    continue;
+                };
+                match event {
                     // The old connection may be dead.
                     NetworkEvent::Connected { peer, .. } if peer == host => {
                         asked = self.network.request(host, request.encode())
@@ -120,6 +132,19 @@ impl Visit {
             }
         }
         Err(self.unreachable())
+    }
+
+    /// The next event, or `None` after a line about a download that `is_under_way`.
+    async fn next_event(&mut self, is_under_way: bool) -> Option<NetworkEvent> {
+        let event = tokio::time::timeout_at(self.news_at.into(), self.network.next_event()).await;
+        if event.is_err() || !is_under_way {
+            self.news_at = Instant::now() + NEWS;
+        }
+        if event.is_err() && is_under_way {
+            let arrived = Bytes(self.network.counters().transport_bytes_in as f64);
+            eprintln!("fetching the files of the run; {arrived} have arrived");
+        }
+        event.ok()
     }
 
     /// Waits until the host is connected.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::{NodeId, RunId};
 use rumormill::base::keys::Scheme;
-use rumormill::consensus::ticket::{Guest, Pass};
+use rumormill::consensus::ticket::{Guest, Pass, Terms};
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::{Refusal, Request, Response};
 
@@ -61,8 +61,8 @@ pub(crate) struct Door {
     pub(crate) inviter: Option<NodeId>,
     /// This node's own ticket.
     guest: Option<Guest>,
-    /// Peers that have shown a ticket, with its key.
-    admitted: BTreeMap<NodeId, NodeId>,
+    /// Peers that have shown a ticket, with its key and its terms.
+    admitted: BTreeMap<NodeId, (NodeId, Terms)>,
     /// The tickets and members that this node's user has revoked. They need not be certified yet.
     pub(crate) revoked: BTreeSet<NodeId>,
     /// The request with which this node has last shown its ticket to the inviter.
@@ -104,14 +104,16 @@ impl Peers {
     /// Whether a peer is a member, or has shown a ticket that counts.
     pub(crate) fn is_known(&self, protocol: &Protocol, node: &NodeId) -> bool {
         protocol.state().roster().origin(node).is_some()
-            || self.door.admitted.get(node).is_some_and(|ticket| !self.is_revoked(protocol, ticket))
+            || self.door.admitted.get(node).is_some_and(|(ticket, terms)| {
+                !self.is_revoked(protocol, ticket) && !terms.has_expired(unix_s())
+            })
     }
 
     fn is_revoked(&self, protocol: &Protocol, key: &NodeId) -> bool {
         self.door.revoked.contains(key) || protocol.state().voters().is_revoked(key)
     }
 
-    /// Ends the links of peers that were removed, or whose tickets were withdrawn. They have a moment to learn the reason.
+    /// Ends the links of peers that were removed, or whose tickets no longer count. They have a moment to learn the reason.
     pub(crate) fn expel(&mut self, protocol: &Protocol) {
         let expelled =
             Vec::from_iter(self.links.keys().copied().filter(|node| !self.admits(protocol, node)));
@@ -170,7 +172,7 @@ impl Peers {
             }),
         };
         match refusal {
-            None => _ = self.door.admitted.insert(node, key),
+            None => _ = self.door.admitted.insert(node, (key, pass.ticket.terms)),
             Some(refusal) if !self.admits(protocol, &node) => self.tell_refused(&node, refusal),
             Some(_) => {}
         }

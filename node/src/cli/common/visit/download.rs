@@ -15,9 +15,6 @@ use crate::daemon::sync::download::CHUNK;
 use crate::net::{NetworkEvent, RequestId};
 use crate::storage::identity::peer_of;
 
-/// Time between two lines about a download.
-const NEWS: Duration = Duration::from_secs(5);
-
 /// A line on which a piece takes longer gains nothing from further requests.
 const QUICK: Duration = Duration::from_secs(3);
 
@@ -48,6 +45,9 @@ impl Visit {
         let host = self.reach().await?;
         let mut pieces = Pieces::new(host, total as usize);
         ensure!(pieces.take(host, 0, &bytes, true), "the node does not send the files of its run");
+        if total > CHUNK as u64 {
+            eprintln!("fetching {} from the run", Bytes(total as f64));
+        }
         let mut helpers = BTreeSet::new();
         if run.is_hardened() && total > 2 * CHUNK as u64 {
             // With a ticket, a visitor may cost as much as a member.
@@ -63,7 +63,7 @@ impl Visit {
                 helpers = self.call_members().await?;
             }
         }
-        self.fetch(part, pieces, helpers, total).await.map(Some)
+        self.fetch(part, pieces, helpers).await.map(Some)
     }
 
     /// Calls some other members of the run, and returns them.
@@ -86,14 +86,18 @@ impl Visit {
         part: Part,
         mut pieces: Pieces,
         mut helpers: BTreeSet<PeerId>,
-        total: u64,
     ) -> Result<Vec<u8>> {
         // A request without a piece shows the ticket to a helper.
         let mut asked = BTreeMap::<RequestId, (Option<usize>, Instant)>::new();
-        let (mut failures, mut news_at) = (0, Instant::now() + NEWS);
+        let mut failures = 0;
         loop {
             if let Some(file) = pieces.take_file() {
                 return Ok(file);
+            }
+            // Answers are lost while this waits for the host.
+            if !self.host.is_some_and(|host| self.network.is_connected(host)) {
+                asked.clear();
+                pieces.forget_requests();
             }
             let host = self.reach().await?;
             while let Some((peer, piece)) = pieces.next() {
@@ -102,18 +106,7 @@ impl Visit {
                     (Some(piece), Instant::now()),
                 );
             }
-            let Ok(event) =
-                tokio::time::timeout_at(news_at.into(), self.network.next_event()).await
-            else {
-                let arrived = Bytes(self.network.counters().transport_bytes_in as f64);
-                eprintln!(
-                    "fetching the files of the run ({} of {}); {arrived} have arrived",
-                    Bytes(pieces.held() as f64),
-                    Bytes(total as f64)
-                );
-                news_at = Instant::now() + NEWS;
-                continue;
-            };
+            let Some(event) = self.next_event(true).await else { continue };
             let (peer, (piece, since), answer) = match event {
                 NetworkEvent::Connected { peer, .. } if helpers.remove(&peer) => {
                     let greeting = self.pass().unwrap_or(Request::Manifest);

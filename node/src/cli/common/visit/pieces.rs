@@ -84,9 +84,9 @@ impl Pieces {
         is_right
     }
 
-    /// About how many bytes are here.
-    pub(super) fn held(&self) -> usize {
-        self.total.saturating_sub(self.missing.len() * CHUNK)
+    /// Gives up on all requests that are under way.
+    pub(super) fn forget_requests(&mut self) {
+        self.holders.values_mut().for_each(|holder| *holder = Holder::default());
     }
 
     /// The file, once it is whole.
@@ -107,8 +107,11 @@ mod tests {
         pieces.hashes =
             file.chunks(CHUNK).flat_map(|piece| *blake3::hash(piece).as_bytes()).collect();
         [honest, liar, silent].into_iter().for_each(|helper| pieces.add_helper(helper));
+        // The first requests are lost with the link.
+        assert_eq!(std::iter::from_fn(|| pieces.next()).count(), 4);
+        pieces.forget_requests();
         let mut sent = BTreeMap::<PeerId, usize>::new();
-        while pieces.held() < file.len() {
+        while !pieces.missing.is_empty() {
             let asked = Vec::from_iter(
                 std::iter::from_fn(|| pieces.next()).filter(|(peer, _)| *peer != silent),
             );

@@ -80,10 +80,14 @@ async fn manifest(visit: &mut Visit, inputs: &Inputs, is_recent: &mut bool) -> R
         let mut answer = visit.ask(&Request::Manifest).await?;
         if let Response::Gathering { outline: Some(outline), .. } = &answer {
             *is_recent = true;
-            let summary = match summary.as_ref().filter(|(of, _)| of == outline) {
-                Some((_, known)) => known,
-                None => &summary.insert((outline.clone(), summarize(outline, inputs)?)).1,
+            let (of, summary) = match &summary {
+                Some(known) => known,
+                None => &*summary.insert((outline.clone(), summarize(outline, inputs)?)),
             };
+            ensure!(
+                of == outline,
+                "the run's creator has changed its columns; join again to send it a new summary"
+            );
             answer = visit.ask(&Request::Summary(summary.clone())).await?;
         }
         match answer {
