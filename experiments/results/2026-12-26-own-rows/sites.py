@@ -1,7 +1,7 @@
 """Five sites of unequal size: python sites.py DATA FOLDER SPLIT SEED WHAT,... [FLAGS]
 
 DATA is a9a, fashion or agnews, FOLDER has its files, and SPLIT is even or dirichlet. WHAT is together, liar, pooled,
-alone or fedavg. Run it in an empty folder.
+alone, largest or fedavg. LIE names the fault of the liar, and MINILM the encoder for FedAvg. Run it in an empty folder.
 """
 
 import gzip
@@ -57,6 +57,8 @@ def local(*more: str) -> str:
     command = ["rumormill", "local", "--json", "--no-page", f"--seed={seed}", *more, *flags]
     command += [f"--test={test}"] * (data != "fashion")
     ended = subprocess.run(command, capture_output=True, text=True)
+    if "does not occur in the training set" in ended.stderr:
+        return "lacks a class"
     if ended.returncode not in (0, 6):
         sys.exit(ended.stderr)
     Path("last.log").write_text(ended.stderr + ended.stdout)
@@ -77,11 +79,9 @@ def features(rows: list[bytes]) -> Any:
     if not kept.exists():
         import transformers
 
-        weights = os.environ["MINILM"]
-        encode, model = transformers.pipeline("feature-extraction", weights), []
-        for row in rows:
-            model.append(np.mean(encode(row.split(b"\t")[0].decode(), truncation=True)[0], axis=0))
-        np.save(kept, model)
+        encode = transformers.pipeline("feature-extraction", os.environ["MINILM"])
+        texts = (row.split(b"\t")[0].decode() for row in rows)
+        np.save(kept, [np.mean(encode(text, truncation=True)[0], axis=0) for text in texts])
     return np.load(kept)
 
 
@@ -134,6 +134,8 @@ for what in wanted.split(","):
             result = local(*own_rows, "--faulty=@2:" + os.environ.get("LIE", "sign-flip"))
         case "pooled":
             result = local("--nodes=1", f"--data={folder if data == 'fashion' else train}")
+        case "largest":
+            result = local("--nodes=1", f"--data={files[np.bincount(site_of).argmax()]}")
         case "alone":
             result = ", ".join(local("--nodes=1", f"--data={name}").split(" (")[0] for name in files)
         case _:
