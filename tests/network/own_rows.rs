@@ -74,7 +74,10 @@ fn friends_end_with_one_model_and_read_what_it_has_brought() {
     assert!(refused.code == 1 && refused.stderr.contains("other.csv"), "{refused:#?}");
     creator.wait_for("lacks the run's columns");
     let friend = start(&home, &format!("join {ticket} --json --data theirs.jsonl --data-dir b"));
-    let ended = [creator.end(), friend.end()];
+    let friend = friend.end();
+    creator.wait_for("its rows alone has");
+    creator.signal("INT");
+    let ended = [creator.end(), friend];
     for ended in &ended {
         assert!(ended.code == 0 && ended.stderr.contains("its rows alone has"), "{ended:#?}");
     }

@@ -9,12 +9,16 @@ use std::collections::BTreeMap;
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::protocol::method::Context;
+use crate::run::manifest::Manifest;
 use crate::sparse::commitment::Commitment;
 use crate::sparse::monna::COMPARED_MIN;
 
 /// The grace time, as a part of the round's time so far. Two round trips and the shortest time of a busy machine are added.
 const GRACE: f64 = 0.25;
-pub(super) const GRACE_MIN_S: f64 = 0.02;
+const GRACE_MIN_S: f64 = 0.02;
+
+/// Nobody else has the rows of a member with a file of its own. So rounds wait this long for it.
+const OWN_FILES_GRACE_S: f64 = 1.0;
 
 /// Without two thirds of the records, a round ends when nothing has come for this multiple of its usual time.
 const PATIENCE: f64 = 2.0;
@@ -27,6 +31,11 @@ const MISSES_MAX: u32 = 5;
 
 /// A transfer takes as long as if a record had this many more bytes. A short record is late because of other frames, or lost ones.
 const BYTES_BESIDES: f64 = 2048.0;
+
+/// The shortest grace time of a run, in seconds.
+pub(super) fn grace_min_s(manifest: &Manifest) -> f64 {
+    if manifest.schema.is_some() { OWN_FILES_GRACE_S } else { GRACE_MIN_S }
+}
 
 /// The times of a round's exchange, in seconds.
 #[derive(Clone, Copy, Debug)]
@@ -137,11 +146,12 @@ impl Waiting {
                 + if run.config.is_lockstep {
                     run.config.patience.as_secs_f64()
                 } else {
-                    GRACE_MIN_S
+                    grace_min_s(&run.rules.manifest)
                 }
         };
-        let patience =
-            run.config.patience.max(Time::from_secs_f64(PATIENCE * round_s + 8.0 * round_trip_s()));
+        let patience = run.config.patience.max(Time::from_secs_f64(
+            (PATIENCE * round_s + 8.0 * round_trip_s()).max(2.0 * grace_min_s(&run.rules.manifest)),
+        ));
         let due = match () {
             () if is_enough => {
                 self.grace_due.unwrap_or_else(|| now + Time::from_secs_f64(grace_s()))

@@ -3,7 +3,7 @@
 //! A machine that is slower than the plan takes fewer steps. So does a node whose record has missed a round, perhaps on a slow
 //! line. Both are then done when the others are.
 
-use super::waiting::{Exchange, GRACE_MIN_S};
+use super::waiting::{Exchange, grace_min_s};
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
@@ -188,15 +188,16 @@ impl Worker {
             before.as_ref().is_some_and(|last| last.round + 1 == height && last.fate != Fate::Void);
         let (rated, rated_group_log2) =
             is_fresh.then(|| rated(node, origin)).flatten().unwrap_or_default();
-        // A script's schedule counts its own steps. So it leaves none out unless others would wait long for them.
+        // A script's schedule counts its own steps, and own rows count by their steps. So such members leave none out unless others would wait long for them.
         let is_alone = round
             .senders
             .iter()
             .all(|other| *other == origin || !deciding.state().was_present(*other));
         let lag_s = self.step_s.unwrap_or(0.0) * f64::from(round.plan.steps) - round_s;
+        let manifest = &run.rules.manifest;
         let takes_all = run.config.is_lockstep
-            || (run.rules.manifest.has_scripts()
-                && (is_alone || (lag_s < GRACE_MIN_S && self.spared == 0.0)));
+            || ((manifest.has_scripts() || manifest.schema.is_some())
+                && (is_alone || (lag_s < grace_min_s(manifest) && self.spared == 0.0)));
         let has_company = node.neighbors.greeted().any(|(peer, _)| deciding.origin(peer).is_some());
         self.usual_length =
             deciding.state().usual_length(origin).or(self.usual_length.filter(|_| has_company));
