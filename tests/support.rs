@@ -16,7 +16,11 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The binary, without the settings in the caller's environment.
 pub(crate) fn rumormill() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_rumormill"));
+    without_settings(env!("CARGO_BIN_EXE_rumormill"))
+}
+
+fn without_settings(program: &str) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("RUMORMILL_") {
             command.env_remove(name);
@@ -341,8 +345,12 @@ pub(crate) fn python_file(path: &str, args: &[&str]) {
 pub(crate) struct Home(TempDir);
 
 impl Home {
+    pub(crate) fn empty() -> Home {
+        Home(folder())
+    }
+
     pub(crate) fn new() -> Home {
-        let home = Home(folder());
+        let home = Home::empty();
         let (mut noisy, mut rng) = (clusters(200, 0), KeyedRng::from_seed("labels", 1, 0));
         noisy.iter_mut().for_each(|(_, class)| *class ^= rng.index(3) == 0);
         for (name, rows) in [("noisy.csv", noisy), ("clean.csv", clusters(300, 500))] {
@@ -356,11 +364,15 @@ impl Home {
     }
 
     pub(crate) fn command(&self, line: &str) -> Command {
-        let mut command = rumormill();
+        let mut command = self.command_of(env!("CARGO_BIN_EXE_rumormill"));
+        command.args(line.split(' '));
         command
-            .args(line.split(' '))
-            .current_dir(self.0.path())
-            .env("XDG_DATA_HOME", self.0.path());
+    }
+
+    /// A program that runs in this folder.
+    pub(crate) fn command_of(&self, program: &str) -> Command {
+        let mut command = without_settings(program);
+        command.current_dir(self.0.path()).env("XDG_DATA_HOME", self.0.path());
         command
     }
 

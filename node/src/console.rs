@@ -51,3 +51,12 @@ pub(crate) fn span(seconds: f64) -> String {
         (hours, minutes, _) => format!("{hours} h {minutes} min"),
     }
 }
+
+/// A model's name for people. That of a regression is the value of `--model` that chooses it, such as `linear:0.01 regression`.
+pub(crate) fn model_name(name: &str) -> String {
+    match (name.strip_prefix("regression::"), name.strip_prefix("regression:")) {
+        (Some(penalty), _) => format!("linear:{penalty} regression"),
+        (_, Some(layers)) => format!("mlp:{layers} regression"),
+        _ => name.to_owned(),
+    }
+}

@@ -96,7 +96,7 @@ pub enum AssembleError {
     },
     /// No row fell into one of the two parts.
     #[error(
-        "{0} rows are too few, or too alike, to hold some out; name a file of held-out rows with --test"
+        "the rows ({0}) are too few, or too alike, to hold some out; name a file of held-out rows with --test"
     )]
     Holdout(usize),
 }

@@ -255,10 +255,13 @@ pub enum Part {
     Snapshot,
     /// The model, as a safetensors file.
     Model,
-    /// The training data, if the neighbor shares them. They do not depend on the height.
+    /// The training data, if the neighbor shares them. Instead of a height, the request has 0, or the key of a copy that the
+    /// neighbor has fetched.
     Data,
     /// The hashes of the model's pieces, with which they can come from other neighbors. Only for runs of version 20.
     Pieces,
+    /// The same hashes for the shared data. The key of their copies follows from these.
+    DataPieces,
 }
 
 /// The answer to a [`Request`].

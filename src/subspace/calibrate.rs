@@ -37,7 +37,7 @@ const RMSPROP_MARGIN: f64 = 5.0;
 const USUAL_LENGTH: f64 = 0.05;
 
 /// With RMSProp and without trials: how far a step moves a parameter. See
-/// `experiments/results/2026-12-24-pytorch`.
+/// `experiments/results/pytorch`.
 const RMSPROP_RATE: f64 = 0.004;
 
 /// Part of the smoothed loss that each trial keeps.

@@ -28,7 +28,10 @@ fn friends_train_in_the_background_until_they_are_stopped() {
     assert!(home.run("stop", 2).stderr.contains("2 nodes run"));
     home.run("stop --data-dir a", 0);
     wait_until("the friend waits", || is_checked(4));
+    let predicted = home.run("predict --data noisy.csv --model b", 0);
+    assert_eq!(predicted.stdout.lines().count(), 201, "{predicted:#?}");
     home.run("stop", 0);
+    assert!(!home.run("status --check --data-dir b", 1).stderr.contains("os error"));
     assert!(is_checked(1) && !home.run("list", 0).stdout.contains("process"));
 }
 

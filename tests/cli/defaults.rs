@@ -44,6 +44,8 @@ fn a_run_with_friends_can_begin_with_an_earlier_model() {
     assert!((before - after).abs() < 1e-4, "{before} {after}");
 
     home.run("local --no-page --nodes 2 --data clean.csv --from noisy", 0);
+    let said = home.run("local --data clean.csv --from noisy --task regression", 1).stderr;
+    assert!(said.contains("is a classifier"), "{said}");
     let share = NODE.replace("node", "share --no-stay");
     home.run(&format!("{share} --from noisy"), 0);
     assert!(

@@ -4,6 +4,7 @@ pub(crate) mod background;
 pub(crate) mod baselines;
 pub(crate) mod defaults;
 pub(crate) mod local;
+pub(crate) mod manual;
 pub(crate) mod page;
 #[cfg(target_os = "linux")]
 pub(crate) mod service;

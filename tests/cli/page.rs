@@ -90,5 +90,6 @@ fn in_browser(url: &str) {
     assert!(page.contains("softmax on digits"), "{page}");
     assert!(page.contains("<circle") && page.contains("<polyline"), "{page}");
     assert!(page.contains("<th>recall</th>") && page.contains(" %</td>"), "{page}");
-    assert!(page.contains("(this node)"), "{page}");
+    let place = |text| page.find(text).unwrap_or_else(|| panic!("{text}: {page}"));
+    assert!(place("(this node)</td>") < place("<polyline"), "members come first: {page}");
 }

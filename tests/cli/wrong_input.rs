@@ -279,7 +279,7 @@ fn graphs_that_cannot_train_are_refused() {
     graph(&["--topology", &broken], 1, &["broken.json", "line 1", "node 7"]);
     let looped = file("loop.edges", "a b\nb b\n");
     graph(&["--topology", &looped], 1, &["loop.edges", "line 2", "self-loop"]);
-    graph(&["--topology", "/absent/graph.json"], 1, &["/absent/graph.json"]);
+    graph(&["--topology", "/absent/graph.json"], 1, &["/absent/graph.json", "topology generate"]);
     let triangle = file("triangle.edges", "a b\nb c\nc a\n");
     graph(
         &["--topology", &triangle, "--nodes", "4"],

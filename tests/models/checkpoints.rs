@@ -308,9 +308,9 @@ fn a_member_that_was_away_for_long_takes_the_model_and_goes_on() {
     assert!(lines[3]["probes"].as_u64() > Some(40), "it measures again: {}", lines[3]);
 }
 
-/// The Python program in `node/MODELS.md` reads the exported model and finds the accuracy of the run.
+/// The Python program in `node/docs/guides/own-data.md` reads the exported model and finds the accuracy of the run.
 #[test]
-fn the_python_in_the_readme_reproduces_the_accuracy() {
+fn the_python_in_the_manual_reproduces_the_accuracy() {
     if !has_python("numpy, safetensors") {
         return;
     }
@@ -326,7 +326,7 @@ fn the_python_in_the_readme_reproduces_the_accuracy() {
     let ended = run(&args.collect::<Vec<String>>());
     assert_eq!(ended.code, 0, "{ended:#?}");
     let accuracy = ended.json()["accuracy"]["mean"].as_f64().unwrap();
-    let readme = concat!(env!("CARGO_MANIFEST_DIR"), "/MODELS.md");
+    let readme = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/guides/own-data.md");
     let readme = fs::read_to_string(readme).unwrap();
     let program = readme.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
     let said = python(program, folder.path());

@@ -162,6 +162,24 @@ fn adapters_and_child_processes_end_identical() {
     assert_eq!(ended.json()["agreement"]["identical"], true);
 }
 
+#[test]
+fn two_members_with_texts_of_their_own_train_by_the_sparse_method() {
+    let folder = folder();
+    let args = prepared(folder.path(), 1);
+    let (other, reviews) = (folder.path().join("other.csv"), fs::read_to_string(&args[3]).unwrap());
+    let swapped = reviews.lines().take(81).filter_map(|line| line.split_once('\t'));
+    fs::write(&other, String::from_iter(swapped.map(|(label, text)| format!("{text},{label}\n"))))
+        .unwrap();
+    let mut command =
+        with(&["local", "--json", "--shards", "own", "--rounds", "200", "--step", "0.005"], &args);
+    command.extend(["--data", text(&other), "--labels", "0:bad,1:good"]);
+    let ended = run(&command);
+    assert_eq!(ended.code, 0, "{ended:#?}");
+    let result = ended.json();
+    assert!(result["method"] == "sparse" && result["agreement"]["identical"] == true, "{result}");
+    assert!(crate::support::number(&result["accuracy"]["min"]) > 0.8, "{result}");
+}
+
 /// The adapters belong to the file, so no merged model is written.
 #[test]
 fn a_gguf_file_gets_adapters_that_leave_alone() {

@@ -26,7 +26,7 @@ fn ip(line: &str) -> Result<String, String> {
 }
 
 /// Hosts and switches. Each is a network namespace.
-struct Network {
+pub(crate) struct Network {
     /// The prefix of all names.
     tag: String,
     names: Vec<String>,
@@ -36,7 +36,10 @@ impl Network {
     /// Builds a network.
     ///
     /// Prints a message and returns `None` if this machine does not allow it.
-    fn new(tag: &str, build: impl Fn(&mut Network) -> Result<(), String>) -> Option<Network> {
+    pub(crate) fn new(
+        tag: &str,
+        build: impl Fn(&mut Network) -> Result<(), String>,
+    ) -> Option<Network> {
         let tag = format!("rm{}{tag}", std::process::id());
         let mut network = Network { tag, names: Vec::new() };
         match build(&mut network) {
@@ -50,7 +53,7 @@ impl Network {
         }
     }
 
-    fn namespace(&self, name: &str) -> String {
+    pub(crate) fn namespace(&self, name: &str) -> String {
         format!("{}{name}", self.tag)
     }
 
@@ -86,7 +89,7 @@ impl Network {
     }
 
     /// Hosts `h0`, `h1`, … at two switches with a cable between them; the first `left` of them at the first switch.
-    fn two_switches(&mut self, hosts: usize, left: usize) -> Result<(), String> {
+    pub(crate) fn two_switches(&mut self, hosts: usize, left: usize) -> Result<(), String> {
         self.switch("left")?;
         self.switch("right")?;
         self.plug("left", "cable", "right", "")?;
@@ -388,7 +391,11 @@ fn two_homes(network: &Network, ends_relay: bool) {
     let relay = network.start("p", &["relay", "--data-dir", &key]);
     let at_relay = relay.first_line();
     let common = ["--json", "--log", "debug", "--gradient-rate", "12", "--timeout", "170"];
-    let size = ["--model", "softmax", "--slots-per-round", "64", "--rounds-per-height", "4"];
+    // The records of the sparse method take another path than votes, so a relay must carry both.
+    let size = match ends_relay {
+        true => ["--model", "softmax", "--slots-per-round", "64", "--rounds-per-height", "4"],
+        false => ["--model", "mlp:32", "--method", "sparse", "--local-steps", "2"],
+    };
     let place = ["share", "--run", &run_file, "--data-dir", &a, "--relay", &at_relay];
     let mut first =
         network.start("a", &[&place[..], &size, &["--rounds", "160"], &common].concat());

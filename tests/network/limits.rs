@@ -72,9 +72,30 @@ fn a_friend_gets_data_and_a_late_model_at_100_kbit_per_second() {
 }
 
 #[test]
-fn a_node_without_traffic_follows_and_decides_also_after_a_restart() {
+fn a_second_friend_gets_a_part_of_the_data_from_the_first() {
     let home = Home::new();
-    home.run("init --members 2 --data clean.csv --rounds 100000", 0);
+    std::fs::write(home.path("long.csv"), csv(&clusters(65_000, 0))).unwrap();
+    let share = "share --members 1 --data long.csv --with-data --model softmax --rounds 100000 --gradient-rate 5";
+    let creator = start(&home, &format!("{share} --up-limit 4Mbit/s --data-dir a"));
+    let join = format!("join 127.0.0.1:{} --gradient-rate 5 --log debug", port(&creator));
+    let first = start(&home, &format!("{join} --data-dir b"));
+    first.wait_for("this node is a member");
+    let second = start(&home, &format!("{join} --data-dir c"));
+    second.wait_for("this node is a member");
+    let (log, name) = (second.log(), status(&home, "b")["node"].as_str().unwrap().to_owned());
+    let is_from_first = |line: &str| line.contains("a piece has arrived") && line.contains(&name);
+    assert!(log.lines().any(is_from_first), "{log}");
+}
+
+#[test]
+fn a_node_without_traffic_follows_and_decides_also_after_a_restart() {
+    follows_without_traffic("subspace");
+    follows_without_traffic("sparse");
+}
+
+fn follows_without_traffic(method: &str) {
+    let home = Home::new();
+    home.run(&format!("init --members 2 --data clean.csv --rounds 100000 --method {method}"), 0);
     let thrifty =
         "node --data-dir a --gradient-rate 100 --traffic-per-month 30kB --up-limit 1Mbit/s";
     let creator = start(&home, thrifty);

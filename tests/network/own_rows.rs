@@ -105,6 +105,16 @@ fn founders_of_init_pass_their_summaries_as_files() {
 }
 
 #[test]
+fn a_founder_gives_up_if_the_others_do_not_come_in_time() {
+    let home = friends();
+    let creator = start(&home, "share --shards own --data mine.csv --members 3 --data-dir a");
+    let join =
+        format!("join {} --data theirs.jsonl --data-dir b", ticket_in(&creator.first_line()));
+    let said = home.run(&format!("{join} --timeout 1"), 4).stderr;
+    assert!(said.contains("founders did not come in time"), "{said}");
+}
+
+#[test]
 fn a_friend_adds_rows_and_comes_back_without_the_ticket() {
     let home = friends();
     let (_creator, friend, _) = begin(&home);

@@ -8,15 +8,11 @@ use crate::network::daemon::{LONG, PACED, address, all_identical, certified, ini
 use crate::support::{Home, Running, clusters, csv, folder, number, run, text};
 
 #[test]
-fn the_readmes_spsa_on_a_ring_from_a_petgraph_file_gives_liars_little_weight() {
+fn spsa_on_a_ring_from_a_petgraph_file_gives_liars_little_weight() {
     let home = Home::new();
-    let line = |start: &str| {
-        let found = include_str!("../../README.md").lines().find(|line| line.starts_with(start));
-        let command = found.expect(start).split('#').next().unwrap();
-        command.trim().strip_prefix("rumormill ").unwrap().to_owned()
-    };
-    home.run(&line("rumormill topology generate ring"), 0);
-    let ended = home.run(&format!("{} --json --no-page", line("rumormill local --method spsa")), 0);
+    home.run("topology generate ring --nodes 7 --out ring.json", 0);
+    let line = "local --method spsa --topology ring.json --faulty 2:sign-flip --rounds 400";
+    let ended = home.run(&format!("{line} --json --no-page"), 0);
     let summary = ended.json();
     assert!(ended.stderr.contains("Poisson clocks"), "{}", ended.stderr);
     assert!(

@@ -6,7 +6,7 @@
 //! The reference leaves open which error it takes, in how many dimensions, and how edges of irregular graphs are drawn.
 //! The closest reading is the mean error of `x` in one dimension, when it first falls below the goal. The published
 //! program takes the difference of parameters that are not yet mixed up to now, and mixes afterwards; the paper mixes
-//! first. Both are counted. `experiments/results/2026-11-25-acid` compares other readings.
+//! first. Both are counted. `experiments/results/papers` compares other readings.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;

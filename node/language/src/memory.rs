@@ -1,7 +1,7 @@
 //! Memory settings of programs that train language models.
 //!
 //! A step reads and writes the whole state, the weights and the activations. With pages of 4 KiB, address translation
-//! takes a twentieth of the time (`experiments/results/2026-11-27-lines`). So the allocator aligns large blocks to
+//! takes a twentieth of the time (`experiments/results/language`). So the allocator aligns large blocks to
 //! cache lines and asks for huge pages. A small model would waste most of a huge page. So programs switch huge pages on
 //! only when they load a language model.
 

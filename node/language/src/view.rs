@@ -4,7 +4,7 @@
 //! the halves side by side. It writes the weights of a half at both ends, and reads the state and the direction's signs
 //! only once for this. The weights stay in the caches for the products that follow. If each end were written on its
 //! own, two cores would read the state, and its next update would take twice as long
-//! (`experiments/results/2026-11-27-lines`).
+//! (`experiments/results/language`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -172,6 +172,55 @@ def test_a_torchrun_group_is_one_member():
     assert are_equal(torch.load("0.pt"), load_file("out/model.safetensors"))
 
 
+TRAINERS = {
+    "lightning": """
+import lightning
+class Module(lightning.LightningModule):
+    def __init__(self):
+        super().__init__()
+        self.layers = model
+    def training_step(self, batch):
+        return cross_entropy(self.layers(batch[0]), batch[1])
+    def configure_optimizers(self):
+        return torch.optim.AdamW(self.parameters(), 0.01)
+lightning.Trainer(max_steps=100, barebones=True).fit(Module(), torch.utils.data.DataLoader(rows, 32, shuffle=True))
+""",
+    "transformers": """
+import transformers
+class Module(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.layers = model
+    def forward(self, x, labels):
+        return {"loss": cross_entropy(self.layers(x), labels)}
+settings = transformers.TrainingArguments(
+    "logs", max_steps=100, learning_rate=0.02, per_device_train_batch_size=32, report_to=[], use_cpu=True
+)
+transformers.Trainer(Module(), settings, train_dataset=[{"x": x, "labels": y} for x, y in rows]).train()
+""",
+    "compiled at one member": """
+forward = torch.compile(model, backend="aot_eager") if "1.pt" in sys.argv[1] else model
+optimizer = torch.optim.AdamW(forward.parameters(), 0.01)
+for x, y in torch.utils.data.DataLoader(rows, 32, shuffle=True):
+    optimizer.zero_grad()
+    cross_entropy(forward(x), y).backward()
+    optimizer.step()
+""",
+}
+
+
+@pytest.mark.parametrize("trainer", TRAINERS)
+def test_trainers_and_compiled_models_need_no_change(trainer):
+    head = f"import sys, torch\nsys.path.append({str(Path(__file__).parent)!r})\nfrom loop import *\n"
+    head += "from torch.nn.functional import cross_entropy\ntorch.set_num_threads(1)\n"
+    head += "model, rows = make_model(), torch.utils.data.TensorDataset(*minibatch(3200))"
+    Path("train.py").write_text(head + TRAINERS[trainer] + "torch.save(model.state_dict(), sys.argv[1])")
+    end(start("local --no-page --max-steps 100", sys.executable, "train.py", str(Path("{member}.pt").absolute())))
+    model = make_model()
+    model.load_state_dict(torch.load("0.pt"))
+    assert are_equal(model.state_dict(), torch.load("1.pt")) and accuracy(model) > 0.8
+
+
 def test_the_gpt_example_learns_a_sentence():
     Path("text.txt").write_text("all work and no play. " * 300)
     script = [sys.executable, str(EXAMPLES / "gpt.py"), "text.txt", "--steps=100", "--width=32", "--layers=1"]

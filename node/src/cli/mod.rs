@@ -2,6 +2,7 @@
 
 mod admin;
 mod common;
+mod help;
 mod model;
 mod topology;
 mod train;
@@ -10,16 +11,13 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use clap::error::ErrorKind;
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::common::log::LogFormat;
 use crate::console::{Unreachable, Usage};
 
-/// Train one model on many machines by gossip, one byte at a time.
-///
-/// Exit codes: 0 success; 1 failure; 2 wrong usage; 3 honest nodes disagree or the end was not certified; 4 no peer
-/// could be reached; 5 a local run was stopped before its end; 6 training has failed: the model is worse than its base model, or
-/// far from what trials reached.
+/// Train one model on many machines that do not trust each other
 #[derive(Parser)]
 #[command(name = "rumormill", version)]
 struct Cli {
@@ -85,6 +83,9 @@ enum Command {
         /// The folder, such as ~/.local/share/man/man1
         folder: std::path::PathBuf,
     },
+    /// Print the manual's page of all commands and flags
+    #[command(hide = true)]
+    Reference,
 }
 
 impl Command {
@@ -107,7 +108,15 @@ fn parse() -> clap::error::Result<Cli> {
         if is_value { arg.allow_negative_numbers(true) } else { arg }
     };
     let command = Cli::command().mut_subcommands(|command| command.mut_args(value));
-    Cli::from_arg_matches(&command.try_get_matches()?)
+    let wants_brief = |error: &clap::Error| match error.kind() {
+        ErrorKind::DisplayHelp => std::env::args_os().any(|argument| argument == "-h"),
+        kind => kind == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
+    };
+    let matches = match help::full(command.clone()).try_get_matches() {
+        Err(error) if wants_brief(&error) => help::brief(command).try_get_matches(),
+        matches => matches,
+    };
+    Cli::from_arg_matches(&matches?)
 }
 
 /// Runs the program.
@@ -116,6 +125,9 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         // Help and version are not mistakes. They go to stdout, in full.
         Err(error) if !error.use_stderr() => error.exit(),
+        Err(error) if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            error.exit()
+        }
         Err(error) => {
             eprintln!("{}", mistake(&error.render().to_string()));
             return ExitCode::from(2);
@@ -174,6 +186,9 @@ pub fn main() -> ExitCode {
         Command::Topology(args) => topology::run(args),
         Command::Completions { shell } => completions(*shell),
         Command::Man { folder } => manual(folder),
+        Command::Reference => {
+            crate::console::print(&help::reference(&help::full(Cli::command()))).map(|()| 0)
+        }
     };
     match result {
         Ok(code) => ExitCode::from(code),
@@ -214,7 +229,7 @@ fn completions(shell: clap_complete::Shell) -> Result<u8> {
 fn manual(folder: &Path) -> Result<u8> {
     let cannot = || format!("cannot write the manual pages to {}", folder.display());
     std::fs::create_dir_all(folder).with_context(cannot)?;
-    clap_mangen::generate_to(Cli::command(), folder).with_context(cannot)?;
+    clap_mangen::generate_to(help::full(Cli::command()), folder).with_context(cannot)?;
     Ok(0)
 }
 

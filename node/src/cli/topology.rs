@@ -96,6 +96,11 @@ struct GenerateArgs {
 /// Reads a graph from a file; warnings go to stderr.
 pub(super) fn read(path: &Path, format: Option<Format>) -> Result<Topology> {
     let name = || format!("cannot read topology {}", path.display());
+    anyhow::ensure!(
+        path.exists(),
+        "{}: there is no such file; `rumormill topology generate ring --nodes 7 --out FILE` writes one",
+        name()
+    );
     let len = std::fs::metadata(path).with_context(name)?.len();
     if len > FILE_LEN_MAX {
         anyhow::bail!(

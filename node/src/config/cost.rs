@@ -1,7 +1,7 @@
 //! What a run may cost a node, and what it will cost.
 
 use rumormill::consensus::block::MODEL_EVERY;
-use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::run::manifest::{Founders, Manifest, Method};
 
 use crate::config::amount::Bytes;
 use crate::config::node_settings::Participation;
@@ -56,7 +56,10 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
         Founders::Members(members) => members.len(),
         Founders::Minimum(minimum) => usize::from(*minimum).max(2),
     };
-    let (records, steps) = (run.sent_per_round(members), f64::from(manifest.local_steps()));
+    let (records, steps) = (
+        run.sent_per_round(members, manifest.method == Method::Spsa),
+        f64::from(manifest.local_steps()),
+    );
     let model = 4.0 * run.task.base.layout().dim() as f64 / MODEL_EVERY as f64;
     // Small records are written when they are voted for, when they are certified, and into snapshots. Large ones are written once.
     let copies =

@@ -1,4 +1,4 @@
-//! The model and the length of a run, where the user names none. `experiments/results/2026-12-24-defaults` has what they reach.
+//! The model and the length of a run, where the user names none. `experiments/results/tables` has what they reach.
 
 use std::sync::Arc;
 

@@ -31,7 +31,6 @@ rumormill::base::named!(YesOrNo, "answer");
 
 /// What a node learns from, and how it reads that: flags of all commands that train, and keys of `[node]` in `run.toml`.
 #[derive(Clone, Debug, SmartDefault, PartialEq, clap::Args, Serialize, Deserialize)]
-#[command(next_help_heading = "Data")]
 #[serde(default, deny_unknown_fields)]
 pub struct Inputs {
     /// Dataset: `digits` (built in), a table (.csv, .tsv, .xlsx, .jsonl, .parquet, or a folder of Parquet files), a .libsvm file, or a folder of MNIST-style idx files
@@ -48,7 +47,7 @@ pub struct Inputs {
     pub format: Option<DataFormat>,
     /// A pretrained transformer: a folder with config.json, safetensors and tokenizer.json, hub:OWNER/NAME[@REVISION],
     /// a .gguf file, or a llama2.c .bin; --data must then be a table of texts, conversations, or a .txt file
-    #[arg(long, value_name = "PATH", env = "RUMORMILL_WEIGHTS", help_heading = LANGUAGE)]
+    #[arg(long, value_name = "PATH", env = "RUMORMILL_WEIGHTS")]
     #[serde(with = "text")]
     pub weights: Option<String>,
     /// File of the base model, if the run continues another one
@@ -57,13 +56,13 @@ pub struct Inputs {
     #[serde(with = "text", skip_serializing_if = "Option::is_none")]
     pub base: Option<String>,
     /// Device that runs the model: cpu, or in a build with the feature `cuda` an NVIDIA GPU, cuda or cuda:N
-    #[arg(long, value_name = "DEVICE", help_heading = LANGUAGE)]
+    #[arg(long, value_name = "DEVICE")]
     #[serde(with = "text", skip_serializing_if = "Option::is_none")]
     pub device: Option<Device>,
     /// Learn from rewards instead of answers: exact or f1 (compared with the row's answer), regex:EXPRESSION, length:WORDS,
     /// or a command that reads answers as lines of JSON and writes a number for each
     // It comes from the command line alone. Otherwise a run file from someone else could start programs here.
-    #[arg(long, value_name = "REWARD|COMMAND", help_heading = LANGUAGE)]
+    #[arg(long, value_name = "REWARD|COMMAND")]
     #[serde(skip)]
     pub reward: Option<String>,
     /// A command that has the model and the data, and computes losses and gradients. `-` is the program that has started this
@@ -115,9 +114,6 @@ pub struct Inputs {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignore_columns: Vec<String>,
 }
-
-/// Heading of the flags for pretrained models.
-pub const LANGUAGE: &str = "Pretrained language models";
 
 impl Inputs {
     /// Takes the settings that no file holds.

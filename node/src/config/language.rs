@@ -19,7 +19,7 @@ use rumormill::data::{Features, conversation::Example};
 #[cfg(feature = "language")]
 use std::sync::Arc;
 
-use crate::config::inputs::{Inputs, LANGUAGE};
+use crate::config::inputs::Inputs;
 #[cfg(feature = "language")]
 use crate::config::scorer::{Absent, RewardProgram, reward};
 use crate::console::usage;
@@ -36,7 +36,6 @@ pub(crate) fn look(path: &Path) -> std::io::Result<Found> {
 
 /// How a pretrained model is trained.
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
-#[command(next_help_heading = LANGUAGE)]
 pub struct LanguageArgs {
     /// Tensors to train: a regular expression that matches their whole names, such as 'encoder.layer.5.*|classifier.*'
     /// (default: all; with --lora the adapters and the head). It also chooses among the adapters, if it names any

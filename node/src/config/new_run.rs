@@ -175,6 +175,13 @@ impl RunArgs {
     pub(super) fn named_spec(&self) -> Result<(ModelSpec, Option<Exported>)> {
         let named = self.spec()?;
         let earlier = self.from.as_deref().map(Exported::read).transpose().context("--from")?;
+        if let Some(earlier) = earlier.as_ref().filter(|earlier| !earlier.classes.is_empty()) {
+            anyhow::ensure!(
+                !matches!(named, ModelSpec::Regression { .. }),
+                "--from: {} is a classifier, so it cannot begin a regression; leave --from out",
+                earlier.model
+            );
+        }
         match (&self.model, earlier) {
             (None, Some(earlier)) => Ok((earlier.model.parse()?, Some(earlier))),
             (_, earlier) => Ok((named, earlier)),
@@ -317,7 +324,7 @@ impl RunArgs {
     }
 
     /// How members take local steps. `None` if a setting is about single steps, as those of older programs were. Learning
-    /// from rewards has single steps by default (`experiments/results/2026-12-21-local-steps`).
+    /// from rewards has single steps by default (`experiments/results/language`).
     fn local_steps(&self, parameters: usize, length: &Length) -> Option<LocalSteps> {
         let is_single = self.inputs.reward.is_some()
             || (self.step != StepChoice::Auto && self.inputs.program.is_none())

@@ -40,7 +40,6 @@ impl NodeSettings {
 ///
 /// Hidden flags are for keys that only the file usually has. So all help stands here.
 #[derive(Clone, Debug, SmartDefault, PartialEq, clap::Args, Serialize, Deserialize)]
-#[command(next_help_heading = "Node")]
 #[serde(default, deny_unknown_fields)]
 pub struct Participation {
     /// Address to listen on; may be given several times. Port 0: a free one, which is kept in the data directory
@@ -80,7 +79,8 @@ pub struct Participation {
     /// Exchanges per second on an average edge; 0: adapted to the speed of the measurements
     #[arg(long = "edge-rate", value_name = "RATE")]
     pub edge_rate_per_s: f64,
-    /// Gradient events per second; 0: as fast as the node computes
+    /// Mean rate of the Poisson clock for gradients, per second. An event is a whole round, with all its local steps. With the sparse
+    /// method, it limits the steps per second. 0: as fast as the node computes
     #[arg(long = "gradient-rate", value_name = "RATE")]
     pub gradient_rate_per_s: f64,
     /// Seconds between two checkpoints, which make a restart short; 0: only at the end

@@ -11,7 +11,7 @@ use rumormill::model::objective::device::Device;
 use rumormill::model::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
 use rumormill::run::failure::Baseline;
-use rumormill::run::manifest::Manifest;
+use rumormill::run::manifest::{Manifest, PROBES};
 use rumormill::sparse::update::SENDERS_MAX;
 
 use crate::config::busy::busy;
@@ -152,7 +152,7 @@ impl Prepared {
     }
 
     /// About how many bytes a node sends per round: each projected gradient once, and a signed record from each member.
-    pub fn sent_per_round(&self, members: usize) -> f64 {
+    pub fn sent_per_round(&self, members: usize, only_probes: bool) -> f64 {
         const RECORD: usize = 90;
         if let Some(sparse) = &self.manifest.sparse {
             // This is the most. Slow links get larger groups.
@@ -162,7 +162,8 @@ impl Prepared {
                 as f64;
         }
         let times = usize::from(self.manifest.subspace.redundancy).min(members);
-        let grads = self.manifest.subspace.slots_per_round as usize * times;
+        let slots = self.manifest.subspace.slots_per_round as usize;
+        let grads = times * if only_probes { slots.min(members * PROBES) } else { slots };
         (grads + RECORD * members) as f64
     }
 

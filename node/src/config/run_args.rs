@@ -19,14 +19,13 @@ use crate::console::usage;
 
 /// What to train and how. All nodes of a run have the same.
 #[derive(Clone, Debug, PartialEq, clap::Args)]
-#[command(next_help_heading = "Run")]
 pub struct RunArgs {
     /// Task: regression (the labels are numbers to predict). With --weights: classify, causal (predict the next token), or
     /// chat (answer in conversations) (default: what the data file holds)
     #[arg(long, conflicts_with = "program")]
     pub task: Option<TaskName>,
     /// Model: `softmax[:L2]`, `linear[:L2]`, `logistic[:L2[:no-bias]]`, `mlp:H[,H2…][:L2]` or `cnn`. L2 is a penalty on the
-    /// weights [default: the best of several, on rows that are taken out of the training rows]
+    /// weights. --task regression has linear and mlp [default: the best of several, on rows that are taken out of the training rows]
     #[arg(long, conflicts_with_all = ["weights", "program"])]
     pub model: Option<ModelSpec>,
     /// Training method. sparse: members train all parameters with AdamW, and send one byte per group of parameters. subspace: members

@@ -123,7 +123,7 @@ fn describe_transport(
         _ if says(&["timeout", "timed out"]) => {
             "is the address right, and does a firewall let it through?"
         }
-        _ => "is it a libp2p node of a compatible version?",
+        _ => "is its machine awake, and does a node of a compatible version run there?",
     };
     (text, hint)
 }

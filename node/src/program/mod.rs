@@ -1,4 +1,4 @@
-//! Models that a program of the user computes. `node/python/PROTOCOL.md` has what node and program say to each other.
+//! Models that a program of the user computes. `node/docs/reference/program-protocols.md` has what node and program say to each other.
 //!
 //! `process` exchanges lines with a program, and `message` has their content. A `session` asks one question at a time for all
 //! nodes of this process, and starts the program again if it ends. `objective` makes a session look like any other model.

@@ -1,4 +1,4 @@
-//! Training scripts that keep their own loop, optimizer and data. `node/python/PROTOCOL.md` has what node and script say to each other.
+//! Training scripts that keep their own loop, optimizer and data. `node/docs/reference/program-protocols.md` has what node and script say to each other.
 //!
 //! `process` starts the scripts of this machine. It gives them the Python `package` that hooks into their optimizers, and all but
 //! the first a `mirror` of the working directory. A `session` exchanges `message`s and weights with one script. `objective` stands

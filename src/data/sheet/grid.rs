@@ -44,6 +44,8 @@ pub(super) struct Grid {
     left: usize,
     width: usize,
     top: usize,
+    /// The number of rows without any value. They are not kept.
+    pub(super) empty_rows: usize,
 }
 
 /// The place of a row in its grid.
@@ -122,6 +124,8 @@ impl Grid {
         }
         if self.cells.len() > start {
             self.rows.push((self.cells.len(), line));
+        } else {
+            self.empty_rows += 1;
         }
     }
 

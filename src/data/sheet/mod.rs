@@ -61,8 +61,12 @@ impl<'a> Sheet<'a> {
         Ok(Sheet { source: Source::Text(cells), has_names: false, uncomputed: Vec::new(), notes })
     }
 
-    fn of_grid(mut grid: Grid, notes: Vec<String>) -> Sheet<'a> {
+    fn of_grid(mut grid: Grid, mut notes: Vec<String>) -> Sheet<'a> {
         grid.keep_last_key_last();
+        // In a workbook, an empty row is only space.
+        if grid.has_names() && grid.empty_rows > 0 {
+            notes.push(format!("rows without any value are left out: {}", grid.empty_rows));
+        }
         Sheet {
             has_names: grid.has_names(),
             source: Source::Typed(grid),

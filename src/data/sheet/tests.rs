@@ -93,3 +93,10 @@ fn the_key_with_which_rows_end_is_the_last_column() {
     let text = r#"[{"a": 1, "kind": "x"}, {"a": 2, "b": 3, "kind": "y"}]"#;
     assert_eq!(table(text.as_bytes()).unwrap(), "a|b|kind 1||x 2|3|y");
 }
+
+#[test]
+fn rows_without_any_value_are_named() {
+    let text = r#"[{"a": 1, "kind": "x"}, {"a": null, "kind": null}, {}]"#;
+    let sheet = super::json::read(text.as_bytes()).unwrap();
+    assert_eq!(sheet.notes, ["rows without any value are left out: 2"]);
+}

@@ -38,7 +38,7 @@ fn stories_has_its_golden_losses() {
 }
 
 /// The published sentence encoder. `RUMORMILL_MINILM` must name its folder. The expected numbers are PyTorch's
-/// (`experiments/results/2026-11-27-language/torch_forward.py`).
+/// (`tests/fixtures/minilm.py`).
 #[test]
 fn minilm_agrees_with_pytorch() {
     let Some(path) = std::env::var_os("RUMORMILL_MINILM").map(PathBuf::from) else {

@@ -1,4 +1,4 @@
-"""The connection of a script to its node: lines through a socket, and weights through a file. See PROTOCOL.md."""
+"""The connection of a script to its node: lines through a socket, and weights through a file, by protocol 2."""
 
 import json
 import mmap

@@ -1,4 +1,4 @@
-"""Answers the questions of a node about a model. PROTOCOL.md describes them."""
+"""Answers the questions of a node about a model, by protocol 1."""
 
 import json
 import math

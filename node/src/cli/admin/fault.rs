@@ -45,5 +45,14 @@ pub(crate) fn run(args: &FaultArgs) -> Result<u8> {
         }
         FaultCommand::Clear { data_dir } => (Request::FaultClear, data_dir),
     };
-    ask(&existing_directory(directory.as_deref())?, &request).map(|_| 0)
+    let directory = existing_directory(directory.as_deref())?;
+    ask(&directory, &request)?;
+    match request {
+        Request::FaultSet { fault } => eprintln!(
+            "the node of {} has the fault {fault} now; `rumormill peers` at another node shows its weight",
+            directory.display()
+        ),
+        _ => eprintln!("the node of {} is honest again", directory.display()),
+    }
+    Ok(0)
 }

@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use crate::cli::admin::resume::{Stopped, stopped};
 use crate::cli::common::directory::home;
-use crate::console::print;
+use crate::console::{model_name, print};
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control::ask;
 use crate::storage::running;
@@ -24,7 +24,7 @@ pub(crate) fn run() -> Result<u8> {
                     Some(reason) => format!("waits: {reason}"),
                     None => view.progress(),
                 };
-                format!("{} on {}, {state}", view.model, view.data.escape_debug())
+                format!("{} on {}, {state}", model_name(&view.model), view.data.escape_debug())
             }
             Ok(Answer::Refused { reason }) => reason,
             _ => "does not answer".into(),
@@ -33,7 +33,8 @@ pub(crate) fn run() -> Result<u8> {
     }
     let stopped = stopped(&home()?);
     for Stopped { directory, file, is_finished } in &stopped {
-        let (model, data) = (file.run.model.escape_debug(), file.run.data.escape_debug());
+        let model = model_name(&file.run.model);
+        let (model, data) = (model.escape_debug(), file.run.data.escape_debug());
         print(&format!(
             "{}  stopped  {model} on {data}{}\n",
             directory.display(),

@@ -143,7 +143,10 @@ pub(crate) fn kept_relays(directory: &Path, named: &[Multiaddr]) -> Result<Vec<M
 
 /// Puts the data files where other nodes can fetch them, or takes them away.
 pub(crate) fn share_data(directory: &Path, files: Option<Vec<u8>>) -> Result<()> {
-    let path = download::path_of(directory, Height(0), Part::Data);
+    let [path, hashes] =
+        [Part::Data, Part::DataPieces].map(|part| download::path_of(directory, Height(0), part));
+    // They are computed again when a friend asks.
+    let _ = std::fs::remove_file(hashes);
     match files {
         Some(files) => write_atomically(&path, files),
         None if path.exists() => {

@@ -13,8 +13,9 @@ use ratatui::widgets::{
 };
 use tokio::runtime::Handle as Runtime;
 
-use crate::console::span;
+use crate::console::{model_name, span};
 use crate::daemon::report::api::Handle;
+use crate::daemon::report::curve::bounds;
 use crate::daemon::report::history::Point;
 use crate::daemon::report::page;
 use crate::daemon::report::view::{Measure, MemberState, Panel, RunView};
@@ -98,7 +99,7 @@ fn draw(frame: &mut Frame<'_>, view: &RunView, help: &str) {
         Some(reason) => format!("waits: {reason}"),
         None => "training".into(),
     };
-    let title = format!("{}: {} on {} · {state}", view.name, view.model, view.data);
+    let title = format!("{}: {} on {} · {state}", view.name, model_name(&view.model), view.data);
     frame.render_widget(Paragraph::new(vec![Line::from(title), Line::from(quality)]), head);
     let left = view.seconds_left.map(|left| format!(" · {} left", span(left))).unwrap_or_default();
     let done = if view.rounds > 0 { view.round as f64 / view.rounds as f64 } else { 0.0 };
@@ -111,7 +112,11 @@ fn draw(frame: &mut Frame<'_>, view: &RunView, help: &str) {
     for ((panel, area), color) in panels.zip([left, right]).zip([Color::Blue, Color::Green]) {
         curve(frame, area, panel, &view.points, color);
     }
-    let lines = view.members.iter().take(12).map(|member| {
+    let mut listed = Vec::from_iter(&view.members);
+    listed.sort_by_key(|member| {
+        !matches!(member.state, MemberState::Excluded | MemberState::Suspected)
+    });
+    let lines = listed.into_iter().take(12).map(|member| {
         let (name, color) = match member.state {
             MemberState::Working => ("working", Color::Blue),
             MemberState::Away => ("away", Color::Gray),
@@ -121,26 +126,31 @@ fn draw(frame: &mut Frame<'_>, view: &RunView, help: &str) {
         let why = member.why.as_ref().map(|why| format!(" {why}")).unwrap_or_default();
         let here = if member.is_here { "this node" } else { "" };
         Row::new([
-            Cell::from(member.node.clone()),
+            Cell::from(ending(&member.node)),
             Cell::from(format!("{name}{why}")).style(Style::new().fg(color)),
             Cell::from(here),
         ])
     });
-    let widths = [Constraint::Length(54), Constraint::Min(20), Constraint::Length(10)];
+    let widths =
+        [Constraint::Length(NAME_LEN as u16 + 1), Constraint::Min(20), Constraint::Length(10)];
     let count = format!("members: {}", view.members.len());
     frame.render_widget(Table::new(lines, widths).block(Block::bordered().title(count)), members);
     let sent = format!("{:.1} MB sent · {help}", view.bytes_sent as f64 / 1e6);
     frame.render_widget(Paragraph::new(sent), foot);
 }
 
+/// The number of characters at the end of a node's name by which tables and the page tell nodes apart.
+const NAME_LEN: usize = 12;
+
+fn ending(name: &str) -> String {
+    format!("…{}", name.get(name.len().saturating_sub(NAME_LEN)..).unwrap_or(name))
+}
+
 fn curve(frame: &mut Frame<'_>, area: Rect, (title, value): Panel, points: &[Point], color: Color) {
-    let line: Vec<(f64, f64)> = points.iter().map(|point| (point.seconds, value(point))).collect();
-    let range = |coordinate: fn(&(f64, f64)) -> f64| {
-        let least = line.iter().map(coordinate).fold(f64::INFINITY, f64::min);
-        let most = line.iter().map(coordinate).fold(f64::NEG_INFINITY, f64::max);
-        if least < most { [least, most] } else { [0.0, 1.0] }
-    };
-    let (x, y) = (range(|point| point.0), range(|point| point.1));
+    let x = [points.first(), points.last()].map(|point| point.map_or(0.0, |point| point.seconds));
+    let y = bounds(points.iter().map(value));
+    let clamped = |point: &Point| (point.seconds, value(point).clamp(y[0], y[1]));
+    let line = Vec::from_iter(points.iter().map(clamped));
     let dataset = Dataset::default()
         .graph_type(GraphType::Line)
         .marker(ratatui::symbols::Marker::Braille)
@@ -165,7 +175,7 @@ mod tests {
     fn the_screen_shows_the_curve_and_who_is_excluded() {
         let point = |step| Point { step, seconds: step as f64, loss: 2.0, ..Point::default() };
         let attacker = MemberView {
-            node: "liar".into(),
+            node: "12D3KooWCKF1d7GZpUjkxSCadYnYx77HePwkRqUMbRVgE3sitGHU".into(),
             is_here: false,
             state: MemberState::Excluded,
             why: Some("from round 40 on, by audits".into()),
@@ -179,14 +189,17 @@ mod tests {
             members: vec![attacker],
             ..RunView::default()
         };
-        for (width, height) in [(100, 30), (20, 6), (1, 1)] {
+        for (width, height) in [(80, 24), (20, 6), (1, 1)] {
             let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
             terminal.draw(|frame| draw(frame, &view, "")).unwrap();
             let text = terminal.backend().to_string();
-            if width == 100 {
-                for part in
-                    ["mlp:32", "accuracy 90.00 %", "1 min 30 s left", "excluded from round 40"]
-                {
+            if width == 80 {
+                for part in [
+                    "mlp:32",
+                    "accuracy 90.00 %",
+                    "1 min 30 s left",
+                    "…bRVgE3sitGHU excluded from round 40 on, by audits",
+                ] {
                     assert!(text.contains(part), "{part} in\n{text}");
                 }
             }

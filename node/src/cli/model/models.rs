@@ -7,6 +7,7 @@ use time::OffsetDateTime;
 
 use crate::cli::common::directory::home;
 use crate::config::run_args::RunArgs;
+use crate::console::model_name;
 use crate::storage::models::{KeptModel, MODEL, kept, remove};
 
 /// List the models of earlier runs, the newest first, or remove some. `rumormill predict --model NAME` uses one. The last
@@ -71,7 +72,7 @@ pub(crate) fn description(entry: &KeptModel) -> String {
         let (hour, minute, _) = time.to_hms();
         format!("{} {hour:02}:{minute:02} UTC", time.date())
     });
-    let about = [&entry.about.model, &entry.about.data, &entry.about.quality];
+    let about = [&model_name(&entry.about.model), &entry.about.data, &entry.about.quality];
     let failed = entry.about.has_failed.then(|| "FAILED".to_owned());
     let parts =
         about.into_iter().cloned().chain(failed).chain(date.ok()).filter(|part| !part.is_empty());

@@ -10,14 +10,18 @@ use rumormill::data::file::{DataFile, Found, Look};
 use rumormill::data::kind::DecimalMark;
 use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource, is_idx_folder};
 use rumormill::data::{Features, ModelInput, Purpose, Values, excerpt, listed, printable, tabular};
+use tempfile::TempDir;
 
-use crate::cli::common::directory::home;
+use crate::cli::common::directory::{existing_directory, home};
+use crate::cli::model::export::export_folder;
 use crate::cli::model::models::{description, named};
+use crate::cli::model::replay::{self, ModelSource};
 use crate::config::inputs::YesOrNo;
 use crate::config::language::look;
 use crate::daemon::report::classes::ClassReport;
 use crate::storage::exported::{Exported, Prediction};
 use crate::storage::file::write_atomically;
+use crate::storage::log::LOG_NAME;
 use crate::storage::models;
 
 #[cfg(feature = "language")]
@@ -28,7 +32,7 @@ mod texts;
 /// A language model that was trained as a classifier gives classes. Any other one answers or continues each text.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct PredictArgs {
-    /// The model: a folder of --export, its file, a name that `rumormill models` lists, or the folder of a language model
+    /// The model: a folder of --export, its file, a name that `rumormill models` lists, a data directory, or the folder of a language model
     /// (default: the model of the last run that has not failed)
     #[arg(long, value_name = "PATH")]
     model: Option<PathBuf>,
@@ -71,6 +75,8 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
         Some(model) => named(model),
         None => last()?,
     };
+    let of_node = path.join(LOG_NAME).is_file().then(|| exported(&path)).transpose()?;
+    let path = of_node.as_ref().map_or(path, |folder| folder.path().join(EXPORT_NAME));
     if is_language_model(&path) {
         #[cfg(feature = "language")]
         return texts::run(&path, args);
@@ -129,7 +135,20 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
     Ok(0)
 }
 
-/// The model of the last run. Says which one that is.
+/// The name of the export in the folder of [`exported`].
+const EXPORT_NAME: &str = "model";
+
+/// A temporary folder with an export of a node's certified model. The node may be running.
+fn exported(directory: &Path) -> Result<TempDir> {
+    let source = ModelSource { data_dir: Some(directory.to_owned()), checkpoint: None };
+    let (file, prepared, id, state) = replay::model(&source)?;
+    let folder = tempfile::tempdir().context("cannot make a temporary folder")?;
+    export_folder(&folder.path().join(EXPORT_NAME), &file, &prepared.dataset, id.round, &state)?;
+    eprintln!("using the model of {} after round {}", directory.display(), id.round);
+    Ok(folder)
+}
+
+/// The model of the last run, or else the data directory of a node that has kept none yet. Says which one that is.
 fn last() -> Result<PathBuf> {
     if let Some(name) = models::last_without_model(&home()?) {
         bail!(
@@ -143,7 +162,10 @@ fn last() -> Result<PathBuf> {
             "the training of {:?} has failed; train again, or name it with --model",
             failed.name()
         ),
-        (None, None) => bail!("no model was trained here yet; name one with --model"),
+        (None, None) => {
+            let node = existing_directory(None).ok();
+            return node.context("no model was trained here yet; name one with --model");
+        }
     };
     if kept[0].about.has_failed {
         eprintln!("the training of the last model, {:?}, has failed", kept[0].name());

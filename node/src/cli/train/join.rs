@@ -219,7 +219,7 @@ fn list() -> Result<u8> {
         text += &format!(
             "{}  {} on {}, {}, {admission}{}\n    rumormill join {address}\n",
             run.name,
-            run.model,
+            crate::console::model_name(&run.model),
             run.data,
             run.time_limit_s()
                 .map_or(format!("{} rounds", run.rounds_total()), crate::console::span),

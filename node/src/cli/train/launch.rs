@@ -241,7 +241,7 @@ async fn start(
     tracing::info!(
         "run {} ({} on {}), peer id {}, data directory {}",
         run.short(),
-        file.run.model,
+        crate::console::model_name(&file.run.model),
         file.run.data,
         identity.peer_id(),
         directory.display()

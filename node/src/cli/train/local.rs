@@ -19,6 +19,7 @@ use rumormill::fault::Fault;
 use rumormill::model::objective::Split;
 use rumormill::protocol::Config;
 use rumormill::run::manifest::{Founders, Method};
+use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::Topology;
 
 use crate::cli::common::directory::check_new_folder;
@@ -35,7 +36,7 @@ use crate::config::fault::{Lab, cast, sends_too_much};
 use crate::config::prepared::{Prepared, cores, round_s};
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
-use crate::console::{span, usage};
+use crate::console::{model_name, span, usage};
 use crate::daemon::Daemon;
 use crate::daemon::compute::{FinalModel, OnModel};
 use crate::daemon::peers::Peering;
@@ -132,7 +133,8 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     let is_long = times.is_some_and(|(evaluation_s, limit_s)| evaluation_s > 0.02 * limit_s);
     let before = prepared.evaluate_base(if is_long { Split::Sample } else { Split::Test });
     prepared.set_baseline(&before);
-    announce(args, &topology, &prepared);
+    let only_probes = gradients.iter().all(|gradient| *gradient == Gradient::Probe);
+    announce(args, &topology, &prepared, only_probes);
     let members = own_rows::members(args, &prepared, identities.len())?;
     let results = (!args.processes).then(|| Arc::new(Results::open(args, &prepared)));
     let runtime = runtime(&topology)?;
@@ -219,7 +221,7 @@ impl Results {
     }
 }
 
-fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
+fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared, only_probes: bool) {
     let manifest = &prepared.manifest;
     let length = manifest.sparse.as_ref().map_or(manifest.rounds_total(), |sparse| sparse.steps);
     let slots = manifest.subspace.slots_per_round;
@@ -228,7 +230,7 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
          {}{}",
         topology.node_count(),
         topology.edge_count(),
-        manifest.model,
+        model_name(&manifest.model),
         prepared.dataset.name,
         prepared.task.base.layout().dim(),
         prepared.task.population,
@@ -269,7 +271,13 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared) {
     }
     let all_s = prepared.seconds(nodes);
     let seconds = prepared.expected_s(nodes);
-    let sent = prepared.sent_per_round(nodes) * manifest.rounds_total() as f64 * seconds / all_s;
+    // In a dense graph, a projected gradient reaches a node from up to three neighbors.
+    let copies = match manifest.sparse {
+        Some(_) => 1.0,
+        None => (topology.edge_count() as f64 / nodes as f64).clamp(1.0, 3.0),
+    };
+    let per_round = copies * prepared.sent_per_round(nodes, only_probes);
+    let sent = per_round * manifest.rounds_total() as f64 * seconds / all_s;
     let time = match manifest.time_limit_s() {
         Some(limit_s) => format!("takes at most {} and ", span(limit_s)),
         // Exchanges take most of a shorter run, and their time is not known yet.

@@ -76,7 +76,6 @@ impl ShowArgs {
 
 /// How a node behaves.
 #[derive(Clone, Debug, clap::Args)]
-#[command(next_help_heading = "Node")]
 pub(crate) struct Options {
     /// Data directory, for the node's identity and its ledger (default: a folder of the run below
     /// $XDG_DATA_HOME/rumormill)

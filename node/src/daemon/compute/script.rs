@@ -95,7 +95,7 @@ impl ScriptMember {
             ScriptEvent::Said(Said::Trained(steps)) if self.open.is_some() => Some(steps),
             ScriptEvent::Said(_) => {
                 self.session
-                    .fail("your script sends a line that is not due; see PROTOCOL.md".into());
+                    .fail("your script sends a line that is not due; see program-protocols.md in the manual".into());
                 return None;
             }
         };

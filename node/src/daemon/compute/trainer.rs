@@ -122,8 +122,11 @@ impl Trainer {
                     let limit = manifest
                         .time_limit_s()
                         .map(|limit_s| Duration::from_secs_f64(EVALUATION_SHARE * limit_s));
-                    let judge =
-                        FinalEvaluation { objective: Arc::downgrade(&task.objective), limit };
+                    let judge = FinalEvaluation {
+                        objective: Arc::downgrade(&task.objective),
+                        limit,
+                        has_common_rows: !manifest.has_own_rows(),
+                    };
                     let learner = Learner::new(task, &manifest);
                     let finds_step = manifest.subspace.step_auto;
                     let (measurement, script) = (None, script.map(ScriptMember::new));

@@ -35,6 +35,8 @@ pub(crate) struct Faults {
     keys: Keys,
     lab: Option<Lab>,
     pub(super) fault: Option<Fault>,
+    /// The fault that the log has named last.
+    logged: Option<Fault>,
     pub(super) saboteur: Option<ProtocolAttack>,
     socket_attack: Option<SocketAttack>,
     /// When a slow reader read last.
@@ -44,7 +46,8 @@ pub(crate) struct Faults {
 impl Faults {
     pub(super) fn new(lab: Option<Lab>, keys: Keys) -> Faults {
         let fault = lab.as_ref().and_then(|lab| lab.fault);
-        Faults { keys, lab, fault, saboteur: None, socket_attack: None, read_at: Instant::now() }
+        let read_at = Instant::now();
+        Faults { keys, lab, fault, logged: None, saboteur: None, socket_attack: None, read_at }
     }
 
     pub(crate) fn set_fault(
@@ -105,7 +108,7 @@ impl Faults {
     ) -> Result<(), String> {
         let (Some(lab), Some(fault)) = (&self.lab, self.fault) else {
             compute.trainer.measure_with(None);
-            (self.saboteur, self.socket_attack) = (None, None);
+            (self.logged, self.saboteur, self.socket_attack) = (None, None, None);
             return Ok(());
         };
         let me = protocol.id();
@@ -131,7 +134,9 @@ impl Faults {
             .measure_with(value_attack.map(|attack| Box::new(attack) as Box<dyn Measurement>));
         self.saboteur = saboteur;
         self.besiege(protocol, peers);
-        warn!(%fault, "this node misbehaves on request");
+        if self.logged.replace(fault) != Some(fault) {
+            warn!("{} misbehaves on request: {fault}", crate::storage::identity::short_name(&me));
+        }
         Ok(())
     }
 

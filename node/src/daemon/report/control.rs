@@ -122,11 +122,16 @@ mod unix {
     /// # Errors
     /// No node runs there, or its answer cannot be read.
     pub fn ask(directory: &Path, request: &Request) -> Result<Answer> {
+        use std::io::ErrorKind::{ConnectionRefused, NotFound};
         let newest = crate::storage::file::newest(directory);
         let path = newest.join(SOCKET_NAME);
         let none = || format!("no node runs with data directory {}", directory.display());
-        let mut stream =
-            by_short_path(&newest, |path| UnixStream::connect(path)).with_context(none)?;
+        let mut stream = match by_short_path(&newest, |path| UnixStream::connect(path)) {
+            Err(error) if matches!(error.kind(), NotFound | ConnectionRefused) => {
+                anyhow::bail!("{}; `rumormill resume` goes on with a stopped run", none())
+            }
+            connected => connected.with_context(none)?,
+        };
         let broken = || format!("the node at {} does not answer", path.display());
         let (reading, writing) = (Some(2 * PATIENCE), Some(PATIENCE));
         stream.set_read_timeout(reading).with_context(broken)?;

@@ -8,6 +8,19 @@ use plotters::prelude::*;
 use crate::daemon::report::history::Point;
 use crate::daemon::report::view::Measure;
 
+/// The range of a curve's axis. It has the first, the median and the last value with room around them. So a spike is cut off,
+/// and does not flatten the curve. The page has the same rule.
+pub(crate) fn bounds(values: impl Iterator<Item = f64>) -> [f64; 2] {
+    let mut values = Vec::from_iter(values.filter(|value| value.abs() < 1e300));
+    let (Some(&first), Some(&last)) = (values.first(), values.last()) else { return [0.0, 1.0] };
+    values.sort_by(f64::total_cmp);
+    let median = values[values.len() / 2];
+    let (low, high) = (median.min(first).min(last), median.max(first).max(last));
+    let room = ((high - low) / 2.0).max(median.abs());
+    let (least, most) = (values[0].max(low - room), values[values.len() - 1].min(high + room));
+    [least, if least < most { most } else { least + 1.0 }]
+}
+
 /// Draws the metrics history over time into an SVG file.
 ///
 /// # Errors
@@ -20,12 +33,10 @@ pub(crate) fn draw(path: &Path, points: &[Point], measure: Measure) -> Result<()
     let end = points.last().map_or(1.0, |last| last.seconds).max(1e-3);
     let colors = [RGBColor(43, 125, 233), RGBColor(23, 138, 76)];
     for ((panel, (title, value)), color) in panels.iter().zip(measure.panels()).zip(colors) {
-        let finite = || points.iter().map(value).filter(|value| value.abs() < 1e300);
-        let (least, most) = match title == measure.name() {
-            true => (0.0, 1.0),
-            false => (finite().fold(0.0, f64::min), finite().fold(0.0, f64::max)),
+        let [least, most] = match title == measure.name() {
+            true => [0.0, 1.0],
+            false => bounds(points.iter().map(value)),
         };
-        let most = if least < most { most } else { least + 1.0 };
         let mut chart = ChartBuilder::on(panel)
             .caption(title, ("sans-serif", 16))
             .margin(12)
@@ -41,4 +52,16 @@ pub(crate) fn draw(path: &Path, points: &[Point], measure: Measure) -> Result<()
             .map_err(|error| failed(&error))?;
     }
     area.present().map_err(|error| failed(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_spike_is_cut_off_and_a_usual_curve_is_whole() {
+        assert_eq!(bounds([2.5, 1.0, 198.0, 0.75, f64::NAN, 0.5].into_iter()), [0.5, 3.5]);
+        assert_eq!(bounds([2.5, 2.75, 1.0, 0.25, 0.5].into_iter()), [0.25, 2.75]);
+        assert_eq!(bounds(std::iter::empty()), [0.0, 1.0]);
+    }
 }

@@ -81,7 +81,7 @@ impl Inspector<'_> {
             (_, false) => format!("{missing} of these voters: {}", names.join(", ")),
         };
         if self.peers.links.is_empty() {
-            text += ". No node is reachable: check the network, or start a voter with --stay if the run has ended meanwhile";
+            text += ". No node is reachable: check the network, or start a voter with --stay if the run has ended meanwhile. If the voters are gone for good, `rumormill continue` begins a new run from this model";
         }
         Some(text)
     }

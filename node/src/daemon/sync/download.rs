@@ -115,7 +115,7 @@ impl Fetch {
     fn held(&self) -> (usize, u64) {
         match self.part {
             Part::Snapshot => (self.snapshot.len(), self.room[0]),
-            Part::Pieces => {
+            Part::Pieces | Part::DataPieces => {
                 (self.helpers.hashes.len(), HASH_LEN as u64 * self.room[1].div_ceil(CHUNK as u64))
             }
             Part::Model | Part::Data => (self.in_a_row, self.room[1]),
@@ -187,7 +187,7 @@ impl Fetch {
         let (file, next) = match self.part {
             Part::Snapshot if !self.helpers.is_empty() => (&mut self.snapshot, Some(Part::Pieces)),
             Part::Snapshot => (&mut self.snapshot, Some(Part::Model)),
-            Part::Pieces => (&mut self.helpers.hashes, Some(Part::Model)),
+            Part::Pieces | Part::DataPieces => (&mut self.helpers.hashes, Some(Part::Model)),
             Part::Model | Part::Data => (&mut self.state, None),
         };
         put(file, held, bytes);
@@ -300,7 +300,9 @@ pub fn path_of(directory: &Path, certified: Height, part: Part) -> PathBuf {
         Part::Snapshot => "foundation",
         Part::Model => "safetensors",
         Part::Pieces => "pieces",
-        Part::Data => return directory.join("data.shared"),
+        Part::Data if certified.0 == 0 => return directory.join("data.shared"),
+        Part::Data => return directory.join(format!("data-{:x}.shared", certified.0)),
+        Part::DataPieces => return directory.join("data.pieces"),
     };
     directory.join(format!("model-{}.{suffix}", certified.0))
 }
@@ -352,14 +354,40 @@ pub fn forget_bases(directory: &Path, certified: Height) {
     remove(directory, "base-", |height| height != certified.0);
 }
 
-/// Writes the hashes of a model's pieces, unless they are there.
+/// Writes the hashes of a file's pieces, if `part` names such hashes and they are not there.
 ///
 /// # Errors
-/// There is no such model, or the system refused.
-pub fn hash_pieces(directory: &Path, certified: Height) -> Result<()> {
-    let [hashes, model] =
-        [Part::Pieces, Part::Model].map(|part| path_of(directory, certified, part));
-    if hashes.exists() { Ok(()) } else { write_atomically(&hashes, hashes_of(&model)?) }
+/// There is no such file, or the system refused.
+pub fn hash_pieces(directory: &Path, certified: Height, part: Part) -> Result<()> {
+    let file = match part {
+        Part::Pieces => path_of(directory, certified, Part::Model),
+        Part::DataPieces => path_of(directory, Height(0), Part::Data),
+        Part::Snapshot | Part::Model | Part::Data => return Ok(()),
+    };
+    let hashes = path_of(directory, certified, part);
+    if hashes.exists() { Ok(()) } else { write_atomically(&hashes, hashes_of(&file)?) }
+}
+
+/// Files up to this length come from one node, in bytes.
+pub const SHORT_LEN_MAX: usize = 2 * CHUNK;
+
+/// The key of shared data whose pieces have these hashes. Only a node that shares the data tells the hashes. So members that
+/// have a copy serve nobody whom that node would not serve.
+pub fn data_key(hashes: &[u8]) -> u64 {
+    u64::from_le_bytes(*blake3::hash(hashes).as_bytes().first_chunk().expect("32 bytes")).max(1)
+}
+
+/// Keeps shared data that this node has fetched, so that later friends can get pieces from it.
+///
+/// # Errors
+/// The system refused.
+pub fn keep_data(directory: &Path, data: &[u8]) -> Result<()> {
+    if data.len() <= SHORT_LEN_MAX {
+        return Ok(());
+    }
+    let hashes =
+        Vec::from_iter(data.chunks(CHUNK).flat_map(|piece| *blake3::hash(piece).as_bytes()));
+    write_atomically(&path_of(directory, Height(data_key(&hashes)), Part::Data), data)
 }
 
 /// Reads a piece of a file. Also returns the file's length.
@@ -410,7 +438,7 @@ mod tests {
         let model = Vec::from_iter((0..20 * CHUNK + 5).map(|index| (index / 999) as u8));
         std::fs::write(path_of(folder.path(), height, Part::Snapshot), [1]).unwrap();
         std::fs::write(path_of(folder.path(), height, Part::Model), &model).unwrap();
-        hash_pieces(folder.path(), height).unwrap();
+        hash_pieces(folder.path(), height, Part::Pieces).unwrap();
         let answer = |request| match request {
             Request::Checkpoint { part, offset, .. } => {
                 chunk(&path_of(folder.path(), height, part), offset).unwrap()

@@ -197,8 +197,8 @@ impl StateSync {
         self.downloads.note(height, protocol.certified(), Instant::now());
         let directory = self.checkpoints.as_ref().map(|kept| kept.directory.clone());
         disk.run(move |_| {
-            let directory = directory
-                .filter(|kept| part != Part::Pieces || download::hash_pieces(kept, height).is_ok());
+            let directory =
+                directory.filter(|kept| download::hash_pieces(kept, height, part).is_ok());
             let read = directory.and_then(|kept| {
                 download::chunk(&download::path_of(&kept, height, part), offset).ok()
             });

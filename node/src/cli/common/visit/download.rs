@@ -11,7 +11,7 @@ use rumormill::run::manifest::Manifest;
 use super::pieces::Pieces;
 use super::{ATTEMPTS_MAX, Visit};
 use crate::config::amount::Bytes;
-use crate::daemon::sync::download::CHUNK;
+use crate::daemon::sync::download::{CHUNK, SHORT_LEN_MAX, data_key};
 use crate::net::{NetworkEvent, RequestId};
 use crate::storage::identity::peer_of;
 
@@ -21,8 +21,9 @@ const QUICK: Duration = Duration::from_secs(3);
 /// Maximum number of other members that send pieces.
 const HELPERS_MAX: usize = 7;
 
-fn question(part: Part, piece: usize) -> Request {
-    Request::Checkpoint { certified: 0, part, offset: (piece * CHUNK) as u64 }
+/// The request for a piece. `key` is 0, except for a helper's copy of shared data.
+fn question(part: Part, key: u64, piece: usize) -> Request {
+    Request::Checkpoint { certified: key, part, offset: (piece * CHUNK) as u64 }
 }
 
 impl Visit {
@@ -36,7 +37,7 @@ impl Visit {
         part: Part,
         len_max: u64,
     ) -> Result<Option<Vec<u8>>> {
-        let Response::Checkpoint { total, bytes } = self.ask(&question(part, 0)).await? else {
+        let Response::Checkpoint { total, bytes } = self.ask(&question(part, 0, 0)).await? else {
             return Ok(None);
         };
         if !(1..=len_max).contains(&total) {
@@ -49,16 +50,13 @@ impl Visit {
             eprintln!("fetching {} from the run", Bytes(total as f64));
         }
         let mut helpers = BTreeSet::new();
-        if run.is_hardened() && total > 2 * CHUNK as u64 {
+        if run.is_hardened() && total > SHORT_LEN_MAX as u64 {
             // With a ticket, a visitor may cost as much as a member.
             if let Some(pass) = self.pass() {
                 self.exchange(&pass).await?;
             }
-            // Every member has the base model, but only the host has agreed to hand out data.
-            if part == Part::Model
-                && let Response::Checkpoint { bytes, .. } =
-                    self.ask(&question(Part::Pieces, 0)).await?
-            {
+            let hashes = if part == Part::Data { Part::DataPieces } else { Part::Pieces };
+            if let Response::Checkpoint { bytes, .. } = self.ask(&question(hashes, 0, 0)).await? {
                 pieces.hashes = bytes;
                 helpers = self.call_members().await?;
             }
@@ -90,6 +88,7 @@ impl Visit {
         // A request without a piece shows the ticket to a helper.
         let mut asked = BTreeMap::<RequestId, (Option<usize>, Instant)>::new();
         let mut failures = 0;
+        let helpers_key = if part == Part::Data { data_key(&pieces.hashes) } else { 0 };
         loop {
             if let Some(file) = pieces.take_file() {
                 return Ok(file);
@@ -101,8 +100,9 @@ impl Visit {
             }
             let host = self.reach().await?;
             while let Some((peer, piece)) = pieces.next() {
+                let key = if peer == host { 0 } else { helpers_key };
                 asked.insert(
-                    self.network.request(peer, question(part, piece).encode()),
+                    self.network.request(peer, question(part, key, piece).encode()),
                     (Some(piece), Instant::now()),
                 );
             }

@@ -1,7 +1,7 @@
 //! What a friend fetches before its node starts: the manifest, the base model, and shared data. A founder with a file of its own first
 //! sends a summary of it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use rumormill::data::schema::Outline;
@@ -22,6 +22,8 @@ use crate::config::language::look;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
+use crate::console::Unreachable;
+use crate::daemon::sync::download::keep_data;
 
 /// Maximum length of a base model, in bytes.
 const BASE_LEN_MAX: u64 = 17 << 30;
@@ -42,7 +44,8 @@ pub(super) fn fetch(
     let (inputs, has_data) = (&args.settings.inputs, args.settings.inputs.has("data"));
     let (manifest, base, data) = runtime()?.block_on(async {
         let mut visit = destination.visit()?;
-        let run = manifest(&mut visit, inputs, is_recent).await?;
+        let timeout = args.options.timeout.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let run = manifest(&mut visit, inputs, timeout, is_recent).await?;
         let found = run.ticket_id().short();
         if let Some(expected) = destination.ticket.as_ref().map(TicketLine::run).filter(|expected| *expected != found) {
             bail!("the node that invites takes part in run {found} now, but the ticket is for run {expected}: ask for a new ticket");
@@ -63,9 +66,11 @@ pub(super) fn fetch(
     let file = RunFile { run: manifest, node: NodeSettings::default(), faults: None };
     let mut plan = Launch { base, ..Launch::new(file, None, &args.options)? };
     let folder = plan.directory.join(COPY);
-    if data
-        .map_or(Ok(false), |data| data_files::unpack(&data, &folder, &mut plan.file.node.inputs))?
-    {
+    let data = data.unwrap_or_default();
+    if !data.is_empty() && data_files::unpack(&data, &folder, &mut plan.file.node.inputs)? {
+        if plan.file.run.is_hardened() {
+            keep_data(&plan.directory, &data)?;
+        }
         tracing::info!("the training data were fetched into {}", folder.display());
     } else if !has_data {
         check_data(&plan.file.run).map_err(|error| Unfit { misfit: Misfit::Data, error })?;
@@ -74,8 +79,13 @@ pub(super) fn fetch(
 }
 
 /// The manifest of the host's run. While that is not made yet, this sends a summary of this machine's rows, and waits.
-async fn manifest(visit: &mut Visit, inputs: &Inputs, is_recent: &mut bool) -> Result<Manifest> {
-    let (mut summary, mut told) = (None, None);
+async fn manifest(
+    visit: &mut Visit,
+    inputs: &Inputs,
+    timeout: Option<Duration>,
+    is_recent: &mut bool,
+) -> Result<Manifest> {
+    let (mut summary, mut told, since) = (None, None, Instant::now());
     loop {
         let mut answer = visit.ask(&Request::Manifest).await?;
         if let Response::Gathering { outline: Some(outline), .. } = &answer {
@@ -108,6 +118,13 @@ async fn manifest(visit: &mut Visit, inputs: &Inputs, is_recent: &mut bool) -> R
             Response::Gathering { .. } => {}
             _ => ensure!(told.is_some(), "the node that invites does not tell its run"),
         }
+        ensure!(
+            timeout.is_none_or(|timeout| since.elapsed() < timeout),
+            Unreachable(
+                "the other founders did not come in time; the same command waits for them again"
+                    .into()
+            )
+        );
         tokio::time::sleep(PAUSE).await;
     }
 }

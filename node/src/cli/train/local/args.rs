@@ -63,7 +63,8 @@ pub(crate) struct LocalArgs {
     /// the default is 2 nodes]
     #[arg(long, conflicts_with = "script")]
     pub gradient: Option<LocalGradient>,
-    /// Gradient events per second and node (default: as fast as the nodes compute)
+    /// Mean rate of each node's Poisson clock for gradients, per second. An event is a whole round, with all its local steps. With the
+    /// sparse method, it limits the steps per second (default: as fast as the nodes compute)
     #[arg(long, value_name = "RATE")]
     pub gradient_rate: Option<f64>,
     /// Exchanges that a node begins with all its neighbors together, in the time that it measures per round
@@ -376,7 +377,6 @@ pub(crate) struct Cast<'a> {
 
 /// Arguments that only the vector algorithms use.
 #[derive(Clone, Debug, clap::Args)]
-#[command(next_help_heading = "Vector algorithms (dadao, one-byte-dadao, acid, gossip, monna)")]
 pub(crate) struct VectorArgs {
     /// Format of numbers in messages: f64 (exact) or f32
     #[arg(long, default_value = "f64")]

@@ -1,0 +1,126 @@
+//! The help of the commands. `-h` fits a screen: the usual flags and an example. `--help` has all flags, in groups.
+
+mod reference;
+mod topics;
+
+use clap::{Arg, Command};
+
+pub(super) use reference::reference;
+use topics::{COMMANDS, FLAG_GROUPS, Topic, USUAL_FLAGS};
+
+/// The widest line of a help, in characters.
+const WIDTH_MAX: usize = 100;
+
+const EXIT_CODES: &str = "Exit codes:
+  0  success
+  1  failure
+  2  wrong usage
+  3  honest nodes disagree, or the end was not certified
+  4  no peer could be reached
+  5  a local run was stopped before its end
+  6  training has failed: the model is worse than its base model, or far from what trials reached";
+
+/// The program with the help of `--help`.
+pub(super) fn full(program: Command) -> Command {
+    let group = |(heading, topics): &(&str, &[Topic])| format!("{heading}:\n{}\n", lines(topics));
+    let commands = String::from_iter(COMMANDS.iter().map(group));
+    program
+        .max_term_width(WIDTH_MAX)
+        .help_template(template(&format!("{commands}Options:\n{{options}}{{after-help}}")))
+        .after_help(EXIT_CODES)
+        .mut_subcommands(|command| match topic(&command) {
+            Some(topic) => grouped(command).after_help(examples(topic)),
+            None => command,
+        })
+}
+
+/// The program with the help of `-h`.
+pub(super) fn brief(program: Command) -> Command {
+    let [(_, training), others @ ..] = COMMANDS;
+    let names = |(heading, topics): &(&str, &[Topic])| {
+        let names = Vec::from_iter(topics.iter().map(|topic| topic.name));
+        format!("  {heading:<11}  {}\n", names.join(", "))
+    };
+    let commands = format!(
+        "Training:\n{}\nMore commands:\n{}\n{}",
+        lines(training),
+        String::from_iter(others.iter().map(names)),
+        "Try `rumormill local`. `rumormill COMMAND -h` has examples, and --help has all."
+    );
+    program
+        .max_term_width(WIDTH_MAX)
+        .help_template(template(&commands))
+        .mut_args(|flag| flag.hide(true))
+        .mut_subcommands(|command| match topic(&command) {
+            Some(topic) => shortened(command, topic.usual)
+                .about(topic.summary)
+                .after_help(format!("{}\n\n--help has all flags and details.", examples(topic))),
+            None => command,
+        })
+}
+
+fn template(commands: &str) -> String {
+    format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{commands}")
+}
+
+fn topics() -> impl Iterator<Item = &'static Topic> {
+    COMMANDS.iter().flat_map(|(_, topics)| *topics)
+}
+
+fn topic(command: &Command) -> Option<&'static Topic> {
+    topics().find(|topic| topic.name == command.get_name())
+}
+
+/// A line for each command.
+fn lines(topics: &[Topic]) -> String {
+    topics.iter().map(|topic| format!("  {:<11}  {}\n", topic.name, topic.summary)).collect()
+}
+
+fn examples(topic: &Topic) -> String {
+    let lines = topic.examples.iter().map(|line| format!("\n  rumormill {} {line}", topic.name));
+    let heading = if topic.examples.len() == 1 { "Example:" } else { "Examples:" };
+    heading.to_owned() + &String::from_iter(lines.map(|line| line.trim_end().to_owned()))
+}
+
+/// Puts the flags of a command that has many into groups.
+fn grouped(mut command: Command) -> Command {
+    if topic(&command).is_none_or(|topic| topic.usual.is_empty()) {
+        return command;
+    }
+    for (heading, flags) in FLAG_GROUPS {
+        for (place, long) in flags.split(' ').enumerate() {
+            let flag = command.get_arguments().find(|flag| flag.get_long() == Some(long));
+            if let Some(id) = flag.map(|flag| flag.get_id().clone()) {
+                // This moves the flag to the end, so the groups get the order of their table.
+                command =
+                    command.mut_arg(id, |flag| flag.help_heading(heading).display_order(place));
+            }
+        }
+    }
+    command.mut_args(|flag| if flag.is_positional() { flag.help_heading(None) } else { flag })
+}
+
+/// Leaves a line for each of the `usual` flags. If there is no such list, all flags keep their first sentence.
+fn shortened(command: Command, usual: &str) -> Command {
+    let shorten = |flag: Arg| {
+        let name = flag.get_long().unwrap_or(flag.get_id().as_str()).to_owned();
+        let place = usual.split(' ').position(|usual| usual == name);
+        let line = USUAL_FLAGS.iter().find(|(usual, _)| *usual == name).filter(|_| place.is_some());
+        let text = line.map_or_else(|| first_sentence(flag.get_help()), |(_, line)| (*line).into());
+        let is_hidden = flag.is_hide_set() || (place.is_none() && !usual.is_empty());
+        let has_value = flag.get_action().takes_values();
+        let flag = flag.help(text).long_help(None).help_heading(None).hide(is_hidden);
+        let flag = flag.display_order(place.unwrap_or_default());
+        flag.hide_env(has_value).hide_default_value(has_value && place.is_some())
+    };
+    command.long_about(None).mut_args(shorten).mut_subcommands(|inner| {
+        let about = first_sentence(inner.get_about());
+        shortened(inner, "").about(about)
+    })
+}
+
+fn first_sentence(text: Option<&impl ToString>) -> String {
+    let text = text.map(ToString::to_string).unwrap_or_default();
+    let ends = [". ", "; ", " (default", " [default"].map(|end| text.find(end));
+    text[..ends.into_iter().flatten().min().unwrap_or(text.len())].to_owned()
+}

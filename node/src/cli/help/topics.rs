@@ -1,0 +1,181 @@
+//! What the help says besides the texts of the flags: groups, summaries and examples.
+
+/// A command in the help.
+pub(super) struct Topic {
+    pub(super) name: &'static str,
+    /// What it does, in one line.
+    pub(super) summary: &'static str,
+    /// Arguments that follow its name.
+    pub(super) examples: &'static [&'static str],
+    /// If it has many flags: those that `-h` shows, separated by blanks.
+    pub(super) usual: &'static str,
+}
+
+const fn topic(
+    name: &'static str,
+    summary: &'static str,
+    examples: &'static [&'static str],
+) -> Topic {
+    Topic { name, summary, examples, usual: "" }
+}
+
+/// The commands, in groups.
+pub(super) const COMMANDS: [(&str, &[Topic]); 6] = [
+    ("Training", TRAINING),
+    ("Models", MODELS),
+    ("Monitoring", MONITORING),
+    ("Nodes", NODES),
+    ("Members", MEMBERS),
+    ("Tools", TOOLS),
+];
+
+const TRAINING: &[Topic] = &[
+    Topic {
+        name: "local",
+        summary: "Train with several nodes on this machine",
+        examples: &[
+            "--data table.csv",
+            "--nodes 4 --max-steps 900 -- python train.py",
+            "--nodes 7 --family complete --faulty 2:sign-flip",
+        ],
+        usual: "script data nodes model method rounds topology faulty export",
+    },
+    Topic {
+        name: "share",
+        summary: "Start a run for friends, and print its ticket",
+        examples: &[
+            "--data table.csv --with-data",
+            "--shards own --data mine.csv",
+            "--max-steps 900 -- python train.py",
+        ],
+        usual: "script data with-data shards members admission rounds relay export",
+    },
+    Topic {
+        name: "join",
+        summary: "Take part in a run, by its ticket or a node's address",
+        examples: &["TICKET", "TICKET --data mine.csv", "TICKET -- python train.py"],
+        usual: "from script data weights relay data-dir up-limit export",
+    },
+    Topic {
+        name: "init",
+        summary: "Write run.toml, which every node of a run needs",
+        examples: &["--members 3 --data table.csv", "--members 4 --method spsa --lab"],
+        usual: "script data members model method rounds admission lab out",
+    },
+    Topic {
+        name: "node",
+        summary: "Run a node of run.toml; it finds the others",
+        examples: &["--data-dir a", "--peer 192.0.2.7:4001 --export model"],
+        usual: "script run data data-dir peer listen relay up-limit export ui",
+    },
+];
+
+const MODELS: &[Topic] = &[
+    Topic {
+        name: "look",
+        summary: "Show how a data file is read",
+        examples: &["table.csv"],
+        usual: "file task label-column ignore-columns sheet",
+    },
+    topic("predict", "Apply a trained model to new rows", &["--data new.csv"]),
+    topic("eval", "Evaluate a model on held-out rows", &["--data-dir a --data test.csv"]),
+    topic("export", "Write a node's model for PyTorch or ONNX", &["--data-dir a"]),
+    topic("models", "List or remove the models of earlier runs", &["", "rm digits"]),
+    topic("chat", "Talk with a language model", &["tuned/ 'Why is the sky blue?'"]),
+];
+
+const MONITORING: &[Topic] = &[
+    topic("status", "Show a node's progress, neighbors and voters", &["--data-dir a"]),
+    topic("watch", "Show a node's curves and members in the terminal", &["a"]),
+    topic("peers", "Show each member's weight, trust and audit score", &["--data-dir a"]),
+    topic("list", "List your runs, running or stopped", &[""]),
+    topic("doctor", "Check this machine and its network", &["--peer 192.0.2.7:4001"]),
+    topic("verify", "Replay a node's log, and check every signature", &["a"]),
+];
+
+const NODES: &[Topic] = &[
+    topic("start", "Run a node in the background", &["join TICKET"]),
+    topic("stop", "Stop a running node; it keeps its vote", &["--all"]),
+    topic("resume", "Go on with a stopped run", &[""]),
+    #[cfg(unix)]
+    topic("service", "Start a node with the machine", &["install join TICKET"]),
+    topic("checkpoint", "Save a checkpoint of a node's model", &["--data-dir a"]),
+    topic("continue", "Begin a new run from an old one's last model", &["--data-dir a"]),
+    topic("id", "Print a node's identity", &["--data-dir a"]),
+];
+
+const MEMBERS: &[Topic] = &[
+    topic("invite", "Print a ticket for new members", &["--uses 3 --expires 7d"]),
+    topic("withdraw", "Withdraw tickets of your run", &["TICKET"]),
+    topic("remove", "Remove a member from your run", &["LQ5QbHogM3Zv"]),
+    topic("leave", "Give up a node's vote for good, and stop it", &["--data-dir a"]),
+    topic("fault", "Make a node of a lab run Byzantine", &["set sign-flip --data-dir a"]),
+];
+
+const TOOLS: &[Topic] = &[
+    topic(
+        "topology",
+        "Generate, check, convert and draw graphs",
+        &["generate ring --nodes 7 --out ring.json", "check ring.json"],
+    ),
+    topic("relay", "Connect nodes that are behind routers", &["--up-limit 20Mbit/s"]),
+    topic("completions", "Print a script that completes commands in a shell", &["bash"]),
+    topic("man", "Write the manual pages into a folder", &["~/.local/share/man/man1"]),
+];
+
+/// The line that `-h` has for a usual flag.
+pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
+    ("admission", "Who may join: open, or invited"),
+    ("data", "A table, texts or images [default: digits]"),
+    ("data-dir", "Folder of the node's key and history"),
+    ("export", "Write the model into this new folder"),
+    ("faulty", "Byzantine nodes, such as 2:sign-flip"),
+    ("from", "Without one, list the runs of this network"),
+    ("ignore-columns", "Columns to leave out"),
+    ("label-column", "Column of the labels [default: the last]"),
+    ("listen", "Address to listen on, such as 0.0.0.0:4001"),
+    ("members", "Number of nodes with which the run starts"),
+    ("method", "sparse, subspace or spsa [default: by the model]"),
+    ("model", "mlp:H, softmax, cnn, … [default: by the data]"),
+    ("nodes", "Number of nodes [default: 8; 2 for a script]"),
+    ("peer", "HOST:PORT of another node"),
+    ("relay", "A relay, for nodes behind routers"),
+    ("rounds", "Steps per node"),
+    ("script", "Your training command, such as python train.py"),
+    ("shards", "own: each member has a file, and keeps it"),
+    ("task", "regression, classify, causal or chat"),
+    ("topology", "Graph from a file, such as petgraph's JSON"),
+    ("ui", "Show the run in the terminal"),
+    ("up-limit", "Upload limit, such as 2Mbit/s"),
+    ("weights", "The pretrained model, if the run has one"),
+    ("with-data", "Send your data files to nodes that join"),
+];
+
+/// The groups of `--help`, each with its flags.
+pub(super) const FLAG_GROUPS: [(&str, &str); 10] = [
+    (
+        "Data",
+        "data test shards format sheet label-column text-column ignore-columns header missing decimal program program-timeout",
+    ),
+    (
+        "Training",
+        "task model from method rounds seconds step decay-from batch local-steps group seed name",
+    ),
+    (
+        "Network",
+        "family topology rates peer only-peers listen relay announce no-mdns quic processes edge-rate exchanges-per-round gradient-rate",
+    ),
+    ("Byzantine members", "faulty baseline lab selection window audits tolerate"),
+    ("Output", "export json page no-page ui tensorboard"),
+    ("Limits", "timeout up-limit traffic-per-month writes-per-day"),
+    ("Storage and recovery", "data-dir stay retain-heights sync catch-up alone repair rejoin"),
+    ("Subspace method", "gradient slots-per-round redundancy rounds-per-height staleness"),
+    (
+        "Pretrained language models",
+        "weights lora train head template labels tokens token-budget reward samples answer-tokens device",
+    ),
+    (
+        "Baselines that average vectors",
+        "algorithm precision unit-ms exchange-factor margin penalty smoothness momentum trace",
+    ),
+];

@@ -1,0 +1,224 @@
+//! The manual and the help are true: the README's commands run, the reference is current, and all links lead somewhere.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::network::hosts::Network;
+use crate::support::{Home, Running, has_python, run, run_command};
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+fn read(path: impl AsRef<Path>) -> String {
+    std::fs::read_to_string(root().join(path)).unwrap()
+}
+
+/// The lines of the README's blocks of commands under this heading, without their comments.
+fn commands_under(heading: &str) -> Vec<String> {
+    let readme = read("README.md");
+    let section = readme.split_once(&format!("# {heading}\n")).expect(heading).1;
+    let blocks = section.split("\n#").next().unwrap().split("```sh\n").skip(1);
+    let lines = blocks.flat_map(|block| block.split("```").next().unwrap().lines());
+    let commands = lines.map(|line| line.split(" #").next().unwrap().trim().to_owned());
+    commands.filter(|line| !line.is_empty()).collect()
+}
+
+/// A line of the README as a user's shell runs it, in the folder of `home`.
+fn shell(home: &Home, line: &str) -> Command {
+    let program = Path::new(env!("CARGO_BIN_EXE_rumormill")).parent().unwrap();
+    let path = format!("{}:{}", program.display(), std::env::var("PATH").unwrap());
+    let mut command = home.command_of("sh");
+    // Some systems know Python only as python3.
+    command.arg("-c").arg(format!("exec {}", line.replace("-- python ", "-- python3 ")));
+    // No test opens a port to other machines.
+    command.env("PATH", path).env("RUMORMILL_LISTEN", "127.0.0.1:0");
+    command
+}
+
+/// Runs lines one after the other. Returns what they print.
+fn run_all(home: &Home, lines: &[String]) -> String {
+    assert!(!lines.is_empty());
+    let printed = lines.iter().map(|line| {
+        let ended = run_command(&mut shell(home, line));
+        assert_eq!(ended.code, 0, "{line}: {ended:#?}");
+        ended.stdout + &ended.stderr
+    });
+    printed.collect()
+}
+
+/// Runs a line with `share`, and a friend's line with its ticket. Returns what the friend prints.
+fn with_a_friend(homes: [&Home; 2], share: &str, join: &str) -> String {
+    let maker = Running::start(&mut shell(homes[0], share));
+    let line = maker.first_line();
+    let printed = run_all(homes[1], &[join.replace("TICKET", line.rsplit(' ').next().unwrap())]);
+    // The maker of a run without scripts stays for late friends.
+    if !share.contains(" -- ") {
+        maker.wait_for("all rounds are certified");
+        maker.signal("INT");
+    }
+    assert_eq!(maker.end().code, 0);
+    printed
+}
+
+#[test]
+fn the_readmes_first_commands_install_run_and_test() {
+    let [install, train, test] = &commands_under("rumormill")[..] else { panic!("not three") };
+    assert!(install.starts_with("cargo install --locked --path node"), "{install}");
+    assert!(read(".ci/run").contains(test.as_str()), "{test}");
+    let line = train.replace("cargo run --release --bin rumormill --", "rumormill");
+    assert!(run_all(&Home::empty(), &[line]).contains("IDENTICAL: all 8"));
+}
+
+#[test]
+fn the_readmes_machines_find_each_other() {
+    let Some(network) = Network::new("m", |network| network.two_switches(3, 2)) else { return };
+    let lines = commands_under("Machines that find each other");
+    let [init, nodes @ ..] = &lines[..] else { panic!("no commands") };
+    let home = Home::empty();
+    run_all(&home, std::slice::from_ref(init));
+    let start = |(host, line): (usize, &String)| {
+        let (host, line) = (network.namespace(&format!("h{host}")), line.trim_end_matches(" &"));
+        let mut command = shell(&home, &format!("ip netns exec {host} {line}"));
+        Running::start(command.env_remove("RUMORMILL_LISTEN"))
+    };
+    let ended = Vec::from_iter(nodes.iter().enumerate().map(start)).into_iter().map(Running::end);
+    let digests = BTreeSet::from_iter(ended.map(|ended| {
+        assert_eq!(ended.code, 0, "{ended:#?}");
+        ended.stdout.lines().next().unwrap().to_owned()
+    }));
+    assert!(digests.len() == 1 && digests.first().unwrap().contains("3 members"), "{digests:?}");
+}
+
+#[test]
+fn the_readmes_topology_runs_spsa() {
+    let printed = run_all(&Home::empty(), &commands_under("A topology from a petgraph file"));
+    assert!(
+        printed.contains("Poisson clocks") && printed.contains("IDENTICAL: all 7"),
+        "{printed}"
+    );
+}
+
+#[test]
+fn the_readmes_faulty_peers_are_named_once_each() {
+    let printed = run_all(&Home::empty(), &commands_under("Faulty peers"));
+    assert_eq!(printed.matches("misbehaves on request").count(), 2, "{printed}");
+    assert!(printed.contains("IDENTICAL: all 5"), "{printed}");
+}
+
+#[test]
+fn the_readmes_script_trains_alone_and_with_a_friend() {
+    if !has_python("socket") {
+        return;
+    }
+    let [local, share, join] = &commands_under("Your PyTorch script")[..] else {
+        panic!("not three")
+    };
+    let homes = [Home::empty(), Home::empty()];
+    for home in &homes {
+        std::fs::write(home.path("train.py"), read("node/python/examples/own_loop.py")).unwrap();
+    }
+    assert!(run_all(&homes[0], std::slice::from_ref(local)).contains("y = 3.0 x + 1.0"));
+    assert!(with_a_friend(homes.each_ref(), share, join).contains("y = 3.0 x + 1.0"));
+}
+
+#[test]
+fn the_readmes_friends_keep_their_rows() {
+    let [share, join, predict] = &commands_under("Your own rows")[..] else { panic!("not three") };
+    let homes = [Home::new(), Home::new()];
+    std::fs::rename(homes[0].path("clean.csv"), homes[0].path("mine.csv")).unwrap();
+    std::fs::rename(homes[1].path("clean.csv"), homes[1].path("theirs.csv")).unwrap();
+    std::fs::rename(homes[1].path("noisy.csv"), homes[1].path("new.csv")).unwrap();
+    assert!(with_a_friend(homes.each_ref(), share, join).contains("its rows alone has"));
+    assert!(run_all(&homes[1], std::slice::from_ref(predict)).contains("second,"));
+}
+
+#[test]
+fn the_readme_is_short_and_has_no_command_without_a_test() {
+    let readme = read("README.md");
+    assert!(readme.split_whitespace().count() <= 900);
+    assert_eq!(readme.matches("```sh\n").count(), 6);
+}
+
+#[test]
+fn the_reference_is_current() {
+    assert!(
+        run(&["reference"]).stdout == read("node/docs/reference/commands.md"),
+        "run `rumormill reference > node/docs/reference/commands.md`, in a build with the feature `language`"
+    );
+}
+
+/// The commands, by the script that completes them. It knows nothing of the help's groups.
+fn commands() -> BTreeSet<String> {
+    let script = run(&["completions", "bash"]).stdout;
+    let names =
+        script.lines().filter_map(|line| line.trim().strip_prefix("rumormill,")?.strip_suffix(')'));
+    names.filter(|name| !["help", "reference"].contains(name)).map(str::to_owned).collect()
+}
+
+#[test]
+fn each_short_help_fits_a_screen_and_has_an_example_with_known_flags() {
+    let (commands, short, long) = (commands(), run(&["-h"]).stdout, run(&["--help"]).stdout);
+    assert!(commands.len() > 30 && short.lines().count() <= 24, "{short}");
+    assert_eq!(run::<&str>(&[]).stderr, short);
+    for command in commands {
+        assert!(short.contains(&format!(" {command}")), "{command}: {short}");
+        assert!(long.contains(&format!("\n  {command} ")), "{command}: {long}");
+        let [short, long] = ["-h", "--help"].map(|flag| run(&[&command, flag]).stdout);
+        assert!(short.lines().count() <= 26, "{short}");
+        assert!(long.lines().all(|line| line.chars().count() <= 100), "{long}");
+        let examples = short.lines().filter_map(|line| line.strip_prefix("  rumormill "));
+        let examples = Vec::from_iter(examples.map(|line| line.split(" -- ").next().unwrap()));
+        assert!(!examples.is_empty(), "{short}");
+        for example in examples {
+            let (words, flags): (Vec<_>, Vec<_>) =
+                example.split(' ').partition(|word| !word.starts_with("--"));
+            let is_inner = ["topology", "fault"].contains(&words[0]);
+            let help =
+                if is_inner { run(&[words[0], words[1], "--help"]).stdout } else { long.clone() };
+            let help = help.split("\nExample").next().unwrap();
+            assert!(flags.iter().all(|flag| help.contains(flag)), "{example}: {help}");
+        }
+    }
+}
+
+/// The Markdown files in a folder and below.
+fn pages(folder: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let found = entries.flat_map(|path| match path.file_name().unwrap().to_str().unwrap() {
+        name if name.starts_with('.') || name == "target" => Vec::new(),
+        _ if path.is_dir() => pages(&path),
+        name => Vec::from_iter(name.ends_with(".md").then(|| path.clone())),
+    });
+    found.collect()
+}
+
+/// The anchors that GitHub gives the headings of a page.
+fn anchors(page: &str) -> BTreeSet<String> {
+    let headings = page.lines().filter(|line| line.starts_with('#'));
+    let anchor = |heading: &str| {
+        let text = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        text.chars().filter(|letter| letter.is_alphanumeric() || "-_".contains(*letter)).collect()
+    };
+    headings.map(anchor).collect()
+}
+
+#[test]
+fn all_links_of_the_pages_lead_somewhere() {
+    let mut broken = Vec::new();
+    for page in pages(&root()) {
+        let text = read(&page);
+        let links = text.split("](").skip(1).map(|rest| rest.split(')').next().unwrap());
+        for link in links.filter(|link| !link.starts_with("http")) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
+            let target = if target.is_dir() { target.join("README.md") } else { target };
+            if !target.exists() || !(anchor.is_empty() || anchors(&read(&target)).contains(anchor))
+            {
+                broken.push(format!("{}: {link}", page.display()));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
