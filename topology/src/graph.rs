@@ -5,10 +5,8 @@
 //! user may want to look at such a graph. [`Topology::require_connected`] checks this separately.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use petgraph::graph::{NodeIndex, UnGraph};
-use serde::Serialize;
 use thiserror::Error;
 
 /// An undirected simple graph: at least one node, no self-loop, no parallel edges.
@@ -39,16 +37,13 @@ pub struct Edge {
 }
 
 /// The attributes of an edge, as far as they are known. The ranges are those of [`Edge`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Attributes {
     /// Exchanges per second.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<f64>,
     /// One-way delay in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub latency_ms: Option<f64>,
     /// Fraction of the exchanges that is lost.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub loss: Option<f64>,
 }
 
@@ -102,6 +97,11 @@ impl Topology {
     /// The edges, sorted by `(a, b)` with `a < b`.
     pub fn edges(&self) -> &[Edge] {
         &self.edges
+    }
+
+    /// The two ends of each edge, in the order of [`Topology::edges`].
+    pub fn ends(&self) -> Vec<(usize, usize)> {
+        self.edges.iter().map(|edge| (edge.a, edge.b)).collect()
     }
 
     /// The neighbors of node `i` in ascending order. Empty if there is no node `i`.
@@ -479,10 +479,11 @@ fn merge(
 }
 
 /// Something about a graph that was repaired or guessed, and that the user should know.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Warning {
     /// Some edges were listed more than once and were merged.
+    #[error("{}", merged_edges(*.count, .a, .b))]
     MergedEdges {
         /// Number of superfluous edges.
         count: usize,
@@ -492,8 +493,12 @@ pub enum Warning {
         b: String,
     },
     /// A weight or a bare number at an edge was read as its rate.
+    #[error("weights or bare numbers at the edges were read as rates in exchanges a second")]
     NumbersReadAsRates,
     /// The weight of an edge cannot be a rate, so no weight is used.
+    #[error(
+        "the weights of the edges are not read as rates: that of {a:?} – {b:?} is not one number above 0"
+    )]
     WeightsIgnored {
         /// One end of the first such edge.
         a: String,
@@ -501,11 +506,17 @@ pub enum Warning {
         b: String,
     },
     /// The labels of the nodes cannot be their names, so their numbers are.
+    #[error(
+        "nodes are named by their numbers: the label of node {node} is repeated or cannot be a name"
+    )]
     LabelsIgnored {
         /// The first node whose label is repeated or cannot be a name.
         node: String,
     },
     /// The first line of an edge list joins two nodes that have no other edge. It may be a header.
+    #[error(
+        "the first line was read as an edge, but {a:?} and {b:?} occur nowhere else; if it is a header, begin it with #"
+    )]
     PossibleHeader {
         /// The first word of the line.
         a: String,
@@ -514,36 +525,13 @@ pub enum Warning {
     },
 }
 
-impl fmt::Display for Warning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::MergedEdges { count: 1, a, b } => {
-                write!(f, "the edge {a:?} – {b:?} is listed twice; the two are one edge here")
-            }
-            Self::MergedEdges { count, a, b } => write!(
-                f,
-                "{count} edges are listed again, the first is {a:?} – {b:?}; repeated and \
-                 reversed edges are one edge here"
-            ),
-            Self::NumbersReadAsRates => {
-                write!(
-                    f,
-                    "weights or bare numbers at the edges were read as rates in exchanges a second"
-                )
-            }
-            Self::WeightsIgnored { a, b } => write!(
-                f,
-                "the weights of the edges are not read as rates: that of {a:?} – {b:?} is not one number above 0"
-            ),
-            Self::LabelsIgnored { node } => write!(
-                f,
-                "nodes are named by their numbers: the label of node {node} is repeated or cannot be a name"
-            ),
-            Self::PossibleHeader { a, b } => write!(
-                f,
-                "the first line was read as an edge, but {a:?} and {b:?} occur nowhere else; if it is a header, begin it with #"
-            ),
-        }
+fn merged_edges(count: usize, a: &str, b: &str) -> String {
+    match count {
+        1 => format!("the edge {a:?} – {b:?} is listed twice; the two are one edge here"),
+        _ => format!(
+            "{count} edges are listed again, the first is {a:?} – {b:?}; repeated and reversed \
+             edges are one edge here"
+        ),
     }
 }
 
@@ -671,8 +659,7 @@ mod tests {
     #[test]
     fn edges_are_sorted_and_low_end_first() {
         let topology = Topology::from_edges(4, [(3, 2), (1, 0), (2, 0)]).unwrap();
-        let ends: Vec<_> = topology.edges().iter().map(|edge| (edge.a, edge.b)).collect();
-        assert_eq!(ends, [(0, 1), (0, 2), (2, 3)]);
+        assert_eq!(topology.ends(), [(0, 1), (0, 2), (2, 3)]);
         assert_eq!(topology.neighbors(2), [0, 3]);
         assert_eq!(topology.degree(2), 2);
     }

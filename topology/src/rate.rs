@@ -34,7 +34,7 @@ use nalgebra::{DMatrix, DVector};
 use thiserror::Error;
 
 use crate::graph::Topology;
-use crate::spectrum::{self, Spectrum, SpectrumError, add_scaled, dot};
+use crate::spectrum::{self, Spectrum, SpectrumError, across, add_scaled, dot};
 
 /// The source of the edge rates. The name in parentheses is its text form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::Display, strum::VariantArray)]
@@ -46,27 +46,6 @@ pub enum RateScheme {
     File,
     /// The rates of [`optimal`] (`optimal`).
     Optimal,
-}
-
-/// The rate of each edge, in exchanges per second. The scheme gives the proportions. They are scaled so that a node
-/// takes part in `exchanges_per_node_per_s` exchanges on average. An exchange has two ends, so the total is
-/// `exchanges_per_node_per_s · n / 2`.
-///
-/// To use the rates of a file unchanged, read [`crate::Edge::rate`] instead.
-///
-/// # Errors
-///
-/// See [`probabilities`]. Also if a rate is not finite and positive.
-pub fn edge_rates(
-    topology: &Topology,
-    scheme: RateScheme,
-    exchanges_per_node_per_s: f64,
-) -> Result<Vec<f64>, RateError> {
-    if !(exchanges_per_node_per_s.is_finite() && exchanges_per_node_per_s > 0.0) {
-        return Err(RateError::Total { exchanges_per_node_per_s });
-    }
-    let total = exchanges_per_node_per_s * topology.node_count() as f64 / 2.0;
-    Ok(probabilities(topology, scheme)?.into_iter().map(|p| p * total).collect())
 }
 
 /// Each edge's fraction of all exchanges. The fractions sum to 1.
@@ -286,8 +265,6 @@ impl<'a> Search<'a> {
     fn evaluate(&self, probabilities: &[f64]) -> SearchPoint {
         let edges = self.topology.edges();
         let inverse = pseudo_inverse(self.topology, probabilities);
-        let across = |m: &DMatrix<f64>, a, b| m[(a, a)] + m[(b, b)] - 2.0 * m[(a, b)];
-
         let power = Power::new(&inverse, self.squarings);
         let next_power = &power.matrix * &inverse;
         let trace_ratio = power.matrix.trace() / next_power.trace();
@@ -535,14 +512,6 @@ pub enum RateError {
         /// Number of nodes in the graph.
         nodes: usize,
     },
-    /// The requested rate is not finite and positive.
-    #[error(
-        "{exchanges_per_node_per_s} exchanges a second and node; expected a finite number above 0"
-    )]
-    Total {
-        /// The value that was given.
-        exchanges_per_node_per_s: f64,
-    },
 }
 
 #[cfg(test)]
@@ -609,14 +578,13 @@ mod tests {
     }
 
     #[test]
-    fn rates_sum_to_the_total_asked_for() {
+    fn probabilities_sum_to_one() {
         let ring = graph(Family::Ring, 10);
         for scheme in [RateScheme::Uniform, RateScheme::Optimal] {
-            let rates = edge_rates(&ring, scheme, 3.0).unwrap();
-            assert!((rates.iter().sum::<f64>() - 15.0).abs() < 1e-9, "{scheme}");
+            let rates = probabilities(&ring, scheme).unwrap();
+            assert!((rates.iter().sum::<f64>() - 1.0).abs() < 1e-9, "{scheme}");
         }
-        assert!(matches!(edge_rates(&ring, RateScheme::File, 3.0), Err(RateError::Missing { .. })));
-        assert!(edge_rates(&ring, RateScheme::Uniform, f64::NAN).is_err());
+        assert!(matches!(probabilities(&ring, RateScheme::File), Err(RateError::Missing { .. })));
     }
 
     #[test]
@@ -627,9 +595,9 @@ mod tests {
             builder.add_edge(a, b, attributes).unwrap();
         }
         let (topology, _) = builder.finish().unwrap();
-        let rates = edge_rates(&topology, RateScheme::File, 2.0).unwrap();
+        let rates = probabilities(&topology, RateScheme::File).unwrap();
         assert!((rates[0] / rates[1] - 10.0 / 3.0).abs() < 1e-12);
-        assert!((rates.iter().sum::<f64>() - 3.0).abs() < 1e-12);
+        assert!((rates.iter().sum::<f64>() - 1.0).abs() < 1e-12);
     }
 
     #[test]

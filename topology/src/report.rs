@@ -80,7 +80,7 @@ impl Report {
         }
         Self {
             names: topology.names().into_iter().map(str::to_owned).collect(),
-            edges: topology.edges().iter().map(|edge| (edge.a, edge.b)).collect(),
+            edges: topology.ends(),
             components: structure::components(topology),
             degree_counts: structure::degree_counts(topology),
             bridges: structure::bridges(topology),
@@ -96,11 +96,6 @@ impl Report {
     /// The report as one line of JSON.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("numbers, names and lists have a JSON form")
-    }
-
-    /// Number of faulty nodes that the network surely survives: whichever nodes they are, the others stay connected.
-    pub fn faults_survived(&self) -> usize {
-        self.vertex_connectivity.lower.saturating_sub(1)
     }
 }
 
@@ -230,7 +225,8 @@ impl Report {
             true => format!("vertex connectivity {lower}"),
             false => format!("vertex connectivity between {lower} and {upper}"),
         };
-        let sure = match self.faults_survived() {
+        // The network surely survives one faulty node less than it takes to split it.
+        let sure = match lower.saturating_sub(1) {
             0 => "a single faulty node can cut the honest ones apart".to_owned(),
             1 => "1 faulty node, whichever it is, leaves the honest ones connected".to_owned(),
             faults => format!("{faults} faulty nodes, whichever, leave the honest ones connected"),

@@ -259,7 +259,7 @@ fn quote(name: &str) -> Cow<'_, str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Format, Position, parse};
+    use super::super::{Format, parse, place_of_fault};
     use super::*;
 
     fn read(content: &str) -> Result<Parsed, ParseError> {
@@ -299,12 +299,11 @@ mod tests {
             ("0,-1\n-1,0\n", 1, 3),
             ("rate,a,b\na,0,1\nc,1,0\n", 3, 1),
         ] {
-            match read(text).unwrap_err() {
-                ParseError::Syntax { position, .. } | ParseError::Graph { position, .. } => {
-                    assert_eq!(position, Position { line, column }, "{text:?}");
-                }
-                other => panic!("{text:?}: {other}"),
-            }
+            assert_eq!(
+                place_of_fault(text, Some(Format::AdjacencyCsv)),
+                (line, column),
+                "{text:?}"
+            );
         }
     }
 

@@ -26,8 +26,8 @@ pub(super) fn detect(content: &str) -> bool {
     // In an edge list, "graph" could be the name of a node. But only in DOT a brace follows.
     is_graph(&first)
         && match word() {
-            Some(TokenKind::Open) => true,
-            Some(TokenKind::Id(_) | TokenKind::Quoted(_)) => word() == Some(TokenKind::Open),
+            Some(TokenKind::Mark('{')) => true,
+            Some(TokenKind::Id(_) | TokenKind::Quoted(_)) => word() == Some(TokenKind::Mark('{')),
             _ => false,
         }
 }
@@ -45,12 +45,8 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
 enum TokenKind {
     Id(String),
     Quoted(String),
-    Open,
-    Close,
-    OpenList,
-    CloseList,
-    Equals,
-    Colon,
+    /// A brace, a bracket, `=` or `:`.
+    Mark(char),
     /// A comma or semicolon.
     Separator,
     Line,
@@ -79,12 +75,7 @@ impl Lexer<'_> {
         let rest = &self.content[offset..];
         let (kind, len) = match rest.chars().next() {
             None => (TokenKind::End, 0),
-            Some('{') => (TokenKind::Open, 1),
-            Some('}') => (TokenKind::Close, 1),
-            Some('[') => (TokenKind::OpenList, 1),
-            Some(']') => (TokenKind::CloseList, 1),
-            Some('=') => (TokenKind::Equals, 1),
-            Some(':') => (TokenKind::Colon, 1),
+            Some(mark @ ('{' | '}' | '[' | ']' | '=' | ':')) => (TokenKind::Mark(mark), 1),
             Some(',' | ';') => (TokenKind::Separator, 1),
             Some('"') => quoted(rest, offset)?,
             Some('<') => (TokenKind::Quoted(String::new()), markup_len(rest, offset)?),
@@ -269,7 +260,7 @@ impl<'a> Parser<'a> {
         if matches!(self.token.kind, TokenKind::Id(_) | TokenKind::Quoted(_)) {
             self.take()?;
         }
-        self.require(&TokenKind::Open, "{")
+        self.require(&TokenKind::Mark('{'), "{")
     }
 
     /// Reads all statements to the end of the text. The stack of defaults shows which subgraphs are open.
@@ -277,8 +268,8 @@ impl<'a> Parser<'a> {
         loop {
             match &self.token.kind {
                 TokenKind::Separator => drop(self.take()?),
-                TokenKind::Open => self.open_subgraph()?,
-                TokenKind::Close => {
+                TokenKind::Mark('{') => self.open_subgraph()?,
+                TokenKind::Mark('}') => {
                     self.take()?;
                     self.defaults.pop();
                     if self.defaults.is_empty() {
@@ -299,12 +290,12 @@ impl<'a> Parser<'a> {
                 }
                 TokenKind::Id(_) if self.at_word("graph") || self.at_word("node") => {
                     self.take()?;
-                    self.lists(&mut List::default())?;
+                    self.lists(&mut List::default(), false)?;
                 }
                 TokenKind::Id(_) if self.at_word("edge") => {
                     self.take()?;
                     let mut defaults = self.default();
-                    self.lists(&mut defaults)?;
+                    self.lists(&mut defaults, false)?;
                     *self.defaults.last_mut().expect("the graph itself is open") = defaults;
                 }
                 TokenKind::Id(_) | TokenKind::Quoted(_) => self.node_or_edges()?,
@@ -318,7 +309,7 @@ impl<'a> Parser<'a> {
     }
 
     fn open_subgraph(&mut self) -> Result<(), ParseError> {
-        self.require(&TokenKind::Open, "{")?;
+        self.require(&TokenKind::Mark('{'), "{")?;
         if self.defaults.len() == DEPTH_MAX {
             let expected = format!("at most {DEPTH_MAX} nested subgraphs");
             return Err(self.source.expected(self.token.offset, expected));
@@ -330,7 +321,7 @@ impl<'a> Parser<'a> {
     /// Reads `a`, `a [x=1]`, `a -- b -- {c d} [rate=2]`, or `name = value` of the graph.
     fn node_or_edges(&mut self) -> Result<(), ParseError> {
         let (name, offset) = self.text("a node name")?;
-        if self.take_if(&TokenKind::Equals)? {
+        if self.take_if(&TokenKind::Mark('='))? {
             self.text("a value")?;
             return Ok(());
         }
@@ -352,7 +343,7 @@ impl<'a> Parser<'a> {
             group = next;
         }
         let mut list = self.default();
-        let label = self.lists_of(&mut list, edges.is_empty())?;
+        let label = self.lists(&mut list, edges.is_empty())?;
         if let Some(label) = label.filter(|_| group == [first] && edges.is_empty()) {
             self.node_labels.insert(first, label);
         }
@@ -367,7 +358,7 @@ impl<'a> Parser<'a> {
     }
 
     fn node(&mut self, name: &str, offset: usize) -> Result<usize, ParseError> {
-        while self.take_if(&TokenKind::Colon)? {
+        while self.take_if(&TokenKind::Mark(':'))? {
             self.text("a port")?;
         }
         self.builder.node_or_add(name).map_err(|error| self.source.refuse(offset, error))
@@ -377,16 +368,16 @@ impl<'a> Parser<'a> {
     fn group(&mut self) -> Result<Vec<usize>, ParseError> {
         if self.at_word("subgraph") {
             self.take()?;
-            if !matches!(self.token.kind, TokenKind::Open) {
+            if !matches!(self.token.kind, TokenKind::Mark('{')) {
                 self.text("the name of a subgraph or {")?;
             }
-        } else if self.token.kind != TokenKind::Open {
+        } else if self.token.kind != TokenKind::Mark('{') {
             let (name, offset) = self.text("a node name or {")?;
             return Ok(vec![self.node(&name, offset)?]);
         }
-        self.require(&TokenKind::Open, "{")?;
+        self.require(&TokenKind::Mark('{'), "{")?;
         let mut group = Vec::new();
-        while !self.take_if(&TokenKind::Close)? {
+        while !self.take_if(&TokenKind::Mark('}'))? {
             if !self.take_if(&TokenKind::Separator)? {
                 let (name, offset) = self.text("a node name or }")?;
                 group.push(self.node(&name, offset)?);
@@ -395,17 +386,13 @@ impl<'a> Parser<'a> {
         Ok(group)
     }
 
-    fn lists(&mut self, list: &mut List) -> Result<(), ParseError> {
-        self.lists_of(list, false).map(drop)
-    }
-
     /// Reads attribute lists `[a=1, b=2][c=3]` of an edge or a node. Returns the label, which alone counts for a node.
-    fn lists_of(&mut self, list: &mut List, is_node: bool) -> Result<Option<String>, ParseError> {
+    fn lists(&mut self, list: &mut List, is_node: bool) -> Result<Option<String>, ParseError> {
         let mut label = None;
-        while self.take_if(&TokenKind::OpenList)? {
-            while !self.take_if(&TokenKind::CloseList)? {
+        while self.take_if(&TokenKind::Mark('['))? {
+            while !self.take_if(&TokenKind::Mark(']'))? {
                 let (name, _) = self.text("an attribute or ]")?;
-                if self.take_if(&TokenKind::Equals)? {
+                if self.take_if(&TokenKind::Mark('='))? {
                     let (value, offset) = self.text("a value")?;
                     if name == "label" {
                         let text = label.insert(plain_label(&value));
@@ -460,12 +447,7 @@ fn quote(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Format, Position, parse};
-    use super::*;
-
-    fn ends(topology: &Topology) -> Vec<(usize, usize)> {
-        topology.edges().iter().map(|edge| (edge.a, edge.b)).collect()
-    }
+    use super::super::{Format, parse, place_of_fault};
 
     #[test]
     fn chains_groups_defaults_and_subgraphs_are_read() {
@@ -484,7 +466,7 @@ mod tests {
         assert_eq!(parsed.format, Format::Dot);
         let topology = &parsed.topology;
         assert_eq!(topology.names(), ["a", "b", "c", "d", "e \"f\"", "g", "-1.5"]);
-        assert_eq!(ends(topology), [(0, 1), (0, 5), (1, 2), (2, 3), (2, 4), (3, 5)]);
+        assert_eq!(topology.ends(), [(0, 1), (0, 5), (1, 2), (2, 3), (2, 4), (3, 5)]);
         let rates: Vec<_> = topology.edges().iter().map(|edge| edge.rate.unwrap()).collect();
         assert_eq!(rates, [2.0, 2.0, 2.0, 3.0, 3.0, 4.0]);
         assert_eq!(topology.edges()[0].latency_ms, Some(5.5));
@@ -505,14 +487,7 @@ mod tests {
             ("graph { a /* }", 11),
             ("graph { {a b} -- c }", 15),
         ] {
-            match parse(text, Some(Format::Dot)).unwrap_err() {
-                ParseError::Syntax { position, .. }
-                | ParseError::Graph { position, .. }
-                | ParseError::Directed { position, .. } => {
-                    assert_eq!(position, Position { line: 1, column }, "{text:?}");
-                }
-                other => panic!("{text:?}: {other}"),
-            }
+            assert_eq!(place_of_fault(text, Some(Format::Dot)), (1, column), "{text:?}");
         }
     }
 

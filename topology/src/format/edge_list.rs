@@ -291,7 +291,7 @@ fn is_bare(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Format, Position, parse};
+    use super::super::{Format, Position, parse, place_of_fault};
     use super::*;
 
     fn read(content: &str) -> Result<Parsed, ParseError> {
@@ -362,7 +362,6 @@ mod tests {
     #[test]
     fn faults_have_their_place() {
         for (text, line, column) in [
-            ("a b\nc", 0, 0),
             ("a b\na c {'rate': x}\n", 2, 14),
             ("a b\na a\n", 2, 1),
             ("a b nan\n", 1, 1),
@@ -372,15 +371,8 @@ mod tests {
             ("a \"b\n", 1, 3),
             ("a -> b\n", 1, 6),
         ] {
-            match read(text) {
-                Ok(_) => assert_eq!(line, 0, "{text:?}"),
-                Err(
-                    ParseError::Syntax { position, .. }
-                    | ParseError::Graph { position, .. }
-                    | ParseError::Directed { position, .. },
-                ) => assert_eq!(position, Position { line, column }, "{text:?}"),
-                Err(other) => panic!("{text:?}: {other}"),
-            }
+            assert_eq!(place_of_fault(text, Some(Format::EdgeList)), (line, column), "{text:?}");
         }
+        read("a b\nc").unwrap();
     }
 }

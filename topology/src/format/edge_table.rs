@@ -172,8 +172,7 @@ fn split(line: &str, start: usize, separator: char) -> impl Iterator<Item = Cell
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Format, Position, parse};
-    use super::*;
+    use super::super::{Format, parse, place_of_fault};
     use crate::graph::Warning;
 
     /// Python's `csv.DictReader` finds the same edges in the two columns.
@@ -221,14 +220,7 @@ mod tests {
             ("source,target\na,b,5\n", 2, 5),
             ("Source,Target,Type\na,b,Undirected\nb,c,Directed\n", 3, 5),
         ] {
-            match parse(text, None).unwrap_err() {
-                ParseError::Syntax { position, .. }
-                | ParseError::Graph { position, .. }
-                | ParseError::Directed { position, .. } => {
-                    assert_eq!(position, Position { line, column }, "{text:?}");
-                }
-                other => panic!("{text:?}: {other}"),
-            }
+            assert_eq!(place_of_fault(text, None), (line, column), "{text:?}");
         }
     }
 }

@@ -328,8 +328,7 @@ fn character(name: &str) -> Option<char> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Format, Position, parse};
-    use super::*;
+    use super::super::{Format, parse, place_of_fault};
 
     /// `networkx.generate_gml` (networkx 3.6.1), with lists and keys that other programs add.
     const NETWORKX: &str = r##"Creator "by hand"
@@ -392,14 +391,11 @@ graph [
             ("\"carol\"", "\"carol", 15, 21),
             ("Version 1", "graph [ ]", 4, 1),
         ] {
-            match parse(&NETWORKX.replace(from, to), Some(Format::Gml)).unwrap_err() {
-                ParseError::Syntax { position, .. }
-                | ParseError::Graph { position, .. }
-                | ParseError::Directed { position, .. } => {
-                    assert_eq!(position, Position { line, column }, "{to:?}");
-                }
-                other => panic!("{to:?}: {other}"),
-            }
+            assert_eq!(
+                place_of_fault(&NETWORKX.replace(from, to), Some(Format::Gml)),
+                (line, column),
+                "{to:?}"
+            );
         }
     }
 }

@@ -91,8 +91,7 @@ fn data_len(nodes: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Format, Position, parse};
-    use super::*;
+    use super::super::{Format, parse, place_of_fault};
     use crate::graph::Topology;
 
     #[test]
@@ -121,12 +120,7 @@ mod tests {
         for (text, column) in
             [("DQ", 3), ("DQcc", 4), ("DQc x y z", 4), ("DQd", 3), ("~~~~~~~~", 1), ("~?", 3)]
         {
-            match parse(text, Some(Format::Graph6)).unwrap_err() {
-                ParseError::Syntax { position, .. } | ParseError::Graph { position, .. } => {
-                    assert_eq!(position, Position { line: 1, column }, "{text:?}");
-                }
-                other => panic!("{text:?}: {other}"),
-            }
+            assert_eq!(place_of_fault(text, Some(Format::Graph6)), (1, column), "{text:?}");
         }
     }
 }

@@ -230,8 +230,7 @@ pub(crate) fn escape_xml(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Format, Position, parse};
-    use super::*;
+    use super::super::{Format, parse, place_of_fault};
 
     const NETWORKX: &str = r#"<?xml version='1.0' encoding='utf-8'?>
 <graphml xmlns="http://graphml.graphdrawing.org/xmlns">
@@ -312,14 +311,7 @@ mod tests {
             ("id=\"b\"", "id=\"a\"", 7, 5),
             ("</graph>", "</graf>", 9, 3),
         ] {
-            match parse(&NETWORKX.replace(from, to), None).unwrap_err() {
-                ParseError::Syntax { position, .. }
-                | ParseError::Graph { position, .. }
-                | ParseError::Directed { position, .. } => {
-                    assert_eq!(position, Position { line, column }, "{to:?}");
-                }
-                other => panic!("{to:?}: {other}"),
-            }
+            assert_eq!(place_of_fault(&NETWORKX.replace(from, to), None), (line, column), "{to:?}");
         }
     }
 

@@ -460,3 +460,14 @@ fn set_attribute(attributes: &mut Attributes, name: &str, text: &str) -> Result<
     }
     Ok(())
 }
+
+/// The line and the column at which a text is refused.
+#[cfg(test)]
+fn place_of_fault(text: &str, format: Option<Format>) -> (usize, usize) {
+    match parse(text, format).unwrap_err() {
+        ParseError::Syntax { position, .. }
+        | ParseError::Graph { position, .. }
+        | ParseError::Directed { position, .. } => (position.line, position.column),
+        other => panic!("{text:?}: {other}"),
+    }
+}

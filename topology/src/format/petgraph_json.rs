@@ -137,10 +137,6 @@ mod tests {
         parse(content, Some(Format::PetgraphJson))
     }
 
-    fn ends(topology: &Topology) -> Vec<(usize, usize)> {
-        topology.edges().iter().map(|edge| (edge.a, edge.b)).collect()
-    }
-
     #[test]
     fn petgraph_reads_what_is_written() {
         let text = write(&Topology::from_edges(3, [(0, 1), (1, 2)]).unwrap());
@@ -173,7 +169,7 @@ mod tests {
         graph.remove_node(nodes[3]);
         let parsed = read(&serde_json::to_string(&graph).unwrap()).unwrap();
         assert_eq!(parsed.topology.names(), ["1", "2", "4"]);
-        assert_eq!(ends(&parsed.topology), [(0, 1), (0, 2)]);
+        assert_eq!(parsed.topology.ends(), [(0, 1), (0, 2)]);
     }
 
     #[test]
@@ -181,7 +177,7 @@ mod tests {
         let graph = UnGraphMap::<u32, ()>::from_edges([(7, 9), (9, 8)]);
         let parsed = read(&serde_json::to_string(&graph).unwrap()).unwrap();
         assert_eq!(parsed.topology.names(), ["7", "9", "8"]);
-        assert_eq!(ends(&parsed.topology), [(0, 1), (1, 2)]);
+        assert_eq!(parsed.topology.ends(), [(0, 1), (1, 2)]);
     }
 
     #[test]

@@ -84,8 +84,7 @@ impl Bits<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Format, Position, parse};
-    use super::*;
+    use super::super::{Format, parse, place_of_fault};
     use crate::graph::Topology;
 
     fn read(text: &str) -> Topology {
@@ -136,12 +135,7 @@ mod tests {
             (":~?", 4),
             (":~~~~~~~~", 2),
         ] {
-            match parse(text, Some(Format::Sparse6)).unwrap_err() {
-                ParseError::Syntax { position, .. } | ParseError::Graph { position, .. } => {
-                    assert_eq!(position, Position { line: 1, column }, "{text:?}");
-                }
-                other => panic!("{text:?}: {other}"),
-            }
+            assert_eq!(place_of_fault(text, Some(Format::Sparse6)), (1, column), "{text:?}");
         }
     }
 }

@@ -11,7 +11,7 @@ pub(super) fn spectrum(topology: &Topology, weights: &[f64]) -> Spectrum {
     let mut eigenvalues = laplacian.symmetric_eigenvalues();
     eigenvalues.as_mut_slice().sort_unstable_by(f64::total_cmp);
     let inverse = inverse(laplacian);
-    let resistances = topology.edges().iter().map(|edge| resistance(&inverse, edge.a, edge.b));
+    let resistances = topology.edges().iter().map(|edge| across(&inverse, edge.a, edge.b));
     Spectrum::new(eigenvalues[1], resistances.fold(0.0, f64::max))
 }
 
@@ -36,6 +36,7 @@ fn inverse(mut laplacian: DMatrix<f64>) -> DMatrix<f64> {
     laplacian.cholesky().expect("a lifted Laplacian of a connected graph is definite").inverse()
 }
 
-fn resistance(inverse: &DMatrix<f64>, a: usize, b: usize) -> f64 {
-    inverse[(a, a)] + inverse[(b, b)] - 2.0 * inverse[(a, b)]
+/// `(e_a − e_b)ᵀ M (e_a − e_b)`. If M is Λ⁺, this is the resistance between two nodes.
+pub(crate) fn across(matrix: &DMatrix<f64>, a: usize, b: usize) -> f64 {
+    matrix[(a, a)] + matrix[(b, b)] - 2.0 * matrix[(a, b)]
 }

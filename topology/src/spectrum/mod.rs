@@ -25,7 +25,7 @@
 mod dense;
 mod sparse;
 
-pub(crate) use dense::laplacian;
+pub(crate) use dense::{across, laplacian};
 pub(crate) use sparse::{add_scaled, dot};
 
 use thiserror::Error;

@@ -83,7 +83,8 @@ fn attributes() -> impl Strategy<Value = Attributes> {
 }
 
 fn topology() -> impl Strategy<Value = Topology> {
-    let nodes = prop::collection::btree_set(name(), 2..9).prop_shuffle_names();
+    // The names are shuffled, because files must also keep the order of nodes.
+    let nodes = prop::collection::btree_set(name(), 2..9).prop_map(Vec::from_iter).prop_shuffle();
     nodes.prop_flat_map(|names| {
         let n = names.len();
         let edges = prop::collection::btree_map((0..n, 0..n), attributes(), 0..14);
@@ -104,17 +105,6 @@ fn topology() -> impl Strategy<Value = Topology> {
             builder.finish().unwrap().0
         })
     })
-}
-
-trait ShuffleNames {
-    /// The set as a list in random order, because files must also keep the order of nodes.
-    fn prop_shuffle_names(self) -> impl Strategy<Value = Vec<String>>;
-}
-
-impl<S: Strategy<Value = std::collections::BTreeSet<String>>> ShuffleNames for S {
-    fn prop_shuffle_names(self) -> impl Strategy<Value = Vec<String>> {
-        self.prop_map(|set| set.into_iter().collect::<Vec<_>>()).prop_shuffle()
-    }
 }
 
 proptest! {
