@@ -203,22 +203,23 @@ mod tests {
         assert_eq!(curvature(&TableModel::mlp(dataset, &[8], 0.0), &[0]), None);
     }
 
-    #[test]
-    fn steps_of_one_over_the_smoothness_only_descend() {
-        let (dataset, mut scratch) = (some_digits(), Scratch::default());
-        let softmax = TableModel::mlp(dataset, &[], 0.0);
+    /// Descends on 600 rows by steps of one over the smoothness. Returns the loss before each step, and the last parameters.
+    fn descent(model: &TableModel, steps: usize) -> (Vec<f64>, Vec<f64>) {
         let rows: Vec<u32> = (0..600).collect();
-        let (_, smoothness) = curvature(&softmax, &rows).unwrap();
-        let mut params: Vec<f64> = softmax.base(0).into_iter().map(f64::from).collect();
-        let mut grads = vec![0.0; params.len()];
-        let mut before = f64::INFINITY;
-        for _ in 0..30 {
-            let loss = softmax.gradient(&params, &rows, &mut grads, &mut scratch);
-            assert!(loss < before, "{loss} after {before}");
-            before = loss;
+        let (_, smoothness) = curvature(model, &rows).unwrap();
+        let mut params: Vec<f64> = model.base(0).into_iter().map(f64::from).collect();
+        let (mut grads, mut losses) = (vec![0.0; params.len()], Vec::new());
+        for _ in 0..steps {
+            losses.push(model.gradient(&params, &rows, &mut grads, &mut Scratch::default()));
             params.iter_mut().zip(&grads).for_each(|(param, grad)| *param -= grad / smoothness);
         }
-        assert!(before < 2.0, "{before}");
+        (losses, params)
+    }
+
+    #[test]
+    fn steps_of_one_over_the_smoothness_only_descend() {
+        let (losses, _) = descent(&TableModel::mlp(some_digits(), &[], 0.0), 30);
+        assert!(losses.is_sorted_by(|a, b| a > b) && losses[29] < 2.0, "{losses:?}");
     }
 
     /// The Hessian of a quadratic is the difference of two gradients, so every direction shows one
@@ -255,18 +256,8 @@ mod tests {
     #[test]
     fn descent_learns_the_built_in_task() {
         let model = named("linear:0.01", some_digits());
-        let rows: Vec<u32> = (0..600).collect();
-        let mut scratch = Scratch::default();
-        let (_, smoothness) = curvature(&model, &rows).unwrap();
-        let mut params: Vec<f64> = model.base(0).into_iter().map(f64::from).collect();
-        let mut grads = vec![0.0; params.len()];
-        for _ in 0..60 {
-            model.gradient(&params, &rows, &mut grads, &mut scratch);
-            params.iter_mut().zip(&grads).for_each(|(param, grad)| *param -= grad / smoothness);
-        }
-        let view: Vec<f32> = params.iter().map(|&param| param as f32).collect();
-        let evaluation = model.evaluate(&view, Split::Test, &mut scratch);
-        println!("least squares, 60 steps: {evaluation:?}");
+        let params = crate::baselines::model::narrow(&descent(&model, 60).1);
+        let evaluation = model.evaluate(&params, Split::Test, &mut Scratch::default());
         assert!(evaluation.loss < 0.4 && evaluation.accuracy > 0.5, "{evaluation:?}");
     }
 }

@@ -96,14 +96,9 @@ impl Node {
         &self.flow.constants
     }
 
-    /// The state as of [`time`](Node::time).
+    /// The state as of the last event.
     pub fn state(&self) -> &State {
         &self.state
-    }
-
-    /// When the node was last advanced.
-    pub fn time(&self) -> Time {
-        self.time
     }
 
     /// Advances the node along the flow. A `time` before the last event changes nothing.
@@ -451,7 +446,6 @@ impl Flow {
 pub struct RateGuard {
     rate_expected: f64,
     span: f64,
-    start: Time,
     time: Time,
     /// Number of events as of `time`, each discounted by its age over `span`.
     weight: f64,
@@ -463,10 +457,10 @@ impl RateGuard {
     ///
     /// # Panics
     /// If either is not positive and finite.
-    pub fn new(rate_expected: f64, events: f64, start: Time) -> RateGuard {
+    pub fn new(rate_expected: f64, events: f64) -> RateGuard {
         assert!(rate_expected > 0.0 && rate_expected.is_finite(), "an expected rate is positive");
         assert!(events > 0.0 && events.is_finite(), "a window holds some events");
-        RateGuard { rate_expected, span: events / rate_expected, start, time: start, weight: 0.0 }
+        RateGuard { rate_expected, span: events / rate_expected, time: Time::ZERO, weight: 0.0 }
     }
 
     /// An edge event happened.
@@ -477,7 +471,7 @@ impl RateGuard {
 
     /// The ratio of the realized to the expected rate as of `time`; `None` if it is too early to tell.
     pub fn ratio(&self, time: Time) -> Option<f64> {
-        let age = time.since(self.start).as_secs_f64();
+        let age = time.as_secs_f64();
         if age < 2.0 * self.span {
             return None;
         }
@@ -493,6 +487,8 @@ impl RateGuard {
 
 #[cfg(test)]
 mod tests {
+    use ndarray::{Array2, arr2};
+
     use super::*;
 
     fn constants() -> Constants {
@@ -501,39 +497,16 @@ mod tests {
         Constants::new(0.75, 7.25, rates).unwrap()
     }
 
-    type Matrix = [[f64; 6]; 6];
-
-    fn multiply(a: &Matrix, b: &Matrix) -> Matrix {
-        let mut product = [[0.0; 6]; 6];
-        for (i, row) in product.iter_mut().enumerate() {
-            for (j, entry) in row.iter_mut().enumerate() {
-                *entry = (0..6).map(|k| a[i][k] * b[k][j]).sum();
-            }
-        }
-        product
-    }
-
     /// The exponential by its definition: Taylor series of M/2^k, squared k times.
-    fn exponential(matrix: &Matrix, span: f64) -> Matrix {
+    fn exponential(matrix: &[[f64; 6]; 6], span: f64) -> Array2<f64> {
         let squarings = 12;
-        let scaled = matrix.map(|row| row.map(|v| v * span / f64::from(1 << squarings)));
-        let mut sum = [[0.0; 6]; 6];
-        for (i, row) in sum.iter_mut().enumerate() {
-            row[i] = 1.0;
-        }
-        let mut term = sum;
+        let scaled = arr2(matrix) * span / f64::from(1 << squarings);
+        let (mut sum, mut term) = (Array2::<f64>::eye(6), Array2::<f64>::eye(6));
         for order in 1..20 {
-            term = multiply(&term, &scaled).map(|row| row.map(|v| v / f64::from(order)));
-            for (row, add) in sum.iter_mut().zip(&term) {
-                for (entry, value) in row.iter_mut().zip(add) {
-                    *entry += value;
-                }
-            }
+            term = term.dot(&scaled) / f64::from(order);
+            sum += &term;
         }
-        for _ in 0..squarings {
-            sum = multiply(&sum, &sum);
-        }
-        sum
+        (0..squarings).fold(sum, |power, _| power.dot(&power))
     }
 
     #[test]
@@ -544,7 +517,7 @@ mod tests {
             for span in [0.0, 1e-9, 0.1, 1.0, 17.0] {
                 let slow = exponential(&flow.generator(), span);
                 let fast = flow.matrix(span);
-                for (slow, fast) in slow.iter().flatten().zip(fast.iter().flatten()) {
+                for (slow, fast) in slow.iter().zip(fast.iter().flatten()) {
                     // Entries reach θ = 1/(2s); squaring loses about 2^12 ulps.
                     let scale = 1.0f64.max(flow.constants.theta);
                     assert!((slow - fast).abs() < 1e-11 * scale, "{mu} {span}: {slow} {fast}");
@@ -600,7 +573,7 @@ mod tests {
         node.advance(Time::from_millis(2_000));
         let before = node.clone();
         node.advance(Time::from_millis(1_000));
-        assert_eq!((node.state(), node.time()), (before.state(), before.time()));
+        assert_eq!((node.state(), node.time), (before.state(), before.time));
     }
 
     #[test]
@@ -624,7 +597,7 @@ mod tests {
     fn the_guard_reports_the_realized_share_of_the_rate() {
         // Events at a regular pace have no noise, so the ratio is exact up to half an event of 200.
         for spacing_ms in [100, 110, 130, 200] {
-            let mut guard = RateGuard::new(10.0, 200.0, Time::ZERO);
+            let mut guard = RateGuard::new(10.0, 200.0);
             assert_eq!(guard.ratio(Time::from_millis(1_000)), None);
             for k in 1..2_000 {
                 guard.on_edge(Time::from_millis(spacing_ms * k));

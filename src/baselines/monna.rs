@@ -20,16 +20,14 @@
 //! [`nearest`] works on any list and keeps any number of vectors. On a *full* list of `n` vectors it gives the variant
 //! that keeps `n − f`. Attack searches and [`Nna`](super::rule::VectorRule::Nna) use this variant.
 //!
-//! If distances are equal, the node's own vector comes first, then the smaller [`Origin`]. Two things differ from the
-//! published program. Vectors that are not finite are rejected before any distance is computed. (In the program, a NaN
+//! If distances are equal, the node's own vector comes first, then the smaller origin. Two things differ from the
+//! published program. Vectors that are not finite are rejected when they arrive. (In the program, a NaN
 //! spreads to every node.) And each peer counts only once.
 //!
 //! "Asynchronous" in the paper means that a round closes on `n − f` arrivals. The theory covers no pairwise gossip and
 //! no sparse graph.
 
 use thiserror::Error;
-
-use crate::base::id::Origin;
 
 /// The configuration of a MoNNA node.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -40,15 +38,6 @@ pub struct Config {
     pub faulty: usize,
     /// Momentum factor in [0, 1); 0.99 in the paper. A larger factor averages over more rounds and reacts more slowly.
     pub beta: f64,
-}
-
-/// A half step as received. The caller has checked its origin (by signature) and its round.
-#[derive(Clone, Copy, Debug)]
-pub struct Received<'a> {
-    /// The sender of the half step.
-    pub origin: Origin,
-    /// The half step, of the run's dimension.
-    pub vector: &'a [f64],
 }
 
 /// Why a node cannot be made of this configuration.
@@ -70,41 +59,6 @@ pub enum ConfigError {
     },
 }
 
-/// Why a round was not mixed. The state is unchanged: drop the named message and wait for another one.
-#[derive(Clone, Copy, Debug, Error, PartialEq)]
-pub enum MixError {
-    /// The number of messages is not `n − f − 1`.
-    #[error("a round closes on {expected} messages of others, got {got}")]
-    Count {
-        /// `n − f − 1`.
-        expected: usize,
-        /// Number of given messages.
-        got: usize,
-    },
-    /// The vector's length is not the run's dimension.
-    #[error("the vector of {origin:?} has {got} numbers, not {expected}")]
-    Length {
-        /// Its sender.
-        origin: Origin,
-        /// The run's dimension.
-        expected: usize,
-        /// Its length.
-        got: usize,
-    },
-    /// The vector contains a NaN or an infinity.
-    #[error("the vector of {origin:?} is not finite")]
-    GradientNotFinite {
-        /// Its sender.
-        origin: Origin,
-    },
-    /// A peer appears twice, or a message has this node's own origin.
-    #[error("{origin:?} counts once a round, and not for others")]
-    Duplicate {
-        /// The repeated origin.
-        origin: Origin,
-    },
-}
-
 /// This node's own gradient is not finite. Momentum and parameters are unchanged.
 #[derive(Clone, Copy, Debug, Error, PartialEq)]
 #[error("the gradient is not finite: training diverged")]
@@ -114,7 +68,6 @@ pub struct GradientNotFinite;
 #[derive(Clone, Debug)]
 pub struct Node {
     config: Config,
-    origin: Origin,
     /// The parameters; between `on_gradient` and `mix`, the half step.
     x: Vec<f64>,
     momentum: Vec<f64>,
@@ -126,7 +79,7 @@ impl Node {
     ///
     /// # Errors
     /// When the configuration is impossible.
-    pub fn new(config: Config, origin: Origin, x: Vec<f64>) -> Result<Node, ConfigError> {
+    pub fn new(config: Config, x: Vec<f64>) -> Result<Node, ConfigError> {
         let Config { nodes, faulty, beta } = config;
         if 2 * faulty >= nodes {
             return Err(ConfigError::Faulty { nodes, faulty });
@@ -135,7 +88,7 @@ impl Node {
             return Err(ConfigError::Beta { beta });
         }
         let zero = vec![0.0; x.len()];
-        Ok(Node { config, origin, x, momentum: zero.clone(), mixed: zero })
+        Ok(Node { config, x, momentum: zero.clone(), mixed: zero })
     }
 
     /// The parameters. After [`on_gradient`](Node::on_gradient), they are the half step to send.
@@ -180,40 +133,19 @@ impl Node {
         self.x.copy_from_slice(x);
     }
 
-    /// Closes the round with the half steps of `n − f − 1` other nodes, in any order. `x` becomes the mean of the
-    /// `n − 2f` nearest half steps, including this node's own.
+    /// Closes the round with the half steps of `n − f − 1` other nodes, in the order of their origins. `x` becomes the mean
+    /// of the `n − 2f` nearest half steps, including this node's own. All must be finite.
     ///
-    /// # Errors
-    /// If a message is unusable; see [`MixError`].
-    pub fn mix(&mut self, received: &[Received<'_>]) -> Result<(), MixError> {
+    /// # Panics
+    /// If the number of half steps or a length is wrong.
+    pub fn mix(&mut self, received: &[&[f64]]) {
         let Config { nodes, faulty, .. } = self.config;
-        let expected = nodes - faulty - 1;
-        if received.len() != expected {
-            return Err(MixError::Count { expected, got: received.len() });
-        }
-        let mut sorted = received.to_vec();
-        sorted.sort_by_key(|message| message.origin);
-        let mut previous = None;
-        for Received { origin, vector } in sorted.iter().copied() {
-            if origin == self.origin || previous == Some(origin) {
-                return Err(MixError::Duplicate { origin });
-            }
-            if vector.len() != self.x.len() {
-                let (expected, got) = (self.x.len(), vector.len());
-                return Err(MixError::Length { origin, expected, got });
-            }
-            if !is_finite(vector) {
-                return Err(MixError::GradientNotFinite { origin });
-            }
-            previous = Some(origin);
-        }
-        // This node's own vector comes first, the others follow by origin. Equal distances keep this order.
-        let list: Vec<&[f64]> =
-            std::iter::once(&self.x[..]).chain(sorted.iter().map(|m| m.vector)).collect();
+        assert_eq!(received.len(), nodes - faulty - 1, "a round closes on n − f half steps");
+        // This node's own vector comes first. Equal distances keep this order.
+        let list = [&[&self.x[..]], received].concat();
         let kept = nearest(&self.x, &list, nodes - 2 * faulty);
         average(kept.iter().map(|neighbor| list[neighbor.index]), &mut self.mixed);
         std::mem::swap(&mut self.x, &mut self.mixed);
-        Ok(())
     }
 }
 
@@ -292,11 +224,7 @@ mod tests {
     const CONFIG: Config = Config { nodes: 5, faulty: 1, beta: 0.5 };
 
     fn node(x: f64) -> Node {
-        Node::new(CONFIG, Origin(0), vec![x]).unwrap()
-    }
-
-    fn received<'a>(vectors: &'a [(u16, [f64; 1])]) -> Vec<Received<'a>> {
-        vectors.iter().map(|(id, vector)| Received { origin: Origin(*id), vector }).collect()
+        Node::new(CONFIG, vec![x]).unwrap()
     }
 
     #[test]
@@ -306,70 +234,41 @@ mod tests {
         // m = 2, half step 0.5.
         assert_eq!((node.x(), node.momentum()), (&[0.5][..], &[2.0][..]));
         // Three of 0.5, 1.0, 0.0 and 100 are kept. The 100 is not.
-        node.mix(&received(&[(1, [100.0]), (2, [1.0]), (3, [0.0])])).unwrap();
+        node.mix(&[&[100.0], &[1.0], &[0.0]]);
         assert_eq!(node.x(), [0.5]);
     }
 
     #[test]
     fn ties_go_to_the_own_vector_then_to_the_smaller_origin() {
         let config = Config { nodes: 3, faulty: 1, beta: 0.0 };
-        let mut node = Node::new(config, Origin(9), vec![0.0]).unwrap();
-        node.mix(&[Received { origin: Origin(2), vector: &[0.0] }]).unwrap();
+        let mut node = Node::new(config, vec![0.0]).unwrap();
+        node.mix(&[&[0.0]]);
         assert_eq!(node.x(), [0.0]);
-        // The node keeps its own 0. Of 2 and −2, at equal distance, origin 1 comes first.
-        let mut node = Node::new(Config { nodes: 4, faulty: 1, ..config }, Origin(9), vec![0.0]);
-        let list = [(7, [2.0]), (1, [-2.0])];
-        let node = node.as_mut().unwrap();
-        node.mix(&received(&list)).unwrap();
+        // The node keeps its own 0. Of 2 and −2, at equal distance, the earlier one is kept.
+        let mut node = Node::new(Config { nodes: 4, ..config }, vec![0.0]).unwrap();
+        node.mix(&[&[-2.0], &[2.0]]);
         assert_eq!(node.x(), [-1.0]);
     }
 
     #[test]
-    fn the_mix_does_not_depend_on_the_order_of_arrival() {
-        let list = [(4, [0.3]), (1, [0.1]), (2, [-0.7])];
-        let mut reversed = list;
-        reversed.reverse();
-        let (mut a, mut b) = (node(0.2), node(0.2));
-        a.mix(&received(&list)).unwrap();
-        b.mix(&received(&reversed)).unwrap();
-        assert_eq!(a.x(), b.x());
-    }
-
-    #[test]
-    fn unusable_messages_are_refused_and_change_nothing() {
+    fn a_gradient_that_is_not_finite_is_refused_and_changes_nothing() {
         let mut node = node(1.0);
-        let nan = [(1, [0.0]), (2, [f64::NAN]), (3, [0.0])];
-        let twice = [(1, [0.0]), (1, [0.0]), (3, [0.0])];
-        let own = [(1, [0.0]), (0, [0.0]), (3, [0.0])];
-        assert_eq!(
-            node.mix(&received(&nan)),
-            Err(MixError::GradientNotFinite { origin: Origin(2) })
-        );
-        assert_eq!(node.mix(&received(&twice)), Err(MixError::Duplicate { origin: Origin(1) }));
-        assert_eq!(node.mix(&received(&own)), Err(MixError::Duplicate { origin: Origin(0) }));
-        assert!(matches!(node.mix(&[]), Err(MixError::Count { expected: 3, got: 0 })));
         assert_eq!(node.on_gradient(&[f64::INFINITY], 0.1), Err(GradientNotFinite));
         assert_eq!((node.x(), node.momentum()), (&[1.0][..], &[0.0][..]));
     }
 
     #[test]
     fn f_far_vectors_are_ignored_and_f_plus_one_are_not() {
-        let honest = [(1, [1.1]), (2, [0.9]), (3, [1.0])];
-        let mut with_f = honest;
-        with_f[2].1 = [1e6];
-        let mut past_f = with_f;
-        past_f[1].1 = [1e6];
         let (mut held, mut lost) = (node(1.0), node(1.0));
-        held.mix(&received(&with_f)).unwrap();
-        lost.mix(&received(&past_f)).unwrap();
+        held.mix(&[&[1.1], &[0.9], &[1e6]]);
+        lost.mix(&[&[1.1], &[1e6], &[1e6]]);
         assert!((held.x()[0] - 1.0).abs() < 0.1 && lost.x()[0] > 1e5);
     }
 
     #[test]
     fn impossible_configurations_are_refused() {
-        let new = |nodes, faulty, beta| {
-            Node::new(Config { nodes, faulty, beta }, Origin(0), vec![0.0]).map(|_| ())
-        };
+        let new =
+            |nodes, faulty, beta| Node::new(Config { nodes, faulty, beta }, vec![0.0]).map(|_| ());
         assert!(matches!(new(4, 2, 0.5), Err(ConfigError::Faulty { .. })));
         assert!(matches!(new(5, 2, 1.0), Err(ConfigError::Beta { .. })));
         assert!(matches!(new(5, 2, f64::NAN), Err(ConfigError::Beta { .. })));

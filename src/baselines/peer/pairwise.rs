@@ -224,7 +224,7 @@ impl Method for Pairwise {
         self.links.values_mut().for_each(EdgeState::wind_up);
         let rate: f64 = self.settings.edges.values().sum();
         if matches!(self.machine, Machine::Dadao(_)) && rate > 0.0 {
-            self.guard = Some(dadao::RateGuard::new(rate, RATE_EVENTS, Time::ZERO));
+            self.guard = Some(dadao::RateGuard::new(rate, RATE_EVENTS));
         }
     }
 
@@ -372,24 +372,9 @@ impl Pairwise {
         }
     }
 
-    fn edge_direction(&self, peer: NodeId, number: u64) -> Vec<f64> {
-        let stream =
-            Stream::Edge(self.settings.origin(self.settings.me), self.settings.origin(peer));
-        let mut direction = vec![0.0; self.x().len()];
-        onebyte::direction(self.settings.run, stream, number, &mut direction);
-        direction
-    }
-
     /// This end's part of an exchange: the body to send, and the value that both ends use.
     fn message(&mut self, peer: NodeId, number: u64) -> (Body, Offered) {
         let time = self.time;
-        if let Machine::OneByte(_) = &self.machine {
-            let direction = self.edge_direction(peer, number);
-            let Machine::OneByte(node) = &mut self.machine else { unreachable!("just matched") };
-            let track = self.links[&peer].track.as_ref().expect("one-byte links have a track");
-            let symbol = node.on_edge(time, &direction, track);
-            return (Body::Symbol(symbol), Offered::Symbol(symbol));
-        }
         let mut vector = vec![0.0; self.x().len()];
         match &mut self.machine {
             Machine::Dadao(node) => node.message(time, &mut vector),
@@ -397,7 +382,12 @@ impl Pairwise {
                 node.advance(time);
                 vector.copy_from_slice(node.x());
             }
-            Machine::OneByte(_) => unreachable!("handled above"),
+            Machine::OneByte(node) => {
+                let direction = edge_direction(&self.settings, peer, number, vector.len());
+                let track = self.links[&peer].track.as_ref().expect("one-byte links have a track");
+                let symbol = node.on_edge(time, &direction, track);
+                return (Body::Symbol(symbol), Offered::Symbol(symbol));
+            }
         }
         let body = Body::vector(self.settings.precision, &mut vector);
         (body, Offered::Vector(vector))
@@ -405,23 +395,20 @@ impl Pairwise {
 
     /// Applies an exchange at this end.
     fn jump(&mut self, peer: NodeId, number: u64, own: &Offered, other: &Offered) {
-        let time = self.time;
-        match (own, other) {
-            (Offered::Vector(own), Offered::Vector(other)) => {
-                let difference: Vec<f64> = own.iter().zip(other).map(|(a, b)| a - b).collect();
-                match &mut self.machine {
-                    Machine::Dadao(node) => node.on_edge(time, &difference),
-                    Machine::Acid { node, .. } => node.on_edge(time, &difference),
-                    Machine::OneByte(_) => unreachable!("a one-byte node reads symbols"),
-                }
+        let difference = |a: &[f64], b: &[f64]| Vec::from_iter(a.iter().zip(b).map(|(a, b)| a - b));
+        let (time, dim) = (self.time, self.x().len());
+        match (&mut self.machine, own, other) {
+            (Machine::Dadao(node), Offered::Vector(own), Offered::Vector(other)) => {
+                node.on_edge(time, &difference(own, other))
             }
-            (&Offered::Symbol(own), &Offered::Symbol(other)) => {
-                let direction = self.edge_direction(peer, number);
+            (Machine::Acid { node, .. }, Offered::Vector(own), Offered::Vector(other)) => {
+                node.on_edge(time, &difference(own, other))
+            }
+            (Machine::OneByte(node), &Offered::Symbol(own), &Offered::Symbol(other)) => {
+                let direction = edge_direction(&self.settings, peer, number, dim);
                 let link = self.links.get_mut(&peer).expect("the link was there");
                 let track = link.track.as_mut().expect("one-byte links have a track");
-                if let Machine::OneByte(node) = &mut self.machine {
-                    node.on_symbols(time, &direction, track, own, other);
-                }
+                node.on_symbols(time, &direction, track, own, other);
             }
             _ => unreachable!("both parts of an exchange were read for one algorithm"),
         }
@@ -528,4 +515,12 @@ impl Pairwise {
             session.stop(&VectorFrame::Left);
         }
     }
+}
+
+/// One-byte DADAO's direction for an exchange with a neighbor.
+fn edge_direction(settings: &Settings, peer: NodeId, number: u64, dim: usize) -> Vec<f64> {
+    let stream = Stream::Edge(settings.origin(settings.me), settings.origin(peer));
+    let mut direction = vec![0.0; dim];
+    onebyte::direction(settings.run, stream, number, &mut direction);
+    direction
 }

@@ -11,7 +11,7 @@ use super::frame::{Body, VectorFrame};
 use super::session::{Handled, Method, PeerSession};
 use super::{Settings, SettingsError, StepSchedule};
 use crate::base::id::{NodeId, Origin};
-use crate::baselines::monna::{self, Received};
+use crate::baselines::monna;
 
 /// Maximum number of half steps that are kept per peer.
 const ROUNDS_AHEAD: usize = 4;
@@ -99,7 +99,7 @@ impl MonnaRounds {
         if neighbors != others {
             return Err(SettingsError::Incomplete { neighbors, others });
         }
-        let node = monna::Node::new(config, settings.origin(settings.me), x)?;
+        let node = monna::Node::new(config, x)?;
         let half_steps = BTreeMap::new();
         Ok(MonnaRounds { settings, config, schedule, node, half_steps, round: 0, sent: None })
     }
@@ -141,11 +141,10 @@ impl MonnaRounds {
         if held(&round) < needed {
             return;
         }
-        let of_round = self.half_steps.iter().filter_map(|(&origin, half_steps)| {
-            Some(Received { origin, vector: half_steps.get(&round)? })
-        });
-        let received: Vec<Received<'_>> = of_round.take(needed).collect();
-        self.node.mix(&received).expect("length, finiteness and origins were checked on arrival");
+        // Length and finiteness were checked on arrival.
+        let of_round = self.half_steps.values().filter_map(|half_steps| half_steps.get(&round));
+        let received: Vec<&[f64]> = of_round.take(needed).map(Vec::as_slice).collect();
+        self.node.mix(&received);
         session.stats.exchanges += received.len() as u64;
         self.round = round + 1;
         self.sent = None;

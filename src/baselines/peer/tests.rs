@@ -170,20 +170,19 @@ impl Network {
     }
 }
 
-/// The cycle of `n` with equal rates that sum to `R = √(2χ₁χ₂)`.
-fn cycle(n: usize) -> (f64, Constants) {
+/// A form of DADAO on the cycle of `n`, with equal rates that sum to `R = √(2χ₁χ₂)`.
+fn cycle(n: usize, algorithm: fn(Constants) -> Algorithm, duration: f64) -> Network {
     let (n_f, angle) = (n as f64, std::f64::consts::TAU / n as f64);
     let chi = Chi { chi_1: n_f / (2.0 - 2.0 * angle.cos()), chi_2: (n_f - 1.0) / 2.0 };
     let rate = chi.rate_min();
     let rates = Rates { chi: chi.scaled(rate), margin: 1.5 };
-    (rate / n_f, Constants::new(2.0, 2.0, rates).unwrap())
+    let algorithm = algorithm(Constants::new(2.0, 2.0, rates).unwrap());
+    Network::new(n, &edge_rates(n, false, rate / n_f), algorithm, duration)
 }
 
 #[test]
 fn dadao_reaches_the_optimum_over_links() {
-    let (rate, constants) = cycle(6);
-    let edges = edge_rates(6, false, rate);
-    let mut network = Network::new(6, &edges, Algorithm::Dadao(constants), 300.0);
+    let mut network = cycle(6, Algorithm::Dadao, 300.0);
     let error = network.run();
     assert!(error < 1e-6, "{error}");
     assert_eq!(network.offences, Vec::<String>::new());
@@ -191,6 +190,7 @@ fn dadao_reaches_the_optimum_over_links() {
     let exchanges: u64 = network.peers.iter().map(|peer| peer.stats().exchanges).sum();
     // The run ends with the last node. Poisson counts with means 1,800 and 6 · rate · 300, five standard deviations.
     assert!((gradients as f64 - 1800.0).abs() < 5.0 * 1800f64.sqrt(), "{gradients}");
+    let rate = network.peers[0].settings.edges[&network.ids[1]];
     let expected = 6.0 * rate * 300.0;
     assert!((exchanges as f64 - expected).abs() < 5.0 * expected.sqrt(), "{exchanges} {expected}");
 }
@@ -198,10 +198,8 @@ fn dadao_reaches_the_optimum_over_links() {
 /// An exchange that only one end applied would change the sum of z, and with it the limit.
 #[test]
 fn links_that_break_in_the_middle_of_exchanges_do_not_move_the_limit() {
-    let (rate, constants) = cycle(5);
-    let edges = edge_rates(5, false, rate);
-    for algorithm in [Algorithm::Dadao(constants), Algorithm::OneByteDadao(constants)] {
-        let mut network = Network::new(5, &edges, algorithm, 350.0);
+    for algorithm in [Algorithm::Dadao, Algorithm::OneByteDadao] {
+        let mut network = cycle(5, algorithm, 350.0);
         network.breaks = (0..60).map(|k| 40 + 37 * k).collect();
         let error = network.run();
         assert!(error < 1e-5, "{error}");
@@ -211,9 +209,7 @@ fn links_that_break_in_the_middle_of_exchanges_do_not_move_the_limit() {
 
 #[test]
 fn one_byte_dadao_sends_a_byte_where_dadao_sends_a_vector() {
-    let (rate, constants) = cycle(4);
-    let edges = edge_rates(4, false, rate);
-    let mut network = Network::new(4, &edges, Algorithm::OneByteDadao(constants), 300.0);
+    let mut network = cycle(4, Algorithm::OneByteDadao, 300.0);
     let error = network.run();
     assert!(error < 1e-6, "{error}");
     let sum =
@@ -264,9 +260,7 @@ fn monna_waits_for_a_slow_node_once_another_falls_silent() {
 
 #[test]
 fn frames_that_the_algorithm_does_not_allow_change_nothing() {
-    let (rate, constants) = cycle(4);
-    let edges = edge_rates(4, false, rate);
-    let mut network = Network::new(4, &edges, Algorithm::Dadao(constants), 5.0);
+    let mut network = cycle(4, Algorithm::Dadao, 5.0);
     // Nodes 0 and 3 share an edge. Their identities decide which of them runs its clock.
     let (owner, other) = match network.ids[0] < network.ids[3] {
         true => (0, 3),
@@ -315,9 +309,7 @@ fn frames_that_the_algorithm_does_not_allow_change_nothing() {
 
 #[test]
 fn arbitrary_bytes_neither_panic_nor_count_as_exchanges() {
-    let (rate, constants) = cycle(4);
-    let edges = edge_rates(4, false, rate);
-    let mut network = Network::new(4, &edges, Algorithm::Dadao(constants), 5.0);
+    let mut network = cycle(4, Algorithm::Dadao, 5.0);
     let mut rng = crate::base::sample::KeyedRng::from_seed("rumormill test frames", 1, 0);
     let from = network.ids[1];
     for _ in 0..5_000 {
