@@ -47,6 +47,11 @@ const REPETITIONS: usize = 61;
 
 type Kernel<'a> = (&'static str, f64, Box<dyn FnMut() + 'a>);
 
+/// A kernel whose result is not optimized away. One call works on this number of units.
+fn kernel<'a, R>(name: &'static str, units: f64, mut call: impl FnMut() -> R + 'a) -> Kernel<'a> {
+    (name, units, Box::new(move || drop(black_box(call()))))
+}
+
 fn main() {
     #[cfg(feature = "language")]
     rumormill_language::memory::huge_pages(false);
@@ -148,12 +153,12 @@ fn records(dim: usize) {
     let mut one =
         State::from_base(vec![TensorSpec::new("weight", &[dim])], noise()).expect("finite");
     let (mut two, per) = (one.clone(), dim as f64);
-    let kernels: Vec<Kernel<'_>> = vec![
-        ("memcpy", per, Box::new(|| black_box(&mut copy).copy_from_slice(&values))),
-        ("encode a record", per, Box::new(|| drop(black_box(codec.encode(&values))))),
-        ("add eight records", per, Box::new(|| update.apply(&mut one, false, 1))),
-        ("add eight records, two threads", per, Box::new(|| update.apply(&mut two, false, 2))),
-        ("cosines of eight records", per, Box::new(|| drop(black_box(codec.gram(&bytes))))),
+    let kernels = vec![
+        kernel("memcpy", per, || black_box(&mut copy).copy_from_slice(&values)),
+        kernel("encode a record", per, || codec.encode(&values)),
+        kernel("add eight records", per, || update.apply(&mut one, false, 1)),
+        kernel("add eight records, two threads", per, || update.apply(&mut two, false, 2)),
+        kernel("cosines of eight records", per, || codec.gram(&bytes)),
     ];
     group(&format!("records of {dim} parameters"), "parameter", kernels);
 }
@@ -171,36 +176,22 @@ fn parameters(dim: usize) {
     let update = [round(&run, 0, &mut rng)];
     let page = Page::new(&run, Round(0), 0);
     let per = dim as f64;
-    let kernels: Vec<Kernel<'_>> = vec![
-        (
-            "numbers read and written in place",
-            per,
-            Box::new(|| {
-                let factor = black_box(1.0 + 1e-9);
-                scale(black_box(&mut x), factor);
-            }),
-        ),
-        (
-            "a round of 4,096 slots added to the model",
-            per,
-            Box::new(|| alone.apply(black_box(&update))),
-        ),
-        (
-            "the same in two threads",
-            per,
-            Box::new(|| together.apply_in_threads(2, black_box(&update))),
-        ),
-        ("the model written out", per, Box::new(|| state.write(None, black_box(&mut view)))),
-        (
-            "the model written out at the end of a probe",
-            per,
-            Box::new(|| state.write(Some(end), black_box(&mut plus))),
-        ),
-        (
-            "projected gradients along 4,096 slots from a gradient",
-            per,
-            Box::new(|| drop(black_box(page.grads(black_box(&base))))),
-        ),
+    let kernels = vec![
+        kernel("numbers read and written in place", per, || {
+            let factor = black_box(1.0 + 1e-9);
+            scale(black_box(&mut x), factor);
+        }),
+        kernel("a round of 4,096 slots added to the model", per, || {
+            alone.apply(black_box(&update))
+        }),
+        kernel("the same in two threads", per, || together.apply_in_threads(2, black_box(&update))),
+        kernel("the model written out", per, || state.write(None, black_box(&mut view))),
+        kernel("the model written out at the end of a probe", per, || {
+            state.write(Some(end), black_box(&mut plus))
+        }),
+        kernel("projected gradients along 4,096 slots from a gradient", per, || {
+            page.grads(black_box(&base))
+        }),
     ];
     group(&format!("{dim} parameters"), "parameter", kernels);
 }
@@ -228,13 +219,9 @@ fn replay() {
     // A hundredth of the history. The cost of a round does not depend on the history's length.
     let history: Vec<Update> = (0..100).map(|number| round(&run, number, &mut rng)).collect();
     let [mut a, mut b] = std::array::from_fn(|_| state.clone());
-    let kernels: Vec<Kernel<'_>> = vec![
-        (
-            "a round a call",
-            100.0,
-            Box::new(|| history.chunks(1).for_each(|updates| a.apply(updates))),
-        ),
-        ("all in one call", 100.0, Box::new(|| b.apply(black_box(&history)))),
+    let kernels = vec![
+        kernel("a round a call", 100.0, || history.chunks(1).for_each(|updates| a.apply(updates))),
+        kernel("all in one call", 100.0, || b.apply(black_box(&history))),
     ];
     group("history of mlp:32 on MNIST, 4,096 slots a round", "round", kernels);
 }
@@ -246,23 +233,13 @@ fn bytes() {
         .collect();
     let codes: Vec<u8> = values.iter().map(|&value| lb8::encode(value, 0)).collect();
     let count = values.len() as f64;
-    let kernels: Vec<Kernel<'_>> = vec![
-        (
-            "encode",
-            count,
-            Box::new(|| {
-                let sum = values.iter().fold(0u8, |sum, &v| sum.wrapping_add(lb8::encode(v, 0)));
-                black_box(sum);
-            }),
-        ),
-        (
-            "decode",
-            count,
-            Box::new(|| {
-                let sum: f32 = codes.iter().filter_map(|&code| lb8::decode(code, 0)).sum();
-                black_box(sum);
-            }),
-        ),
+    let kernels = vec![
+        kernel("encode", count, || {
+            values.iter().fold(0u8, |sum, &v| sum.wrapping_add(lb8::encode(v, 0)))
+        }),
+        kernel("decode", count, || {
+            codes.iter().filter_map(|&code| lb8::decode(code, 0)).sum::<f32>()
+        }),
     ];
     group("LB8", "byte", kernels);
 }
@@ -316,26 +293,16 @@ fn local_steps(title: &str, objective: Arc<dyn Objective>, population: usize) {
     let mut learner = Learner::new(task, &manifest);
     let (mut scratch, mut weights) = (Scratch::default(), vec![0.0f32; dim]);
     let (mut batch, mut grads) = ([0; 256], vec![0.0; dim]);
-    let kernels: Vec<Kernel<'_>> = vec![
-        (
-            "20 plain steps of SGD, 256 rows",
-            1e3,
-            Box::new(move || {
-                for round in (0..STEPS.into()).map(Round) {
-                    minibatch(&RunId([1; 32]), &node, round, population, &mut batch);
-                    own.grads(&state, &batch, &mut grads, &mut scratch);
-                    weights.iter_mut().zip(&grads).for_each(|(to, grad)| *to -= 1e-6 * grad);
-                }
-                black_box(&weights);
-            }),
-        ),
-        (
-            "20 local steps, 256 rows",
-            1e3,
-            Box::new(move || {
-                black_box(learner.measure(&assignment));
-            }),
-        ),
+    let kernels = vec![
+        kernel("20 plain steps of SGD, 256 rows", 1e3, move || {
+            for round in (0..STEPS.into()).map(Round) {
+                minibatch(&RunId([1; 32]), &node, round, population, &mut batch);
+                own.grads(&state, &batch, &mut grads, &mut scratch);
+                weights.iter_mut().zip(&grads).for_each(|(to, grad)| *to -= 1e-6 * grad);
+            }
+            black_box(&weights);
+        }),
+        kernel("20 local steps, 256 rows", 1e3, move || learner.measure(&assignment)),
     ];
     group(&format!("{title} (µs per call)"), "1/1000 call", kernels);
 }
@@ -354,31 +321,19 @@ fn gradient(title: &str, objective: &dyn Objective, rows: usize) {
         let along = Directions { frames: &frames, round: Round(0), slots };
         black_box(projected_gradients(objective, &state, along, gradient, rows, scratch));
     };
-    let kernels: Vec<Kernel<'_>> = vec![
-        (
-            "forward pass of 64 rows",
-            1e3,
-            Box::new(|| {
-                black_box(objective.losses(&state, &[None], quarter, &mut first));
-            }),
-        ),
-        (
-            "projected gradients of eight slots by probes, 64 rows",
-            1e3,
-            Box::new(|| measure(&slots[..8], Gradient::Probe, quarter, &mut second)),
-        ),
-        (
-            "projected gradients of all slots by a backward pass, 256 rows",
-            1e3,
-            Box::new(|| measure(&slots, Gradient::Backprop, &batch, &mut third)),
-        ),
-        (
-            "evaluation of the held-out rows",
-            1e3,
-            Box::new(|| {
-                black_box(objective.quality(&state, Split::Test, &mut fourth));
-            }),
-        ),
+    let kernels = vec![
+        kernel("forward pass of 64 rows", 1e3, || {
+            objective.losses(&state, &[None], quarter, &mut first)
+        }),
+        kernel("projected gradients of eight slots by probes, 64 rows", 1e3, || {
+            measure(&slots[..8], Gradient::Probe, quarter, &mut second)
+        }),
+        kernel("projected gradients of all slots by a backward pass, 256 rows", 1e3, || {
+            measure(&slots, Gradient::Backprop, &batch, &mut third)
+        }),
+        kernel("evaluation of the held-out rows", 1e3, || {
+            objective.quality(&state, Split::Test, &mut fourth)
+        }),
     ];
     // A thousandth of a call in nanoseconds is a call in microseconds.
     group(&format!("{title} (µs per call)"), "1/1000 call", kernels);

@@ -11,11 +11,11 @@ use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
 use rumormill::consensus::ledger::{Context, Ledger, Segment, SegmentLimits};
 use rumormill::protocol::Config;
-use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::run::manifest::Manifest;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_experiments::simulator::bookkeeper::Bookkeeper;
 use rumormill_experiments::simulator::link::LinkModel;
-use rumormill_experiments::simulator::network::Simulation;
+use rumormill_experiments::simulator::network::{Simulation, founders};
 
 const REPETITIONS: usize = 21;
 
@@ -72,21 +72,12 @@ fn simulated_round() {
     let rounds = 32;
     let nodes = 16;
     let times = (0..REPETITIONS / 3).map(|_| {
-        let keys: Vec<Keys> = (0..nodes as u64).map(Keys::simulated).collect();
-        let founders = Founders::Members(keys.iter().map(Keys::id).collect());
-        let manifest = Manifest { rounds, founders, ..Manifest::template() };
+        let manifest = Manifest { rounds, founders: founders(0..nodes), ..Manifest::template() };
         let configs =
             (0..nodes).map(|i| Config { clock_seed: [i as u8; 32], ..Config::default() }).collect();
         let ring = (0..nodes).map(|i| (i, (i + 1) % nodes)).collect();
-        let mut simulation = Simulation::new(
-            manifest,
-            keys,
-            configs,
-            ring,
-            LinkModel::default(),
-            1,
-            Bookkeeper::new(nodes),
-        );
+        let (link, trainer) = (LinkModel::default(), Bookkeeper::new(nodes));
+        let mut simulation = Simulation::new(manifest, configs, ring, link, 1, trainer);
         let started = Instant::now();
         simulation.start_all();
         assert!(simulation.run(Time::from_millis(3_600_000)), "the run ends");

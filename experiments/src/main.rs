@@ -57,18 +57,8 @@ enum LabCommand {
     /// Go through all schedules of a small decision, each state once. Exits with 1 if two honest voters decide
     /// differently.
     Explore {
-        /// Number of voters.
-        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
-        voters: u16,
-        /// Number of faulty voters, which may say anything to any voter.
-        #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=2))]
-        faulty: u16,
-        /// Number of honest voters that may crash once and forget what they heard.
-        #[arg(long, default_value_t = 0)]
-        crashes: u16,
-        /// Highest view that a voter may enter.
-        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=8))]
-        views: u32,
+        #[command(flatten)]
+        world: explore::World,
         /// Stop after this many seconds.
         #[arg(long, default_value_t = 600)]
         seconds: u64,
@@ -144,8 +134,8 @@ fn run(command: LabCommand) -> Result<bool> {
             Ok(failed == 0)
         }
         LabCommand::Learn(args) => args.run(),
-        LabCommand::Explore { voters, faulty, crashes, views, seconds } => {
-            let world = explore::World { voters, faulty: faulty.min(voters - 1), crashes, views };
+        LabCommand::Explore { mut world, seconds } => {
+            world.faulty = world.faulty.min(world.voters - 1);
             match world.explore(Duration::from_secs(seconds)) {
                 Ok(explore::Explored { states, decided, is_all }) => {
                     let all = if is_all { "all of them" } else { "time is up" };

@@ -44,7 +44,6 @@ pub struct Driver {
     edges: Vec<(usize, usize)>,
     /// The links, with the bytes sent so far.
     pub links: Links,
-    cuts: Vec<BTreeSet<usize>>,
     agenda: Agenda<DriverEvent>,
     now: Time,
     /// Number of gradients that all nodes have asked for.
@@ -74,7 +73,6 @@ impl Driver {
             ids,
             edges,
             links: Links::new(link, seed),
-            cuts: Vec::new(),
             agenda: Agenda::default(),
             now: Time::ZERO,
             gradients: 0,
@@ -132,7 +130,7 @@ impl Driver {
             match output {
                 PeerOutput::Send { to, bytes } => {
                     let to = self.numbers[&to];
-                    let open = self.carries(node, to) && self.nodes[to].is_up;
+                    let open = self.links.carries(node, to) && self.nodes[to].is_up;
                     let sent = self.links.send(node, to, bytes.len(), self.now, open);
                     if let Some((arrival, _)) = sent {
                         self.agenda.push(arrival, DriverEvent::Deliver { to, from: node, bytes });
@@ -159,15 +157,11 @@ impl Driver {
         }
     }
 
-    fn carries(&self, a: usize, b: usize) -> bool {
-        self.cuts.iter().all(|cut| cut.contains(&a) == cut.contains(&b))
-    }
-
     fn act(&mut self, action: Action, gradient_of: GradientOf<'_>) {
         let before = self.open();
         match action {
-            Action::Partition(group) => self.cuts.push(group),
-            Action::Heal => drop(self.cuts.drain(..1.min(self.cuts.len()))),
+            Action::Partition(group) => self.links.cuts.push(group),
+            Action::Heal => drop(self.links.cuts.drain(..1.min(self.links.cuts.len()))),
             Action::Crash { node, .. }
             | Action::StopMeasuring(node)
             | Action::Leave { node, .. } => {
@@ -197,7 +191,7 @@ impl Driver {
     /// The edges that carry frames.
     fn open(&self) -> BTreeSet<(usize, usize)> {
         let up = |node: usize| self.nodes[node].is_up;
-        let open = |&(a, b): &(usize, usize)| up(a) && up(b) && self.carries(a, b);
+        let open = |&(a, b): &(usize, usize)| up(a) && up(b) && self.links.carries(a, b);
         self.edges.iter().copied().filter(open).collect()
     }
 }

@@ -11,16 +11,20 @@ use rumormill::base::id::Origin;
 use rumormill::base::keys::Signature;
 use rumormill::consensus::simplex::{Ballot, Decision, Duty, View, VoteKind, VoteSignature};
 
-/// The limits of a small decision.
-#[derive(Clone, Copy, Debug)]
+/// The limits of a small decision. Voters are numbered from zero, and the last ones are faulty.
+#[derive(clap::Args, Clone, Copy, Debug)]
 pub struct World {
-    /// Voters, numbered from zero; the last ones are faulty.
+    /// Number of voters.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     pub voters: u16,
-    /// Faulty voters, which may say anything to any voter, in any order.
+    /// Number of faulty voters, which may say anything to any voter.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=2))]
     pub faulty: u16,
-    /// Voters that may crash once and forget what they heard from others.
+    /// Number of honest voters that may crash once and forget what they heard.
+    #[arg(long, default_value_t = 0)]
     pub crashes: u16,
-    /// No voter goes beyond this view.
+    /// Highest view that a voter may enter.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=8))]
     pub views: View,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A [`Trouble`] selects the kind of trouble:
 //!
-//! - [`scenario`] draws graph, speeds, loss, partitions, crashes and late starts from its seed, and runs until nothing
+//! - `troubled` draws graph, speeds, loss, partitions, crashes and late starts from its seed, and runs until nothing
 //!   happens any more.
 //! - [`away`] makes nodes leave in turn, for up to two minutes of a long run.
 //! - [`byzantine`] adds the tolerated number of faulty nodes, each with one of [`FAULTS`].
@@ -19,12 +19,12 @@ use rumormill::base::time::Time;
 use rumormill::fault::FaultKind;
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::protocol::Config;
-use rumormill::run::manifest::{DataMode, Founders, Manifest, Sparse, Subspace};
+use rumormill::run::manifest::{DataMode, Manifest, Sparse, Subspace};
 use rumormill::subspace::projected_gradient::Gradient;
 
 use crate::simulator::bookkeeper::Bookkeeper;
 use crate::simulator::link::LinkModel;
-use crate::simulator::network::{Action, Simulation};
+use crate::simulator::network::{Action, Simulation, founders};
 
 mod votes;
 
@@ -101,15 +101,15 @@ impl Trouble {
     /// A description of the problem, if the run does not end as it should.
     pub fn run(self, seed: u64) -> Result<(), String> {
         match self {
-            Trouble::Calm => scenario(seed),
-            Trouble::Joins => joined(seed),
+            Trouble::Calm => troubled(seed, 0, 0).map(drop),
+            Trouble::Joins => troubled(seed, 0, 1 + seed as usize % 2).map(drop),
             // The sparse method has no audits.
             Trouble::Audits if seed >= SPARSE_SEEDS => Trouble::Pieces.run(seed),
             Trouble::Pieces => byzantine(
                 PIECE_FAULTS[(seed / 10 % 3) as usize],
                 SPARSE_SEEDS + seed % SPARSE_SEEDS,
             ),
-            Trouble::Audits => audited(seed).map(|_| ()),
+            Trouble::Audits => audited(seed).map(drop),
             Trouble::Away => away(seed),
             Trouble::Faults => byzantine(FAULTS[(seed / 5) as usize % FAULTS.len()], seed),
             Trouble::Evenings => votes::evenings(seed),
@@ -120,23 +120,7 @@ impl Trouble {
     }
 }
 
-/// Runs honest nodes on a troubled network.
-///
-/// # Errors
-/// A description of the problem, if the run does not end as it should.
-pub fn scenario(seed: u64) -> Result<(), String> {
-    troubled(seed, 0, 0).map(|_| ())
-}
-
-/// As [`scenario`], with a rule that uses a window of rounds. Some nodes are not founders and join.
-///
-/// # Errors
-/// A description of the problem, if the run does not end as it should.
-pub fn joined(seed: u64) -> Result<(), String> {
-    troubled(seed, 0, 1 + seed as usize % 2).map(|_| ())
-}
-
-/// As [`scenario`], with public data and audits. The last node reports the opposite of what it measures.
+/// Runs a troubled network with public data and audits. The last node reports the opposite of what it measures.
 ///
 /// Returns whether the Byzantine member was excluded. Short runs may end before that.
 ///
@@ -146,6 +130,7 @@ pub fn audited(seed: u64) -> Result<bool, String> {
     troubled(seed, 500, 0)
 }
 
+/// Runs nodes on a troubled network. The last `joiners` are not founders; with them, the rule uses a window of rounds.
 fn troubled(seed: u64, audit_permille: u16, joiners: usize) -> Result<bool, String> {
     let mut rng = KeyedRng::from_seed("rumormill v1 soak", seed, 0);
     let n = 4 + rng.index(9) as usize;
@@ -160,7 +145,7 @@ fn troubled(seed: u64, audit_permille: u16, joiners: usize) -> Result<bool, Stri
         manifest.rounds = u64::from(manifest.rounds_per_height) * 12;
     }
     if joiners > 0 {
-        manifest.founders = members(n - joiners);
+        manifest.founders = founders(0..n - joiners);
         manifest.rounds = u64::from(manifest.rounds_per_height) * 12;
         manifest.subspace.selection = [Rule::Stack, Rule::Nnm, Rule::Median][rng.index(3) as usize];
         manifest.subspace.redundancy = 3;
@@ -242,7 +227,7 @@ pub fn away(seed: u64) -> Result<(), String> {
     };
     // Some nodes join, and a few of them start late.
     let joiners = rng.index(2) as usize * (n - 4).min(2);
-    manifest.founders = members(n - joiners);
+    manifest.founders = founders(0..n - joiners);
     let mut link = some_link(40, 40, &mut rng);
     link.sigma = 0.8 * rng.unit_f64();
     let edges = match rng.index(2) {
@@ -326,12 +311,12 @@ pub fn byzantine(fault: FaultKind, seed: u64) -> Result<(), String> {
 fn some_manifest(n: usize, rng: &mut KeyedRng) -> Manifest {
     let rounds_per_height = 2 + rng.index(3);
     let selection = [Rule::Mean, Rule::Nnm, Rule::Median, Rule::Stack][rng.index(4) as usize];
-    let manifest = Manifest {
+    let mut manifest = Manifest {
         seed: u64::from(rng.next_u32()),
         rounds: u64::from(rounds_per_height * (2 + rng.index(5))),
         rounds_per_height,
         data_mode: [DataMode::Public, DataMode::Private][rng.index(2) as usize],
-        founders: members(n),
+        founders: founders(0..n),
         subspace: Subspace {
             slots_per_round: 2 + rng.index(63),
             // Rules that compare nodes need a redundancy of three, or more slots than a soak has.
@@ -344,20 +329,12 @@ fn some_manifest(n: usize, rng: &mut KeyedRng) -> Manifest {
         },
         ..Manifest::template()
     };
-    if manifest.seed.is_multiple_of(2) {
-        return manifest;
+    // In half of the runs, members take local steps.
+    if manifest.seed % 2 == 1 {
+        manifest.subspace =
+            Subspace { staleness: 1, local_steps: 5, local_steps_max: 15, ..manifest.subspace };
     }
-    // In the other half of the runs, members take local steps.
-    let (local_steps, local_steps_max) = (5, 15);
-    Manifest {
-        subspace: Subspace { staleness: 1, local_steps, local_steps_max, ..manifest.subspace },
-        ..manifest
-    }
-}
-
-/// The first `count` nodes as founders.
-fn members(count: usize) -> Founders {
-    Founders::Members((0..count as u64).map(|node| Keys::simulated(node).id()).collect())
+    manifest
 }
 
 /// A random time below `most` milliseconds.
@@ -399,7 +376,6 @@ fn network(
     seed: u64,
     rng: &mut KeyedRng,
 ) -> Simulation<Bookkeeper> {
-    let keys: Vec<Keys> = (0..n as u64).map(Keys::simulated).collect();
     let config = |i: usize| Config {
         clock_seed: [i as u8 + 1; 32],
         gradient: [Gradient::Probe, Gradient::Backprop][(seed as usize >> (i % 8)) % 2],
@@ -423,7 +399,7 @@ fn network(
             ..sparse
         })
     };
-    let mut network = Simulation::new(manifest, keys, configs, edges, link, seed, trainer);
+    let mut network = Simulation::new(manifest, configs, edges, link, seed, trainer);
     // Half of the seeds pass frames as values, as large simulations do. The result must be the same.
     network.passes_frames = seed % 2 == 1;
     for node in &mut network.nodes {
@@ -469,21 +445,9 @@ fn verdict(network: &Simulation<Bookkeeper>, faulty: usize, seed: u64) -> Result
 
 #[cfg(test)]
 mod tests {
+    use rayon::prelude::*;
+
     use super::*;
-
-    #[test]
-    fn honest_nodes_end_identical_after_mixed_troubles() {
-        let failed: Vec<String> = soak_seeds(25).filter_map(|seed| scenario(seed).err()).collect();
-        assert_eq!(failed, Vec::<String>::new());
-    }
-
-    #[test]
-    fn with_the_sparse_method_honest_nodes_end_identical_after_each_kind_of_trouble() {
-        let seeds = soak_seeds(90).map(|seed| SPARSE_SEEDS + seed);
-        let failed: Vec<String> =
-            seeds.filter_map(|seed| Trouble::for_seed(seed).run(seed).err()).collect();
-        assert_eq!(failed, Vec::<String>::new());
-    }
 
     /// The seeds to run. `SOAK=FROM..TO` in the environment selects others.
     fn soak_seeds(n: u64) -> std::ops::Range<u64> {
@@ -495,22 +459,35 @@ mod tests {
         range.unwrap_or(0..n)
     }
 
-    fn holds(fault: FaultKind) {
-        let failed: Vec<String> =
-            soak_seeds(4).filter_map(|seed| byzantine(fault, seed).err()).collect();
-        assert_eq!(failed, Vec::<String>::new(), "{fault}");
+    /// The problems of the seeds that fail.
+    fn problems(seeds: u64, run: impl Fn(u64) -> Result<(), String>) -> Vec<String> {
+        soak_seeds(seeds).filter_map(|seed| run(seed).err()).collect()
+    }
+
+    /// Asserts that 25 seeds of a trouble end as they should.
+    pub(super) fn holds(trouble: Trouble) {
+        assert_eq!(problems(25, |seed| trouble.run(seed)), Vec::<String>::new());
+    }
+
+    #[test]
+    fn honest_nodes_end_identical_after_mixed_troubles() {
+        holds(Trouble::Calm);
+    }
+
+    #[test]
+    fn with_the_sparse_method_honest_nodes_end_identical_after_each_kind_of_trouble() {
+        let run = |seed| Trouble::for_seed(SPARSE_SEEDS + seed).run(SPARSE_SEEDS + seed);
+        assert_eq!(problems(90, run), Vec::<String>::new());
     }
 
     #[test]
     fn nodes_that_join_in_mixed_troubles_end_identical() {
-        let failed: Vec<String> = soak_seeds(25).filter_map(|seed| joined(seed).err()).collect();
-        assert_eq!(failed, Vec::<String>::new());
+        holds(Trouble::Joins);
     }
 
     #[test]
     fn nodes_that_are_away_in_turn_come_back_to_the_same_history() {
-        let failed: Vec<String> = soak_seeds(25).filter_map(|seed| away(seed).err()).collect();
-        assert_eq!(failed, Vec::<String>::new());
+        holds(Trouble::Away);
     }
 
     #[test]
@@ -522,81 +499,9 @@ mod tests {
     }
 
     #[test]
-    fn equivocating_nodes_do_not_divide_the_honest() {
-        holds(FaultKind::Equivocation);
-    }
-
-    #[test]
-    fn silent_nodes_do_not_divide_the_honest() {
-        holds(FaultKind::Silent);
-    }
-
-    #[test]
-    fn withholding_nodes_do_not_divide_the_honest() {
-        holds(FaultKind::Withhold);
-    }
-
-    #[test]
-    fn forging_nodes_do_not_divide_the_honest() {
-        holds(FaultKind::Forge);
-    }
-
-    #[test]
-    fn replaying_nodes_do_not_divide_the_honest() {
-        holds(FaultKind::Replay);
-    }
-
-    #[test]
-    fn malformed_frames_do_not_divide_the_honest() {
-        holds(FaultKind::Malformed);
-    }
-
-    #[test]
-    fn two_faced_voters_do_not_divide_the_honest() {
-        holds(FaultKind::FalseVote);
-    }
-
-    #[test]
-    fn late_reveals_do_not_divide_the_honest() {
-        holds(FaultKind::LateReveal);
-    }
-
-    #[test]
-    fn false_history_does_not_divide_the_honest() {
-        holds(FaultKind::FalseHistory);
-    }
-    #[test]
-    fn nodes_of_another_run_do_not_divide_the_honest() {
-        holds(FaultKind::WrongRun);
-    }
-
-    #[test]
-    fn records_of_far_rounds_do_not_divide_the_honest() {
-        holds(FaultKind::FarRound);
-    }
-
-    #[test]
-    fn overlong_rounds_do_not_divide_the_honest() {
-        holds(FaultKind::Overlong);
-    }
-
-    #[test]
-    fn oversized_frames_do_not_divide_the_honest() {
-        holds(FaultKind::Oversize);
-    }
-
-    #[test]
-    fn late_votes_do_not_divide_the_honest() {
-        holds(FaultKind::LateVote);
-    }
-
-    #[test]
-    fn invented_nodes_do_not_divide_the_honest() {
-        holds(FaultKind::Flood);
-    }
-
-    #[test]
-    fn restored_backups_do_not_divide_the_honest() {
-        holds(FaultKind::RestoredBackup);
+    fn no_fault_of_frames_divides_the_honest() {
+        let of_fault = |&fault: &FaultKind| (fault, problems(4, |seed| byzantine(fault, seed)));
+        let failed = FAULTS.par_iter().map(of_fault).filter(|(_, problems)| !problems.is_empty());
+        assert_eq!(failed.collect::<Vec<_>>(), []);
     }
 }

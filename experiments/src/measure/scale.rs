@@ -16,13 +16,13 @@ use rumormill::data::{Dataset, Raw, Scaling, Values};
 use rumormill::model::direction::different_slots;
 use rumormill::model::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
-use rumormill::protocol::{Config, EdgeRate};
-use rumormill::run::manifest::{Founders, Manifest, Subspace};
+use rumormill::protocol::{Config, EdgeRate, Stats};
+use rumormill::run::manifest::{Manifest, Subspace};
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::family::{Family, Parameters, generate};
 
 use crate::simulator::link::LinkModel;
-use crate::simulator::network::Simulation;
+use crate::simulator::network::{Simulation, founders};
 use crate::simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpec};
 
 /// Features of the model, not counting the bias.
@@ -77,8 +77,6 @@ impl Scale {
     pub fn run(&self) -> Result<bool> {
         let parameters = Parameters { degree: Some(self.degree), ..Parameters::default() };
         let graph = generate(Family::RandomRegular, self.nodes, parameters, self.seed)?;
-        let edges = graph.edges().iter().map(|ends| (ends.a, ends.b)).collect();
-        let keys: Vec<Keys> = (0..self.nodes as u64).map(Keys::simulated).collect();
         let subject = synthetic(self.seed)?;
         let manifest = Manifest {
             seed: self.seed,
@@ -87,7 +85,7 @@ impl Scale {
             rounds: self.rounds,
             rounds_per_height: self.rounds_per_height,
             faulty: self.tolerate,
-            founders: Founders::Members(keys.iter().map(Keys::id).collect()),
+            founders: founders(0..self.nodes),
             batch: 16,
             subspace: Subspace {
                 slots_per_round: different_slots(subject.base.layout().dim()),
@@ -110,32 +108,28 @@ impl Scale {
                 }
             })
             .collect();
-        let pupils = keys.iter().map(|keys| NodeSpec { id: keys.id(), rows: None, lie: None });
-        let pupils = pupils.collect();
+        let pupil = |node| NodeSpec { id: Keys::simulated(node).id(), rows: None, lie: None };
+        let pupils = (0..self.nodes as u64).map(pupil).collect();
         let trainer = ModelTrainer::new(&manifest, subject, pupils, Auditors::Honest, self.seed);
         let link = LinkModel { loss: self.loss, ..LinkModel::default() };
-        let mut network = Simulation::new(manifest, keys, configs, edges, link, self.seed, trainer);
+        let mut network =
+            Simulation::new(manifest, configs, graph.ends(), link, self.seed, trainer);
         network.keeps_logs = false;
         network.passes_frames = !self.bytes;
         let started = Instant::now();
         network.start_all();
         let done = network.run(Time::from_millis(24 * 3_600_000));
         let wall_s = started.elapsed().as_secs_f64();
-        self.report(&network, done, wall_s);
-        Ok(done && identical(&network))
+        let is_identical = done && identical(&network);
+        self.report(&network, is_identical, wall_s);
+        Ok(is_identical)
     }
 
-    fn report(&self, network: &Simulation<ModelTrainer>, done: bool, wall_s: f64) {
-        let protocols: Vec<_> =
-            network.nodes.iter().filter_map(|node| node.protocol.as_ref()).collect();
-        let total = |count: fn(&rumormill::protocol::Stats) -> u64| -> u64 {
-            protocols.iter().map(|protocol| count(&protocol.stats())).sum()
-        };
+    fn report(&self, network: &Simulation<ModelTrainer>, is_identical: bool, wall_s: f64) {
+        let stats = || (0..self.nodes).map(|node| network.protocol(node).stats());
+        let total = |count: fn(Stats) -> u64| stats().map(count).sum::<u64>();
         println!("nodes            {}", self.nodes);
-        println!(
-            "rounds           {}",
-            network.nodes[0].protocol.as_ref().map_or(0, |p| p.training().round().0)
-        );
+        println!("rounds           {}", network.protocol(0).training().round().0);
         println!("gradients        {}", total(|stats| stats.backward));
         println!("model time       {:.2} s", network.now.as_secs_f64());
         println!("wall, CPU  {wall_s:.1} s, {:.1} s", cpu_s().unwrap_or(f64::NAN));
@@ -153,20 +147,16 @@ impl Scale {
         let loss = |state| objective.quality(state, Split::Test, &mut Scratch::default()).loss;
         let (first, last) = (loss(base), loss(network.trainer.state(0)));
         println!("loss             {first:.4} at first, {last:.4} at last");
-        let verdict = if done && identical(network) { "yes" } else { "no" };
+        let verdict = if is_identical { "yes" } else { "no" };
         println!("identical        {verdict}");
     }
 }
 
 /// Whether all nodes have finished with one digest and one model.
 fn identical(network: &Simulation<ModelTrainer>) -> bool {
-    let digest = |node: usize| {
-        let protocol = network.nodes[node].protocol.as_ref()?;
-        protocol.is_finished().then(|| protocol.digest())
-    };
     (0..network.nodes.len()).all(|node| {
-        digest(node).is_some()
-            && digest(node) == digest(0)
+        network.protocol(node).is_finished()
+            && network.protocol(node).digest() == network.protocol(0).digest()
             && network.trainer.state(node).values() == network.trainer.state(0).values()
     })
 }

@@ -4,7 +4,7 @@
 //! either end held. The rates add up to one exchange per node and unit of time. (An exchange has two ends, so the total
 //! rate is n/2.) The result is the time until 99 % of the nodes hold the record, and until all do.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use anyhow::Result;
@@ -12,7 +12,7 @@ use rumormill::base::clock::PoissonClock;
 use rumormill::base::sample::KeyedRng;
 use rumormill_topology::Topology;
 use rumormill_topology::family::{Family, Parameters, generate};
-use rumormill_topology::rate::{RateScheme, edge_rates};
+use rumormill_topology::rate::{RateScheme, probabilities};
 
 use crate::support::statistics::{mean, variance};
 
@@ -39,31 +39,22 @@ pub fn trial(topology: &Topology, rates: &[f64], seed: u64) -> (f64, f64) {
     let key: [u8; 32] = std::array::from_fn(|_| rng.next_u32() as u8);
     let mut holds = vec![false; nodes];
     holds[rng.index(nodes as u32) as usize] = true;
-    let mut holders = 1;
-    let wanted = (nodes * 99).div_ceil(100);
-    let mut queue = BTreeMap::new();
+    // When the first, the second, … node got the record.
+    let mut learned_s = vec![0.0];
     let mut clocks: Vec<PoissonClock> =
         (0..rates.len()).map(|edge| PoissonClock::new(&key, edge as u64)).collect();
-    for (edge, clock) in clocks.iter_mut().enumerate() {
-        queue.insert((clock.wait(rates[edge]), edge), ());
-    }
-    let mut most = if holders >= wanted { Some(0.0) } else { None };
-    while holders < nodes {
-        let ((time, edge), ()) = queue.pop_first().expect("every edge has a next event");
-        queue.insert((time + clocks[edge].wait(rates[edge]), edge), ());
+    let first = clocks.iter_mut().zip(rates).map(|(clock, rate)| clock.wait(*rate));
+    let mut queue: BTreeSet<_> = first.zip(0..rates.len()).collect();
+    while learned_s.len() < nodes {
+        let (time, edge) = queue.pop_first().expect("every edge has a next event");
+        queue.insert((time + clocks[edge].wait(rates[edge]), edge));
         let ends = topology.edges()[edge];
         if holds[ends.a] != holds[ends.b] {
             (holds[ends.a], holds[ends.b]) = (true, true);
-            holders += 1;
-            if holders == wanted {
-                most = Some(time.as_secs_f64());
-            }
-            if holders == nodes {
-                return (most.unwrap_or(0.0), time.as_secs_f64());
-            }
+            learned_s.push(time.as_secs_f64());
         }
     }
-    (0.0, 0.0)
+    (learned_s[(nodes * 99).div_ceil(100) - 1], learned_s[nodes - 1])
 }
 
 /// The comparison as CSV. The first line has the command.
@@ -81,7 +72,9 @@ pub fn table(trials: u64) -> Result<String> {
         for nodes in [16, 64] {
             let topology = generate(family, nodes, Parameters::default(), 1)?;
             let [uniform, optimal] = [RateScheme::Uniform, RateScheme::Optimal].map(|scheme| {
-                let rates = edge_rates(&topology, scheme, 1.0)?;
+                let total = nodes as f64 / 2.0;
+                let rates =
+                    Vec::from_iter(probabilities(&topology, scheme)?.iter().map(|p| p * total));
                 let times: Vec<(f64, f64)> =
                     (0..trials).map(|seed| trial(&topology, &rates, seed)).collect();
                 let column = |value: fn(&(f64, f64)) -> f64| {
@@ -133,7 +126,7 @@ mod tests {
     #[test]
     fn the_same_seed_gives_the_same_times() {
         let ring = generate(Family::Ring, 16, Parameters::default(), 1).unwrap();
-        let rates = edge_rates(&ring, RateScheme::Uniform, 1.0).unwrap();
+        let rates = [0.5; 16];
         assert_eq!(trial(&ring, &rates, 7), trial(&ring, &rates, 7));
         assert_ne!(trial(&ring, &rates, 7), trial(&ring, &rates, 8));
     }

@@ -269,16 +269,12 @@ const RESULT: [Column; 9] = [
     ("agreement", 3, |sample| sample.agreement),
 ];
 
-/// Mean and standard deviation over seeds; `None` without numbers.
-fn mean_and_spread(values: &[f64]) -> Option<(f64, f64)> {
-    let mean = mean(values.iter().copied());
-    mean.is_finite().then(|| (mean, variance(values).sqrt()))
-}
-
-/// The finite values of a column at the end of the runs.
-fn finals(outcomes: &[SeedRun], value: fn(&Sample) -> Option<f64>) -> Vec<f64> {
+/// Mean and standard deviation of a column's finite values at the end of the runs; `None` without such values.
+fn mean_and_spread(outcomes: &[SeedRun], value: fn(&Sample) -> Option<f64>) -> Option<(f64, f64)> {
     let values = outcomes.iter().filter_map(|outcome| value(outcome.last()));
-    values.filter(|value| value.is_finite()).collect()
+    let values: Vec<f64> = values.filter(|value| value.is_finite()).collect();
+    let mean = mean(values.iter().copied());
+    mean.is_finite().then(|| (mean, variance(&values).sqrt()))
 }
 
 fn table(outcomes: &[SeedRun]) -> String {
@@ -296,7 +292,7 @@ fn table(outcomes: &[SeedRun]) -> String {
     if outcomes.len() > 1 {
         let good = outcomes.iter().filter(|outcome| outcome.verdict.is_good()).count();
         let cells = RESULT.iter().map(|&(_, digits, value)| {
-            mean_and_spread(&finals(outcomes, value))
+            mean_and_spread(outcomes, value)
                 .map_or("-".into(), |(mean, spread)| format!("{mean:.digits$} ± {spread:.digits$}"))
         });
         let first = ["mean ± sd".into(), format!("{good}/{} good", outcomes.len())];
@@ -333,7 +329,7 @@ fn to_json(plan: &Plan, outcomes: &[SeedRun]) -> serde_json::Value {
     });
     let over_seeds = |part: fn((f64, f64)) -> f64| {
         let numbers = RESULT.iter().map(|column| {
-            let value = mean_and_spread(&finals(outcomes, column.2)).map(part);
+            let value = mean_and_spread(outcomes, column.2).map(part);
             (column.0.to_string(), json!(value))
         });
         numbers.collect::<serde_json::Map<_, _>>()

@@ -14,7 +14,7 @@ use rumormill::model::direction::usual_slots;
 use rumormill::model::objective::{Scratch, Split};
 use rumormill::model::params::State;
 use rumormill::protocol::{Config, EdgeRate, Event, GradientClock, Protocol};
-use rumormill::run::manifest::{DataMode, Founders, Manifest, Method, Sparse, Subspace};
+use rumormill::run::manifest::{DataMode, Manifest, Method, Sparse, Subspace};
 use rumormill::sparse::adamw::usual_rate;
 use rumormill::subspace::calibrate::{RangeTest, scales};
 use rumormill::subspace::learning_rate::StepChoice;
@@ -25,7 +25,7 @@ use rumormill_topology::rate::exchanges_per_gradient;
 use super::plan::{Plan, clock_seed, neighbor_parts};
 use super::trace::{Sample, Sampler};
 use super::{Assessment, SeedRun, Usage, Verdict};
-use crate::simulator::network::Simulation;
+use crate::simulator::network::{Simulation, founders};
 use crate::simulator::trainer::{LearningTask, ModelTrainer, NodeSpec};
 
 /// Model seconds after which a run that does not end by itself has failed: one day.
@@ -61,9 +61,7 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
         rounds: run.rounds,
         rounds_per_height: plan.rounds_per_height(),
         faulty: run.tolerate,
-        founders: Founders::Members(
-            plan.founders.iter().map(|&node| Keys::simulated(node as u64).id()).collect(),
-        ),
+        founders: founders(plan.founders.iter().copied()),
         method: run.method,
         guard: run.guard,
         batch: task.batch,
@@ -165,10 +163,9 @@ pub(crate) fn network_of(
         let run = manifest.run_id();
         Some(ProtocolAttack::new(breaks(node)?, manifest.clone(), run, keys[node].clone(), rng))
     };
-    let edges = topology.edges().iter().map(|edge| (edge.a, edge.b)).collect();
     let link = scenario.link.model();
     let mut network =
-        Simulation::new(manifest.clone(), keys.clone(), configs, edges, link, seed, trainer);
+        Simulation::new(manifest.clone(), configs, topology.ends(), link, seed, trainer);
     for (node, pass_time) in plan.pass_times(seed).enumerate() {
         network.nodes[node].saboteur = saboteur(node);
         network.nodes[node].pass_time = pass_time;
@@ -315,7 +312,7 @@ fn report_pace(plan: &Plan, network: &Network, seed: u64) {
 
 fn assessments(plan: &Plan, network: &Network, judged: &Judged) -> Vec<Assessment> {
     let Some(witness) = up(plan, network).next() else { return Vec::new() };
-    let (events, witness) = (&network.nodes[witness].events, protocol(network, witness));
+    let (events, witness) = (&network.nodes[witness].events, network.protocol(witness));
     let suspected_from = |id| {
         events.iter().find_map(|(_, event)| match event {
             Event::Suspected { origins, from } if origins.contains(&id) => Some(from.0),
@@ -351,11 +348,7 @@ fn up(plan: &Plan, network: &Network) -> impl Iterator<Item = usize> {
 
 /// The protocol values of honest nodes that are up.
 fn protocols<'a>(plan: &Plan, network: &'a Network) -> impl Iterator<Item = &'a Protocol> {
-    up(plan, network).map(|node| protocol(network, node))
-}
-
-fn protocol(network: &Network, node: usize) -> &Protocol {
-    network.nodes[node].protocol.as_ref().expect("the node is up")
+    up(plan, network).map(|node| network.protocol(node))
 }
 
 /// Number of different chains among the honest nodes that are up.
@@ -432,9 +425,9 @@ fn verdict(plan: &Plan, network: &Network, done: bool) -> Verdict {
     if nodes.is_empty() {
         return Verdict::Unfinished("no honest node is up".into());
     }
-    let unfinished = nodes.iter().find(|&&node| !protocol(network, node).is_finished());
+    let unfinished = nodes.iter().find(|&&node| !network.protocol(node).is_finished());
     if let (Some(&node), true) = (unfinished, done || plan.scenario.time_s.is_none()) {
-        let missing = protocol(network, node).missing();
+        let missing = network.protocol(node).missing();
         return Verdict::Unfinished(format!("node {node} is not through: {missing}"));
     }
     let differ = |what: &str| Verdict::Differ(format!("honest nodes differ in their {what}"));

@@ -283,8 +283,8 @@ pub(super) fn network(plan: &Plan, seed: u64) -> Result<Driver, Usage> {
     let members = members(plan, seed, &topology).map_err(wrong)?;
     let nodes = (0..).zip(plan.pass_times(seed)).zip(members);
     let nodes = nodes.map(|((node, time), member)| (Keys::simulated(node).id(), time, member));
-    let edges = topology.edges().iter().map(|edge| (edge.a, edge.b)).collect();
-    let mut driver = Driver::new(nodes.collect(), edges, plan.scenario.link.model(), seed);
+    let mut driver =
+        Driver::new(nodes.collect(), topology.ends(), plan.scenario.link.model(), seed);
     plan.actions().into_iter().for_each(|(time, action)| driver.plan(time, action));
     Ok(driver)
 }

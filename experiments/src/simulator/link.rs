@@ -11,8 +11,7 @@
 //! MSS/RTT · √(3/2p)      Mathis, Semke, Mahdavi, Ott 1997, equation 3
 //! ```
 
-use std::cmp::Ordering;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
@@ -69,6 +68,8 @@ pub struct Links {
     pub model: LinkModel,
     /// Bytes of all frames sent so far, including lost frames and packets that were sent again.
     pub bytes: u64,
+    /// The partitions, oldest first: groups of nodes that are cut off from all others.
+    pub cuts: Vec<BTreeSet<usize>>,
     /// When a node's upload is free.
     uploads: BTreeMap<usize, Time>,
     /// When the connection from one node to another is free.
@@ -84,11 +85,17 @@ impl Links {
         Links {
             model,
             bytes: 0,
+            cuts: Vec::new(),
             uploads: BTreeMap::new(),
             connections: BTreeMap::new(),
             arrivals: BTreeMap::new(),
             rng: KeyedRng::from_seed("rumormill v1 simulated network", seed, 0),
         }
+    }
+
+    /// Whether no partition separates two nodes.
+    pub fn carries(&self, a: usize, b: usize) -> bool {
+        self.cuts.iter().all(|cut| cut.contains(&a) == cut.contains(&b))
     }
 
     /// Whether something of this probability happens.
@@ -152,58 +159,28 @@ impl Links {
 }
 
 /// What happens next in a simulation: a queue ordered by time, then by the order of planning.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SmartDefault)]
 pub struct Agenda<T> {
-    queue: BinaryHeap<Planned<T>>,
+    queue: BTreeMap<(Time, u64), T>,
     sequence: u64,
-}
-
-#[derive(Clone, Debug)]
-struct Planned<T> {
-    time: Time,
-    sequence: u64,
-    what: T,
-}
-
-impl<T> PartialEq for Planned<T> {
-    fn eq(&self, other: &Planned<T>) -> bool {
-        (self.time, self.sequence) == (other.time, other.sequence)
-    }
-}
-impl<T> Eq for Planned<T> {}
-impl<T> PartialOrd for Planned<T> {
-    fn partial_cmp(&self, other: &Planned<T>) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl<T> Ord for Planned<T> {
-    fn cmp(&self, other: &Planned<T>) -> Ordering {
-        (other.time, other.sequence).cmp(&(self.time, self.sequence))
-    }
-}
-
-impl<T> Default for Agenda<T> {
-    fn default() -> Agenda<T> {
-        Agenda { queue: BinaryHeap::new(), sequence: 0 }
-    }
 }
 
 impl<T> Agenda<T> {
     /// Plans something.
     pub fn push(&mut self, time: Time, what: T) {
         self.sequence += 1;
-        self.queue.push(Planned { time, sequence: self.sequence, what });
+        self.queue.insert((time, self.sequence), what);
     }
 
     /// Takes what happens next, unless it happens after `limit`.
     pub fn pop(&mut self, limit: Time) -> Option<(Time, T)> {
-        self.queue.peek().filter(|next| next.time <= limit)?;
-        self.queue.pop().map(|next| (next.time, next.what))
+        let next = self.queue.first_entry().filter(|next| next.key().0 <= limit)?;
+        Some((next.key().0, next.remove()))
     }
 
-    /// All that is planned, in no order.
+    /// All that is planned.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
-        self.queue.iter().map(|planned| &planned.what)
+        self.queue.values()
     }
 }
 

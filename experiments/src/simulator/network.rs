@@ -14,9 +14,8 @@ use rumormill::consensus::block::{CertifiedBlock, ModelDigest};
 use rumormill::consensus::header::Header;
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::learner::Change;
-use rumormill::protocol::message::Response;
-use rumormill::protocol::{Cache, Config, Entry, Event, Input, Passed, Protocol};
-use rumormill::run::manifest::Manifest;
+use rumormill::protocol::{Cache, Config, Entry, Event, Input, Protocol};
+use rumormill::run::manifest::{Founders, Manifest};
 use rumormill::sparse::job::{Job, Trained};
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
@@ -39,17 +38,13 @@ pub trait Trainer {
     /// Trains a round of the sparse method.
     fn train(&mut self, node: usize, job: &Job) -> Trained;
     /// Lets a Byzantine node change its record when its round ends. By then, it knows those of the honest nodes.
-    fn forge(&mut self, node: usize, trained: &mut Trained) {
-        let _ = (node, trained);
-    }
+    fn forge(&mut self, _node: usize, _trained: &mut Trained) {}
     /// The distance between the node's model and the base model ([`rumormill::learner::Learner::distance`]).
     fn distance(&mut self, node: usize) -> Distance;
     /// The loss on the node's validation rows, after the changes in `taken_back`.
     fn validate(&mut self, node: usize, taken_back: &[Change]) -> Option<f64>;
     /// Moves a node's trailing model, if the trainer keeps trailing models.
-    fn trail(&mut self, node: usize, trail: &Trail) {
-        let _ = (node, trail);
-    }
+    fn trail(&mut self, _node: usize, _trail: &Trail) {}
     /// Measures the projected gradients of an assignment, by slot, at the node's trailing model.
     fn repeat(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
         self.measure(node, assignment)
@@ -57,22 +52,18 @@ pub trait Trainer {
     /// Resets a node to its base model.
     fn reset(&mut self, node: usize);
     /// Keeps the model after `certified` heights: the node's model minus the changes in `taken_back`.
-    fn keep(&mut self, certified: Height, node: usize, taken_back: &[Change]) {
-        let _ = (certified, node, taken_back);
-    }
+    fn keep(&mut self, _certified: Height, _node: usize, _taken_back: &[Change]) {}
     /// Makes the model after `certified` heights the node's base model. Returns `false` if models are not kept; then
     /// nodes that are far behind replay the history.
-    fn begin(&mut self, node: usize, certified: Height) -> bool {
-        let _ = (node, certified);
+    fn begin(&mut self, _node: usize, _certified: Height) -> bool {
         false
     }
 }
 
 enum Happening {
     Wake(usize),
-    Deliver { to: usize, from: NodeId, frame: Packet },
+    Deliver { to: usize, input: Input },
     Measured { node: usize, life: u32, result: Input },
-    Answer { to: usize, from: NodeId, response: Option<Response> },
     Skip { node: usize, life: u32, skip: Skip },
     Action(Action),
 }
@@ -83,22 +74,6 @@ struct Skip {
     certified: Height,
     model: ModelDigest,
     handovers: Vec<Header>,
-}
-
-/// A frame under way.
-#[derive(Clone)]
-enum Packet {
-    Bytes(Vec<u8>),
-    Passed(Passed),
-}
-
-impl Packet {
-    fn len(&self) -> usize {
-        match self {
-            Packet::Bytes(bytes) => bytes.len(),
-            Packet::Passed(frame) => frame.encoded_len(),
-        }
-    }
 }
 
 /// A node of the simulated network.
@@ -136,7 +111,6 @@ pub struct Simulation<T: Trainer> {
     index: BTreeMap<NodeId, usize>,
     /// The links, with the bytes sent so far.
     pub links: Links,
-    cuts: Vec<BTreeSet<usize>>,
     agenda: Agenda<Happening>,
     /// The present model time.
     pub now: Time,
@@ -162,22 +136,20 @@ pub struct Simulation<T: Trainer> {
 }
 
 impl<T: Trainer> Simulation<T> {
-    /// A network of nodes that have not started. `configs` has one entry per node.
+    /// A network of nodes that have not started. `configs` has one entry per node. Node i has the keys
+    /// [`Keys::simulated`]`(i)`.
     pub fn new(
         manifest: Manifest,
-        keys: Vec<Keys>,
         configs: Vec<Config>,
         edges: Vec<(usize, usize)>,
         link: LinkModel,
         seed: u64,
         trainer: T,
     ) -> Simulation<T> {
-        let index = keys.iter().enumerate().map(|(index, keys)| (keys.id(), index)).collect();
-        let nodes = keys
-            .into_iter()
+        let nodes: Vec<SimNode> = (0..)
             .zip(configs)
-            .map(|(keys, config)| SimNode {
-                keys,
+            .map(|(node, config)| SimNode {
+                keys: Keys::simulated(node),
                 config,
                 protocol: None,
                 log: Vec::new(),
@@ -192,13 +164,13 @@ impl<T: Trainer> Simulation<T> {
                 saboteur: None,
             })
             .collect();
+        let index = nodes.iter().enumerate().map(|(index, node)| (node.keys.id(), index)).collect();
         Simulation {
             manifest,
             nodes,
             edges,
             index,
             links: Links::new(link, seed),
-            cuts: Vec::new(),
             agenda: Agenda::default(),
             now: Time::ZERO,
             waited_for: 0,
@@ -211,6 +183,14 @@ impl<T: Trainer> Simulation<T> {
             retained: None,
             trainer,
         }
+    }
+
+    /// The protocol value of a node.
+    ///
+    /// # Panics
+    /// If the node is down.
+    pub fn protocol(&self, node: usize) -> &Protocol {
+        self.nodes[node].protocol.as_ref().expect("the node is up")
     }
 
     /// Plans an action.
@@ -230,8 +210,7 @@ impl<T: Trainer> Simulation<T> {
             return;
         }
         self.boot(node);
-        let neighbors: Vec<usize> = self.neighbors(node).collect();
-        for other in neighbors {
+        for other in self.neighbors(node) {
             self.connect(node, other);
         }
     }
@@ -264,21 +243,14 @@ impl<T: Trainer> Simulation<T> {
         self.handle(node, Input::Wake);
     }
 
-    fn neighbors(&self, node: usize) -> impl Iterator<Item = usize> + '_ {
-        self.edges.iter().filter_map(move |&(a, b)| match node {
-            _ if a == node => Some(b),
-            _ if b == node => Some(a),
-            _ => None,
-        })
-    }
-
-    fn carries(&self, a: usize, b: usize) -> bool {
-        self.cuts.iter().all(|cut| cut.contains(&a) == cut.contains(&b))
+    fn neighbors(&self, node: usize) -> Vec<usize> {
+        let own = self.edges.iter().filter(|&&(a, b)| a == node || b == node);
+        own.map(|(a, b)| a + b - node).collect()
     }
 
     fn connect(&mut self, a: usize, b: usize) {
         let up = |node: usize| self.nodes[node].protocol.is_some();
-        if up(a) && up(b) && self.carries(a, b) {
+        if up(a) && up(b) && self.links.carries(a, b) {
             let (id_a, id_b) = (self.nodes[a].keys.id(), self.nodes[b].keys.id());
             self.handle(a, Input::Connected(id_b));
             self.handle(b, Input::Connected(id_a));
@@ -315,8 +287,7 @@ impl<T: Trainer> Simulation<T> {
     ///
     /// Returns whether all nodes are done. Later events stay in the queue, and another call continues with them.
     pub fn run(&mut self, limit: Time) -> bool {
-        let is_planned = |what: &&Happening| matches!(what, Happening::Action(_));
-        let mut actions = self.agenda.iter().filter(is_planned).count();
+        let mut actions = self.planned_actions();
         while let Some((time, happening)) = self.agenda.pop(limit) {
             self.now = time;
             match happening {
@@ -326,13 +297,7 @@ impl<T: Trainer> Simulation<T> {
                         self.handle(node, Input::Wake);
                     }
                 }
-                Happening::Deliver { to, from, frame } => {
-                    let input = match frame {
-                        Packet::Bytes(bytes) => Input::Frame { from, bytes },
-                        Packet::Passed(frame) => Input::Passed { from, frame },
-                    };
-                    self.handle(to, input);
-                }
+                Happening::Deliver { to, input } => self.handle(to, input),
                 Happening::Measured { node, life, mut result } => {
                     if self.nodes[node].life == life {
                         if let Input::Trained(trained) = &mut result {
@@ -346,18 +311,10 @@ impl<T: Trainer> Simulation<T> {
                         self.skip(node, skip);
                     }
                 }
-                Happening::Answer { to, from, response } => {
-                    self.handle(to, Input::Response { from, response });
-                }
                 Happening::Action(action) => {
-                    // A node may need several actions to leave.
-                    let more = matches!(action, Action::Leave { .. });
                     self.act(action);
-                    actions = if more {
-                        self.agenda.iter().filter(is_planned).count()
-                    } else {
-                        actions - 1
-                    };
+                    // An action can plan others: a node may need several to leave.
+                    actions = self.planned_actions();
                 }
             }
             if actions == 0 && self.all_done() {
@@ -369,7 +326,11 @@ impl<T: Trainer> Simulation<T> {
 
     /// Whether an action is still planned.
     pub fn is_planned(&self) -> bool {
-        self.agenda.iter().any(|what| matches!(what, Happening::Action(_)))
+        self.planned_actions() > 0
+    }
+
+    fn planned_actions(&self) -> usize {
+        self.agenda.iter().filter(|what| matches!(what, Happening::Action(_))).count()
     }
 
     /// Whether no honest node that is up still has work. This runs after every event, so it first checks the node that
@@ -388,6 +349,11 @@ impl<T: Trainer> Simulation<T> {
         }
         false
     }
+}
+
+/// These nodes of a simulation as the founders of its run.
+pub fn founders(nodes: impl IntoIterator<Item = usize>) -> Founders {
+    Founders::Members(nodes.into_iter().map(|node| Keys::simulated(node as u64).id()).collect())
 }
 
 /// The time of an assignment in forward passes of a quarter of a minibatch. A backward pass takes as long as two forward

@@ -126,7 +126,6 @@ pub fn search(evaluations: usize, mut score: impl FnMut(f64) -> f64) -> (f64, Ve
 ///
 /// With them neither a probe of the factor search nor a rule that uses distances needs a pass over the vectors.
 pub struct Gram {
-    honest: usize,
     /// Products of the honest vectors minus the center, then those of the direction.
     products: Vec<Vec<f64>>,
 }
@@ -152,12 +151,12 @@ impl Gram {
             let (above, below) = products.split_at_mut(i);
             above.iter_mut().zip(&below[0]).for_each(|(row, value)| row[i] = *value);
         }
-        Gram { honest: honest.len(), products }
+        Gram { products }
     }
 
     /// The number of honest vectors.
     pub fn honest(&self) -> usize {
-        self.honest
+        self.products.len() - 1
     }
 
     /// The inner product of two honest vectors, each minus the center. The index after the last vector is the
@@ -168,7 +167,7 @@ impl Gram {
 
     /// The squared distance between an honest vector and the center plus `factor` directions.
     pub fn to_faulty(&self, i: usize, factor: f64) -> f64 {
-        let (n, g) = (self.honest, &self.products);
+        let (n, g) = (self.honest(), &self.products);
         g[i][i] - 2.0 * factor * g[i][n] + factor * factor * g[n][n]
     }
 
@@ -180,7 +179,7 @@ impl Gram {
 
     /// The score of [`Attack::search`] for a factor.
     pub fn score(&self, factor: f64, faulty: usize) -> f64 {
-        let (n, g) = (self.honest, &self.products);
+        let (n, g) = (self.honest(), &self.products);
         // Coefficients of the average over pivots, for the honest vectors and the direction.
         let mut sum = vec![0.0; n + 1];
         for pivot in 0..n {

@@ -38,14 +38,11 @@ impl Clocks {
     /// If no clock has a positive rate.
     pub fn new(seed: u64, graph: &Graph, gradient_rate: f64) -> Clocks {
         let mut sum = 0.0;
-        let edge_sums: Vec<f64> = graph
-            .weights
-            .iter()
-            .map(|weight| {
-                sum += weight;
-                sum
-            })
-            .collect();
+        let mut edge_sums = Vec::new();
+        for weight in &graph.weights {
+            sum += weight;
+            edge_sums.push(sum);
+        }
         assert!(gradient_rate * graph.nodes as f64 + sum > 0.0, "some clock ticks");
         let rng = ChaCha8Rng::seed_from_u64(seed);
         Clocks { rng, time: Time::ZERO, nodes: graph.nodes, gradient_rate, edge_sums }

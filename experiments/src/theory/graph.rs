@@ -22,8 +22,7 @@ const SEED: u64 = 1;
 
 impl Graph {
     fn new(topology: &Topology, weights: Vec<f64>) -> Graph {
-        let edges = topology.edges().iter().map(|edge| (edge.a, edge.b)).collect();
-        Graph { nodes: topology.node_count(), edges, weights }
+        Graph { nodes: topology.node_count(), edges: topology.ends(), weights }
     }
 
     /// A family with equal weights that sum to one.

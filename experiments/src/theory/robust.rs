@@ -16,7 +16,6 @@ use std::fs;
 use anyhow::Result;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
-use rumormill::base::id::Origin;
 use rumormill::baselines::model::narrow;
 use rumormill::baselines::monna::{Config, Node, distance};
 use rumormill::baselines::rule::VectorRule;
@@ -211,9 +210,7 @@ impl<'a> Group<'a> {
         let x = task.start(&mut rng);
         let shards = task.shards(honest, &mut rng);
         let config = Config { nodes: setup.nodes, faulty: setup.faulty, beta: setup.beta };
-        let nodes = (0..honest)
-            .map(|k| Node::new(config, Origin(k as u16), x.clone()))
-            .collect::<Result<_, _>>()?;
+        let nodes = vec![Node::new(config, x.clone())?; honest];
         let zero = vec![0.0; x.len()];
         let next = vec![zero.clone(); honest];
         let scratch = Scratch::default();
@@ -392,8 +389,7 @@ fn nearest_weights(
     setup: Arena,
 ) -> Vec<(usize, f64)> {
     let keep = setup.nodes - 2 * setup.faulty;
-    let faulty = heard.len() + setup.faulty + setup.faulty + 1;
-    debug_assert_eq!(faulty, setup.nodes);
+    debug_assert_eq!(heard.len() + 1, keep);
     // Ties keep the order of the list: the node's own vector, then by origin, then the faulty ones.
     let mut list = vec![(0.0, node)];
     list.extend(heard.iter().map(|&j| (gram.between(node, j), j)));
@@ -532,7 +528,6 @@ fn cpu_seconds() -> f64 {
 mod tests {
     use super::*;
     use crate::theory::problem::normal;
-    use rumormill::baselines::monna::Received;
 
     const SETUP: Arena =
         Arena { nodes: 11, faulty: 2, batch: 1, beta: 0.5, step: 1.0, span: 1, hidden: &[] };
@@ -560,13 +555,9 @@ mod tests {
             combine(&list, &[weights], &mut fast);
 
             let config = Config { nodes: 11, faulty: 2, beta: 0.5 };
-            let mut node = Node::new(config, Origin(4), half[4].to_vec()).unwrap();
-            let honest = heard.iter().map(|&j| (j, half[j]));
-            let received: Vec<Received<'_>> = honest
-                .chain([(9, &faulty[..]), (10, &faulty[..])])
-                .map(|(j, vector)| Received { origin: Origin(j as u16), vector })
-                .collect();
-            node.mix(&received).unwrap();
+            let mut node = Node::new(config, half[4].to_vec()).unwrap();
+            let honest = heard.iter().map(|&j| half[j]);
+            node.mix(&Vec::from_iter(honest.chain([&faulty[..]; 2])));
             let off = distance(node.x(), &fast[0]);
             assert!(off < 1e-12, "seed {seed}: {off}");
         }

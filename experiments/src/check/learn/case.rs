@@ -5,12 +5,11 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::fault::FaultKind;
 use rumormill::model::objective::{Scratch, Split};
-use rumormill::run::manifest::{Founders, PROBES};
+use rumormill::run::manifest::PROBES;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_node::config::gradient::GradientChoice;
 use rumormill_node::config::prepared::Prepared;
@@ -23,6 +22,7 @@ use super::{chance, log_uniform};
 use crate::scenario::file::{FaultKeys, Gradients, Latency, LinkKeys, Scenario, name_of};
 use crate::scenario::plan::{Plan, Workload};
 use crate::scenario::records;
+use crate::simulator::network::founders;
 
 /// The lies that are drawn. A number to predict has no labels to flip, so the last one is for classes only.
 const LIES: [FaultKind; 9] = {
@@ -123,15 +123,12 @@ impl Case {
     pub(super) fn prepare(&self) -> Result<Prepared> {
         let args = Flags::try_parse_from(["rumormill".to_owned()].iter().chain(&self.flags))?.run;
         let args = if self.is_defended { args.defended() } else { args };
-        let founders = Founders::Members(
-            (0..self.nodes as u64).map(|node| Keys::simulated(node).id()).collect(),
-        );
         let choice = if self.gradient == Gradients::Probe {
             GradientChoice::Probe
         } else {
             GradientChoice::Auto
         };
-        let mut run = args.prepare(founders, self.nodes, 0, choice)?;
+        let mut run = args.prepare(founders(0..self.nodes), self.nodes, 0, choice)?;
         run.set_baseline(&run.evaluate_base(Split::Test));
         Ok(run)
     }

@@ -154,33 +154,23 @@ fn distribution(below: &[f64]) -> String {
 mod tests {
     use super::*;
 
-    #[derive(clap::Parser)]
-    struct Parsed {
-        #[command(flatten)]
-        args: LearnArgs,
-    }
-
-    fn below(line: &str, seed: u64) -> f64 {
-        <Parsed as clap::Parser>::parse_from(line.split_whitespace())
-            .args
-            .row(seed, None)
-            .unwrap()
-            .below
+    fn below(flags: &str, seed: u64) -> f64 {
+        crate::support::arguments::<LearnArgs>(flags).row(seed, None).unwrap().below
     }
 
     #[test]
     fn some_quick_seeds_learn_as_much_as_one_place() {
         // 34 has probes beside local steps, 267 a large penalty, 277 two distant members, and 324 outliers.
         for seed in [2, 4, 9, 10, 15, 19, 34, 267, 277, 324] {
-            let below = below("learn", seed);
+            let below = below("", seed);
             assert!(below < WORST_POINTS, "seed {seed}: {below}");
         }
     }
 
     #[test]
     fn without_the_guard_steps_that_are_too_long_ruin_a_run() {
-        let [with, without] = ["", "--no-guard"]
-            .map(|flag| below(&format!("learn {flag} -- --step 50 --rounds 800"), 9));
+        let [with, without] =
+            ["", "--no-guard"].map(|flag| below(&format!("{flag} -- --step 50 --rounds 800"), 9));
         assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
     }
 

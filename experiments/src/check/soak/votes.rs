@@ -9,21 +9,21 @@ use rumormill::base::time::Time;
 use rumormill::consensus::ticket::{Guest, Terms};
 use rumormill::consensus::voters::quorum;
 use rumormill::protocol::CatchUp;
-use rumormill::run::manifest::{Admission, Founders, Manifest, Subspace};
+use rumormill::run::manifest::{Admission, Manifest, Subspace};
 
-use super::{LIMIT, edges_of_first, members, ms, network, some_link, some_manifest, verdict};
+use super::{LIMIT, edges_of_first, ms, network, some_link, some_manifest, verdict};
 use crate::simulator::bookkeeper::Bookkeeper;
-use crate::simulator::network::{Action, Simulation};
+use crate::simulator::network::{Action, Simulation, founders};
 
-/// A run of 20 to 60 heights on a complete graph.
-fn long_run(n: usize, founders: Founders, seed: u64, rng: &mut KeyedRng) -> Simulation<Bookkeeper> {
+/// A run of 20 to 60 heights on a complete graph. The first `members` nodes are its founders.
+fn long_run(n: usize, members: usize, seed: u64, rng: &mut KeyedRng) -> Simulation<Bookkeeper> {
     let manifest = Manifest {
         rounds_per_height: 2,
         rounds: 2 * u64::from(20 + rng.index(41)),
         trial_s: 3,
         admission: Admission::Open,
         key: Some(Keys::simulated(RUN_KEY).id()),
-        founders,
+        founders: founders(0..members),
         subspace: Subspace { slots_per_round: 4 + rng.index(13), ..some_manifest(n, rng).subspace },
         ..some_manifest(n, rng)
     };
@@ -50,7 +50,7 @@ fn shuffled(n: usize, rng: &mut KeyedRng) -> Vec<usize> {
 pub(super) fn evenings(seed: u64) -> Result<(), String> {
     let mut rng = KeyedRng::from_seed("rumormill v1 evenings", seed, 0);
     let n = 2 + rng.index(6) as usize;
-    let mut network = long_run(n, members(n), seed, &mut rng);
+    let mut network = long_run(n, n, seed, &mut rng);
     network.start_all();
     let mut now = Time::from_millis(500) + ms(&mut rng, 3_000);
     let evenings = 1 + rng.index(3);
@@ -82,7 +82,7 @@ pub(super) fn evenings(seed: u64) -> Result<(), String> {
 pub(super) fn friends(seed: u64) -> Result<(), String> {
     let mut rng = KeyedRng::from_seed("rumormill v1 friends", seed, 0);
     let n = 2 + rng.index(5) as usize;
-    let mut network = long_run(n, members(1), seed, &mut rng);
+    let mut network = long_run(n, 1, seed, &mut rng);
     let run = network.manifest.run_id();
     let guest =
         Guest::new(&run, &Keys::simulated(RUN_KEY), Keys::simulated(TICKET_KEY), Terms::lasting(8));
@@ -109,7 +109,7 @@ pub(super) fn friends(seed: u64) -> Result<(), String> {
 /// A description of the problem, if the run does not end as it should.
 pub(super) fn restored(seed: u64) -> Result<(), String> {
     let mut rng = KeyedRng::from_seed("rumormill v1 restored", seed, 0);
-    let mut network = long_run(2, members(2), seed, &mut rng);
+    let mut network = long_run(2, 2, seed, &mut rng);
     network.start_all();
     let mut now = Time::from_millis(500) + ms(&mut rng, 3_000);
     for _ in 0..1 + rng.index(3) {
@@ -138,7 +138,7 @@ pub(super) fn restored(seed: u64) -> Result<(), String> {
 pub(super) fn copies(seed: u64) -> Result<(), String> {
     let mut rng = KeyedRng::from_seed("rumormill v1 copies", seed, 0);
     let n = 3 + rng.index(4) as usize;
-    let mut network = long_run(n, members(n), seed, &mut rng);
+    let mut network = long_run(n, n, seed, &mut rng);
     network.start_all();
     let node = rng.index(n as u32) as usize;
     let mut now = Time::from_millis(300) + ms(&mut rng, 3_000);
@@ -157,30 +157,26 @@ pub(super) fn copies(seed: u64) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
-    fn holds(run: fn(u64) -> Result<(), String>) {
-        let failed: Vec<String> = (0..25).filter_map(|seed| run(seed).err()).collect();
-        assert_eq!(failed, Vec::<String>::new());
-    }
+    use super::super::Trouble;
+    use super::super::tests::holds;
 
     #[test]
     fn a_run_goes_on_after_an_evening_when_enough_founders_return() {
-        holds(evenings);
+        holds(Trouble::Evenings);
     }
 
     #[test]
     fn a_run_goes_on_when_friends_that_have_earned_votes_go() {
-        holds(friends);
+        holds(Trouble::Friends);
     }
 
     #[test]
     fn a_creator_with_an_old_disk_makes_no_second_history() {
-        holds(restored);
+        holds(Trouble::Restored);
     }
 
     #[test]
     fn copies_of_a_machine_that_take_turns_contradict_nobody() {
-        holds(copies);
+        holds(Trouble::Copies);
     }
 }

@@ -241,32 +241,22 @@ fn parallel<T: Sync, R: Send>(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[derive(clap::Parser)]
-    struct Parsed {
-        #[command(flatten)]
-        table: AttackTable,
-    }
-
-    fn parse(args: &[&str]) -> AttackTable {
-        let args = std::iter::once("test").chain(args.iter().copied());
-        <Parsed as clap::Parser>::parse_from(args).table
-    }
+    use crate::support::arguments;
 
     #[test]
     fn unknown_attacks_and_too_many_faulty_are_refused_before_anything_runs() {
-        let usage = |args: &[&str]| parse(args).run().unwrap_err().to_string();
-        assert!(usage(&["--attacks", "sing-flip", "--fractions", "20"]).contains("sign-flip"));
-        assert!(usage(&["--attacks", "zero:search", "--fractions", "20"]).contains("alie"));
-        assert!(usage(&["--fractions", "50"]).contains("50"));
-        let many = usage(&["--fractions", "40", "--attacks", "zero"]);
+        let usage = |flags| arguments::<AttackTable>(flags).run().unwrap_err().to_string();
+        assert!(usage("--attacks sing-flip --fractions 20").contains("sign-flip"));
+        assert!(usage("--attacks zero:search --fractions 20").contains("alie"));
+        assert!(usage("--fractions 50").contains("50"));
+        let many = usage("--fractions 40 --attacks zero");
         assert!(many.contains("tolerate"), "{many}");
     }
 
     #[test]
     fn monna_protects_spsa_without_audits_and_the_mean_does_not() {
         let args = "--gradient probe --nodes 7 --fractions 29 --model softmax --rounds 120 --rules mean,nna";
-        let table = parse(&Vec::from_iter(args.split(' ')));
+        let table: AttackTable = arguments(args);
         let attacks = ["silent", "largest-opposing"].map(|name| name.parse().unwrap());
         let accuracy = |cell| table.worst(&simulated::Simulator, cell, 1.0).unwrap().accuracy;
         let cells = table.cells(&attacks);
@@ -276,9 +266,9 @@ mod tests {
 
     #[test]
     fn audits_exclude_liars_and_nobody_else() {
-        let args = ["--attacks", "alie", "--fractions", "27", "--audits", "60", "--model"];
-        let rest = ["softmax", "--rounds", "120", "--step", "0.2"];
-        let table = parse(&[&args[..], &rest[..]].concat());
+        let args =
+            "--attacks alie --fractions 27 --audits 60 --model softmax --rounds 120 --step 0.2";
+        let table: AttackTable = arguments(args);
         let attacks = ["alie".parse().unwrap()];
         let cells = table.cells(&attacks);
         let row = table.worst(&simulated::Simulator, &cells[0], 1.0).unwrap();

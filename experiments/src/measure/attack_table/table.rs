@@ -11,7 +11,7 @@ use smart_default::SmartDefault;
 
 use super::AttackCell;
 use crate::support::figure::svg;
-use crate::support::statistics::{mean, mean_if_any};
+use crate::support::statistics::{grouped, mean, mean_if_any};
 
 /// The result of one run.
 #[derive(Clone, Debug, SmartDefault, Serialize)]
@@ -110,22 +110,9 @@ struct Line<'a> {
 }
 
 fn lines(rows: &[Row]) -> Vec<Line<'_>> {
-    let mut lines: Vec<Line<'_>> = Vec::new();
-    for row in rows {
-        let same = |line: &&mut Line<'_>| {
-            line.attack == row.attack && line.rule == row.rule && line.fraction == row.fraction
-        };
-        match lines.iter_mut().find(same) {
-            Some(line) => line.rows.push(row),
-            None => lines.push(Line {
-                attack: &row.attack,
-                rule: row.rule,
-                fraction: row.fraction,
-                rows: vec![row],
-            }),
-        }
-    }
-    lines
+    let groups = grouped(rows, |row| (row.attack.as_str(), row.rule, row.fraction));
+    let line = |((attack, rule, fraction), rows)| Line { attack, rule, fraction, rows };
+    groups.into_iter().map(line).collect()
 }
 
 impl Line<'_> {
@@ -180,17 +167,11 @@ pub(super) fn table(rows: &[Row]) -> String {
 /// A heat map of the accuracy lost, in percentage points: attacks by rules and fractions.
 pub(super) fn heat_map(rows: &[Row]) -> Result<String> {
     let lines = lines(rows);
-    let mut attacks: Vec<&str> = Vec::new();
-    let mut columns: Vec<(Rule, f64)> = Vec::new();
-    for line in &lines {
-        if !attacks.contains(&line.attack) {
-            attacks.push(line.attack);
-        }
-        if !columns.contains(&(line.rule, line.fraction)) {
-            columns.push((line.rule, line.fraction));
-        }
-    }
+    let attacks = grouped(&lines, |line| line.attack);
+    let mut columns: Vec<(Rule, f64)> =
+        lines.iter().map(|line| (line.rule, line.fraction)).collect();
     columns.sort_by(|a, b| a.0.name().cmp(b.0.name()).then(a.1.total_cmp(&b.1)));
+    columns.dedup();
     let (wide, high, left, top) = (64, 26, 150, 64);
     let size = (left + wide * columns.len() as i32 + 20, top + high * attacks.len() as i32 + 40);
     let drawn = svg((size.0 as u32, size.1 as u32), |root| {
@@ -203,13 +184,11 @@ pub(super) fn heat_map(rows: &[Row]) -> Result<String> {
             text((x, 32), rule.name(), 11)?;
             text((x, 46), &format!("{fraction} %"), 12)?;
         }
-        for (row, attack) in attacks.iter().enumerate() {
+        for (row, (attack, lines)) in attacks.iter().enumerate() {
             let y = top + high * row as i32;
             text((8, y + 7), attack, 13)?;
             for (index, column) in columns.iter().enumerate() {
-                let is_cell = |line: &&Line<'_>| {
-                    line.attack == *attack && (line.rule, line.fraction) == *column
-                };
+                let is_cell = |line: &&&Line<'_>| (line.rule, line.fraction) == *column;
                 let Some(line) = lines.iter().find(is_cell) else { continue };
                 let lost = line.loss();
                 let shade = (lost / 20.0).clamp(0.0, 1.0);

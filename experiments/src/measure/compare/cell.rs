@@ -91,11 +91,6 @@ pub enum Method {
 }
 
 impl Method {
-    /// All methods.
-    pub fn all() -> impl Iterator<Item = Method> {
-        Method::value_variants().iter().copied()
-    }
-
     /// The name in the table, and the algorithm that the nodes run.
     fn entry(self) -> (&'static str, Algorithm) {
         match self {

@@ -17,7 +17,7 @@ use std::time::Instant;
 use std::{fs, io};
 
 use anyhow::{Context, Result, bail};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use ndarray::Axis;
 use rumormill::data::source::{Content, DataFormat};
 use rumormill::data::{Dataset, Features, Table};
@@ -195,7 +195,7 @@ fn cells(args: &CompareArgs, dataset: &Dataset) -> Vec<Cell> {
     for &links in &args.links {
         for &liars in &args.liars {
             for &straggler in &args.straggler {
-                let methods = Method::all().filter(|method| {
+                let methods = Method::value_variants().iter().copied().filter(|method| {
                     let is_asked = args.methods.is_empty() || args.methods.contains(method);
                     is_asked
                         && method.fits(&args.model)

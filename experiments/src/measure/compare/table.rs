@@ -9,6 +9,7 @@ use clap::ValueEnum;
 use super::cell::{Cell, Fixed, LinkName, Method};
 use crate::scenario::file::name_of;
 use crate::support::figure::{self, Condition, Curve};
+use crate::support::statistics::grouped;
 
 /// A finished cell.
 #[derive(Clone, Debug, PartialEq)]
@@ -153,22 +154,18 @@ pub fn parse(text: &str) -> Result<Vec<Finished>> {
 
 /// Conditions with the best cell of every method, the most accurate first.
 fn groups(finished: &[Finished]) -> Vec<(String, Vec<&Finished>)> {
-    let mut groups: Vec<(String, Vec<&Finished>)> = Vec::new();
-    for result in finished {
-        let title = title(&result.cell);
-        let index = groups.iter().position(|group| group.0 == title).unwrap_or_else(|| {
-            groups.push((title, Vec::new()));
-            groups.len() - 1
-        });
-        let best = &mut groups[index].1;
-        match best.iter_mut().find(|other| other.cell.method == result.cell.method) {
-            Some(other) if result.end()[2] > other.end()[2] => *other = result,
-            Some(_) => {}
-            None => best.push(result),
+    let mut groups = grouped(finished, |result| title(&result.cell));
+    for (_, results) in &mut groups {
+        let mut best: Vec<&Finished> = Vec::new();
+        for result in results.drain(..) {
+            match best.iter_mut().find(|other| other.cell.method == result.cell.method) {
+                Some(other) if result.end()[2] > other.end()[2] => *other = result,
+                Some(_) => {}
+                None => best.push(result),
+            }
         }
-    }
-    for (_, best) in &mut groups {
         best.sort_by(|a, b| b.end()[2].total_cmp(&a.end()[2]));
+        *results = best;
     }
     groups
 }

@@ -3,26 +3,9 @@
 use super::*;
 
 fn args(out: Option<PathBuf>, resume: bool) -> CompareArgs {
-    CompareArgs {
-        data: "digits".into(),
-        test: None,
-        format: None,
-        model: ModelSpec::Mlp { hidden: Vec::new(), l2: 0.0 },
-        weights: None,
-        nodes: 4,
-        links: vec![LinkName::Lan],
-        liars: vec![0],
-        straggler: vec![1],
-        methods: vec![Method::Fedavg, Method::Backprop],
-        seconds: 5,
-        fixed: Fixed::default(),
-        rates: vec![0, 1, 2],
-        test_rows: None,
-        batch: 16,
-        seed: 1,
-        out,
-        resume,
-    }
+    let flags = "--nodes 4 --links lan --liars 0 --methods fedavg,backprop --seconds 5 --batch 16";
+    let model = ModelSpec::Mlp { hidden: Vec::new(), l2: 0.0 };
+    CompareArgs { model, out, resume, ..crate::support::arguments(flags) }
 }
 
 #[test]

@@ -43,21 +43,19 @@ impl<T: Trainer> Simulation<T> {
     pub(super) fn act(&mut self, action: Action) {
         match action {
             Action::Partition(group) => {
-                let edges = self.edges.clone();
-                for (a, b) in edges {
-                    if group.contains(&a) != group.contains(&b) && self.carries(a, b) {
+                for (a, b) in self.edges.clone() {
+                    if group.contains(&a) != group.contains(&b) && self.links.carries(a, b) {
                         self.disconnect(a, b);
                     }
                 }
-                self.cuts.push(group);
+                self.links.cuts.push(group);
             }
             Action::Heal => {
-                if self.cuts.is_empty() {
+                if self.links.cuts.is_empty() {
                     return;
                 }
-                let cut = self.cuts.remove(0);
-                let edges = self.edges.clone();
-                for (a, b) in edges {
+                let cut = self.links.cuts.remove(0);
+                for (a, b) in self.edges.clone() {
                     if cut.contains(&a) != cut.contains(&b) {
                         self.connect(a, b);
                     }
@@ -68,8 +66,7 @@ impl<T: Trainer> Simulation<T> {
                     let kept = self.nodes[node].log.len().saturating_sub(lost_tail);
                     self.nodes[node].log.truncate(kept);
                     let id = self.nodes[node].keys.id();
-                    let neighbors: Vec<usize> = self.neighbors(node).collect();
-                    for other in neighbors {
+                    for other in self.neighbors(node) {
                         self.handle(other, Input::Disconnected(id));
                     }
                 }

@@ -4,8 +4,9 @@ use rumormill::base::id::{Height, NodeId};
 use rumormill::base::time::Time;
 use rumormill::consensus::block::MODEL_EVERY;
 use rumormill::protocol::{Entry, Input, Output, Protocol};
+use rumormill::subspace::job::Assignment;
 
-use super::{Happening, Packet, Simulation, Skip, Trainer, passes};
+use super::{Happening, Simulation, Skip, Trainer, passes};
 
 /// The largest network whose voters name models. In larger networks it would cost too much, because each voter builds
 /// the same snapshot.
@@ -24,17 +25,13 @@ impl<T: Trainer> Simulation<T> {
                 Output::Record(entry) => {
                     if let Entry::Certified(height) = &entry {
                         self.note_history(height);
+                        let certified = height.height + 1;
+                        if self.nodes.len() <= NAMING_MAX && certified.is_multiple_of(MODEL_EVERY) {
+                            to_name = Some(Height(certified));
+                        }
                     }
-                    let certified = match &entry {
-                        Entry::Certified(height) => height.height + 1,
-                        _ => 0,
-                    };
                     if self.keeps_logs {
                         self.nodes[node].log.push(entry);
-                    }
-                    let names = self.nodes.len() <= NAMING_MAX;
-                    if names && certified > 0 && certified.is_multiple_of(MODEL_EVERY) {
-                        to_name = Some(Height(certified));
                     }
                 }
                 Output::Store(blob) => {
@@ -63,7 +60,8 @@ impl<T: Trainer> Simulation<T> {
                 }
                 Output::Pass { to, frame } => {
                     if let Some(&to) = self.index.get(&to) {
-                        self.transmit(node, to, Packet::Passed(frame));
+                        let from = self.nodes[node].keys.id();
+                        self.transmit(node, to, frame.encoded_len(), Input::Passed { from, frame });
                     }
                 }
                 Output::Request { to, request } => self.answer(node, to, request),
@@ -77,19 +75,11 @@ impl<T: Trainer> Simulation<T> {
                 Output::Trail(trail) => self.trainer.trail(node, &trail),
                 Output::Measure(assignment) => {
                     let grads = self.trainer.measure(node, &assignment);
-                    self.compute(
-                        node,
-                        passes(&assignment, &self.manifest),
-                        Input::Gradients { assignment, grads },
-                    );
+                    self.measured(node, assignment, grads);
                 }
                 Output::Repeat(assignment) => {
                     let grads = self.trainer.repeat(node, &assignment);
-                    self.compute(
-                        node,
-                        passes(&assignment, &self.manifest),
-                        Input::Gradients { assignment, grads },
-                    );
+                    self.measured(node, assignment, grads);
                 }
                 Output::Distance => {
                     let distance = self.trainer.distance(node);
@@ -126,6 +116,12 @@ impl<T: Trainer> Simulation<T> {
         }
     }
 
+    /// Schedules the projected gradients of an assignment.
+    fn measured(&mut self, node: usize, assignment: Assignment, grads: Vec<f64>) {
+        let passes = passes(&assignment, &self.manifest);
+        self.compute(node, passes, Input::Gradients { assignment, grads });
+    }
+
     /// Schedules a result for the time when the node's CPU has finished it.
     pub(super) fn compute(&mut self, node: usize, passes: u64, result: Input) {
         let host = &mut self.nodes[node];
@@ -137,24 +133,23 @@ impl<T: Trainer> Simulation<T> {
     pub(super) fn send(&mut self, node: usize, to: NodeId, bytes: Vec<u8>) {
         let Some(&to) = self.index.get(&to) else { return };
         let host = &mut self.nodes[node];
+        let from = host.keys.id();
         let (Some(saboteur), Some(protocol)) = (&mut host.saboteur, &host.protocol) else {
-            return self.transmit(node, to, Packet::Bytes(bytes));
+            return self.transmit(node, to, bytes.len(), Input::Frame { from, bytes });
         };
         let (me, chain) = (protocol.state().roster().origin(&protocol.id()), protocol.digest());
         for bytes in saboteur.frames(me, to, &chain, bytes) {
-            self.transmit(node, to, Packet::Bytes(bytes));
+            self.transmit(node, to, bytes.len(), Input::Frame { from, bytes });
         }
     }
 
-    pub(super) fn transmit(&mut self, node: usize, to: usize, frame: Packet) {
-        let open = self.carries(node, to);
-        let Some((arrival, twice)) = self.links.send(node, to, frame.len(), self.now, open) else {
-            return;
-        };
-        let from = self.nodes[node].keys.id();
+    /// Sends a frame of `len` bytes over a link. It arrives as `input`.
+    fn transmit(&mut self, node: usize, to: usize, len: usize, input: Input) {
+        let open = self.links.carries(node, to);
+        let Some((arrival, twice)) = self.links.send(node, to, len, self.now, open) else { return };
         if twice {
-            self.agenda.push(arrival, Happening::Deliver { to, from, frame: frame.clone() });
+            self.agenda.push(arrival, Happening::Deliver { to, input: input.clone() });
         }
-        self.agenda.push(arrival, Happening::Deliver { to, from, frame });
+        self.agenda.push(arrival, Happening::Deliver { to, input });
     }
 }

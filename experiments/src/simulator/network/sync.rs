@@ -3,7 +3,7 @@
 use rumormill::base::id::{Height, NodeId, Round};
 use rumormill::consensus::block::{ModelDigest, model_digest};
 use rumormill::protocol::message::{Request, Response};
-use rumormill::protocol::{Entry, Input, Protocol, Snapshot};
+use rumormill::protocol::{Entry, Input, Snapshot};
 
 use super::{Happening, Simulation, Skip, Trainer};
 
@@ -45,9 +45,8 @@ impl<T: Trainer> Simulation<T> {
             Some(snapshot) => {
                 self.nodes[node].log = vec![Entry::Snapshot(Box::new(snapshot), handovers)];
                 self.boot(node);
-                let neighbors: Vec<usize> = self.neighbors(node).collect();
-                for other in neighbors {
-                    if self.nodes[other].protocol.is_some() && self.carries(node, other) {
+                for other in self.neighbors(node) {
+                    if self.nodes[other].protocol.is_some() && self.links.carries(node, other) {
                         let id = self.nodes[other].keys.id();
                         self.handle(node, Input::Connected(id));
                     }
@@ -66,7 +65,8 @@ impl<T: Trainer> Simulation<T> {
         model: &ModelDigest,
     ) -> Option<Snapshot> {
         let other = *self.index.get(&from)?;
-        let protocol = self.nodes[other].protocol.as_ref().filter(|_| self.carries(node, other))?;
+        let protocol =
+            self.nodes[other].protocol.as_ref().filter(|_| self.links.carries(node, other))?;
         protocol.is_started().then_some(())?;
         let bytes = self.snapshots.get(&certified.0)?.clone();
         let bytes = match &mut self.nodes[other].saboteur {
@@ -94,7 +94,8 @@ impl<T: Trainer> Simulation<T> {
     pub(super) fn answer(&mut self, node: usize, to: NodeId, request: Request) {
         let Some(&other) = self.index.get(&to) else { return };
         let up = self.nodes[other].protocol.is_some();
-        let lost = !up || !self.carries(node, other) || self.links.chance(self.links.model.loss);
+        let lost =
+            !up || !self.links.carries(node, other) || self.links.chance(self.links.model.loss);
         let response = (!lost).then(|| match request {
             Request::Manifest => Response::Manifest(Box::new(self.manifest.clone())),
             Request::Checkpoint { .. }
@@ -104,15 +105,13 @@ impl<T: Trainer> Simulation<T> {
             | Request::Unfit(_)
             | Request::Addresses => Response::Nothing,
             Request::Founders => {
-                let protocol = self.nodes[other].protocol.as_ref().expect("it is up");
-                Response::Founders(protocol.state().founding().cloned())
+                Response::Founders(self.protocol(other).state().founding().cloned())
             }
             Request::Headers { from } => {
-                let protocol = self.nodes[other].protocol.as_ref().expect("it is up");
-                Response::Headers(protocol.deciding().headers(Height(from)))
+                Response::Headers(self.protocol(other).deciding().headers(Height(from)))
             }
             Request::History { from } => {
-                let certified = self.nodes[other].protocol.as_ref().map_or(0, Protocol::certified);
+                let certified = self.protocol(other).certified();
                 let first = self.first_retained(other);
                 if from < first {
                     return Response::HistoryFrom(first);
@@ -126,6 +125,7 @@ impl<T: Trainer> Simulation<T> {
             }
         });
         let due = self.now + self.links.stretched(self.links.model.round_trip());
-        self.agenda.push(due, Happening::Answer { to: node, from: to, response });
+        let input = Input::Response { from: to, response };
+        self.agenda.push(due, Happening::Deliver { to: node, input });
     }
 }

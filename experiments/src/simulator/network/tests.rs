@@ -3,7 +3,6 @@ use crate::simulator::bookkeeper::Bookkeeper;
 use rumormill::aggregation::Rule;
 use rumormill::base::id::Round;
 use rumormill::protocol::EdgeCount;
-use rumormill::run::manifest::Founders;
 use rumormill::run::manifest::Subspace;
 
 const RUN_KEY: u64 = 9_999;
@@ -16,18 +15,17 @@ fn ring(n: usize) -> Vec<(usize, usize)> {
     }
 }
 
-fn manifest(n: u64, rounds: u64) -> Manifest {
+fn manifest(n: usize, rounds: u64) -> Manifest {
     Manifest {
         rounds,
         rounds_per_height: 4,
-        founders: Founders::Members((0..n).map(|i| Keys::simulated(i).id()).collect()),
+        founders: founders(0..n),
         subspace: Subspace { slots_per_round: 48, scale_exponent: -2, ..Subspace::default() },
         ..Manifest::template()
     }
 }
 
 fn network(n: usize, manifest: Manifest, link: LinkModel, seed: u64) -> Simulation<Bookkeeper> {
-    let keys: Vec<Keys> = (0..n as u64).map(Keys::simulated).collect();
     let configs = (0..n)
         .map(|i| Config {
             clock_seed: [i as u8 + 1; 32],
@@ -37,7 +35,7 @@ fn network(n: usize, manifest: Manifest, link: LinkModel, seed: u64) -> Simulati
             ..Config::default()
         })
         .collect();
-    Simulation::new(manifest, keys, configs, ring(n), link, seed, Bookkeeper::new(n))
+    Simulation::new(manifest, configs, ring(n), link, seed, Bookkeeper::new(n))
 }
 
 /// A run whose founders are not named. The first node has the run's key.
@@ -46,34 +44,64 @@ fn open(minimum: u16, manifest: Manifest) -> Manifest {
     Manifest { founders: Founders::Minimum(minimum), key, ..manifest }
 }
 
-fn assert_identical(network: &Simulation<Bookkeeper>, seed: u64) {
+/// Runs until the limit. Then all nodes that are up must have finished with the same history and model.
+fn assert_ends_identical(network: &mut Simulation<Bookkeeper>, limit_ms: u64, seed: u64) {
+    network.run(Time::from_millis(limit_ms));
     let up: Vec<usize> =
         (0..network.nodes.len()).filter(|&i| network.nodes[i].protocol.is_some()).collect();
-    let digest = |i: usize| network.nodes[i].protocol.as_ref().unwrap().digest();
+    let models = &network.trainer.models;
     for &i in &up {
-        let missing = network.nodes[i].protocol.as_ref().unwrap().missing();
+        let protocol = network.protocol(i);
         assert!(
-            network.nodes[i].protocol.as_ref().unwrap().is_finished(),
-            "seed {seed}: node {i} is not finished at {:?}: {missing}; {:?}",
+            protocol.is_finished(),
+            "seed {seed}: node {i} is not finished at {:?}: {}; {:?}",
             network.now,
-            network.nodes[i].protocol.as_ref().unwrap().training().stalled(),
+            protocol.missing(),
+            protocol.training().stalled()
         );
-        assert_eq!(digest(i), digest(up[0]), "seed {seed}: digest of node {i}");
-        assert!(
-            network.trainer.models[i] == network.trainer.models[up[0]],
-            "seed {seed}: model of node {i}"
-        );
+        assert_eq!(protocol.digest(), network.protocol(up[0]).digest(), "seed {seed}: node {i}");
+        assert!(models[i] == models[up[0]], "seed {seed}: model of node {i}");
     }
-    assert!(!network.trainer.models[up[0]].is_empty());
+    assert!(!models[up[0]].is_empty());
+}
+
+/// Two finished runs whose loss is lowest after 16 heights: without local steps, and with them.
+fn runs_with_a_rising_loss(single: Manifest) -> [Simulation<Bookkeeper>; 2] {
+    let mut local = single.clone();
+    local.subspace =
+        Subspace { staleness: 1, local_steps: 5, local_steps_max: 5, ..local.subspace };
+    [single, local].map(|manifest| {
+        let mut network = network(4, manifest, LinkModel::default(), 1);
+        network.trainer.best_round = 4 * 16;
+        network.nodes.iter_mut().for_each(|node| node.config.gradient = Gradient::Backprop);
+        network.start_all();
+        assert_ends_identical(&mut network, 600_000, 1);
+        network
+    })
+}
+
+/// Five nodes end identical, and none contradicts itself, after six short crashes. `crash` gives the node of each, and the
+/// number of entries that its log loses.
+fn assert_crashes_do_no_harm(seed: u64, crash: impl Fn(u64) -> (usize, usize)) {
+    let mut network = network(5, manifest(5, 24), LinkModel::default(), seed);
+    network.start_all();
+    for k in 0..6 {
+        let (node, lost_tail) = crash(k);
+        let time = Time::from_millis(300 + 350 * k + 13 * seed);
+        network.plan(time, Action::Crash { node, lost_tail });
+        network.plan(time + Time::from_millis(200), Action::Start(node));
+    }
+    assert_ends_identical(&mut network, 3_600_000, seed);
+    let mut events = network.nodes.iter().flat_map(|node| &node.events);
+    assert!(!events.any(|(_, event)| matches!(event, Event::Equivocation { .. })), "seed {seed}");
 }
 
 #[test]
 fn nodes_on_a_ring_end_identical() {
     for n in [1, 2, 3, 8] {
-        let mut network = network(n, manifest(n as u64, 24), LinkModel::default(), 1);
+        let mut network = network(n, manifest(n, 24), LinkModel::default(), 1);
         network.start_all();
-        network.run(Time::from_millis(600_000));
-        assert_identical(&network, 1);
+        assert_ends_identical(&mut network, 600_000, 1);
         for node in &network.nodes {
             assert_eq!(node.complaints, Vec::<String>::new());
         }
@@ -82,52 +110,18 @@ fn nodes_on_a_ring_end_identical() {
 
 #[test]
 fn a_rising_validation_loss_ends_a_run_with_its_best_model() {
-    let single = Manifest { validation_rows: 1, ..manifest(4, 4000) };
-    let local = Manifest {
-        subspace: Subspace {
-            staleness: 1,
-            local_steps: 5,
-            local_steps_max: 5,
-            ..single.subspace.clone()
-        },
-        ..single.clone()
-    };
-    for manifest in [single, local] {
-        let mut network = network(4, manifest, LinkModel::default(), 1);
-        network.trainer.best_round = 4 * 16;
-        network.nodes.iter_mut().for_each(|node| node.config.gradient = Gradient::Backprop);
-        network.start_all();
-        network.run(Time::from_millis(600_000));
-        assert_identical(&network, 1);
-        assert_eq!(network.nodes[0].protocol.as_ref().unwrap().certified(), 36);
+    for network in runs_with_a_rising_loss(Manifest { validation_rows: 1, ..manifest(4, 4000) }) {
+        assert_eq!(network.protocol(0).certified(), 36);
         assert!(network.trainer.models[0] == network.trainer.kept[&16]);
     }
 }
 
 #[test]
 fn a_rising_loss_is_rolled_back_to_the_same_model_everywhere() {
-    let single = Manifest {
-        guard: true,
-        subspace: Subspace { audit_permille: 200, ..manifest(4, 4 * 40).subspace },
-        ..manifest(4, 4 * 40)
-    };
-    let local = Manifest {
-        subspace: Subspace {
-            staleness: 1,
-            local_steps: 5,
-            local_steps_max: 5,
-            ..single.subspace.clone()
-        },
-        ..single.clone()
-    };
-    for manifest in [single, local] {
-        let mut network = network(4, manifest, LinkModel::default(), 1);
-        network.trainer.best_round = 4 * 16;
-        network.nodes.iter_mut().for_each(|node| node.config.gradient = Gradient::Backprop);
-        network.start_all();
-        network.run(Time::from_millis(600_000));
-        assert_identical(&network, 1);
-        let guard = network.nodes[0].protocol.as_ref().unwrap().state().guard().unwrap();
+    let mut manifest = Manifest { guard: true, ..manifest(4, 4 * 40) };
+    manifest.subspace.audit_permille = 200;
+    for network in runs_with_a_rising_loss(manifest) {
+        let guard = network.protocol(0).state().guard().unwrap();
         assert!(guard.rollbacks() > 1, "{guard:?}");
         // Only the heights after the last rollback are left of those after the best model.
         let resumed = Round(4 * guard.last().unwrap().resumes());
@@ -144,9 +138,8 @@ fn a_run_keeps_its_time_limit_when_its_machines_become_slower() {
     network.start_all();
     network.run(Time::from_millis(40_000));
     network.nodes.iter_mut().for_each(|node| node.pass_time = Time(5 * node.pass_time.0));
-    network.run(Time::from_millis(600_000));
-    assert_identical(&network, 1);
-    let took_s = network.nodes[0].protocol.as_ref().unwrap().stats().running.as_secs_f64();
+    assert_ends_identical(&mut network, 600_000, 1);
+    let took_s = network.protocol(0).stats().running.as_secs_f64();
     assert!((54.0..66.0).contains(&took_s), "{took_s}");
 }
 
@@ -157,9 +150,8 @@ fn waiting_for_the_only_other_member_does_not_use_up_a_time_limit() {
     network.start_all();
     network.plan(Time::from_millis(10_000), Action::Crash { node: 0, lost_tail: 0 });
     network.plan(Time::from_millis(200_000), Action::Start(0));
-    network.run(Time::from_millis(600_000));
-    assert_identical(&network, 1);
-    let again_s = network.nodes[0].protocol.as_ref().unwrap().stats().running.as_secs_f64();
+    assert_ends_identical(&mut network, 600_000, 1);
+    let again_s = network.protocol(0).stats().running.as_secs_f64();
     assert!((35.0..55.0).contains(&again_s), "{again_s}");
 }
 
@@ -180,15 +172,8 @@ fn shared_results_and_passed_frames_change_nothing() {
     let trace = |shares: bool, passes: bool, selection, audit_permille| {
         let link = LinkModel { loss: 0.1, ..LinkModel::default() };
         let redundancy = if selection == Rule::Mean { 1 } else { 3 };
-        let manifest = Manifest {
-            subspace: Subspace {
-                selection,
-                redundancy,
-                audit_permille,
-                ..manifest(6, 24).subspace
-            },
-            ..manifest(6, 24)
-        };
+        let mut manifest = manifest(6, 24);
+        manifest.subspace = Subspace { selection, redundancy, audit_permille, ..manifest.subspace };
         let mut network = network(6, manifest, link, 3);
         network.cache = shares.then(Cache::default);
         network.passes_frames = passes;
@@ -214,10 +199,8 @@ fn trailing_models_are_those_of_a_round_two_heights_ago() {
     let mut checked = 0;
     for seed in 0..8 {
         let link = LinkModel { loss: 0.3, ..LinkModel::default() };
-        let manifest = Manifest {
-            subspace: Subspace { audit_permille: 1000, ..manifest(6, 96).subspace },
-            ..manifest(6, 96)
-        };
+        let mut manifest = manifest(6, 96);
+        manifest.subspace.audit_permille = 1000;
         let mut network = network(6, manifest, link, seed);
         network.start_all();
         network.plan(Time::from_millis(500), Action::Crash { node: 1, lost_tail: 0 });
@@ -239,8 +222,7 @@ fn trailing_models_are_those_of_a_round_two_heights_ago() {
                 assert!(fits || audits == 0, "seed {seed}, {step}, node {node}");
             }
         }
-        network.run(Time::from_millis(3_000_000));
-        assert_identical(&network, seed);
+        assert_ends_identical(&mut network, 3_000_000, seed);
     }
     assert!(checked > 5_000, "{checked}");
 }
@@ -251,8 +233,7 @@ fn lost_doubled_and_reordered_frames_do_not_divide_the_nodes() {
         let link = LinkModel { loss: 0.3, duplication: 0.2, reorder: 0.2, ..LinkModel::default() };
         let mut network = network(6, manifest(6, 16), link, seed);
         network.start_all();
-        network.run(Time::from_millis(3_600_000));
-        assert_identical(&network, seed);
+        assert_ends_identical(&mut network, 3_600_000, seed);
     }
 }
 
@@ -265,18 +246,14 @@ fn records_of_a_height_that_is_not_open_yet_are_sent_later() {
             jitter: Time::from_millis(12),
             ..LinkModel::default()
         };
-        let n = 2 + seed % 2;
-        let short = Manifest {
-            rounds_per_height: 2,
-            subspace: Subspace { staleness: 4, ..manifest(n, 64).subspace },
-            ..manifest(n, 64)
-        };
-        let mut network = network(n as usize, short, link, seed);
+        let n = 2 + seed as usize % 2;
+        let mut short = Manifest { rounds_per_height: 2, ..manifest(n, 64) };
+        short.subspace.staleness = 4;
+        let mut network = network(n, short, link, seed);
         network.start_all();
         network.nodes[0].pass_time = Time::from_millis(1 + seed % 5);
         network.nodes[1].pass_time = Time::from_millis(1 + seed % 7);
-        network.run(Time::from_millis(3_600_000));
-        assert_identical(&network, seed);
+        assert_ends_identical(&mut network, 3_600_000, seed);
         let full_minutes = network.now.as_secs_f64() / 60.0;
         assert!(full_minutes < 10.0, "seed {seed}: only patience ended it");
     }
@@ -289,27 +266,13 @@ fn a_late_starter_catches_up() {
         network.start(node);
     }
     network.plan(Time::from_millis(5_000), Action::Start(4));
-    network.run(Time::from_millis(3_600_000));
-    assert_identical(&network, 1);
+    assert_ends_identical(&mut network, 3_600_000, 1);
 }
 
 #[test]
 fn crashed_nodes_resume_and_never_contradict_themselves() {
     for seed in 0..60 {
-        let mut network = network(5, manifest(5, 24), LinkModel::default(), seed);
-        network.start_all();
-        for k in 0..6_u64 {
-            let node = ((seed + k * 7) % 5) as usize;
-            let time = Time::from_millis(300 + 350 * k + 13 * seed);
-            network.plan(time, Action::Crash { node, lost_tail: 0 });
-            network.plan(time + Time::from_millis(200), Action::Start(node));
-        }
-        network.run(Time::from_millis(3_600_000));
-        assert_identical(&network, seed);
-        for node in &network.nodes {
-            let bad = |(_, event): &(Time, Event)| matches!(event, Event::Equivocation { .. });
-            assert!(!node.events.iter().any(bad), "seed {seed}");
-        }
+        assert_crashes_do_no_harm(seed, |k| (((seed + k * 7) % 5) as usize, 0));
     }
 }
 
@@ -319,22 +282,11 @@ fn crashed_nodes_resume_and_never_contradict_themselves() {
 #[test]
 fn nodes_whose_logs_lost_their_ends_never_contradict_themselves() {
     for seed in 0..60 {
-        let mut network = network(5, manifest(5, 24), LinkModel::default(), seed);
-        network.start_all();
-        for k in 0..6_u64 {
+        assert_crashes_do_no_harm(seed, |k| {
             let node = ((seed + k / 2 * 7) % 5) as usize;
-            let time = Time::from_millis(300 + 350 * k + 13 * seed);
             let forgetful = node == (seed % 5) as usize;
-            let lost_tail = usize::from(forgetful) * (1 + (seed + 3 * k) as usize % 12);
-            network.plan(time, Action::Crash { node, lost_tail });
-            network.plan(time + Time::from_millis(200), Action::Start(node));
-        }
-        network.run(Time::from_millis(3_600_000));
-        assert_identical(&network, seed);
-        for node in &network.nodes {
-            let bad = |(_, event): &(Time, Event)| matches!(event, Event::Equivocation { .. });
-            assert!(!node.events.iter().any(bad), "seed {seed}");
-        }
+            (node, usize::from(forgetful) * (1 + (seed + 3 * k) as usize % 12))
+        });
     }
 }
 
@@ -344,8 +296,7 @@ fn a_minority_stalls_and_is_identical_after_healing() {
     network.start_all();
     network.plan(Time::from_millis(500), Action::Partition(BTreeSet::from([0, 1])));
     network.plan(Time::from_millis(20_000), Action::Heal);
-    network.run(Time::from_millis(3_600_000));
-    assert_identical(&network, 1);
+    assert_ends_identical(&mut network, 3_600_000, 1);
 }
 
 /// A node that joins and measures for a while has no vote, so no node waits for it.
@@ -359,12 +310,8 @@ fn visitors_that_go_for_good_stop_nobody() {
             let time = Time::from_millis(1_500 + 300 * visitor as u64 + 37 * seed);
             network.plan(time, Action::Crash { node: visitor, lost_tail: 0 });
         }
-        network.run(Time::from_millis(3_600_000));
-        assert_identical(&network, seed);
-        assert!(
-            network.nodes[0].protocol.as_ref().unwrap().state().roster().len() > 2,
-            "nobody joined"
-        );
+        assert_ends_identical(&mut network, 3_600_000, seed);
+        assert!(network.protocol(0).state().roster().len() > 2, "nobody joined");
         let last = network.nodes[0]
             .events
             .iter()
@@ -384,10 +331,9 @@ fn a_voter_that_leaves_hands_on_its_vote() {
         network.plan(Time::from_millis(700 + 50 * seed), Action::Leave { node: 0, gone: None });
         network.plan(Time::from_millis(60_000), Action::Start(0));
         network.run(Time::from_millis(50_000));
-        let friend = network.nodes[1].protocol.as_ref().unwrap();
+        let friend = network.protocol(1);
         assert!(friend.is_finished(), "seed {seed}: {}", friend.missing());
-        network.run(Time::from_millis(600_000));
-        assert_identical(&network, seed);
+        assert_ends_identical(&mut network, 600_000, seed);
         let has_left =
             |node: usize| network.nodes[node].events.iter().any(|(_, event)| *event == Event::Left);
         assert!(has_left(0) && !has_left(1));
@@ -404,10 +350,9 @@ fn a_friend_that_sleeps_is_not_waited_for() {
         network.plan(Time::from_millis(700), Action::Crash { node: sleeper, lost_tail: 0 });
         network.plan(Time::from_millis(3_000_000), Action::Start(sleeper));
         network.run(Time::from_millis(2_900_000));
-        let awake = network.nodes[1 - sleeper].protocol.as_ref().unwrap();
+        let awake = network.protocol(1 - sleeper);
         assert_eq!(awake.is_finished(), goes_on);
-        network.run(Time::from_millis(3_600_000));
-        assert_identical(&network, 1);
+        assert_ends_identical(&mut network, 3_600_000, 1);
     }
 }
 
@@ -419,8 +364,7 @@ fn an_exchange_that_meets_a_node_before_its_start_is_answered() {
         let open = open(3, manifest(3, 16));
         let mut network = network(3, open, LinkModel::default(), seed);
         network.start_all();
-        network.run(Time::from_millis(3_600_000));
-        assert_identical(&network, seed);
+        assert_ends_identical(&mut network, 3_600_000, seed);
         for node in &network.nodes {
             for EdgeCount { fired, completed, .. } in
                 node.protocol.as_ref().unwrap().neighbors().edges()
@@ -441,10 +385,9 @@ fn founders_wait_quietly_and_start_as_soon_as_the_last_one_comes() {
         let comes = Time::from_millis(600_000);
         network.plan(comes, Action::Start(3));
         network.run(Time::from_millis(599_000));
-        let sent = network.nodes[0].protocol.as_ref().unwrap().stats().bytes_sent;
+        let sent = network.protocol(0).stats().bytes_sent;
         assert!(sent < 100_000, "seed {seed}: {sent} bytes");
-        network.run(Time::from_millis(3_600_000));
-        assert_identical(&network, seed);
+        assert_ends_identical(&mut network, 3_600_000, seed);
         for node in &network.nodes {
             let started =
                 node.events.iter().find(|(_, event)| matches!(event, Event::Started { .. }));
@@ -462,40 +405,34 @@ fn founders_that_find_each_other_start_and_a_joiner_becomes_a_member() {
         network.start(node);
     }
     network.plan(Time::from_millis(1_000), Action::Start(4));
-    network.run(Time::from_millis(3_600_000));
-    assert_identical(&network, 1);
-    assert_eq!(network.nodes[0].protocol.as_ref().unwrap().state().roster().len(), 5);
+    assert_ends_identical(&mut network, 3_600_000, 1);
+    assert_eq!(network.protocol(0).state().roster().len(), 5);
     let joined = |(_, event): &(Time, Event)| matches!(event, Event::Joined { .. });
     assert!(network.nodes[4].events.iter().any(joined));
-    assert!(network.nodes[4].protocol.as_ref().unwrap().stats().slots > 0);
+    assert!(network.protocol(4).stats().slots > 0);
 }
 
 /// Some visitors return with their logs after they were retired. The late ones begin with a snapshot.
 #[test]
 fn visitors_take_the_places_of_those_that_left() {
     const NODES: usize = 64;
-    let manifest = Manifest {
-        subspace: Subspace {
-            selection: Rule::Stack,
-            redundancy: 3,
-            audit_permille: 50,
-            window: 4,
-            ..manifest(4, 2400).subspace
-        },
-        ..manifest(4, 2400)
+    let mut manifest = manifest(4, 2400);
+    manifest.subspace = Subspace {
+        selection: Rule::Stack,
+        redundancy: 3,
+        audit_permille: 50,
+        window: 4,
+        ..manifest.subspace
     };
     let mut network = network(NODES, open(4, manifest), LinkModel::default(), 1);
     network.edges = ring(4).into_iter().chain((4..NODES).map(|node| (node, node % 4))).collect();
     network.retained = Some(40);
     (0..4).for_each(|node| network.start(node));
-    let state = |network: &Simulation<Bookkeeper>| {
-        network.nodes[0].protocol.as_ref().unwrap().state().clone()
-    };
     for node in (4..NODES).chain(4..8) {
         network.start(node);
         let id = network.nodes[node].keys.id();
-        while network.nodes[node].protocol.as_ref().unwrap().stats().slots == 0
-            || state(&network).roster().origin(&id).is_none()
+        while network.protocol(node).stats().slots == 0
+            || network.protocol(0).state().roster().origin(&id).is_none()
         {
             assert!(!network.run(network.now + Time::from_millis(700)), "node {node} did not join");
         }
@@ -503,11 +440,10 @@ fn visitors_take_the_places_of_those_that_left() {
             network.act(Action::Crash { node, lost_tail: 0 });
         }
     }
-    network.run(Time::from_millis(3_600_000));
-    assert_identical(&network, 1);
+    assert_ends_identical(&mut network, 3_600_000, 1);
     assert!(network.nodes.iter().all(|node| node.complaints.is_empty()));
-    assert_eq!(state(&network).excluded(), BTreeMap::new());
-    let places = state(&network).roster().len();
+    assert_eq!(network.protocol(0).state().excluded(), BTreeMap::new());
+    let places = network.protocol(0).state().roster().len();
     assert!(places < NODES - 8, "{places}");
 }
 
@@ -517,9 +453,8 @@ fn a_follower_measures_nothing_and_keeps_its_vote() {
         network(5, Manifest { lapse_s: 3, ..manifest(5, 200) }, LinkModel::default(), 1);
     network.start_all();
     network.handle(2, Input::Follow(true));
-    network.run(Time::from_millis(600_000));
-    assert_identical(&network, 1);
-    let follower = network.nodes[2].protocol.as_ref().unwrap();
+    assert_ends_identical(&mut network, 600_000, 1);
+    let follower = network.protocol(2);
     assert_eq!((follower.stats().backward, follower.state().voters().voting().len()), (1, 5));
     assert!(follower.state().voters().time() > 3);
 }
@@ -529,13 +464,8 @@ fn a_follower_measures_nothing_and_keeps_its_vote() {
 fn a_follower_saves_the_rounds_for_a_member_that_measures_and_goes_on_with_it_at_once() {
     for seed in 0..24 {
         let (founders, staleness) = (1 + seed as u16 % 2, [1, 2, 16][seed as usize % 3]);
-        let manifest = open(
-            founders,
-            Manifest {
-                subspace: Subspace { staleness, ..manifest(founders.into(), 400).subspace },
-                ..manifest(founders.into(), 400)
-            },
-        );
+        let mut manifest = open(founders, manifest(founders.into(), 400));
+        manifest.subspace.staleness = staleness;
         let mut network = network(2, manifest, LinkModel::default(), seed);
         for node in &mut network.nodes {
             node.config.gradient = Gradient::Backprop;
@@ -543,15 +473,14 @@ fn a_follower_saves_the_rounds_for_a_member_that_measures_and_goes_on_with_it_at
         }
         (0..founders as usize).for_each(|node| network.start(node));
         network.run(Time::from_millis(200 + 40 * seed));
-        let voter = network.nodes[0].protocol.as_ref().unwrap().state().clone();
+        let voter = network.protocol(0).state().clone();
         let voter = voter.roster().id(voter.voters().voting()[0]).copied();
         let follower = usize::from(Some(network.nodes[0].keys.id()) != voter);
         network.handle(follower, Input::Follow(true));
         network.act(Action::Crash { node: 1 - follower, lost_tail: 0 });
         network.run(Time::from_millis(10_000));
-        let round = |network: &Simulation<Bookkeeper>| {
-            network.nodes[follower].protocol.as_ref().unwrap().training().round().0
-        };
+        let round =
+            |network: &Simulation<Bookkeeper>| network.protocol(follower).training().round().0;
         let before = round(&network);
         network.run(Time::from_millis(60_000));
         assert_eq!(round(&network), before, "seed {seed}");
@@ -559,7 +488,7 @@ fn a_follower_saves_the_rounds_for_a_member_that_measures_and_goes_on_with_it_at
         network.start(1 - follower);
         network.run(Time::from_millis(120_000));
         assert_eq!(round(&network), 400, "seed {seed}");
-        let measured = network.nodes[1 - follower].protocol.as_ref().unwrap().stats().backward;
+        let measured = network.protocol(1 - follower).stats().backward;
         assert!(measured + before + 50 > 400, "seed {seed}: {measured} after {before}");
     }
 }
@@ -570,8 +499,7 @@ fn a_rest_of_the_voters_costs_time_but_no_round() {
     network.start_all();
     (0..3).for_each(|node| network.handle(node, Input::Rest(Time::from_millis(60_000))));
     network.run(Time::from_millis(59_000));
-    assert_eq!(network.nodes[0].protocol.as_ref().unwrap().certified(), 0);
-    network.run(Time::from_millis(70_000));
-    assert_identical(&network, 1);
-    assert_eq!(network.nodes[0].protocol.as_ref().unwrap().stats().impatient, 0);
+    assert_eq!(network.protocol(0).certified(), 0);
+    assert_ends_identical(&mut network, 70_000, 1);
+    assert_eq!(network.protocol(0).stats().impatient, 0);
 }
