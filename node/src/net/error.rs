@@ -3,9 +3,10 @@
 use std::io;
 use std::net::{IpAddr, TcpListener};
 
-use libp2p::core::transport::TransportError;
+use libp2p::core::transport::{ListenerId, TransportError};
 use libp2p::multiaddr::Protocol;
-use libp2p::{Multiaddr, noise};
+use libp2p::swarm::NetworkBehaviour;
+use libp2p::{Multiaddr, Swarm, noise};
 
 use super::address::port_of;
 use super::failure;
@@ -52,15 +53,27 @@ pub enum NetworkError {
     },
 }
 
-impl NetworkError {
-    /// Why a swarm cannot listen on an address.
-    pub(super) fn of_listening(address: Multiaddr, error: &TransportError<io::Error>) -> Self {
-        let TransportError::Other(error) = error else { return Self::Unsupported { address } };
-        let (kind, text) = failure::innermost(error);
-        match port_of(&address) {
-            Some(port) if kind == io::ErrorKind::AddrInUse => Self::PortInUse { address, port },
-            _ => Self::Listen { address, source: io::Error::new(kind, text) },
-        }
+/// Lets a swarm listen on these addresses.
+pub(super) fn listen(
+    swarm: &mut Swarm<impl NetworkBehaviour>,
+    addresses: &[Multiaddr],
+) -> Result<Vec<ListenerId>, NetworkError> {
+    // All addresses are checked before the node listens on any. Otherwise the node would find its own IPv4 port in
+    // use when it checks IPv6.
+    addresses.iter().try_for_each(refuse_port_in_use)?;
+    let listen = |address: &Multiaddr| {
+        swarm.listen_on(address.clone()).map_err(|error| refusal(address.clone(), &error))
+    };
+    addresses.iter().map(listen).collect()
+}
+
+/// Why a swarm cannot listen on an address.
+fn refusal(address: Multiaddr, error: &TransportError<io::Error>) -> NetworkError {
+    let TransportError::Other(error) = error else { return NetworkError::Unsupported { address } };
+    let (kind, text) = failure::innermost(error);
+    match port_of(&address) {
+        Some(port) if kind == io::ErrorKind::AddrInUse => NetworkError::PortInUse { address, port },
+        _ => NetworkError::Listen { address, source: io::Error::new(kind, text) },
     }
 }
 
@@ -76,7 +89,7 @@ fn listen_hint(error: &io::Error) -> &'static str {
 ///
 /// libp2p shares TCP ports with other sockets of the same user. A second node on the port would start, and take half of
 /// the first node's connections. A plain socket is refused there.
-pub(super) fn refuse_port_in_use(address: &Multiaddr) -> Result<(), NetworkError> {
+fn refuse_port_in_use(address: &Multiaddr) -> Result<(), NetworkError> {
     let mut parts = address.iter();
     let (ip, port): (IpAddr, u16) = match (parts.next(), parts.next()) {
         (Some(Protocol::Ip4(ip)), Some(Protocol::Tcp(port))) => (ip.into(), port),

@@ -186,16 +186,6 @@ pub struct Counters {
     pub transport_bytes_out: u64,
     /// Frames returned as [`NetworkEvent::Frame`].
     pub frames_in: u64,
-    /// Frames accepted by `send`.
-    pub frames_out: u64,
-    /// Frames that `send` refused because the queue was full.
-    pub frames_dropped_out: u64,
-    /// Exchange streams that broke the protocol.
-    pub garbage_streams: u64,
-    /// Additional exchange streams of one connection, which were dropped.
-    pub surplus_streams: u64,
     /// Incoming connections that failed in their handshake: scanners, other protocols, refused peers.
     pub handshakes_failed: u64,
-    /// Peers with a link at present.
-    pub peers: usize,
 }

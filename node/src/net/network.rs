@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use libp2p::core::transport::ListenerId;
@@ -16,7 +17,7 @@ use libp2p::{Multiaddr, PeerId, Swarm, relay};
 use super::address::{advertised, peer_of, with_local_name_resolved, with_peer, without_peer};
 use super::behaviour::Behaviour;
 use super::config::NetworkConfig;
-use super::error::{NetworkError, refuse_port_in_use};
+use super::error::{NetworkError, listen};
 use super::event::{
     Counters, LinkStatus, NetworkEvent, RequestError, RequestId, RespondError, ResponseToken,
 };
@@ -112,15 +113,7 @@ impl Network {
             handshakes_failed: 0,
             config,
         };
-        // All addresses are checked before the node listens on any. Otherwise the node would find its own IPv4 port in
-        // use when it checks IPv6.
-        network.config.listen.iter().try_for_each(refuse_port_in_use)?;
-        for address in network.config.listen.clone() {
-            let listening = network.swarm.listen_on(address.clone());
-            let listener =
-                listening.map_err(|error| NetworkError::of_listening(address, &error))?;
-            network.listeners.push(listener);
-        }
+        network.listeners = listen(&mut network.swarm, &network.config.listen)?;
         for address in network.config.announce.clone() {
             network.swarm.add_external_address(without_peer(address));
             network.relay_advertised();
@@ -158,11 +151,6 @@ impl Network {
     /// and the link is unchanged.
     pub fn send(&mut self, peer: PeerId, frame: Vec<u8>) -> Result<(), SendError> {
         self.swarm.behaviour_mut().exchange.send(&peer, frame)
-    }
-
-    /// Frames that wait for the peer to take them; 0 without a link.
-    pub fn queue_len(&self, peer: PeerId) -> usize {
-        self.swarm.behaviour().exchange.queue_len(&peer)
     }
 
     /// Dials `address` once. `DialFailed` reports a failure.
@@ -246,25 +234,18 @@ impl Network {
         self.next_request += 1;
         let under_way = self.requests.values().filter(|(_, asked)| *asked == peer).count();
         let (len, max) = (bytes.len(), self.config.request_len_max);
-        let refused = if len > max {
-            Some(RequestError::RequestTooLong { len, max })
+        let error = if len > max {
+            RequestError::RequestTooLong { len, max }
         } else if !self.swarm.is_connected(&peer) {
-            Some(RequestError::NotConnected)
+            RequestError::NotConnected
         } else if under_way >= self.config.requests_max {
-            Some(RequestError::Busy(under_way))
+            RequestError::Busy(under_way)
         } else {
-            None
+            let outbound = self.swarm.behaviour_mut().fetch.send_request(&peer, bytes);
+            self.requests.insert(outbound, (id, peer));
+            return id;
         };
-        match refused {
-            Some(error) => {
-                let result = Err(error);
-                self.events.push_back(NetworkEvent::Response { id, peer, result });
-            }
-            None => {
-                let outbound = self.swarm.behaviour_mut().fetch.send_request(&peer, bytes);
-                self.requests.insert(outbound, (id, peer));
-            }
-        }
+        self.events.push_back(NetworkEvent::Response { id, peer, result: Err(error) });
         id
     }
 
@@ -322,22 +303,12 @@ impl Network {
         self.swarm.behaviour().exchange.is_linked(&peer)
     }
 
-    /// The peers to which frames can be sent, ordered by id.
-    pub fn peers(&self) -> Vec<PeerId> {
-        self.swarm.behaviour().exchange.links().collect()
-    }
-
-    /// The last round trip to a peer, as measured by a ping.
-    pub fn round_trip(&self, peer: PeerId) -> Option<Duration> {
-        self.connections
-            .values()
-            .filter(|connection| connection.peer == peer)
-            .find_map(|connection| connection.round_trip)
-    }
-
     /// The link to a peer, if there is one.
     pub fn link(&self, peer: PeerId) -> Option<LinkStatus> {
-        let round_trip_ms = self.round_trip(peer).map(|time| 1000.0 * time.as_secs_f64());
+        let mut connections =
+            self.connections.values().filter(|connection| connection.peer == peer);
+        let round_trip = connections.find_map(|connection| connection.round_trip);
+        let round_trip_ms = round_trip.map(|time| 1000.0 * time.as_secs_f64());
         Some(LinkStatus { round_trip_ms, ..self.swarm.behaviour().exchange.status(&peer)? })
     }
 
@@ -361,13 +332,11 @@ impl Network {
 
     /// The counts of this network so far.
     pub fn counters(&self) -> Counters {
-        let exchange = &self.swarm.behaviour().exchange;
         Counters {
-            transport_bytes_in: self.bytes.incoming(),
-            transport_bytes_out: self.bytes.outgoing(),
+            transport_bytes_in: self.bytes.incoming.load(Ordering::Relaxed),
+            transport_bytes_out: self.bytes.outgoing.load(Ordering::Relaxed),
             handshakes_failed: self.handshakes_failed,
-            peers: exchange.links().count(),
-            ..exchange.counts()
+            frames_in: self.swarm.behaviour().exchange.frames_in,
         }
     }
 
@@ -381,7 +350,7 @@ impl Network {
         }
         self.swarm.behaviour_mut().exchange.finish();
         let draining = async {
-            while self.swarm.behaviour().exchange.links().next().is_some() {
+            while self.swarm.behaviour().exchange.has_links() {
                 self.swarm.select_next_some().await;
             }
         };

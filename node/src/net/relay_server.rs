@@ -10,7 +10,7 @@ use super::address::{
     advertised, is_link_local, is_loopback, is_relayed, reach, with_peer, without_peer,
 };
 use super::behaviour::{connection_limits, identify};
-use super::error::{NetworkError, refuse_port_in_use};
+use super::error::{self, NetworkError};
 use super::relays;
 use super::transport;
 
@@ -83,11 +83,7 @@ impl RelayServer {
             .with_idle_connection_timeout(config.idle_timeout);
         let mut swarm = Swarm::new(transport, behaviour, local, swarm_config);
         let is_loopback_only = listen.iter().all(is_loopback);
-        listen.iter().try_for_each(refuse_port_in_use)?;
-        for address in listen {
-            let listening = swarm.listen_on(address.clone());
-            listening.map_err(|error| NetworkError::of_listening(address, &error))?;
-        }
+        error::listen(&mut swarm, &listen)?;
         for address in announce {
             swarm.add_external_address(without_peer(address));
         }

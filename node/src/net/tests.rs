@@ -9,6 +9,7 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use libp2p::futures::StreamExt;
+use libp2p::futures::future::join_all;
 use libp2p::identity::Keypair;
 use libp2p::request_response;
 use libp2p::swarm::SwarmEvent;
@@ -42,17 +43,20 @@ impl Node {
     async fn start(config: NetworkConfig) -> (Self, Multiaddr) {
         let network = Network::new(Keypair::generate_ed25519(), config).unwrap();
         let mut node = Self { network, seen: VecDeque::new() };
-        let address = node
-            .until(|event| match event {
-                NetworkEvent::Listening(address) => Ok(address),
-                other => Err(other),
-            })
-            .await;
+        let address = node.until(listening(Reach::Loopback)).await;
         (node, address)
     }
 
     fn id(&self) -> PeerId {
         self.network.local_peer_id()
+    }
+
+    /// Collects events without end.
+    async fn collect(&mut self) {
+        loop {
+            let event = self.network.next_event().await;
+            self.seen.push_back(event);
+        }
     }
 
     /// Waits for an event that `pick` accepts. `pick` returns all other events.
@@ -67,26 +71,21 @@ impl Node {
         mut pick: impl FnMut(NetworkEvent) -> Result<T, NetworkEvent>,
     ) -> T {
         let waiting = async {
-            let mut found = None;
-            for event in std::mem::take(&mut self.seen) {
-                match (&found, event) {
-                    (None, event) => match pick(event) {
-                        Ok(picked) => found = Some(picked),
-                        Err(event) => self.seen.push_back(event),
-                    },
-                    (Some(_), event) => self.seen.push_back(event),
-                }
-            }
-            if let Some(found) = found {
-                return found;
-            }
+            let mut earlier = std::mem::take(&mut self.seen);
             loop {
-                tokio::select! {
-                    event = self.network.next_event() => match pick(event) {
-                        Ok(found) => return found,
-                        Err(event) => self.seen.push_back(event),
+                let event = match earlier.pop_front() {
+                    Some(event) => event,
+                    None => tokio::select! {
+                        event = self.network.next_event() => event,
+                        () = drive(others) => unreachable!("driving never ends"),
                     },
-                    () = drive(others) => unreachable!("driving never ends"),
+                };
+                match pick(event) {
+                    Ok(found) => {
+                        self.seen.append(&mut earlier);
+                        return found;
+                    }
+                    Err(event) => self.seen.push_back(event),
                 }
             }
         };
@@ -95,28 +94,17 @@ impl Node {
     }
 }
 
+/// Runs nodes, which only collect their events. It never ends.
 async fn drive(nodes: &mut [&mut Node]) {
-    if nodes.is_empty() {
-        std::future::pending::<()>().await;
+    join_all(nodes.iter_mut().map(|node| node.collect())).await;
+    std::future::pending().await
+}
+
+fn listening(wanted: Reach) -> impl FnMut(NetworkEvent) -> Result<Multiaddr, NetworkEvent> {
+    move |event| match event {
+        NetworkEvent::Listening(address) if reach(&address) == wanted => Ok(address),
+        other => Err(other),
     }
-    let mut nexts: Vec<_> = nodes
-        .iter_mut()
-        .map(|node| {
-            Box::pin(async {
-                loop {
-                    let event = node.network.next_event().await;
-                    node.seen.push_back(event);
-                }
-            })
-        })
-        .collect();
-    std::future::poll_fn(|cx| {
-        for next in &mut nexts {
-            let _: std::task::Poll<()> = next.as_mut().poll(cx);
-        }
-        std::task::Poll::Pending
-    })
-    .await
 }
 
 fn connected(event: NetworkEvent) -> Result<PeerId, NetworkEvent> {
@@ -177,8 +165,12 @@ fn port_of(address: &Multiaddr) -> u16 {
 }
 
 async fn pair(config: impl Fn() -> NetworkConfig) -> (Node, Node) {
-    let (mut a, _) = Node::start(config()).await;
-    let (mut b, address) = Node::start(config()).await;
+    unlike_pair(config(), config()).await
+}
+
+async fn unlike_pair(a: NetworkConfig, b: NetworkConfig) -> (Node, Node) {
+    let (mut a, _) = Node::start(a).await;
+    let (mut b, address) = Node::start(b).await;
     a.network.dial(address);
     assert_eq!(a.until_among(&mut [&mut b], connected).await, b.id());
     assert_eq!(b.until_among(&mut [&mut a], connected).await, a.id());
@@ -193,7 +185,7 @@ async fn frames_go_both_ways(config: fn() -> NetworkConfig) {
     assert_eq!(b.until_among(&mut [&mut a], frame).await, b"to b");
     assert_eq!(a.until_among(&mut [&mut b], frame).await, b"to a");
     let counters = a.network.counters();
-    assert_eq!((counters.frames_in, counters.frames_out, counters.peers), (1, 1, 1));
+    assert_eq!(counters.frames_in, 1);
     assert!(counters.transport_bytes_out > 4 && counters.transport_bytes_in > 4);
 }
 
@@ -239,7 +231,7 @@ async fn a_burst_arrives_in_order_over_quic() {
 }
 
 #[tokio::test]
-async fn a_full_queue_refuses_and_counts() {
+async fn a_full_queue_refuses() {
     let small =
         || NetworkConfig { queue_len_max: 4, frame_len_max: 1000, queue_bytes_max: 3000, ..tcp() };
     let (mut a, b) = pair(small).await;
@@ -250,8 +242,6 @@ async fn a_full_queue_refuses_and_counts() {
     }
     let full = SendError::QueueFull { frames: 3, bytes: 3000 };
     assert_eq!(a.network.send(b_id, vec![7]), Err(full));
-    assert_eq!(a.network.counters().frames_dropped_out, 1);
-    assert_eq!(a.network.queue_len(b_id), 3);
     assert_eq!(
         a.network.send(b_id, vec![7; 1001]),
         Err(SendError::Length { len: 1001, max: 1000 })
@@ -284,23 +274,19 @@ async fn a_peer_that_reads_nothing_costs_a_bounded_queue() {
     };
     let accepted = tokio::time::timeout(LIMIT, filling).await.expect("the queue fills up");
     assert!(accepted >= 16, "a megabyte fits the queue");
-    assert!(a.network.counters().frames_dropped_out > 0);
 }
 
 #[tokio::test]
 async fn an_oversize_frame_is_reported_and_costs_the_connection() {
-    let (mut a, _) = Node::start(NetworkConfig { frame_len_max: 2000, ..tcp() }).await;
-    let (mut b, address) = Node::start(NetworkConfig { frame_len_max: 1000, ..tcp() }).await;
+    let config = |frame_len_max| NetworkConfig { frame_len_max, ..tcp() };
+    let (mut a, mut b) = unlike_pair(config(2000), config(1000)).await;
     let (a_id, b_id) = (a.id(), b.id());
-    a.network.dial(address);
-    a.until_among(&mut [&mut b], connected).await;
     a.network.send(b_id, vec![1; 1500]).unwrap();
     let (peer, reason) = b.until_among(&mut [&mut a], bad).await;
     let too_long = Garbage::Frame(FrameError::TooLong { len: 1500, max: 1000 });
     assert_eq!((peer, reason), (a_id, too_long));
     assert_eq!(b.until_among(&mut [&mut a], disconnected).await, DownReason::Garbage(too_long));
     a.until_among(&mut [&mut b], disconnected).await;
-    assert_eq!(b.network.counters().garbage_streams, 1);
 }
 
 /// A swarm that uses the exchange protocol's name for another protocol.
@@ -321,15 +307,11 @@ async fn garbage_on_a_stream_is_reported_and_costs_the_connection() {
     let a_id = a.id();
     // The length prefix of this message is four zero bytes, which is not a frame.
     impostor.behaviour_mut().send_request_with_addresses(&a_id, Vec::new(), vec![address]);
-    let reported = async {
-        tokio::select! {
-            bad = a.until(bad) => bad,
-            () = async { loop { impostor.select_next_some().await; } } => unreachable!(),
-        }
+    let (peer, reason) = tokio::select! {
+        bad = a.until(bad) => bad,
+        () = async { loop { impostor.select_next_some().await; } } => unreachable!(),
     };
-    let (peer, reason) = reported.await;
     assert_eq!((peer, reason), (*impostor.local_peer_id(), Garbage::Frame(FrameError::Empty)));
-    assert_eq!(a.network.counters().garbage_streams, 1);
     let reason = a.until(disconnected).await;
     assert_eq!(reason, DownReason::Garbage(Garbage::Frame(FrameError::Empty)));
 }
@@ -413,10 +395,8 @@ async fn a_dropped_token_is_an_answer_too() {
 
 #[tokio::test]
 async fn a_response_that_is_too_long_is_not_read() {
-    let (mut a, _) = Node::start(NetworkConfig { response_len_max: 1000, ..tcp() }).await;
-    let (mut b, address) = Node::start(tcp()).await;
-    a.network.dial(address);
-    a.until_among(&mut [&mut b], connected).await;
+    let (mut a, mut b) =
+        unlike_pair(NetworkConfig { response_len_max: 1000, ..tcp() }, tcp()).await;
     let id = a.network.request(b.id(), b"all".to_vec());
     let (_, token) = b.until_among(&mut [&mut a], request).await;
     b.network.respond(token, vec![9; 1001]).unwrap();
@@ -516,8 +496,7 @@ async fn simultaneous_dials_leave_one_usable_link() {
             }
         };
         tokio::time::timeout(LIMIT, settled).await.expect("the link settles");
-        assert_eq!(a.network.peers(), [b_id]);
-        assert_eq!(b.network.peers(), [a_id]);
+        assert!(a.network.is_connected(b_id) && b.network.is_connected(a_id));
     }
 }
 
@@ -626,9 +605,8 @@ async fn closing_delivers_what_was_queued() {
             // A dropped network ends its connections, so `b` must live until `a` has closed.
             b
         };
-        let ((drained, counters), _b) = tokio::join!(closing, receiving);
+        let ((drained, _), _b) = tokio::join!(closing, receiving);
         assert!(drained);
-        assert_eq!(counters.frames_out, 1000);
     }
 }
 
@@ -642,10 +620,7 @@ async fn two_that_close_at_once_do_not_wait_for_each_other() {
 #[tokio::test]
 async fn everything_on_still_exchanges_frames() {
     let everything = || NetworkConfig {
-        listen: vec![
-            "/ip4/127.0.0.1/tcp/0".parse().unwrap(),
-            "/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap(),
-        ],
+        listen: [tcp().listen, quic().listen].concat(),
         ..NetworkConfig::default()
     };
     let (mut a, mut b) = pair(everything).await;
@@ -714,26 +689,28 @@ async fn a_line_that_breaks_silently_is_noticed() {
     let idle = a.until_among(others, disconnected);
     assert!(tokio::time::timeout(Duration::from_secs(3), idle).await.is_err());
     broken.store(true, std::sync::atomic::Ordering::SeqCst);
-    for (node, other) in [(&mut a, &mut b)] {
-        let reason = node.until_among(&mut [other], disconnected).await;
-        assert!(
-            matches!(&reason, DownReason::Lost(why) if why.contains("nothing arrived")),
-            "{reason}"
-        );
+    let reason = a.until_among(&mut [&mut b], disconnected).await;
+    assert!(
+        matches!(&reason, DownReason::Lost(why) if why.contains("nothing arrived")),
+        "{reason}"
+    );
+}
+
+/// A relay, and its address.
+async fn relay_server() -> (RelayServer, Multiaddr) {
+    let mut relay =
+        RelayServer::new(Keypair::generate_ed25519(), tcp().listen, Vec::new(), 8, None).unwrap();
+    loop {
+        if let RelayEvent::Listening(address) = relay.next_event().await {
+            let address = with_peer(address, relay.peer_id());
+            return (relay, address);
+        }
     }
 }
 
 #[tokio::test]
 async fn a_relay_introduces_two_nodes() {
-    let listen = || vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
-    let mut relay =
-        RelayServer::new(Keypair::generate_ed25519(), listen(), Vec::new(), 8, None).unwrap();
-    let at_relay = loop {
-        if let RelayEvent::Listening(address) = relay.next_event().await {
-            break address;
-        }
-    };
-    let at_relay = with_peer(at_relay, relay.peer_id());
+    let (mut relay, at_relay) = relay_server().await;
     tokio::spawn(async move {
         loop {
             relay.next_event().await;
@@ -742,12 +719,7 @@ async fn a_relay_introduces_two_nodes() {
     let through_relay = || NetworkConfig { nat: true, ..tcp() };
     let relays = vec![at_relay];
     let (mut a, _) = Node::start(NetworkConfig { relays, ..through_relay() }).await;
-    let place = a
-        .until(|event| match event {
-            NetworkEvent::Listening(address) if reach(&address) == Reach::Relayed => Ok(address),
-            other => Err(other),
-        })
-        .await;
+    let place = a.until(listening(Reach::Relayed)).await;
     let (mut b, _) = Node::start(through_relay()).await;
     b.network.want_address(with_peer(place, a.id()));
     assert_eq!(b.until_among(&mut [&mut a], connected).await, a.id());
@@ -764,11 +736,7 @@ async fn a_node_that_may_not_relay_any_more_drops_those_that_it_relays_for() {
     let (mut relay, address) = Node::start(NetworkConfig { nat: true, announce, ..tcp() }).await;
     let relays = vec![with_peer(address, relay.id())];
     let (mut a, _) = Node::start(NetworkConfig { nat: true, relays, ..tcp() }).await;
-    a.until_among(&mut [&mut relay], |event| match event {
-        NetworkEvent::Listening(address) if reach(&address) == Reach::Relayed => Ok(()),
-        other => Err(other),
-    })
-    .await;
+    a.until_among(&mut [&mut relay], listening(Reach::Relayed)).await;
     // The relay may not have noted the reservation yet.
     let _ =
         tokio::time::timeout(Duration::from_millis(300), drive(&mut [&mut relay, &mut a])).await;
@@ -779,40 +747,27 @@ async fn a_node_that_may_not_relay_any_more_drops_those_that_it_relays_for() {
 /// A relay tests whether others reach the node. For that it opens a second connection.
 #[tokio::test]
 async fn a_second_connection_with_a_relay_ends_no_reservation() {
-    let listen = || vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
-    let mut relay =
-        RelayServer::new(Keypair::generate_ed25519(), listen(), Vec::new(), 8, None).unwrap();
-    let at_relay = loop {
-        if let RelayEvent::Listening(address) = relay.next_event().await {
-            break with_peer(address, relay.peer_id());
-        }
-    };
+    let (mut relay, at_relay) = relay_server().await;
     let config = NetworkConfig { nat: true, relays: vec![at_relay.clone()], ..tcp() };
     let (mut a, _) = Node::start(config).await;
-    let reserved = async {
-        loop {
-            tokio::select! {
-                event = relay.next_event() => match event {
+    let watching = async {
+        let accepted = async {
+            loop {
+                match relay.next_event().await {
                     RelayEvent::ReservationAccepted(_) => break,
                     event => assert!(!matches!(event, RelayEvent::ReservationClosed(_))),
-                },
-                event = a.network.next_event() => a.seen.push_back(event),
-            }
-        }
-    };
-    tokio::time::timeout(LIMIT, reserved).await.expect("the relay accepts");
-    // libp2p tests an address for the first time after five seconds.
-    let closed = async {
-        loop {
-            tokio::select! {
-                event = relay.next_event() => {
-                    if let RelayEvent::ReservationClosed(_) = event {
-                        break;
-                    }
                 }
-                event = a.network.next_event() => a.seen.push_back(event),
             }
-        }
+        };
+        tokio::time::timeout(LIMIT, accepted).await.expect("the relay accepts");
+        // libp2p tests an address for the first time after five seconds.
+        let closed = async {
+            while !matches!(relay.next_event().await, RelayEvent::ReservationClosed(_)) {}
+        };
+        assert!(tokio::time::timeout(Duration::from_secs(7), closed).await.is_err());
     };
-    assert!(tokio::time::timeout(Duration::from_secs(7), closed).await.is_err());
+    tokio::select! {
+        () = watching => {}
+        () = a.collect() => {}
+    }
 }

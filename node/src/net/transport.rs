@@ -28,22 +28,14 @@ use super::throttle::{Throttle, Turn};
 /// Bytes since the start over all connections, and the limit on those that are sent.
 #[derive(Debug, Default)]
 pub(super) struct ByteCounts {
-    incoming: AtomicU64,
-    outgoing: AtomicU64,
+    pub(super) incoming: AtomicU64,
+    pub(super) outgoing: AtomicU64,
     throttle: Option<Throttle>,
 }
 
 impl ByteCounts {
     pub(super) fn new(up_limit_bytes_per_s: Option<f64>) -> ByteCounts {
         ByteCounts { throttle: up_limit_bytes_per_s.map(Throttle::new), ..ByteCounts::default() }
-    }
-
-    pub(super) fn incoming(&self) -> u64 {
-        self.incoming.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn outgoing(&self) -> u64 {
-        self.outgoing.load(Ordering::Relaxed)
     }
 }
 

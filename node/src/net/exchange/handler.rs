@@ -10,9 +10,7 @@ use std::time::Duration;
 
 use libp2p::core::upgrade::ReadyUpgrade;
 use libp2p::futures::{AsyncRead, AsyncWrite};
-use libp2p::swarm::handler::{
-    ConnectionEvent, DialUpgradeError, FullyNegotiatedInbound, FullyNegotiatedOutbound,
-};
+use libp2p::swarm::handler::ConnectionEvent;
 use libp2p::swarm::{
     ConnectionHandler, ConnectionHandlerEvent, StreamUpgradeError, SubstreamProtocol,
 };
@@ -55,8 +53,6 @@ pub(in super::super) enum ToBehaviour {
     Failed(String),
     /// The peer does not speak the protocol. The connection may serve other protocols.
     Unsupported,
-    /// The peer opened a second stream, which was dropped.
-    Surplus,
 }
 
 /// How a peer broke the exchange protocol.
@@ -124,32 +120,25 @@ impl Handler {
                 self.inbound = Inbound::Open { stream, decoder };
                 self.on_opened();
             }
+            _ if self.surplus_left > 0 => self.surplus_left -= 1,
             Inbound::Open { .. } | Inbound::Closed => {
-                self.events.push_back(ToBehaviour::Surplus);
-                match self.surplus_left.checked_sub(1) {
-                    Some(left) => self.surplus_left = left,
-                    None => {
-                        self.events.push_back(ToBehaviour::Garbage(Garbage::Streams));
-                        self.inbound = Inbound::Closed;
-                    }
-                }
+                self.events.push_back(ToBehaviour::Garbage(Garbage::Streams));
+                self.inbound = Inbound::Closed;
             }
         }
     }
 
     fn on_opening_failed(&mut self, error: StreamUpgradeError<Infallible>) {
         self.openings_left = self.openings_left.saturating_sub(1);
-        let (event, retry) = match error {
-            StreamUpgradeError::NegotiationFailed => (ToBehaviour::Unsupported, false),
+        let event = match error {
+            StreamUpgradeError::NegotiationFailed => ToBehaviour::Unsupported,
             StreamUpgradeError::Apply(never) => match never {},
-            StreamUpgradeError::Timeout => {
-                (ToBehaviour::Failed("opening a stream timed out".into()), true)
-            }
+            StreamUpgradeError::Timeout => ToBehaviour::Failed("opening a stream timed out".into()),
             StreamUpgradeError::Io(error) => {
-                (ToBehaviour::Failed(format!("cannot open a stream: {error}")), true)
+                ToBehaviour::Failed(format!("cannot open a stream: {error}"))
             }
         };
-        if retry && self.openings_left > 0 {
+        if matches!(event, ToBehaviour::Failed(_)) && self.openings_left > 0 {
             self.outbound = Outbound::Wanted;
         } else {
             self.outbound = Outbound::Closed;
@@ -261,20 +250,14 @@ impl ConnectionHandler for Handler {
         event: ConnectionEvent<'_, Self::InboundProtocol, Self::OutboundProtocol>,
     ) {
         match event {
-            ConnectionEvent::FullyNegotiatedInbound(FullyNegotiatedInbound {
-                protocol, ..
-            }) => self.on_inbound(protocol),
-            ConnectionEvent::FullyNegotiatedOutbound(FullyNegotiatedOutbound {
-                protocol: stream,
-                ..
-            }) => {
+            ConnectionEvent::FullyNegotiatedInbound(opened) => self.on_inbound(opened.protocol),
+            ConnectionEvent::FullyNegotiatedOutbound(opened) => {
+                let stream = opened.protocol;
                 self.outbound =
                     Outbound::Open { stream, buffer: Vec::new(), written: 0, needs_flush: false };
                 self.on_opened();
             }
-            ConnectionEvent::DialUpgradeError(DialUpgradeError { error, .. }) => {
-                self.on_opening_failed(error);
-            }
+            ConnectionEvent::DialUpgradeError(failure) => self.on_opening_failed(failure.error),
             _ => {}
         }
     }
@@ -291,8 +274,7 @@ impl ConnectionHandler for Handler {
             }
             if matches!(self.outbound, Outbound::Wanted) {
                 self.outbound = Outbound::Requested;
-                let protocol = SubstreamProtocol::new(ReadyUpgrade::new(PROTOCOL), ())
-                    .with_timeout(OPENING_TIMEOUT);
+                let protocol = self.listen_protocol().with_timeout(OPENING_TIMEOUT);
                 return Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest { protocol });
             }
             let wrote = self.write(cx).unwrap_or_else(|error| {

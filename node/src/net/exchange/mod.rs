@@ -35,7 +35,7 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId, StreamProtocol};
 
-use super::{Counters, LinkStatus, NetworkEvent};
+use super::{LinkStatus, NetworkEvent};
 pub(super) use frame::FRAME_LEN_LIMIT;
 pub use frame::FrameError;
 pub use handler::Garbage;
@@ -71,8 +71,8 @@ pub(super) struct Behaviour {
     events: VecDeque<ToSwarm<NetworkEvent, Infallible>>,
     waker: Option<Waker>,
     finishing: bool,
-    /// Only the counts of frames and streams are kept here.
-    counts: Counters,
+    /// Frames received on all links.
+    pub(super) frames_in: u64,
 }
 
 /// Why a link ended.
@@ -119,13 +119,6 @@ pub enum SendError {
     },
 }
 
-/// The peer already has the highest allowed number of connections.
-#[derive(Debug, thiserror::Error)]
-#[error("the peer already has {max} connections")]
-struct TooManyConnections {
-    max: usize,
-}
-
 #[derive(Default)]
 struct PeerState {
     /// Connections in the order in which they were established. Their number is bounded by the connection limits.
@@ -170,7 +163,7 @@ impl Behaviour {
             events: VecDeque::new(),
             waker: None,
             finishing: false,
-            counts: Counters::default(),
+            frames_in: 0,
         }
     }
 
@@ -181,18 +174,9 @@ impl Behaviour {
         if len == 0 || len > max {
             return Err(SendError::Length { len, max });
         }
-        let link = self.link(peer).ok_or(SendError::NotConnected)?;
-        match link.outbox.push(frame) {
-            Ok(()) => {
-                self.counts.frames_out += 1;
-                self.peers.entry(*peer).and_modify(|peer| peer.bytes_sent += len as u64);
-                Ok(())
-            }
-            Err((frames, bytes)) => {
-                self.counts.frames_dropped_out += 1;
-                Err(SendError::QueueFull { frames, bytes })
-            }
-        }
+        self.link(peer).ok_or(SendError::NotConnected)?.outbox.push(frame)?;
+        self.peers.entry(*peer).and_modify(|peer| peer.bytes_sent += len as u64);
+        Ok(())
     }
 
     /// Closes all connections to the peer but its link.
@@ -207,14 +191,9 @@ impl Behaviour {
         self.wake();
     }
 
-    /// Frames queued for the peer and not yet written; 0 without a link.
-    pub(super) fn queue_len(&self, peer: &PeerId) -> usize {
-        self.link(peer).map_or(0, |link| link.outbox.len())
-    }
-
-    /// Peers with a link.
-    pub(super) fn links(&self) -> impl Iterator<Item = PeerId> {
-        self.peers.iter().filter(|(_, peer)| peer.link.is_some()).map(|(id, _)| *id)
+    /// Whether any peer has a link.
+    pub(super) fn has_links(&self) -> bool {
+        self.peers.values().any(|peer| peer.link.is_some())
     }
 
     /// The link to a peer, without its round trip.
@@ -232,10 +211,6 @@ impl Behaviour {
 
     pub(super) fn is_linked(&self, peer: &PeerId) -> bool {
         self.link(peer).is_some()
-    }
-
-    pub(super) fn counts(&self) -> Counters {
-        self.counts
     }
 
     /// Closes every stream after its last frame. The peers answer by closing the connections. So when no connection is
@@ -260,7 +235,7 @@ impl Behaviour {
         let limits = &self.limits;
         let max = CONNECTIONS_PER_PEER_MAX;
         if self.peers.get(&peer).is_some_and(|peer| peer.connections.len() >= max) {
-            return Err(ConnectionDenied::new(TooManyConnections { max }));
+            return Err(ConnectionDenied::new(format!("the peer already has {max} connections")));
         }
         let outbox = Arc::new(Outbox::new(limits.queue_frames_max, limits.queue_bytes_max));
         if self.finishing {
@@ -374,7 +349,7 @@ impl Behaviour {
         let is_link = self.peers.get(&id).is_some_and(|peer| peer.link == Some(connection));
         let Some(from) = self.connection_mut(&id, connection) else { return };
         if is_link && from.closing.is_none() {
-            self.counts.frames_in += 1;
+            self.frames_in += 1;
             self.peers.entry(id).and_modify(|peer| peer.bytes_received += bytes.len() as u64);
             self.emit(NetworkEvent::Frame { peer: id, bytes });
         } else {
@@ -383,7 +358,6 @@ impl Behaviour {
     }
 
     fn on_garbage(&mut self, id: PeerId, reason: Garbage) {
-        self.counts.garbage_streams += 1;
         if let Some(peer) = self.peers.get_mut(&id) {
             for connection in &mut peer.connections {
                 connection.closing.get_or_insert(DownReason::Garbage(reason));
@@ -393,10 +367,12 @@ impl Behaviour {
         self.events.push_back(close(id, CloseConnection::All));
     }
 
-    /// The peer's stream has ended. If this node is finishing too, it first sends its own last frames.
-    fn on_half_closed(&mut self, id: PeerId, connection: ConnectionId) {
+    /// This node's own stream has ended, or the peer's. If both nodes are finishing, this one first sends its last frames.
+    fn on_half_closed(&mut self, id: PeerId, connection: ConnectionId, is_own: bool) {
         let finishing = self.finishing;
         let Some(half) = self.connection_mut(&id, connection) else { return };
+        half.finished |= is_own;
+        half.ended |= !is_own;
         if half.ended && (half.finished || !finishing) {
             self.close_connection(id, connection, DownReason::Finished);
         }
@@ -498,25 +474,14 @@ impl NetworkBehaviour for Behaviour {
                 self.settle(peer);
             }
             ToBehaviour::Garbage(reason) => self.on_garbage(peer, reason),
-            ToBehaviour::Ended => {
-                if let Some(half) = self.connection_mut(&peer, connection) {
-                    half.ended = true;
-                }
-                self.on_half_closed(peer, connection);
-            }
-            ToBehaviour::Finished => {
-                if let Some(half) = self.connection_mut(&peer, connection) {
-                    half.finished = true;
-                }
-                self.on_half_closed(peer, connection);
-            }
+            ToBehaviour::Ended => self.on_half_closed(peer, connection, false),
+            ToBehaviour::Finished => self.on_half_closed(peer, connection, true),
             ToBehaviour::Failed(reason) => {
                 self.close_connection(peer, connection, DownReason::Lost(reason));
             }
             ToBehaviour::Unsupported => {
                 tracing::debug!(%peer, "peer does not speak {PROTOCOL}");
             }
-            ToBehaviour::Surplus => self.counts.surplus_streams += 1,
         }
     }
 

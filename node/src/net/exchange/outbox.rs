@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Waker};
 
-use super::frame;
+use super::{SendError, frame};
 
 /// Frames that wait for one connection. The swarm's task fills the queue, and the connection's task empties it.
 #[derive(Debug)]
@@ -43,20 +43,17 @@ impl Outbox {
         Self { queue: Mutex::default(), frames_max, bytes_max }
     }
 
-    /// Queues a frame. If the queue is full, returns the number of frames and bytes that wait.
-    pub(super) fn push(&self, frame: Vec<u8>) -> Result<(), (usize, usize)> {
+    /// Queues a frame. Fails if the queue is full.
+    pub(super) fn push(&self, frame: Vec<u8>) -> Result<(), SendError> {
         let mut queue = self.lock();
         let frames = queue.frames.len() + queue.in_flight.0;
         let bytes = queue.bytes + queue.in_flight.1;
         if frames >= self.frames_max || bytes + frame.len() > self.bytes_max || queue.finishing {
-            return Err((frames, bytes));
+            return Err(SendError::QueueFull { frames, bytes });
         }
         queue.bytes += frame.len();
         queue.frames.push_back(frame);
-        if let Some(waker) = queue.waker.take() {
-            drop(queue);
-            waker.wake();
-        }
+        wake(queue);
         Ok(())
     }
 
@@ -96,21 +93,19 @@ impl Outbox {
     pub(super) fn finish(&self) {
         let mut queue = self.lock();
         queue.finishing = true;
-        if let Some(waker) = queue.waker.take() {
-            drop(queue);
-            waker.wake();
-        }
-    }
-
-    /// Frames queued and not yet flushed.
-    pub(super) fn len(&self) -> usize {
-        let queue = self.lock();
-        queue.frames.len() + queue.in_flight.0
+        wake(queue);
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().expect("no code panics while it holds the queue")
     }
+}
+
+/// Unlocks the queue, and wakes the connection's task if it waits.
+fn wake(mut queue: MutexGuard<'_, Queue>) {
+    let waker = queue.waker.take();
+    drop(queue);
+    waker.into_iter().for_each(Waker::wake);
 }
 
 #[cfg(test)]
@@ -126,10 +121,10 @@ mod tests {
         let outbox = Outbox::new(2, 100);
         outbox.push(vec![1; 10]).unwrap();
         outbox.push(vec![2; 10]).unwrap();
-        assert_eq!(outbox.push(vec![3; 10]), Err((2, 20)));
+        assert_eq!(outbox.push(vec![3; 10]), Err(SendError::QueueFull { frames: 2, bytes: 20 }));
         let mut buffer = Vec::new();
         assert_eq!(outbox.take(&mut buffer, 1000, &cx()), TakenFrames::Frames(2));
-        assert_eq!(outbox.push(vec![3; 10]), Err((2, 20)));
+        assert_eq!(outbox.push(vec![3; 10]), Err(SendError::QueueFull { frames: 2, bytes: 20 }));
         outbox.flushed();
         outbox.push(vec![3; 10]).unwrap();
     }
@@ -138,7 +133,7 @@ mod tests {
     fn bytes_are_bounded() {
         let outbox = Outbox::new(100, 25);
         outbox.push(vec![1; 20]).unwrap();
-        assert_eq!(outbox.push(vec![2; 6]), Err((1, 20)));
+        assert_eq!(outbox.push(vec![2; 6]), Err(SendError::QueueFull { frames: 1, bytes: 20 }));
         outbox.push(vec![2; 5]).unwrap();
     }
 
