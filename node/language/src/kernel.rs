@@ -388,9 +388,7 @@ pub(super) fn dot(a: &[f32], b: &[f32]) -> f32 {
 /// The mean of rows that are as long as `out`, scaled to length √width.
 pub(super) fn pool(values: &[f32], out: &mut [f32]) {
     out.fill(0.0);
-    for row in values.chunks_exact(out.len()) {
-        out.iter_mut().zip(row).for_each(|(mean, value)| *mean += value);
-    }
+    backward::add_columns(values, out);
     let length = dot(out, out).sqrt();
     let scale = (out.len() as f32).sqrt() / length.max(f32::MIN_POSITIVE);
     out.iter_mut().for_each(|mean| *mean *= scale);

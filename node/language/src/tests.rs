@@ -159,6 +159,21 @@ fn folder_files(model_type: &str, prefix: &str) -> Files {
     .into()
 }
 
+/// A folder whose tensors have the prefix that is usual for decoders, or none for encoders.
+fn usual_files(model_type: &str) -> Files {
+    folder_files(model_type, if model_type.contains("bert") { "" } else { "model." })
+}
+
+/// If `RUMORMILL_MODELS` names a folder, writes a model there for a Python program, and returns where.
+fn write_for_python(name: &str, files: &Files) -> Option<PathBuf> {
+    let folder = Path::new(&std::env::var_os("RUMORMILL_MODELS")?).join(name);
+    std::fs::create_dir_all(&folder).unwrap();
+    for (path, bytes) in files {
+        std::fs::write(folder.join(path.file_name().unwrap()), bytes).unwrap();
+    }
+    Some(folder)
+}
+
 const ROWS: &str =
     "a very good film\tpos\nit was not good\tneg\nbad\tneg\nnot a very bad film it was\tpos\n";
 
@@ -174,6 +189,13 @@ fn passages() -> Dataset {
     Dataset::assemble("passages", other, Some(raw)).unwrap()
 }
 
+/// A dataset of conversations, which are also the held-out ones.
+fn talks(json: &str, needs_answers: bool) -> Dataset {
+    let file = DataFile::new(json.as_bytes().to_vec(), Some(FileFormat::Jsonl));
+    let raw = text::conversations(&file, needs_answers).unwrap();
+    Dataset::assemble("talks", raw.clone(), Some(raw)).unwrap()
+}
+
 fn joined(
     files: &Files,
     spec: &str,
@@ -186,6 +208,15 @@ fn joined(
 }
 
 const WORDS: &str = "labels=pos:good,neg:bad;tokens=24";
+
+/// A classifier of [`ROWS`]. Each of the further settings ends with a semicolon.
+fn classifier(files: &Files, settings: &str) -> (LanguageModel, State) {
+    joined(files, &format!("classify;{settings}{WORDS}"), &dataset(ROWS)).unwrap()
+}
+
+fn held_out_loss(model: &LanguageModel, state: &State) -> f64 {
+    model.quality(state, Split::Test, &mut Scratch::default()).loss
+}
 
 /// Tolerance for losses whose texts went through products of different sizes. Such products add in another order. And
 /// logits are 20 times cosines, each rounded to 10⁻⁷.
@@ -215,6 +246,10 @@ fn exported(files: &Files, model: &LanguageModel, state: &State) -> Files {
     exported
 }
 
+fn direction(round: u64) -> Direction {
+    Direction::new(&RunId([3; 32]), Round(round), Slot(0))
+}
+
 fn step(state: &mut State, size: f64) {
     let direction = Direction::new(&RunId([9; 32]), Round(0), Slot(1));
     state.apply(&[along(&direction, size)]);
@@ -232,8 +267,13 @@ fn ends_of(direction: &Direction) -> [Option<End<'_>>; 2] {
     [true, false].map(|plus| Some(End { direction, epsilon_log2: -6, plus }))
 }
 
-fn write_ends(state: &State, direction: &Direction, out: [&mut Vec<f32>; 2]) {
-    ends_of(direction).into_iter().zip(out).for_each(|(end, out)| state.write(end, out));
+/// The parameters at both ends of a probe.
+fn params_at_ends(state: &State, direction: &Direction) -> [Vec<f32>; 2] {
+    ends_of(direction).map(|end| {
+        let mut params = vec![0.0; state.layout().dim()];
+        state.write(end, &mut params);
+        params
+    })
 }
 
 fn probe(

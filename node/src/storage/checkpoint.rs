@@ -219,41 +219,39 @@ mod tests {
         CheckpointId { run: RunId([7; 32]), height: 3, round: 24, chain: ChainDigest([0xab; 32]) }
     }
 
+    fn written() -> tempfile::TempPath {
+        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+        write(&path, &id(), &base()).unwrap();
+        path
+    }
+
     #[test]
     fn a_checkpoint_reads_back_bit_for_bit() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("c.safetensors");
-        write(&path, &id(), &base()).unwrap();
+        let path = written();
         let back = read(&path, RunId([7; 32]), &base()).unwrap();
         assert_eq!(back, Checkpoint { id: id(), state: base() });
     }
 
     #[test]
     fn every_flipped_byte_and_every_cut_is_noticed() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("c.safetensors");
-        write(&path, &id(), &base()).unwrap();
+        let path = written();
         let bytes = std::fs::read(&path).unwrap();
-        let whole = decode(Cursor::new(&bytes), RunId([7; 32]), base().layout()).unwrap();
+        let decode = |bytes: &[u8]| decode(Cursor::new(bytes), id().run, base().layout());
+        let whole = decode(&bytes).unwrap();
         for index in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[index] ^= 0x10;
             // What does not matter (the order of keys, padding) may change; the model may not.
-            if let Ok(read) = decode(Cursor::new(&flipped), RunId([7; 32]), base().layout()) {
+            if let Ok(read) = decode(&flipped) {
                 assert_eq!(read.state, whole.state, "byte {index}");
             }
-            assert!(
-                decode(Cursor::new(&bytes[..index]), RunId([7; 32]), base().layout()).is_err(),
-                "cut at {index}"
-            );
+            assert!(decode(&bytes[..index]).is_err(), "cut at {index}");
         }
     }
 
     #[test]
     fn another_run_or_model_is_refused_with_both_values() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("c.safetensors");
-        write(&path, &id(), &base()).unwrap();
+        let path = written();
         let error = |run, base: &State| format!("{:#}", read(&path, run, base).unwrap_err());
         let other = error(RunId([8; 32]), &base());
         assert!(other.contains("0707") && other.contains("0808"), "{other}");

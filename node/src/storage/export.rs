@@ -5,7 +5,6 @@
 //! `0.weight`, `0.bias`, `2.weight` and `2.bias`. The metadata say how to scale a row, and what the outputs mean.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -16,11 +15,11 @@ use rumormill::model::params::{State, Tensor};
 use rumormill::model::safetensors::{Announced, Dtype, header};
 use serde_json::{Value, json};
 
-use crate::storage::file::{write_atomically, write_atomically_with};
+use crate::storage::file::write_atomically;
 use crate::storage::onnx;
 
 /// Where a model comes from.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Provenance {
     /// The run.
     pub run: String,
@@ -97,7 +96,7 @@ pub fn write(path: &Path, origin: &Provenance, dataset: &Dataset, state: &State)
     if origin.is_program() {
         return super::weights::write(path, origin, state);
     }
-    write_atomically_with(path, |file| Ok(file.write_all(&encode(origin, dataset, state)?)?))
+    write_atomically(path, encode(origin, dataset, state)?)
 }
 
 /// The bytes of this file.
@@ -202,7 +201,7 @@ mod tests {
     use std::sync::Arc;
 
     use rumormill::data::digits;
-    use rumormill::model::objective::{ModelSpec, Objective, TableModel};
+    use rumormill::model::objective::{Objective, TableModel};
 
     use super::*;
 
@@ -210,8 +209,7 @@ mod tests {
     fn every_model_has_the_names_and_shapes_of_a_sequential() {
         let dataset = Arc::new(digits::dataset(1));
         let shapes = |model: &str| {
-            let objective =
-                TableModel::new(&model.parse::<ModelSpec>().unwrap(), dataset.clone()).unwrap();
+            let objective = TableModel::new(&model.parse().unwrap(), dataset.clone()).unwrap();
             let state = State::from_base(objective.tensors(), objective.base(1)).unwrap();
             let tensors = laid_out(&state).unwrap();
             let shape =

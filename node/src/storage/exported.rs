@@ -1,9 +1,10 @@
 //! Uses a model that [`export`](super::export) wrote. Everything needed is in its file.
 
+use std::collections::HashMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use ndarray::{Array1, Array2, Array3, ArrayD, ArrayView1, Axis, Ix1, Ix2, Ix4};
+use ndarray::{Array1, Array2, Array3, ArrayD, ArrayView1, ArrayView4, Axis, Ix1, Ix2};
 use rumormill::data::{Features, TableHead};
 use safetensors::SafeTensors;
 use serde::de::DeserializeOwned;
@@ -54,20 +55,7 @@ impl Exported {
         Exported::parse(&bytes).with_context(|| path.display().to_string())
     }
 
-    /// The model of a state, as its file would have it.
-    ///
-    /// # Errors
-    /// It is a language model.
-    #[cfg(test)]
-    pub(super) fn raw(
-        origin: &super::export::Provenance,
-        dataset: &rumormill::data::Dataset,
-        state: &rumormill::model::params::State,
-    ) -> Result<Exported> {
-        Exported::parse(&super::export::encode(origin, dataset, state)?)
-    }
-
-    fn parse(bytes: &[u8]) -> Result<Exported> {
+    pub(super) fn parse(bytes: &[u8]) -> Result<Exported> {
         let (_, header) = SafeTensors::read_metadata(bytes).context(
             "is no whole model file; name a folder of --export, or one of `rumormill models`",
         )?;
@@ -179,11 +167,7 @@ impl Exported {
                     Some(image) => image,
                     None => values.clone().into_shape_with_order((1, side, side))?,
                 };
-                image = Some(convolve(
-                    &input,
-                    &weight.view().into_dimensionality::<Ix4>()?.to_owned(),
-                    bias,
-                )?);
+                image = Some(convolve(&input, weight.view().into_dimensionality()?, bias)?);
                 continue;
             }
             if let Some(image) = image.take() {
@@ -217,10 +201,7 @@ impl Exported {
     }
 }
 
-fn known<T: DeserializeOwned>(
-    about: &std::collections::HashMap<String, String>,
-    key: &str,
-) -> Result<Option<T>> {
+fn known<T: DeserializeOwned>(about: &HashMap<String, String>, key: &str) -> Result<Option<T>> {
     about
         .get(key)
         .map(|text| serde_json::from_str(text))
@@ -251,7 +232,7 @@ fn image_side(layers: &[Layer], kernel: usize) -> Result<usize> {
 /// A convolution without padding, the maximum of each 2 × 2 values, and a rectifier.
 fn convolve(
     input: &Array3<f32>,
-    weight: &ndarray::Array4<f32>,
+    weight: ArrayView4<'_, f32>,
     bias: &Array1<f32>,
 ) -> Result<Array3<f32>> {
     let (channels, height, width) = input.dim();
@@ -283,9 +264,7 @@ mod tests {
     use std::sync::Arc;
 
     use rumormill::data::digits;
-    use rumormill::model::objective::{
-        Evaluation, ModelSpec, Objective, Scratch, Split, TableModel,
-    };
+    use rumormill::model::objective::{Evaluation, Objective, Scratch, Split, TableModel};
     use rumormill::model::params::State;
 
     use super::*;
@@ -297,16 +276,14 @@ mod tests {
         let dataset = Arc::new(digits::dataset(1));
         for (model, step) in [("softmax", 0.05), ("linear", 0.002), ("mlp:16", 0.05), ("cnn", 0.05)]
         {
-            let objective =
-                TableModel::new(&model.parse::<ModelSpec>().unwrap(), dataset.clone()).unwrap();
+            let objective = TableModel::new(&model.parse().unwrap(), dataset.clone()).unwrap();
             let mut state = State::from_base(objective.tensors(), objective.base(1)).unwrap();
             let mut grads = vec![0.0; state.layout().dim()];
             let mut scratch = Scratch::default();
             for batch in 0..60 {
                 let rows: Vec<u32> = (batch * 64..(batch + 1) * 64).collect();
                 objective.grads(&state, &rows, &mut grads, &mut scratch);
-                let mut params = vec![0.0; grads.len()];
-                state.write(None, &mut params);
+                let mut params = state.to_vec();
                 params.iter_mut().zip(&grads).for_each(|(param, grad)| *param -= step * grad);
                 state = State::from_base(objective.tensors(), params).unwrap();
             }
@@ -314,12 +291,7 @@ mod tests {
                 objective.quality(&state, Split::Test, &mut scratch);
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("model.safetensors");
-            let origin = export::Provenance {
-                run: "run".into(),
-                round: 1,
-                model: model.into(),
-                fixed: None,
-            };
+            let origin = export::Provenance { model: model.into(), ..Default::default() };
             export::write(&path, &origin, &dataset, &state).unwrap();
             let exported = Exported::read(folder.path()).unwrap();
             let predictions = exported.predict(&dataset.test.features).unwrap();

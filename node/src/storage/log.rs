@@ -22,6 +22,7 @@ use rumormill::consensus::blob::Blob;
 use rumormill::consensus::block::CertifiedBlock;
 use rumormill::consensus::header::Header;
 use rumormill::protocol::{Entry, Snapshot};
+use smart_default::SmartDefault;
 
 use super::file::count_written;
 use super::records::Records;
@@ -127,9 +128,11 @@ pub enum StoreError {
 }
 
 /// The log of a node, on disk or in memory.
+#[derive(SmartDefault)]
 pub struct Store {
     /// The large records that entries name.
     pub records: Records,
+    #[default(Medium::Memory(Vec::new()))]
     place: Medium,
     /// Empty for a log in memory.
     path: PathBuf,
@@ -137,6 +140,7 @@ pub struct Store {
     buffer: Vec<u8>,
     /// Whether the disk must confirm the buffer before the node sends anything.
     urgent: bool,
+    #[default(Sync::Votes)]
     sync: Sync,
     /// The first height in the log. Earlier ones were dropped.
     first: u64,
@@ -159,20 +163,7 @@ enum Medium {
 impl Store {
     /// A log in memory. It is lost when the process ends.
     pub fn memory() -> Store {
-        Store {
-            records: Records::default(),
-            place: Medium::Memory(Vec::new()),
-            path: PathBuf::new(),
-            buffer: Vec::new(),
-            urgent: false,
-            sync: Sync::Votes,
-            first: 0,
-            index: Vec::new(),
-            snapshot: None,
-            prelude: 0,
-            len: 0,
-            compacted: 0,
-        }
+        Store::default()
     }
 
     /// Opens or creates the log of a run in a data directory, and reads its entries.
@@ -674,8 +665,10 @@ fn word(bytes: &[u8], offset: usize) -> u32 {
 mod tests {
     use super::*;
     use rumormill::base::keys::Signature;
+    use rumormill::consensus::genesis::Founding;
     use rumormill::consensus::ledger::Segment;
     use rumormill::subspace::projected_gradient::Gradient;
+    use tempfile::TempDir;
 
     const RUN: RunId = RunId([5; 32]);
 
@@ -692,11 +685,34 @@ mod tests {
         })
     }
 
-    fn founding() -> rumormill::consensus::genesis::Founding {
-        rumormill::consensus::genesis::Founding {
-            founders: Vec::new(),
-            signature: Signature([0; 64]),
-        }
+    fn own(height: u64) -> Entry {
+        let segment = Segment {
+            counts: vec![3],
+            bytes: vec![1, 2, 3],
+            closed: false,
+            tag: Gradient::Probe.into(),
+            signature: Signature([height as u8; 64]),
+        };
+        Entry::Own { height, segment }
+    }
+
+    /// An empty data directory, and the path of its log.
+    fn directory() -> (TempDir, PathBuf) {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(LOG_NAME);
+        (directory, path)
+    }
+
+    fn open(directory: &TempDir) -> Result<(Store, Vec<Logged>), StoreError> {
+        Store::open(directory.path(), RUN, Sync::Votes)
+    }
+
+    /// Appends entries to the log of a directory, and returns its bytes.
+    fn write(directory: &TempDir, entries: &[Entry]) -> Vec<u8> {
+        let (mut store, _) = open(directory).unwrap();
+        entries.iter().for_each(|entry| store.append(entry));
+        store.flush().unwrap();
+        std::fs::read(store.path).unwrap()
     }
 
     fn heights(store: &mut Store) -> Vec<(u64, u64)> {
@@ -705,20 +721,13 @@ mod tests {
 
     #[test]
     fn a_compacted_log_has_all_heights_and_only_the_last_own_records() {
-        let own = |height: u64| {
-            let segment = Segment {
-                counts: vec![3],
-                bytes: vec![1, 2, 3],
-                closed: false,
-                tag: Gradient::Probe.into(),
-                signature: Signature([height as u8; 64]),
-            };
-            Entry::Own { height, segment }
-        };
         let directory = tempfile::tempdir().unwrap();
-        let (on_disk, _) = Store::open(directory.path(), RUN, Sync::Votes).unwrap();
+        let (on_disk, _) = open(&directory).unwrap();
         for mut store in [on_disk, Store::memory()] {
-            store.append(&Entry::Founded(founding()));
+            store.append(&Entry::Founded(Founding {
+                founders: Vec::new(),
+                signature: Signature([0; 64]),
+            }));
             for height in 0..20 {
                 store.append(&own(height));
                 store.append(&certified(height));
@@ -739,7 +748,7 @@ mod tests {
             store.compact(10, None).unwrap();
             assert_eq!(heights(&mut store).len(), 21);
         }
-        let (mut store, entries) = Store::open(directory.path(), RUN, Sync::Votes).unwrap();
+        let (mut store, entries) = open(&directory).unwrap();
         let count =
             |wanted: fn(&Entry) -> bool| entries.iter().filter(|l| wanted(&l.entry)).count();
         assert_eq!(count(|entry| matches!(entry, Entry::Founded(_))), 1);
@@ -753,7 +762,7 @@ mod tests {
     #[test]
     fn a_reopened_log_is_only_rewritten_if_much_can_be_dropped() {
         let directory = tempfile::tempdir().unwrap();
-        let open = || Store::open(directory.path(), RUN, Sync::Votes).unwrap().0;
+        let open = || open(&directory).unwrap().0;
         let mut store = open();
         while store.len < 2 * COMPACTED_MIN {
             store.append(&certified(store.index.len() as u64));
@@ -788,66 +797,33 @@ mod tests {
 
     #[test]
     fn an_unfinished_entry_is_dropped_and_a_damaged_one_is_named() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join(LOG_NAME);
-        let (mut store, _) = Store::open(directory.path(), RUN, Sync::Votes).unwrap();
-        store.append(&certified(0));
-        store.append(&certified(1));
-        store.flush().unwrap();
-        drop(store);
-        let whole = std::fs::read(&path).unwrap();
+        let (directory, path) = directory();
+        let whole = write(&directory, &[certified(0), certified(1)]);
         std::fs::write(&path, &whole[..whole.len() - 3]).unwrap();
-        let (mut store, entries) = Store::open(directory.path(), RUN, Sync::Votes).unwrap();
-        assert_eq!(entries.len(), 1);
-        store.append(&certified(1));
-        store.flush().unwrap();
-        drop(store);
-        assert_eq!(std::fs::read(&path).unwrap(), whole);
+        assert_eq!(open(&directory).unwrap().1.len(), 1);
+        assert_eq!(write(&directory, &[certified(1)]), whole);
         let mut flipped = whole.clone();
         flipped[48 + ENTRY_HEADER_LEN] ^= 1;
         std::fs::write(&path, &flipped).unwrap();
-        let error = Store::open(directory.path(), RUN, Sync::Votes).map(|_| ()).unwrap_err();
+        let error = open(&directory).map(|_| ()).unwrap_err();
         assert!(error.to_string().contains("damaged at byte 48"), "{error}");
         assert_eq!(std::fs::read(&path).unwrap(), flipped);
     }
 
     /// A small log with entries of several kinds: its bytes and its entries.
-    fn small_log(path: &Path) -> (Vec<u8>, Vec<Logged>) {
-        let directory = path.parent().unwrap();
-        let (mut store, _) = Store::open(directory, RUN, Sync::Votes).unwrap();
-        let keys = rumormill::base::keys::Keys::simulated(1);
-        let limits = rumormill::consensus::ledger::SegmentLimits {
-            rounds: 2,
-            bytes_per_round: 8,
-            report: 0,
-        };
-        let context = rumormill::consensus::ledger::Context {
-            run: &RUN,
-            height: rumormill::base::id::Height(1),
-            scheme: keys.scheme(),
-            limits,
-        };
-        let segment =
-            Segment::sign(&context, &keys, Gradient::Probe.into(), vec![3], vec![1, 2, 3], false);
-        store.append(&certified(0));
-        store.append(&Entry::Own { height: 1, segment });
-        store.append(&certified(1));
-        store.flush().unwrap();
-        drop(store);
-        let (_, entries) = Store::open(directory, RUN, Sync::Votes).unwrap();
-        (std::fs::read(path).unwrap(), entries)
+    fn small_log(directory: &TempDir) -> (Vec<u8>, Vec<Logged>) {
+        (write(directory, &[certified(0), own(1), certified(1)]), open(directory).unwrap().1)
     }
 
     #[test]
     fn a_flipped_bit_anywhere_is_an_error_that_says_where_and_changes_nothing() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join(LOG_NAME);
-        let (whole, _) = small_log(&path);
+        let (directory, path) = directory();
+        let (whole, _) = small_log(&directory);
         for index in 0..whole.len() {
             let mut flipped = whole.clone();
             flipped[index] ^= 1 << (index % 8);
             std::fs::write(&path, &flipped).unwrap();
-            let error = Store::open(directory.path(), RUN, Sync::Votes).map(|_| ()).unwrap_err();
+            let error = open(&directory).map(|_| ()).unwrap_err();
             match (index, &error) {
                 (0..14, StoreError::Format { .. })
                 | (14..16, StoreError::Version { .. })
@@ -862,14 +838,13 @@ mod tests {
 
     #[test]
     fn a_log_cut_anywhere_keeps_its_whole_entries() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join(LOG_NAME);
-        let (whole, entries) = small_log(&path);
+        let (directory, path) = directory();
+        let (whole, entries) = small_log(&directory);
         for len in 0..whole.len() {
             for tail in [0, 1, 4096] {
                 let zeros = vec![0; tail];
                 std::fs::write(&path, [&whole[..len], &zeros].concat()).unwrap();
-                let opened = Store::open(directory.path(), RUN, Sync::Votes);
+                let opened = open(&directory);
                 if len < 48 && tail > 0 {
                     // A header with zeros names another run.
                     continue;
@@ -882,21 +857,16 @@ mod tests {
             }
         }
         std::fs::write(&path, [&whole[..], &[0; 4096]].concat()).unwrap();
-        let (_, kept) = Store::open(directory.path(), RUN, Sync::Votes).unwrap();
+        let (_, kept) = open(&directory).unwrap();
         assert_eq!(kept, entries, "zeros behind a whole log are dropped");
         assert_eq!(std::fs::read(&path).unwrap(), whole);
     }
 
     #[test]
     fn history_that_the_disk_changed_is_not_served() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join(LOG_NAME);
-        let (mut store, _) = Store::open(directory.path(), RUN, Sync::Votes).unwrap();
-        for height in 0..3 {
-            store.append(&certified(height));
-        }
-        store.flush().unwrap();
-        let mut bytes = std::fs::read(&path).unwrap();
+        let (directory, path) = directory();
+        let mut bytes = write(&directory, &[0, 1, 2].map(certified));
+        let (mut store, _) = open(&directory).unwrap();
         let (second, len) = (store.index[1].0 as usize, store.index[1].1);
         bytes[second + len - 1] ^= 1;
         std::fs::write(&path, &bytes).unwrap();
@@ -905,40 +875,32 @@ mod tests {
 
     #[test]
     fn a_damaged_log_is_cut_off_and_its_copy_kept() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join(LOG_NAME);
-        let (mut damaged, entries) = small_log(&path);
+        let (directory, path) = directory();
+        let (mut damaged, entries) = small_log(&directory);
         let index = damaged.len() - 1;
         damaged[index] ^= 1;
         for number in 1..3 {
             std::fs::write(&path, &damaged).unwrap();
-            let offset = match Store::open(directory.path(), RUN, Sync::Votes).map(|_| ()) {
+            let offset = match open(&directory).map(|_| ()) {
                 Err(StoreError::Damaged { offset, .. }) => offset,
                 other => panic!("{other:?}"),
             };
             let copy = cut_off(&path, offset).unwrap();
-            assert_eq!(
-                copy.file_name().unwrap().to_str(),
-                Some(&*format!("ledger.log.damaged-{number}"))
-            );
+            assert_eq!(copy, directory.path().join(format!("ledger.log.damaged-{number}")));
             assert_eq!(std::fs::read(copy).unwrap(), damaged);
-            let (_, kept) = Store::open(directory.path(), RUN, Sync::Votes).unwrap();
+            let (_, kept) = open(&directory).unwrap();
             assert_eq!(kept, entries[..2]);
         }
     }
 
     #[test]
     fn the_log_of_another_run_and_other_files_are_refused() {
-        let directory = tempfile::tempdir().unwrap();
-        drop(Store::open(directory.path(), RUN, Sync::Votes).unwrap());
+        let (directory, path) = directory();
+        drop(open(&directory).unwrap());
         let error = Store::open(directory.path(), RunId([6; 32]), Sync::Votes).map(|_| ());
         assert!(matches!(error, Err(StoreError::Run { .. })));
-        std::fs::write(
-            directory.path().join(LOG_NAME),
-            b"something else, and longer than a header",
-        )
-        .unwrap();
-        let error = Store::open(directory.path(), RUN, Sync::Votes).map(|_| ());
+        std::fs::write(path, b"something else, and longer than a header").unwrap();
+        let error = open(&directory).map(|_| ());
         assert!(matches!(error, Err(StoreError::Format { .. })));
     }
 }

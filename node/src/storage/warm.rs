@@ -204,7 +204,7 @@ mod tests {
     use rumormill::model::params::State;
 
     use super::*;
-    use crate::storage::export::Provenance;
+    use crate::storage::export::{self, Provenance};
 
     fn dataset(rows: std::ops::Range<u32>, content: Content) -> Arc<Dataset> {
         let row = |row: u32| {
@@ -218,9 +218,32 @@ mod tests {
         table(format!("x,z,y\n{}", rows.map(row).collect::<String>()), content)
     }
 
+    fn objective(model: &str, dataset: &Arc<Dataset>) -> TableModel {
+        TableModel::new(&model.parse().unwrap(), Arc::clone(dataset)).unwrap()
+    }
+
     fn base_model(model: &str, dataset: &Arc<Dataset>) -> State {
-        let objective = TableModel::new(&model.parse().unwrap(), Arc::clone(dataset)).unwrap();
+        let objective = objective(model, dataset);
         State::from_base(objective.tensors(), objective.base(3)).unwrap()
+    }
+
+    /// The model of a state, as its file has it.
+    fn exported(model: &str, dataset: &Dataset, state: &State) -> Exported {
+        let origin = Provenance { model: model.into(), ..Provenance::default() };
+        Exported::parse(&export::encode(&origin, dataset, state).unwrap()).unwrap()
+    }
+
+    /// The base model on the first rows, and the model with which a run on the second ones begins.
+    fn continued(model: &str, first: &Arc<Dataset>, second: &Arc<Dataset>) -> [Exported; 2] {
+        let earlier = exported(model, first, &base_model(model, first));
+        let base = parameters(&earlier, second, base_model(model, second).layout()).unwrap();
+        let tensors = objective(model, second).tensors();
+        let again = exported(model, second, &State::from_base(tensors, base).unwrap());
+        [earlier, again]
+    }
+
+    fn said(model: &Exported, row: &[f64]) -> String {
+        format!("{:.3?}", model.predict_row(row).unwrap())
     }
 
     fn table(text: String, content: Content) -> Arc<Dataset> {
@@ -238,21 +261,11 @@ mod tests {
     fn on_other_rows_the_model_says_the_same() {
         for (model, content) in [("mlp:5", Content::Classes), ("regression:4", Content::Targets)] {
             let (first, second) = (dataset(0..60, content), dataset(20..90, content));
-            let spec = model.parse().unwrap();
-            let objective = TableModel::new(&spec, Arc::clone(&first)).unwrap();
-            let state = State::from_base(objective.tensors(), objective.base(3)).unwrap();
-            let origin =
-                Provenance { run: String::new(), round: 0, model: model.into(), fixed: None };
-            let earlier = Exported::raw(&origin, &first, &state).unwrap();
-            let objective = TableModel::new(&spec, Arc::clone(&second)).unwrap();
-            let base = parameters(&earlier, &second, state.layout()).unwrap();
-            let again = State::from_base(objective.tensors(), base).unwrap();
-            let again = Exported::raw(&origin, &second, &again).unwrap();
+            let [earlier, again] = continued(model, &first, &second);
             for row in [[1.0, 25.0], [30.0, 80.0]] {
-                let [a, b] = [&earlier, &again]
-                    .map(|model| format!("{:.3?}", model.predict_row(&row).unwrap()));
-                assert_eq!(a, b, "{model}");
+                assert_eq!(said(&earlier, &row), said(&again, &row), "{model}");
             }
+            let (objective, state) = (objective(model, &second), base_model(model, &first));
             assert!(
                 objective.quality(&state, Split::Test, &mut Scratch::default()).loss.is_finite()
             );
@@ -270,16 +283,7 @@ mod tests {
             table(format!("tree,x,y\n{}", (0..60).map(row).collect::<String>()), Content::Classes)
         };
         let (first, second) = (trees(&["ash", "elm", "fir"]), trees(&["elm", "oak"]));
-        let origin =
-            Provenance { run: String::new(), round: 0, model: "mlp:5".into(), fixed: None };
-        let earlier = Exported::raw(&origin, &first, &base_model("mlp:5", &first)).unwrap();
-        let base = parameters(&earlier, &second, base_model("mlp:5", &second).layout()).unwrap();
-        let tensors =
-            TableModel::new(&"mlp:5".parse().unwrap(), Arc::clone(&second)).unwrap().tensors();
-        let again =
-            Exported::raw(&origin, &second, &State::from_base(tensors, base).unwrap()).unwrap();
-        let said =
-            |model: &Exported, row: &[f64]| format!("{:.3?}", model.predict_row(row).unwrap());
+        let [earlier, again] = continued("mlp:5", &first, &second);
         assert_eq!(said(&earlier, &[0.0, 1.0, 0.0, 9.0]), said(&again, &[0.0, 9.0]));
         assert!(forgotten(&earlier, &second).unwrap().contains("\"ash\" in column \"tree\""));
     }

@@ -66,8 +66,7 @@ fn attention_has_the_grads_of_its_definition() {
 fn shaken(files: &Files, spec: &str, data: &Dataset) -> (LanguageModel, State, Vec<f32>) {
     let (model, mut state) = joined(files, spec, data).unwrap();
     step(&mut state, 0.05);
-    let mut params = vec![0.0; state.layout().dim()];
-    state.write(None, &mut params);
+    let params = state.to_vec();
     (model, state, params)
 }
 
@@ -125,8 +124,7 @@ fn gradients_are_the_differences_of_the_loss() {
         // Near a kink of ReLU, finite differences are not derivatives.
         ("opt-gelu", "classify;train=.*layer_norm.*|.*fc1.*|.*embed_positions.*;"),
     ] {
-        let files =
-            folder_files(model_type, if model_type.contains("bert") { "" } else { "model." });
+        let files = usual_files(model_type);
         let (spec, data) = match settings.starts_with("causal") {
             true => (format!("{settings}tokens=22"), passages()),
             false => (format!("{settings}labels=pos:good,neg:bad;tokens=22"), texts.clone()),
@@ -177,7 +175,7 @@ fn gradients_do_not_depend_on_threads_or_on_what_is_kept() {
         ("llama", format!("classify;{WORDS}")),
         ("qwen2", "causal;tokens=24".into()),
     ] {
-        let files = folder_files(model_type, if model_type == "bert" { "" } else { "model." });
+        let files = usual_files(model_type);
         let data = if settings.starts_with("causal") { passages() } else { dataset(ROWS) };
         let (model, state, params) = shaken(&files, &settings, &data);
         // The same few texts, repeated until they have more tokens than one pass.
@@ -209,8 +207,7 @@ fn gradients_do_not_depend_on_threads_or_on_what_is_kept() {
 fn memory_is_that_of_the_gradient_and_grows_with_rows_and_trained_layers() {
     let files = folder_files("bert", "");
     let memory = |train: &str, rows: usize| {
-        let spec = format!("classify;train={train};{WORDS}");
-        let (model, state) = joined(&files, &spec, &dataset(ROWS)).unwrap();
+        let (model, state) = classifier(&files, &format!("train={train};"));
         model.grads_memory(rows) - 4 * state.layout().dim()
     };
     assert!(memory(".*", 1) < memory(".*", 2));

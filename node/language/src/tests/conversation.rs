@@ -68,19 +68,9 @@ fn a_model_without_a_template_gets_the_one_of_its_training() {
     assert_eq!(asked, "Is 4 even?\n");
 }
 
-/// A dataset of conversations, which are also the held-out ones.
-fn talks(json: &str) -> Dataset {
-    let raw = text::conversations(
-        &DataFile::new(json.as_bytes().to_vec(), Some(FileFormat::Jsonl)),
-        true,
-    )
-    .unwrap();
-    Dataset::assemble("talks", raw.clone(), Some(raw)).unwrap()
-}
-
 fn loss(files: &Files, spec: &str, data: &Dataset) -> f64 {
     let (model, state) = joined(files, spec, data).unwrap();
-    model.quality(&state, Split::Test, &mut Scratch::default()).loss
+    held_out_loss(&model, &state)
 }
 
 /// The sum of the losses of a whole text is that of its beginning and that of the rest.
@@ -89,17 +79,18 @@ fn only_the_tokens_of_answers_count() {
     let files = folder_files("llama", "model.");
     let loss_of = |text: &str| loss(&files, "causal", &dataset(&format!("{text}\ta\n{text}\tb\n")));
     let expected = (5.0 * loss_of("a good film it was") - 3.0 * loss_of("a good film")) / 2.0;
-    let asked = talks(r#"{"prompt": "a good film", "completion": "it was"}"#);
+    let asked = talks(r#"{"prompt": "a good film", "completion": "it was"}"#, true);
     let found = loss(&files, "chat", &asked);
     assert!((found - expected).abs() < ROUNDING, "{found}, not {expected}");
-    let whole = loss(&files, "chat", &talks(r#"{"text": "a good film it was"}"#));
+    let whole = loss(&files, "chat", &talks(r#"{"text": "a good film it was"}"#, true));
     assert!((whole - loss_of("a good film it was")).abs() < ROUNDING);
 }
 
 #[test]
 fn a_long_conversation_keeps_its_first_answer() {
     let files = folder_files("llama", "model.");
-    let asked = talks(r#"{"prompt": "a very good film it was not", "completion": "bad film bad"}"#);
+    let asked =
+        talks(r#"{"prompt": "a very good film it was not", "completion": "bad film bad"}"#, true);
     let (model, _) = joined(&files, "chat;tokens=4", &asked).unwrap();
     assert_eq!(tokens_of(&model, 0), [8, 3, 5, 3]);
     assert_eq!(weights_of(&model, 0), [0.0, 1.0, 1.0, 1.0]);
@@ -110,7 +101,7 @@ fn a_long_conversation_keeps_its_first_answer() {
 fn a_backward_pass_has_the_grads_of_weighted_losses() {
     let files = folder_files("qwen2", "model.");
     let rows = "{\"prompt\": \"a good film\", \"completion\": \"it was\"}\n{\"text\": \"not a bad film\"}\n";
-    let (model, state) = joined(&files, "chat", &talks(rows)).unwrap();
+    let (model, state) = joined(&files, "chat", &talks(rows, true)).unwrap();
     let batch = [0, 1];
     let mut scratch = Scratch::default();
     let mut gradient = vec![0.0; state.layout().dim()];
@@ -118,11 +109,7 @@ fn a_backward_pass_has_the_grads_of_weighted_losses() {
     let direct = model.losses(&state, &[None], &batch, &mut scratch)[0];
     assert!((loss - direct).abs() < ROUNDING, "{loss} {direct}");
     // The last word's output row is no answer's target, but the softmax of every counted token moves it.
-    let params: Vec<f32> = {
-        let mut params = vec![0.0; gradient.len()];
-        state.write(None, &mut params);
-        params
-    };
+    let params = state.to_vec();
     let norm: f32 = gradient.iter().map(|grad| grad * grad).sum::<f32>().sqrt();
     let step = 1e-2 / norm;
     let shifted = |sign: f32| -> Vec<f32> {

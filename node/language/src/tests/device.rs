@@ -1,19 +1,16 @@
 //! Two ways of computing the same losses: half a layer at a time, and all weights at once, as on a device.
 
+use rumormill::model::objective::device::Device;
+
 use super::*;
 
 /// Two lists of results on a device: losses at both ends of a probe with the qualities, and hidden states or logits.
-fn measured(
-    files: &Files,
-    spec: &str,
-    data: &Dataset,
-    device: rumormill::model::objective::device::Device,
-) -> [Vec<f32>; 2] {
+fn measured(files: &Files, spec: &str, data: &Dataset, device: Device) -> [Vec<f32>; 2] {
     let (folder, settings) = (read(files, "m").unwrap(), spec.parse().unwrap());
     let model = LanguageModel::on(device, &folder, &settings, data).unwrap();
     let mut state = State::from_base(model.tensors(), model.base(1)).unwrap();
     step(&mut state, 1e-3);
-    let direction = Direction::new(&RunId([3; 32]), Round(1), Slot(0));
+    let direction = direction(1);
     let mut scratch = Scratch::default();
     let (plus, minus) = probe(&model, &state, &direction, &[1, 0, 3, 2, 1], &mut scratch);
     let mut losses = vec![plus as f32, minus as f32];
@@ -81,9 +78,8 @@ fn compare(ways: [Way<'_>; 2]) {
 
 #[test]
 fn all_weights_of_an_end_at_once_give_the_losses_of_half_by_half() {
-    let by_half = |files: &Files, spec: &str, data: &Dataset| {
-        measured(files, spec, data, rumormill::model::objective::device::Device::Cpu)
-    };
+    let by_half =
+        |files: &Files, spec: &str, data: &Dataset| measured(files, spec, data, Device::Cpu);
     compare([&by_half, &|files, spec, data| {
         view::WHOLE.set(true);
         let measured = by_half(files, spec, data);
@@ -99,10 +95,7 @@ fn a_device_measures_what_main_memory_does() {
     let on = |device| {
         move |files: &Files, spec: &str, data: &Dataset| measured(files, spec, data, device)
     };
-    compare([
-        &on(rumormill::model::objective::device::Device::Cpu),
-        &on(rumormill::model::objective::device::Device::Cuda(0)),
-    ]);
+    compare([&on(Device::Cpu), &on(Device::Cuda(0))]);
 }
 
 #[cfg(feature = "cuda")]
@@ -116,18 +109,14 @@ fn a_device_follows_updates_that_it_is_told_of_and_others() {
     ] {
         let files = folder_files(model_type, prefix);
         let data = if spec.starts_with("causal") { passages() } else { dataset(ROWS) };
-        let losses = [
-            rumormill::model::objective::device::Device::Cpu,
-            rumormill::model::objective::device::Device::Cuda(0),
-        ]
-        .map(|device| {
+        let losses = [Device::Cpu, Device::Cuda(0)].map(|device| {
             let (folder, spec) = (read(&files, "m").unwrap(), spec.parse().unwrap());
             let model = LanguageModel::on(device, &folder, &spec, &data).unwrap();
             let mut state = State::from_base(model.tensors(), model.base(1)).unwrap();
             let mut scratch = Scratch::default();
             let mut losses = Vec::new();
             for round in 0..3 {
-                let direction = Direction::new(&RunId([3; 32]), Round(round), Slot(0));
+                let direction = direction(round);
                 let (plus, minus) = probe(&model, &state, &direction, &[1, 0, 2], &mut scratch);
                 losses.extend([plus as f32, minus as f32]);
                 let before = state.mark();

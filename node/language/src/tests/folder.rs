@@ -32,8 +32,7 @@ fn tuned_weights_survive_export_under_the_folders_names() {
 fn weights_that_are_not_trained_count_in_the_identity() {
     let files = folder_files("bert", "");
     let hash = |files: &Files, train: &str| {
-        let (model, state) =
-            joined(files, &format!("classify;train={train};{WORDS}"), &dataset(ROWS)).unwrap();
+        let (model, state) = classifier(files, &format!("train={train};"));
         (model.fixed_hash().unwrap(), state.hash())
     };
     let mut other = weights(&config("bert"), "");
@@ -48,7 +47,7 @@ fn weights_that_are_not_trained_count_in_the_identity() {
 #[test]
 fn labels_can_be_flipped() {
     let files = folder_files("bert", "");
-    let (model, state) = joined(&files, &format!("classify;{WORDS}"), &dataset(ROWS)).unwrap();
+    let (model, state) = classifier(&files, "");
     let flipped = model.with_flipped_labels().unwrap();
     let quality =
         |model: &dyn Objective, split| model.quality(&state, split, &mut Scratch::default());
@@ -165,7 +164,7 @@ fn settings_that_do_not_fit_the_model_or_the_data_are_refused() {
 #[test]
 fn tokens_without_an_embedding_matter_only_where_a_text_or_a_label_has_them() {
     for model_type in ["bert", "llama"] {
-        let mut files = folder_files(model_type, if model_type == "bert" { "" } else { "model." });
+        let mut files = usual_files(model_type);
         let read = |files: &Files, rows: &str, good: &str| {
             let spec = format!("classify;tokens=24;labels=pos:{good},neg:bad");
             let (model, state) = joined(files, &spec, &dataset(rows)).map_err(|e| e.to_string())?;

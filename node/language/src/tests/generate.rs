@@ -28,12 +28,7 @@ fn completions_are_those_of_transformers() {
     let golden: Value = serde_json::from_str(include_str!("completions.json")).unwrap();
     for model_type in ["llama", "mistral", "qwen2", "qwen3"] {
         let files = folder_files(model_type, "model.");
-        if let Some(folder) = std::env::var_os("RUMORMILL_MODELS") {
-            let folder = Path::new(&folder).join(model_type);
-            std::fs::create_dir_all(&folder).unwrap();
-            for (path, bytes) in &files {
-                std::fs::write(folder.join(path.file_name().unwrap()), bytes).unwrap();
-            }
+        if let Some(folder) = write_for_python(model_type, &files) {
             std::fs::write(folder.join("prompts.json"), json!(PROMPTS).to_string()).unwrap();
             continue;
         }
@@ -47,7 +42,7 @@ fn completions_are_those_of_transformers() {
 #[test]
 fn opt_writes_the_token_that_a_training_pass_finds_most_likely() {
     let files = folder_files("opt", "model.");
-    let (model, state) = joined(&files, &format!("classify;{WORDS}"), &dataset(ROWS)).unwrap();
+    let (model, state) = classifier(&files, "");
     for row in 0..4 {
         let logits = outputs_of(&model, &state, row);
         let best = (0..logits.len()).max_by(|a, b| logits[*a].total_cmp(&logits[*b])).unwrap();

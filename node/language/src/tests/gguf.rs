@@ -2,8 +2,6 @@
 
 use std::ops::ControlFlow;
 
-use candle_core::quantized::GgmlDType;
-
 use super::*;
 use crate::chat_template::ChatTemplate;
 use crate::gguf::{Gguf, Value as Known};
@@ -171,13 +169,8 @@ fn adapters_are_read_back() {
     plain.adapt(Path::new("a"), &look).unwrap();
     assert_eq!(write(&plain), write(&trained));
     let mut other = Generator::new(&read(&file(QWEN2), "m").unwrap()).unwrap();
-    assert!(
-        other
-            .adapt(Path::new("nowhere"), &look)
-            .unwrap_err()
-            .to_string()
-            .contains("adapter_config")
-    );
+    let error = other.adapt(Path::new("nowhere"), &look).unwrap_err().to_string();
+    assert!(error.contains("adapter_config"), "{error}");
 }
 
 #[test]
@@ -241,11 +234,5 @@ fn a_file_that_is_not_supported_says_what_helps() {
     bytes[offset + 20] = 23;
     let error = read(&file(&bytes), "m").err().unwrap().to_string();
     assert!(error.contains("blk.0.attn_k.weight has number type 23") && error.contains("Q4_K"));
-    assert_eq!(gguf_type(&bytes[..offset]), None);
-}
-
-/// The type of the first tensor, if the header can be read.
-fn gguf_type(bytes: &[u8]) -> Option<GgmlDType> {
-    let gguf = Gguf::read(&mut io::Cursor::new(bytes)).ok()?;
-    gguf.tensors.values().next().map(|stored| stored.dtype)
+    assert!(Gguf::read(&mut io::Cursor::new(&bytes[..offset])).is_err());
 }

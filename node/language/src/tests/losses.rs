@@ -5,15 +5,12 @@ use crate::objective::inspect::words_of;
 
 #[test]
 fn a_sliding_window_hides_what_is_far_back() {
-    let files = folder_files("mistral", "model.");
-    let (model, state) = joined(&files, &format!("classify;{WORDS}"), &dataset(ROWS)).unwrap();
-    let wide = {
-        let mut config = config("mistral");
-        config["sliding_window"] = Value::Null;
-        let mut files = files.clone();
-        files.insert("m/config.json".into(), config.to_string().into_bytes());
-        joined(&files, &format!("classify;{WORDS}"), &dataset(ROWS)).unwrap()
-    };
+    let mut files = folder_files("mistral", "model.");
+    let (model, state) = classifier(&files, "");
+    let mut config = config("mistral");
+    config["sliding_window"] = Value::Null;
+    files.insert("m/config.json".into(), config.to_string().into_bytes());
+    let wide = classifier(&files, "");
     // This text has three tokens and a mark, so the window covers it. Only longer texts give a difference.
     close(&outputs_of(&model, &state, 2), &outputs_of(&wide.0, &wide.1, 2), "short");
     assert_ne!(outputs_of(&model, &state, 3), outputs_of(&wide.0, &wide.1, 3));
@@ -27,9 +24,7 @@ fn losses_of_ends(
     batch: &[u32],
 ) -> (f64, f64) {
     let layout = state.layout();
-    let mut ends = [vec![0.0; layout.dim()], vec![0.0; layout.dim()]];
-    let [plus, minus] = &mut ends;
-    write_ends(state, direction, [plus, minus]);
+
     let loss = |params: Vec<f32>| {
         let units = layout
             .tensors()
@@ -41,7 +36,7 @@ fn losses_of_ends(
         // Two ends, because their number decides how threads share the texts, and so the last bits.
         model.losses(&end, &[None; 2], batch, &mut Scratch::default())[0]
     };
-    ends.map(loss).into()
+    params_at_ends(state, direction).map(loss).into()
 }
 
 #[test]
@@ -52,7 +47,7 @@ fn a_probe_is_the_losses_at_the_ends_and_the_same_every_time() {
         let data = if spec == "causal" { passages() } else { dataset(ROWS) };
         let words = if spec == "causal" { "tokens=24" } else { WORDS };
         let (model, state) = joined(&files, &format!("{spec};{words}"), &data).unwrap();
-        let direction = Direction::new(&RunId([3; 32]), Round(1), Slot(0));
+        let direction = direction(1);
         let mut scratch = Scratch::default();
         let batch = [1, 0, 1];
         let probed = probe(&model, &state, &direction, &batch, &mut scratch);
@@ -67,13 +62,12 @@ fn a_probe_is_the_losses_at_the_ends_and_the_same_every_time() {
 #[test]
 fn what_earlier_probes_left_is_never_read() {
     for model_type in ["bert", "roberta", "distilbert", "modernbert", "llama", "qwen2", "opt"] {
-        let prefix = if model_type.contains("bert") { "" } else { "model." };
-        let files = folder_files(model_type, prefix);
-        let fresh = || joined(&files, &format!("classify;{WORDS}"), &dataset(ROWS)).unwrap();
+        let files = usual_files(model_type);
+        let fresh = || classifier(&files, "");
         let (model, state) = fresh();
         let mut scratch = Scratch::default();
         for (round, batch) in [&[2][..], &[1, 2], &[0, 3], &[2, 0]].into_iter().enumerate() {
-            let direction = Direction::new(&RunId([3; 32]), Round(round as u64), Slot(0));
+            let direction = direction(round as u64);
             let used = probe(&model, &state, &direction, batch, &mut scratch);
             let new = probe(&model, &state, &direction, batch, &mut Scratch::default());
             let whole = losses_of_ends(&model, &state, &direction, batch);
@@ -90,10 +84,8 @@ fn both_ends_of_a_large_tensor_are_written_in_chunks_as_in_one() {
     let base: Vec<f32> = (0..70_000).map(|index| index as f32 / 7e4).collect();
     let specs = vec![TensorSpec::new("a", &[690, 100]), TensorSpec::new("b", &[1_000])];
     let state = State::from_base(specs, base).unwrap();
-    let direction = Direction::new(&RunId([3; 32]), Round(1), Slot(0));
-    let mut ends = [vec![0.0; 70_000], vec![0.0; 70_000]];
-    let [plus, minus] = &mut ends;
-    write_ends(&state, &direction, [plus, minus]);
+    let direction = direction(1);
+    let ends = params_at_ends(&state, &direction);
     let room = candle_core::Tensor::zeros((2, 70_100), DType::F32, &Device::Cpu).unwrap();
     let places = [(1, 10, 1_000), (0, 1_064, 69_000)];
     let places = places.map(|(tensor, start, len)| Place { tensor, start, len });
@@ -106,24 +98,19 @@ fn both_ends_of_a_large_tensor_are_written_in_chunks_as_in_one() {
         })
     };
     assert_eq!(write(Source { state: &state, ends: &ends_of(&direction) }), ends);
-    let mut view = vec![0.0; 70_000];
-    state.write(None, &mut view);
+
     let [_, minus] = ends;
-    assert_eq!(write(Source::new(&state)), [view, minus]);
+    assert_eq!(write(Source::new(&state)), [state.to_vec(), minus]);
 }
 
 /// There are more rows than one thread writes at a time, and some of them are neighbors.
 #[test]
 fn rows_of_a_table_are_those_of_the_whole() {
     for model_type in ["bert", "llama"] {
-        let prefix = if model_type == "bert" { "" } else { "model." };
-        let files = folder_files(model_type, prefix);
-        let (model, state) = joined(&files, &format!("classify;{WORDS}"), &dataset(ROWS)).unwrap();
-        let direction = Direction::new(&RunId([3; 32]), Round(1), Slot(0));
-        let dim = state.layout().dim();
-        let [mut plus, mut minus, mut view] = [vec![0.0; dim], vec![0.0; dim], vec![0.0; dim]];
-        write_ends(&state, &direction, [&mut plus, &mut minus]);
-        state.write(None, &mut view);
+        let files = usual_files(model_type);
+        let (model, state) = classifier(&files, "");
+        let direction = direction(1);
+        let ([plus, minus], view) = (params_at_ends(&state, &direction), state.to_vec());
         let is_words = |name: &str| {
             name.ends_with("word_embeddings.weight") || name.ends_with("embed_tokens.weight")
         };
@@ -145,12 +132,11 @@ fn rows_of_a_table_are_those_of_the_whole() {
 #[test]
 fn losses_do_not_depend_on_how_many_threads_share_the_texts() {
     for (model_type, spec) in [("bert", "classify"), ("llama", "classify"), ("qwen2", "causal")] {
-        let prefix = if model_type == "bert" { "" } else { "model." };
-        let files = folder_files(model_type, prefix);
+        let files = usual_files(model_type);
         let data = if spec == "causal" { passages() } else { dataset(ROWS) };
         let words = if spec == "causal" { "tokens=24" } else { WORDS };
         let (model, state) = joined(&files, &format!("{spec};{words}"), &data).unwrap();
-        let direction = Direction::new(&RunId([3; 32]), Round(0), Slot(0));
+        let direction = direction(0);
         let losses = |threads: usize, batch: &[u32]| {
             let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
             pool.install(|| probe(&model, &state, &direction, batch, &mut Scratch::default()))
@@ -200,12 +186,9 @@ fn a_loss_that_is_none_is_none_wherever_it_is_computed() {
 #[test]
 fn packed_texts_do_not_see_each_other() {
     let files = folder_files("bert", "");
-    let (model, state) = joined(&files, &format!("classify;{WORDS}"), &dataset(ROWS)).unwrap();
-    let direction = Direction::new(&RunId([3; 32]), Round(0), Slot(0));
-    let loss = |batch: &[u32]| {
-        let mut scratch = Scratch::default();
-        probe(&model, &state, &direction, batch, &mut scratch).0
-    };
+    let (model, state) = classifier(&files, "");
+    let loss =
+        |batch: &[u32]| probe(&model, &state, &direction(0), batch, &mut Scratch::default()).0;
     let alone: f64 = (0..4).map(|row| loss(&[row])).sum();
     assert!((loss(&[0, 1, 2, 3]) - alone / 4.0).abs() < ROUNDING);
 }
@@ -214,10 +197,8 @@ fn packed_texts_do_not_see_each_other() {
 fn a_budget_of_tokens_leaves_rows_out() {
     let files = folder_files("bert", "");
     let probed = |spec: &str, batch: &[u32]| {
-        let (model, state) =
-            joined(&files, &format!("classify;{spec}{WORDS}"), &dataset(ROWS)).unwrap();
-        let direction = Direction::new(&RunId([3; 32]), Round(0), Slot(0));
-        probe(&model, &state, &direction, batch, &mut Scratch::default())
+        let (model, state) = classifier(&files, spec);
+        probe(&model, &state, &direction(0), batch, &mut Scratch::default())
     };
     // Each text has six tokens, including its marks.
     assert_eq!(probed("budget=12;", &[0, 1, 2]), probed("", &[0, 1]));
@@ -227,9 +208,8 @@ fn a_budget_of_tokens_leaves_rows_out() {
 #[test]
 fn frozen_layers_are_computed_once_and_give_the_same_losses() {
     let files = folder_files("bert", "");
-    let data = dataset(ROWS);
     let quality = |train: &str| {
-        let (model, state) = joined(&files, &format!("classify;{train}{WORDS}"), &data).unwrap();
+        let (model, state) = classifier(&files, train);
         let mut scratch = Scratch::default();
         let first = model.quality(&state, Split::Train, &mut scratch);
         assert_eq!(first, model.quality(&state, Split::Train, &mut scratch), "{train}");
@@ -247,9 +227,8 @@ fn frozen_layers_are_computed_once_and_give_the_same_losses() {
 fn adapters_start_at_the_base_and_are_multiplied_out() {
     for (model_type, prefix) in [("bert", "bert."), ("llama", "model."), ("distilbert", "")] {
         let files = folder_files(model_type, prefix);
-        let spec = format!("classify;lora=2;{WORDS}");
-        let (plain, base) = joined(&files, &format!("classify;{WORDS}"), &dataset(ROWS)).unwrap();
-        let (tuned, mut state) = joined(&files, &spec, &dataset(ROWS)).unwrap();
+        let (plain, base) = classifier(&files, "");
+        let (tuned, mut state) = classifier(&files, "lora=2;");
         let mut scratch = Scratch::default();
         let loss = |model: &LanguageModel, state: &State, scratch: &mut Scratch| {
             model.quality(state, Split::Test, scratch).loss
@@ -262,8 +241,7 @@ fn adapters_start_at_the_base_and_are_multiplied_out() {
         let after = loss(&tuned, &state, &mut scratch);
         assert!((after - start).abs() > 1e-4, "{model_type}");
         let exported = exported(&files, &tuned, &state);
-        let (again, state) =
-            joined(&exported, &format!("classify;{WORDS}"), &dataset(ROWS)).unwrap();
+        let (again, state) = classifier(&exported, "");
         assert!((loss(&again, &state, &mut scratch) - after).abs() < 1e-5, "{model_type}");
     }
 }

@@ -19,12 +19,7 @@ fn rewarded(reward: &str) -> (RewardedModel, State) {
     let files = folder_files("llama", "model.");
     let folder = read(&files, "m").unwrap();
     let rows = "{\"prompt\": \"a film\"}\n{\"prompt\": \"it was\"}\n{\"text\": \"not\"}\n";
-    let raw = text::conversations(
-        &DataFile::new(rows.as_bytes().to_vec(), Some(FileFormat::Jsonl)),
-        false,
-    )
-    .unwrap();
-    let data = Dataset::assemble("prompts", raw.clone(), Some(raw)).unwrap();
+    let data = talks(rows, false);
     let spec: LanguageSpec = format!("chat;answer=4;samples=8;reward={reward}").parse().unwrap();
     let scorer = scorer(spec.reward.as_ref().unwrap(), None).unwrap();
     let model = RewardedModel::new(Device::Cpu, &folder, &spec, &data, scorer).unwrap();
@@ -65,14 +60,8 @@ fn a_written_minibatch_can_be_repeated_and_both_ways_measure_the_same() {
     let mut grads = |seed, gradient| {
         let minibatch = model.minibatch(&state, &drawn, seed, &mut scratch);
         let (on, rows) = minibatch.or(&model, &drawn).expect("some answers are worth more");
-        projected_gradients(
-            on,
-            &state,
-            Directions { frames: &FRAMES, round: Round(3), slots: &slots },
-            gradient,
-            &rows,
-            &mut scratch,
-        )
+        let way = Directions { frames: &FRAMES, round: Round(3), slots: &slots };
+        projected_gradients(on, &state, way, gradient, &rows, &mut scratch)
     };
     let exact = grads(5, Gradient::Backprop);
     assert_eq!(exact, grads(5, Gradient::Backprop));

@@ -5,13 +5,8 @@ use super::*;
 /// Compares the loss of held-out texts with that of transformers for the same folder. If `RUMORMILL_MODELS` names a
 /// folder, writes the model there instead, for `losses.py`.
 fn compare_with_transformers(name: &str, files: &Files, model: &LanguageModel, state: &State) {
-    let loss = model.quality(state, Split::Test, &mut Scratch::default()).loss;
-    if let Some(folder) = std::env::var_os("RUMORMILL_MODELS") {
-        let folder = Path::new(&folder).join(name);
-        std::fs::create_dir_all(&folder).unwrap();
-        for (path, bytes) in files {
-            std::fs::write(folder.join(path.file_name().unwrap()), bytes).unwrap();
-        }
+    let loss = held_out_loss(model, state);
+    if let Some(folder) = write_for_python(name, files) {
         let rows: Vec<Vec<u32>> = (0..4).map(|row| tokens_of(model, row)).collect();
         let texts = match files.contains_key(Path::new("m/mean_classifier.py")) {
             true => json!({ "rows": rows, "labels": [1, 0, 0, 1] }),
@@ -101,8 +96,7 @@ fn transformers_computes_the_classes_of_an_export() {
         compare_with_transformers(name, &files, &model, &state);
         // Training continues from the same classifier.
         let (again, start) = joined(&files, &spec, &dataset(ROWS)).unwrap();
-        let losses = [(&model, &state), (&again, &start)]
-            .map(|(model, state)| model.quality(state, Split::Test, &mut Scratch::default()).loss);
+        let losses = [held_out_loss(&model, &state), held_out_loss(&again, &start)];
         assert!((losses[0] - losses[1]).abs() < ROUNDING, "{name}: {losses:?}");
         assert!(again.notes().len() == 1, "{:?}", again.notes());
     }
@@ -119,10 +113,8 @@ fn a_classifier_of_another_program_or_for_other_labels_is_not_taken() {
     named.push(("classifier.bias".into(), vec![3], vec![0.5; 3]));
     files.insert("m/model.safetensors".into(), safetensors(&named));
     let (model, mut state) = joined(&files, spec, &dataset(ROWS)).unwrap();
-    let loss = |model: &LanguageModel, state: &State| {
-        model.quality(state, Split::Test, &mut Scratch::default()).loss
-    };
-    assert!((loss(&model, &state) - 2f64.ln()).abs() < 1e-6);
+
+    assert!((held_out_loss(&model, &state) - 2f64.ln()).abs() < 1e-6);
     assert!(model.notes()[1].contains("not made by rumormill"), "{:?}", model.notes());
     step(&mut state, 0.05);
     let files = exported(&files, &model, &state);
@@ -130,7 +122,7 @@ fn a_classifier_of_another_program_or_for_other_labels_is_not_taken() {
     assert!(read(&files, "m").unwrap().names().all(|name| !name.starts_with("classifier")));
     let other = dataset(&ROWS.replace("neg", "bad"));
     let (model, state) = joined(&files, spec, &other).unwrap();
-    assert!((loss(&model, &state) - 2f64.ln()).abs() < 1e-6);
+    assert!((held_out_loss(&model, &state) - 2f64.ln()).abs() < 1e-6);
     assert!(model.notes()[1].contains("labels neg, pos"), "{:?}", model.notes());
     assert_eq!(joined(&plain, spec, &other).unwrap().0.notes().len(), 1);
 }
