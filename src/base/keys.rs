@@ -9,14 +9,9 @@ use ed25519_dalek::{Signature as Ed25519Signature, Signer, SigningKey, Verifying
 use crate::id::NodeId;
 
 /// A signature over a 32-byte statement digest.
-#[derive(Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, Encode, Decode, derive_more::Debug)]
+#[debug("Signature({}…)", hex::encode(&_0[..2]))]
 pub struct Signature(pub [u8; 64]);
-
-impl std::fmt::Debug for Signature {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Signature({:02x}{:02x}…)", self.0[0], self.0[1])
-    }
-}
 
 /// How statements are signed. All nodes of a run use the same scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@
 //! heights than the new run includes.
 
 use bincode::{Decode, Encode};
+use hex::FromHex;
 use serde::{Deserialize, Serialize};
 
 use crate::base::id::{NodeId, RunId};
@@ -82,24 +83,16 @@ impl TryFrom<String> for Continuation {
     type Error = String;
 
     fn try_from(text: String) -> Result<Continuation, String> {
-        let wrong =
-            || format!("'{}' is not RUN:HEIGHT or RUN:HEIGHT:SIGNATURE", text.escape_debug());
-        let bytes = |digits: &str| hex::decode(digits).ok();
-        let mut parts = text.split(':');
-        let run = parts.next().and_then(bytes).and_then(|bytes| bytes.try_into().ok());
-        let height = parts.next().and_then(|height| height.parse().ok());
-        let signature =
-            parts.next().map(|digits| bytes(digits).and_then(|bytes| bytes.try_into().ok()));
-        let signature = match signature {
-            None => None,
-            Some(bytes) => Some(Signature(bytes.ok_or_else(wrong)?)),
+        let parse = || {
+            let mut parts = text.splitn(3, ':');
+            let run = RunId(FromHex::from_hex(parts.next()?).ok()?);
+            let height = parts.next()?.parse().ok()?;
+            let signature = parts.next().map(FromHex::from_hex).transpose().ok()?.map(Signature);
+            Some(Continuation { run, height, signature })
         };
-        match (run, height, parts.next()) {
-            (Some(run), Some(height), None) => {
-                Ok(Continuation { run: RunId(run), height, signature })
-            }
-            _ => Err(wrong()),
-        }
+        parse().ok_or_else(|| {
+            format!("'{}' is not RUN:HEIGHT or RUN:HEIGHT:SIGNATURE", text.escape_debug())
+        })
     }
 }
 

@@ -1,17 +1,18 @@
 //! The device on which a language model computes.
 
-use std::fmt;
 use std::str::FromStr;
 
 use thiserror::Error;
 
 /// A device, as users name it: `cpu`, `cuda` or `cuda:N`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::Display)]
 pub enum Device {
     /// The CPU and its memory.
     #[default]
+    #[display("cpu")]
     Cpu,
     /// An NVIDIA GPU, counted from 0. Needs the feature `cuda`.
+    #[display("cuda:{_0}")]
     Cuda(usize),
 }
 
@@ -35,15 +36,6 @@ impl FromStr for Device {
             None => None,
         };
         gpu.map(Device::Cuda).ok_or_else(|| DeviceNameError(text.to_owned()))
-    }
-}
-
-impl fmt::Display for Device {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Device::Cpu => f.write_str("cpu"),
-            Device::Cuda(gpu) => write!(f, "cuda:{gpu}"),
-        }
     }
 }
 

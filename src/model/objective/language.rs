@@ -14,6 +14,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::Deserialize;
+use smart_default::SmartDefault;
 use thiserror::Error;
 
 use super::reward::{Reward, RewardError};
@@ -52,9 +53,10 @@ pub enum Head {
 }
 
 /// The task for a pretrained model, with all settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, SmartDefault)]
 pub struct LanguageSpec {
     /// The task.
+    #[default(LanguageTask::Classify)]
     pub task: LanguageTask,
     /// How an encoder's vectors become classes.
     pub head: Head,
@@ -76,8 +78,10 @@ pub struct LanguageSpec {
     /// What the model's answers are worth, if it learns from rewards and not from the data's answers.
     pub reward: Option<Reward>,
     /// Number of answers that the model writes to each prompt, if it learns from rewards.
+    #[default(SAMPLES)]
     pub samples: u32,
     /// Maximum number of tokens of these answers.
+    #[default(ANSWER)]
     pub answer: u32,
 }
 
@@ -118,19 +122,7 @@ pub enum LanguageSpecError {
 impl LanguageSpec {
     /// The default settings of a task.
     pub fn new(task: LanguageTask) -> LanguageSpec {
-        LanguageSpec {
-            task,
-            head: Head::default(),
-            train: None,
-            lora: 0,
-            template: None,
-            labels: Vec::new(),
-            tokens: None,
-            budget: 0,
-            reward: None,
-            samples: SAMPLES,
-            answer: ANSWER,
-        }
+        LanguageSpec { task, ..LanguageSpec::default() }
     }
 
     /// Checks what the types do not ensure, so that the text form can be read back.

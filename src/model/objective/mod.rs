@@ -12,7 +12,6 @@
 
 use std::any::Any;
 use std::borrow::Cow;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -227,8 +226,8 @@ pub struct Evaluation {
     pub confusion: Confusion,
 }
 
-/// A place for what an objective of another package keeps between probes. It is empty at first, and in a clone.
-#[derive(Default)]
+/// A place for what an objective of another package keeps between probes. It is empty at first.
+#[derive(Debug, Default)]
 pub struct Workspace(Option<Box<dyn Any + Send>>);
 
 impl Workspace {
@@ -248,20 +247,8 @@ impl Workspace {
     }
 }
 
-impl Clone for Workspace {
-    fn clone(&self) -> Workspace {
-        Workspace(None)
-    }
-}
-
-impl fmt::Debug for Workspace {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "Room(kept)" } else { "Room" })
-    }
-}
-
 /// Buffers that measurements reuse; one per thread.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct Scratch {
     /// The gradient of an assignment.
     pub(crate) gradient: Vec<f32>,

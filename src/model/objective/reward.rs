@@ -3,23 +3,27 @@
 //! A run names its reward, so that all members learn the same. A program that scores is described by its text and by a
 //! hash. No member ever starts a program that it was not given by its own user.
 
-use std::fmt;
 use std::str::FromStr;
 
 use thiserror::Error;
 
 /// A reward, as a run names it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Reward {
     /// `exact`: 1 if the completion is the row's answer, except for blanks around it; otherwise 0.
+    #[display("exact")]
     Exact,
     /// `f1`: how many words the completion and the row's answer share, from 0 to 1 (Rajpurkar et al. 2016).
+    #[display("f1")]
     F1,
     /// `regex:…`: 1 if the expression matches somewhere in the completion, otherwise 0.
+    #[display("regex:{_0}")]
     Regex(String),
     /// `length:N`: 1 for a completion of N words, and less for every word more or fewer: `1 − |words − N| / N`, at least 0.
+    #[display("length:{_0}")]
     Length(u32),
     /// `command:HASH:TEXT`: a program of the user. Each member starts its own.
+    #[display("command:{hash}:{text}")]
     Command {
         /// What the program is, as 16 hexadecimal digits. Members with other programs are refused.
         hash: String,
@@ -58,18 +62,6 @@ impl FromStr for Reward {
                 Ok(Reward::Command { hash: hash.to_owned(), text: text.to_owned() })
             }
             _ => Err(fail()),
-        }
-    }
-}
-
-impl fmt::Display for Reward {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Reward::Exact => f.write_str("exact"),
-            Reward::F1 => f.write_str("f1"),
-            Reward::Regex(expression) => write!(f, "regex:{expression}"),
-            Reward::Length(words) => write!(f, "length:{words}"),
-            Reward::Command { hash, text } => write!(f, "command:{hash}:{text}"),
         }
     }
 }

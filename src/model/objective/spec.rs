@@ -220,20 +220,15 @@ mod tests {
             "mlp:64,32,1",
             "regression",
             "regression:32",
+            "softmax:0.5",
+            "mlp:8,4:6.7e-6",
+            "regression::0.3",
+            "regression:8:0.3",
             "language:classify;head=linear",
         ] {
             assert_eq!(name.parse::<ModelSpec>().unwrap().to_string(), name);
         }
         assert_eq!("logistic:1e-3".parse(), Ok(ModelSpec::Logistic { l2: 1e-3, bias: true }));
-    }
-
-    #[test]
-    fn names_keep_their_penalties() {
-        for name in
-            ["softmax:0.5", "mlp:8,4:6.7e-6", "regression::0.3", "regression:8:0.3", "regression"]
-        {
-            assert_eq!(name.parse::<ModelSpec>().unwrap().to_string(), name);
-        }
     }
 
     #[test]

@@ -223,6 +223,12 @@ impl Manifest {
         }
     }
 
+    /// The template with these settings of the subspace method.
+    #[cfg(test)]
+    pub(crate) fn template_with(subspace: Subspace) -> Manifest {
+        Manifest { subspace, ..Manifest::template() }
+    }
+
     /// The first field in which `theirs` differs. `None` if the manifests are equal.
     pub fn difference(&self, theirs: &Manifest) -> Option<Difference> {
         /// These are the causes of other differences, and those follow from the others.

@@ -1,6 +1,7 @@
 //! The settings of the subspace method, and what follows from them.
 
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 
 use super::{Manifest, OLDEST_VERSION};
 use crate::aggregation::Rule;
@@ -33,22 +34,27 @@ pub const SLOTS_MAX: u32 = 1 << 15;
 const ALIKE_ALPHA: f64 = 1.0;
 
 /// The settings of the subspace method. In `run.toml`, they stand beside the common ones.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, SmartDefault)]
 #[serde(default)]
 pub struct Subspace {
     /// `K`, slots of a round: shared directions along which projected gradients are measured.
+    #[default(4096)]
     pub slots_per_round: u32,
     /// `r`, the number of members that measure each slot if all fill their assignments.
+    #[default(1)]
     pub redundancy: u16,
     /// `S`, the number of rounds that a node may measure before the first of them is closed. With 1, each round waits for
     /// nearly all members. Always 1 in runs with local steps.
     #[serde(default = "one")]
+    #[default(2)]
     pub staleness: u32,
     /// Number of steps that a member usually takes in a round. It is 1 in runs of [`OLDEST_VERSION`].
     #[serde(default = "one", skip_serializing_if = "is_one")]
+    #[default(1)]
     pub local_steps: u16,
     /// The number of steps to which rounds may grow if exchanges take long.
     #[serde(default = "one", skip_serializing_if = "is_one")]
+    #[default(1)]
     pub local_steps_max: u16,
     /// Whether the members find the learning rate themselves ([`crate::subspace::learning_rate`]).
     pub step_auto: bool,
@@ -58,32 +64,16 @@ pub struct Subspace {
     /// everywhere.
     pub scales: String,
     /// Aggregation rule.
+    #[default(Rule::Mean)]
     pub selection: Rule,
     /// `W`, the number of rounds that enter an origin's momentum in coefficient space.
+    #[default(20)]
     pub window: u32,
     /// Momentum factor of the aggregation window, in 1/1000.
+    #[default(950)]
     pub beta_permille: u32,
     /// Number of other members' assignments that a node repeats per thousand of its own. Zero turns audits off.
     pub audit_permille: u16,
-}
-
-impl Default for Subspace {
-    fn default() -> Subspace {
-        Subspace {
-            slots_per_round: 4096,
-            redundancy: 1,
-            staleness: 2,
-            local_steps: 1,
-            local_steps_max: 1,
-            step_auto: false,
-            scale_exponent: 0,
-            scales: String::new(),
-            selection: Rule::Mean,
-            window: 20,
-            beta_permille: 950,
-            audit_permille: 0,
-        }
-    }
 }
 
 impl Subspace {

@@ -276,10 +276,10 @@ impl Convolution {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use super::super::tests::{difference, narrow, slow_loss, some_digits, three_classes};
     use super::super::*;
     use super::*;
-    use crate::data::{Features, digits};
 
     const TINY: NetworkSizes = NetworkSizes { channels: [3, 5], kernel: 3, hidden: 8 };
 
@@ -293,25 +293,16 @@ mod tests {
         } else {
             Features::F32(values)
         };
-        let table = Table { features, labels: vec![0, 2, 1, 2], targets: Vec::new() };
-        Arc::new(Dataset {
-            name: "noise".to_owned(),
-            features: 100,
-            classes: 3,
-            class_names: ["a", "b", "c"].map(str::to_owned).to_vec(),
-            columns: Vec::new(),
-            target: None,
-            logit_offsets: Vec::new(),
-            head: Default::default(),
-            notes: Vec::new(),
-            train: table.clone(),
-            test: table,
-        })
+        three_classes(features, vec![0, 2, 1, 2])
     }
 
-    fn some_digits() -> Arc<Dataset> {
-        let (train, test) = (digits::table(1, 0, 600), digits::table(1, 1, 300));
-        Arc::new(Dataset::assemble("some digits", train, Some(test)).unwrap())
+    /// Both convolutions straight from the formula.
+    pub(in super::super) fn slow_convolutions(
+        both: &Convolutions,
+        params: &[f64],
+        image: Vec<f64>,
+    ) -> Vec<f64> {
+        both.0.iter().fold(image, |image, each| slow_convolution(each, params, &image))
     }
 
     /// A convolution, the rectifier and the pool, in the order of the paper and in `f64`.
@@ -337,35 +328,6 @@ mod tests {
             }
         }
         pooled
-    }
-
-    fn slow_layer(layer: &Layer, params: &[f64], inputs: &[f64]) -> Vec<f64> {
-        let (weights, bias) =
-            params[layer.offset..layer.end()].split_at(layer.inputs * layer.outputs);
-        let output = |to: usize| {
-            let products = inputs.iter().zip(weights[to..].iter().step_by(layer.outputs));
-            bias[to] + products.map(|(input, weight)| input * weight).sum::<f64>()
-        };
-        (0..layer.outputs).map(output).collect()
-    }
-
-    fn slow_loss(cnn: &TableModel, params: &[f64], batch: &[u32]) -> f64 {
-        let table = &cnn.dataset.train;
-        let mut sum = 0.0;
-        for &row in batch {
-            let mut image = vec![0.0; cnn.dataset.features];
-            table.features.write_row(row as usize, &mut image);
-            let mut values: Vec<f64> = image.into_iter().map(f64::from).collect();
-            for convolution in &cnn.convolutions.as_ref().unwrap().0 {
-                values = slow_convolution(convolution, params, &values);
-            }
-            values = slow_layer(&cnn.layers[0], params, &values);
-            values.iter_mut().for_each(|h| *h = h.max(0.0));
-            values = slow_layer(&cnn.layers[1], params, &values);
-            let exponentials: f64 = values.iter().map(|logit| logit.exp()).sum();
-            sum += exponentials.ln() - values[usize::from(table.labels[row as usize])];
-        }
-        sum / batch.len() as f64
     }
 
     #[test]
@@ -406,12 +368,7 @@ mod tests {
                 let (plus, minus) = cnn.loss_pair(&params, &params, &batch, &mut scratch);
                 assert!((plus - slow).abs() < 1e-6 && plus == minus);
                 for (place, &grad) in gradient.iter().enumerate() {
-                    let loss_at = |by: f64| {
-                        let mut params = wide.clone();
-                        params[place] += by;
-                        slow_loss(&cnn, &params, &batch)
-                    };
-                    let difference = (loss_at(1e-6) - loss_at(-1e-6)) / 2e-6;
+                    let difference = difference(&cnn, &wide, &batch, place, 1e-6);
                     assert!(
                         (grad - difference).abs() < 3e-6 * (1.0 + difference.abs()),
                         "{place}: {grad} {difference}"
@@ -449,8 +406,7 @@ mod tests {
             losses.push(cnn.gradient(&params, &batch, &mut grads, &mut scratch));
             params.iter_mut().zip(&grads).for_each(|(param, grad)| *param -= 0.05 * grad);
         }
-        let view: Vec<f32> = params.iter().map(|&param| param as f32).collect();
-        let evaluation = cnn.evaluate(&view, Split::Test, &mut scratch);
+        let evaluation = cnn.evaluate(&narrow(&params), Split::Test, &mut scratch);
         println!("first loss {}, after 48 steps {evaluation:?}", losses[0]);
         assert!(evaluation.loss < 0.8 * losses[0] && evaluation.accuracy > 0.4, "{evaluation:?}");
     }

@@ -1,5 +1,4 @@
 use super::*;
-use crate::data::{Features, Table};
 
 /// Five rows of three features and three classes, as bytes with an offset or as floats.
 fn five_rows(bytes: bool) -> Arc<Dataset> {
@@ -9,42 +8,11 @@ fn five_rows(bytes: bool) -> Arc<Dataset> {
     } else {
         Features::F32(values.mapv(|byte| 0.25 * f32::from(byte) - 0.5))
     };
-    let table = Table { features, labels: vec![2, 0, 1, 1, 0], targets: Vec::new() };
-    Arc::new(Dataset {
-        name: "five rows".to_owned(),
-        features: 3,
-        classes: 3,
-        class_names: ["a", "b", "c"].map(str::to_owned).to_vec(),
-        columns: Vec::new(),
-        target: None,
-        logit_offsets: Vec::new(),
-        head: Default::default(),
-        notes: Vec::new(),
-        train: table.clone(),
-        test: table,
-    })
+    three_classes(features, vec![2, 0, 1, 1, 0])
 }
 
 fn some_params() -> Vec<f64> {
     (0..12u8).map(|index| f64::from(index * 7 % 12) / 8.0 - 0.5).collect()
-}
-
-/// The loss straight from the formula.
-fn slow_loss(model: &TableModel, params: &[f64], batch: &[u32]) -> f64 {
-    let table = &model.dataset.train;
-    let mut sum = 0.0;
-    for &row in batch {
-        let mut x = [0.0; 3];
-        table.features.write_row(row as usize, &mut x);
-        for class in 0..3 {
-            let output: f64 =
-                (0..3).map(|column| f64::from(x[column]) * params[3 * column + class]).sum();
-            let target = f64::from(u8::from(usize::from(table.labels[row as usize]) == class));
-            sum += (output + params[9 + class] - target).powi(2) / 2.0;
-        }
-    }
-    let squares: f64 = params[..9].iter().map(|weight| weight * weight).sum();
-    sum / batch.len() as f64 + model.l2 / 2.0 * squares
 }
 
 #[test]
@@ -58,13 +26,8 @@ fn gradient_is_the_grad_of_the_loss() {
             let loss = model.gradient(&params, batch, &mut gradient, &mut scratch);
             assert!((loss - slow_loss(&model, &params, batch)).abs() < 1e-14);
             for (place, grad) in gradient.iter().enumerate() {
-                let loss_at = |by: f64| {
-                    let mut params = params.clone();
-                    params[place] += by;
-                    slow_loss(&model, &params, batch)
-                };
                 // Exact for a quadratic loss, except for rounding.
-                let difference = loss_at(0.5) - loss_at(-0.5);
+                let difference = difference(&model, &params, batch, place, 0.5);
                 assert!((grad - difference).abs() < 1e-13, "{grad} {difference}");
             }
         }
@@ -76,7 +39,7 @@ fn losses_agree_with_the_formula() {
     let mut scratch = Scratch::default();
     for bytes in [true, false] {
         let model = named("linear:0.3", five_rows(bytes));
-        let params: Vec<f32> = some_params().iter().map(|&param| param as f32).collect();
+        let params = narrow(&some_params());
         let slow = slow_loss(&model, &some_params(), &[0, 1, 2, 3, 4]);
         let (plus, minus) = model.loss_pair(&params, &[0.0; 12], &[0, 1, 2, 3, 4], &mut scratch);
         assert!((plus - slow).abs() < 1e-6 && minus == 0.5, "{plus} {minus}");

@@ -1,7 +1,7 @@
 use std::io::Read;
 
 use super::*;
-use crate::data::{Features, libsvm};
+use crate::data::libsvm;
 
 /// Rows (0.5, 0) of class 1 and (0, 1), (1, 0.5) of class 0.
 fn three_rows() -> Arc<Dataset> {
@@ -44,22 +44,6 @@ fn three_rows_of_bytes() -> Arc<Dataset> {
     Arc::new(dataset)
 }
 
-/// The loss straight from the formula.
-fn slow_loss(model: &TableModel, params: &[f64], batch: &[u32]) -> f64 {
-    let table = &model.dataset.train;
-    let mut sum = 0.0;
-    for &row in batch {
-        let mut features = [0.0; 2];
-        table.features.write_row(row as usize, &mut features);
-        let bias = params.get(2).unwrap_or(&0.0);
-        let score = f64::from(features[0]) * params[0] + f64::from(features[1]) * params[1];
-        let sign = 2.0 * f64::from(table.labels[row as usize]) - 1.0;
-        sum += (1.0 + (-sign * (score + bias)).exp()).ln();
-    }
-    let squares = params[0] * params[0] + params[1] * params[1];
-    sum / batch.len() as f64 + model.l2 / 2.0 * squares
-}
-
 #[test]
 fn gradient_is_the_grad_of_the_loss() {
     let mut scratch = Scratch::default();
@@ -72,14 +56,9 @@ fn gradient_is_the_grad_of_the_loss() {
                 let loss = model.gradient(params, batch, &mut gradient, &mut scratch);
                 assert!((loss - slow_loss(&model, params, batch)).abs() < 1e-15);
                 for (index, grad) in gradient.iter().enumerate() {
-                    let loss_at = |by: f64| {
-                        let mut params = params.to_vec();
-                        params[index] += by;
-                        slow_loss(&model, &params, batch)
-                    };
                     // A fourth-order difference: the rest is rounding.
-                    let near = (loss_at(1e-3) - loss_at(-1e-3)) / 2e-3;
-                    let far = (loss_at(2e-3) - loss_at(-2e-3)) / 4e-3;
+                    let [near, far] =
+                        [1e-3, 2e-3].map(|step| difference(&model, params, batch, index, step));
                     let difference = near + (near - far) / 3.0;
                     assert!((grad - difference).abs() < 1e-11, "{grad} {difference}");
                 }

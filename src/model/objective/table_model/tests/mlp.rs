@@ -1,10 +1,4 @@
 use super::*;
-use crate::data::digits;
-
-fn some_digits() -> Arc<Dataset> {
-    let (train, test) = (digits::table(1, 0, 600), digits::table(1, 1, 300));
-    Arc::new(Dataset::assemble("some digits", train, Some(test)).unwrap())
-}
 
 /// The same rows with features stored as floats.
 fn as_floats(dataset: &Dataset) -> Arc<Dataset> {
@@ -54,32 +48,6 @@ fn probe_and_evaluation_agree() {
     }
 }
 
-/// The mean loss straight from the formula, in `f64`.
-fn slow_loss(network: &TableModel, params: &[f64], batch: &[u32]) -> f64 {
-    let table = &network.dataset.train;
-    let mut sum = 0.0;
-    for &row in batch {
-        let mut features = vec![0.0; network.dataset.features];
-        table.features.write_row(row as usize, &mut features);
-        let mut inputs: Vec<f64> = features.iter().map(|&x| f64::from(x)).collect();
-        for (index, layer) in network.layers.iter().enumerate() {
-            if index > 0 {
-                inputs.iter_mut().for_each(|h| *h = h.max(0.0));
-            }
-            let (weights, bias) =
-                params[layer.offset..][..layer.len()].split_at(layer.inputs * layer.outputs);
-            let output = |to: usize| {
-                let products = inputs.iter().zip(weights[to..].iter().step_by(layer.outputs));
-                bias[to] + products.map(|(input, weight)| input * weight).sum::<f64>()
-            };
-            inputs = (0..layer.outputs).map(output).collect();
-        }
-        let exponentials: f64 = inputs.iter().map(|logit| logit.exp()).sum();
-        sum += exponentials.ln() - inputs[usize::from(table.labels[row as usize])];
-    }
-    sum / batch.len() as f64
-}
-
 #[test]
 fn gradient_is_the_grad_of_the_loss() {
     let dataset = some_digits();
@@ -101,12 +69,7 @@ fn gradient_is_the_grad_of_the_loss() {
                 assert!((loss - slow_loss(&network, &params, &batch)).abs() < 1e-6);
                 let places = (0..params.len()).step_by(151).chain([params.len() - 1]);
                 for place in places {
-                    let loss_at = |by: f64| {
-                        let mut params = params.clone();
-                        params[place] += by;
-                        slow_loss(&network, &params, &batch)
-                    };
-                    let difference = (loss_at(1e-6) - loss_at(-1e-6)) / 2e-6;
+                    let difference = difference(&network, &params, &batch, place, 1e-6);
                     let grad = gradient[place];
                     assert!(
                         (grad - difference).abs() < 2e-6 * (1.0 + difference.abs()),
@@ -143,64 +106,26 @@ fn base_depends_on_the_seed_alone() {
     assert_eq!((network.base(1).len(), dim), (8554, 8554));
 }
 
-/// First-order SGD with momentum and a rate that falls linearly to zero. Minibatches have 32 rows, and each row's
-/// gradient comes straight from the chain rule.
-fn train_first_order(network: &TableModel, epochs: usize, rate: f32) -> Vec<f32> {
-    let mut params = network.base(1);
-    let mut velocity = vec![0.0; params.len()];
+/// First-order SGD with momentum and a rate that falls linearly to zero. Minibatches have 32 rows.
+fn train_first_order(network: &TableModel, epochs: usize, rate: f64) -> Vec<f32> {
+    let mut params: Vec<f64> = network.base(1).into_iter().map(f64::from).collect();
+    let (mut velocity, mut gradient) = (vec![0.0; params.len()], vec![0.0; params.len()]);
     let table = &network.dataset.train;
     let steps = epochs * table.rows() / 32;
     let mut rng = KeyedRng::from_seed("rumormill v1 test", 4, 0);
-    let mut rows: Vec<u32> = Vec::new();
+    let (mut rows, mut scratch) = (Vec::new(), Scratch::default());
     for step in 0..steps {
         if rows.len() < 32 {
             rows = rng.permutation(table.rows() as u32);
         }
-        let mut gradient = vec![0.0; params.len()];
-        for row in rows.split_off(rows.len() - 32) {
-            add_gradient(network, &params, row as usize, &mut gradient);
-        }
-        let rate = rate * (1.0 - step as f32 / steps as f32) / 32.0;
-        for ((param, velocity), gradient) in params.iter_mut().zip(&mut velocity).zip(gradient) {
+        network.gradient(&params, &rows.split_off(rows.len() - 32), &mut gradient, &mut scratch);
+        let rate = rate * (1.0 - step as f64 / steps as f64);
+        for ((param, velocity), gradient) in params.iter_mut().zip(&mut velocity).zip(&gradient) {
             *velocity = 0.9 * *velocity - rate * gradient;
             *param += *velocity;
         }
     }
-    params
-}
-
-fn add_gradient(network: &TableModel, params: &[f32], row: usize, gradient: &mut [f32]) {
-    let table = &network.dataset.train;
-    let mut activations = vec![vec![0.0; network.dataset.features]];
-    table.features.write_row(row, &mut activations[0]);
-    for (index, layer) in network.layers.iter().enumerate() {
-        let mut outputs = layer.bias(params).to_vec();
-        let inputs = &activations[index];
-        for (input, weights) in inputs.iter().zip(layer.weights(params).chunks(layer.outputs)) {
-            outputs.iter_mut().zip(weights).for_each(|(sum, weight)| *sum += input * weight);
-        }
-        if index + 1 < network.layers.len() {
-            outputs.iter_mut().for_each(|h| *h = h.max(0.0));
-        }
-        activations.push(outputs);
-    }
-    let mut delta = activations.pop().unwrap();
-    let largest = delta.iter().copied().fold(f32::MIN, f32::max);
-    let sum: f32 = delta.iter().map(|logit| (logit - largest).exp()).sum();
-    delta.iter_mut().for_each(|logit| *logit = (*logit - largest).exp() / sum);
-    delta[usize::from(table.labels[row])] -= 1.0;
-    for (layer, inputs) in network.layers.iter().zip(&activations).rev() {
-        let grads = &mut gradient[layer.offset..];
-        for (input, grads) in inputs.iter().chain([&1.0]).zip(grads.chunks_mut(layer.outputs)) {
-            grads.iter_mut().zip(&delta).for_each(|(grad, delta)| *grad += input * delta);
-        }
-        let weights = layer.weights(params).chunks(layer.outputs);
-        let back = inputs.iter().zip(weights).map(|(&input, weights)| {
-            let sum: f32 = weights.iter().zip(&delta).map(|(w, d)| w * d).sum();
-            if input > 0.0 { sum } else { 0.0 }
-        });
-        delta = back.collect();
-    }
+    narrow(&params)
 }
 
 #[test]
