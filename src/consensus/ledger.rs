@@ -619,39 +619,43 @@ mod tests {
         }
     }
 
-    fn segment(keys: &Keys, counts: &[u16], first: u8) -> Segment {
+    /// The keys of origin 0.
+    fn keys() -> Keys {
+        Keys::simulated(0)
+    }
+
+    fn segment(counts: &[u16], first: u8) -> Segment {
         let len: u16 = counts.iter().sum();
         let bytes = (0..len).map(|i| first.wrapping_add(i as u8)).collect();
-        Segment::sign(&context(), keys, Tag(false), counts.to_vec(), bytes, false)
+        Segment::sign(&context(), &keys(), Tag(false), counts.to_vec(), bytes, false)
+    }
+
+    /// Inserts a segment of origin 0 from `offset` on.
+    fn insert(
+        ledger: &mut Ledger,
+        segment: &Segment,
+        offset: usize,
+    ) -> Result<Inserted, InsertError> {
+        ledger.insert(&context(), &keys().id(), segment.delta(3, Origin(0), offset))
     }
 
     #[test]
     fn a_segment_arrives_in_deltas_of_any_cut() {
-        let keys = Keys::simulated(0);
-        let whole = segment(&keys, &[3, 0, 5, 2], 7);
+        let whole = segment(&[3, 0, 5, 2], 7);
+        let grown = |by| if by == 0 { Inserted::Duplicate(0) } else { Inserted::Extended(by) };
         for cut in 0..=10_usize {
             let mut ledger = Ledger::new(1);
-            let counts = counts_of_prefix(&whole.counts, cut);
-            let bytes = whole.bytes[..cut].to_vec();
-            let prefix = Segment::sign(&context(), &keys, Tag(false), counts, bytes, false);
-            let first = ledger.insert(&context(), &keys.id(), prefix.delta(3, Origin(0), 0));
-            assert_eq!(
-                first,
-                Ok(if cut == 0 { Inserted::Duplicate(0) } else { Inserted::Extended(cut) })
-            );
-            let second = ledger.insert(&context(), &keys.id(), whole.delta(3, Origin(0), cut));
-            let expected =
-                if cut == 10 { Inserted::Duplicate(0) } else { Inserted::Extended(10 - cut) };
-            assert_eq!(second, Ok(expected), "cut {cut}");
+            let prefix = segment(&counts_of_prefix(&whole.counts, cut), 7);
+            assert_eq!(insert(&mut ledger, &prefix, 0), Ok(grown(cut)), "cut {cut}");
+            assert_eq!(insert(&mut ledger, &whole, cut), Ok(grown(10 - cut)), "cut {cut}");
             assert_eq!(ledger.segment(Origin(0)), Some(&whole), "cut {cut}");
         }
     }
 
     #[test]
     fn what_is_told_has_the_length_of_its_delta() {
-        let keys = Keys::simulated(0);
         for counts in [&[][..], &[3, 0, 5, 2], &[0, 0, 8], &[1, 0, 249], &[300, 260, 251]] {
-            let held = StoredSegment::new(segment(&keys, counts, 7));
+            let held = StoredSegment::new(segment(counts, 7));
             for offset in 0..=held.segment.bytes.len() {
                 let held = Arc::clone(&held);
                 let reference = SegmentRef { height: 300, origin: Origin(251), offset, held };
@@ -665,9 +669,8 @@ mod tests {
 
     #[test]
     fn recent_bytes_are_those_of_the_segment() {
-        let keys = Keys::simulated(0);
         for counts in [&[][..], &[2], &[3, 0, 5, 2], &[0, 0, 8], &[1, 0, 0, 1, 1]] {
-            let held = StoredSegment::new(segment(&keys, counts, 7));
+            let held = StoredSegment::new(segment(counts, 7));
             let rounds = held.segment.counts.iter().enumerate();
             let rounds =
                 rounds.flat_map(|(round, &count)| std::iter::repeat_n(round, count.into()));
@@ -682,76 +685,63 @@ mod tests {
 
     #[test]
     fn duplicate_delta_leaves_ledger_unchanged() {
-        let keys = Keys::simulated(0);
         let mut ledger = Ledger::new(1);
-        let whole = segment(&keys, &[4], 0);
-        ledger.insert(&context(), &keys.id(), whole.delta(3, Origin(0), 0)).unwrap();
-        let again = ledger.insert(&context(), &keys.id(), whole.delta(3, Origin(0), 0));
-        assert_eq!(again, Ok(Inserted::Duplicate(4)));
+        let whole = segment(&[4], 0);
+        insert(&mut ledger, &whole, 0).unwrap();
+        assert_eq!(insert(&mut ledger, &whole, 0), Ok(Inserted::Duplicate(4)));
         assert_eq!(ledger.len_of(Origin(0)), 4);
     }
 
     #[test]
     fn two_contradicting_statements_are_evidence_that_convinces_others() {
-        let keys = Keys::simulated(0);
-        let (one, other) = (segment(&keys, &[4], 0), segment(&keys, &[4], 9));
+        let (one, other) = (segment(&[4], 0), segment(&[4], 9));
         let mut ledger = Ledger::new(1);
-        ledger.insert(&context(), &keys.id(), one.delta(3, Origin(0), 0)).unwrap();
-        let inserted = ledger.insert(&context(), &keys.id(), other.delta(3, Origin(0), 0));
-        assert_eq!(inserted, Ok(Inserted::Equivocation));
+        insert(&mut ledger, &one, 0).unwrap();
+        assert_eq!(insert(&mut ledger, &other, 0), Ok(Inserted::Equivocation));
         assert_eq!(ledger.segment(Origin(0)), None);
         let proof = ledger.evidence()[&Origin(0)].clone();
         let mut elsewhere = Ledger::new(1);
-        assert_eq!(elsewhere.insert_evidence(&context(), &keys.id(), proof.clone()), Ok(true));
+        assert_eq!(elsewhere.insert_evidence(&context(), &keys().id(), proof.clone()), Ok(true));
         let mut forged = proof;
         forged.second = forged.first.clone();
-        let refused = Ledger::new(1).insert_evidence(&context(), &keys.id(), forged);
+        let refused = Ledger::new(1).insert_evidence(&context(), &keys().id(), forged);
         assert_eq!(refused, Err(InsertError::NoEvidence(0)));
     }
 
     #[test]
     fn a_moved_round_boundary_is_a_contradiction() {
-        let keys = Keys::simulated(0);
-        assert!(segment(&keys, &[4], 0).contradicts(&segment(&keys, &[2, 2], 0)));
-        assert!(!segment(&keys, &[4], 0).contradicts(&segment(&keys, &[4, 2], 0)));
-        assert!(!segment(&keys, &[2], 0).contradicts(&segment(&keys, &[4, 2], 0)));
+        assert!(segment(&[4], 0).contradicts(&segment(&[2, 2], 0)));
+        assert!(!segment(&[4], 0).contradicts(&segment(&[4, 2], 0)));
+        assert!(!segment(&[2], 0).contradicts(&segment(&[4, 2], 0)));
     }
 
     #[test]
     fn another_way_of_measuring_is_a_contradiction() {
-        let keys = Keys::simulated(0);
-        let other = Segment { tag: Tag(true), ..segment(&keys, &[4, 2], 0) };
-        assert!(segment(&keys, &[4], 0).contradicts(&other));
-        assert!(!other.is_signed_by(&context(), &keys.id()));
+        let other = Segment { tag: Tag(true), ..segment(&[4, 2], 0) };
+        assert!(segment(&[4], 0).contradicts(&other));
+        assert!(!other.is_signed_by(&context(), &keys().id()));
     }
 
     #[test]
     fn a_delta_against_another_prefix_asks_for_the_whole_before_evaluation() {
-        let keys = Keys::simulated(0);
         let mut ledger = Ledger::new(1);
-        let held = segment(&keys, &[4], 0);
-        ledger.insert(&context(), &keys.id(), held.delta(3, Origin(0), 0)).unwrap();
-        let other = segment(&keys, &[6], 9);
-        let inserted = ledger.insert(&context(), &keys.id(), other.delta(3, Origin(0), 4));
-        assert_eq!(inserted, Ok(Inserted::NeedsWhole));
-        let beyond = ledger.insert(&context(), &keys.id(), other.delta(3, Origin(0), 5));
-        assert_eq!(beyond, Ok(Inserted::NeedsWhole));
+        let held = segment(&[4], 0);
+        insert(&mut ledger, &held, 0).unwrap();
+        let other = segment(&[6], 9);
+        assert_eq!(insert(&mut ledger, &other, 4), Ok(Inserted::NeedsWhole));
+        assert_eq!(insert(&mut ledger, &other, 5), Ok(Inserted::NeedsWhole));
     }
 
     #[test]
     fn forged_overlong_and_foreign_statements_are_refused() {
-        let (keys, other) = (Keys::simulated(0), Keys::simulated(1));
         let mut ledger = Ledger::new(1);
-        let forged = segment(&other, &[4], 0);
-        let result = ledger.insert(&context(), &keys.id(), forged.delta(3, Origin(0), 0));
-        assert_eq!(result, Err(InsertError::Signature(0)));
-        let long = segment(&keys, &[9], 0);
-        let result = ledger.insert(&context(), &keys.id(), long.delta(3, Origin(0), 0));
-        assert_eq!(result, Err(InsertError::Limits(0)));
-        let many = segment(&keys, &[1, 1, 1, 1, 0, 1], 0);
-        let result = ledger.insert(&context(), &keys.id(), many.delta(3, Origin(0), 0));
-        assert_eq!(result, Err(InsertError::Limits(0)));
-        let result = ledger.insert(&context(), &keys.id(), many.delta(3, Origin(5), 0));
+        let forged =
+            Segment::sign(&context(), &Keys::simulated(1), Tag(false), vec![1], vec![0], false);
+        assert_eq!(insert(&mut ledger, &forged, 0), Err(InsertError::Signature(0)));
+        let (long, many) = (segment(&[9], 0), segment(&[1, 1, 1, 1, 0, 1], 0));
+        assert_eq!(insert(&mut ledger, &long, 0), Err(InsertError::Limits(0)));
+        assert_eq!(insert(&mut ledger, &many, 0), Err(InsertError::Limits(0)));
+        let result = ledger.insert(&context(), &keys().id(), many.delta(3, Origin(5), 0));
         assert_eq!(result, Err(InsertError::UnknownOrigin(5)));
     }
 }

@@ -16,7 +16,7 @@ use bincode::{Decode, Encode, impl_borrow_decode};
 use rumormill_base::id::{Height, NodeId, Origin};
 
 /// The places of all members, with the heights in which each member counts.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roster {
     members: Vec<Member>,
     by_id: BTreeMap<NodeId, Origin>,
@@ -40,8 +40,7 @@ const HAS_TENURE: u64 = 1 << 63;
 impl Roster {
     /// The founders.
     pub fn new(founders: &[NodeId]) -> Roster {
-        let mut roster =
-            Roster { members: Vec::new(), by_id: BTreeMap::new(), tenures: BTreeMap::new() };
+        let mut roster = Roster::default();
         for id in founders {
             roster.admit(*id, Height(0));
         }

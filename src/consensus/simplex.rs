@@ -150,6 +150,14 @@ struct Voter {
     last: u32,
 }
 
+/// The value of the vote at a place that a [`Voter`] names.
+fn vote_at(said: &[Broadcast], place: u32) -> Option<SetDigest> {
+    match said.get((place as usize).checked_sub(1)?)? {
+        Broadcast::Ballot(_, Ballot { kind: VoteKind::Vote(digest), .. }) => Some(*digest),
+        _ => None,
+    }
+}
+
 /// The ballots of a view.
 #[derive(Clone, Debug, Default)]
 struct Count {
@@ -310,14 +318,7 @@ impl<V> Decision<V> {
 
     fn vote_of(&self, count: &Count, voter: Origin) -> [Option<SetDigest>; 2] {
         let voter = self.position(voter).and_then(|index| count.voters.get(index));
-        voter.copied().unwrap_or_default().votes.map(|place| {
-            match self.said.get((place as usize).checked_sub(1)?) {
-                Some(Broadcast::Ballot(_, Ballot { kind: VoteKind::Vote(digest), .. })) => {
-                    Some(*digest)
-                }
-                _ => None,
-            }
-        })
+        voter.copied().unwrap_or_default().votes.map(|place| vote_at(&self.said, place))
     }
 
     /// Number of values that are kept.
@@ -365,30 +366,22 @@ impl<V> Decision<V> {
         count.voters.resize(self.voters.len(), Voter::default());
         let known = &mut count.voters[position];
         let slot = match ballot.kind {
-            VoteKind::Vote(digest) => {
-                let said = |place: u32| match self.said.get((place as usize).wrapping_sub(1)) {
-                    Some(Broadcast::Ballot(_, Ballot { kind: VoteKind::Vote(earlier), .. })) => {
-                        Some(*earlier)
-                    }
-                    _ => None,
-                };
-                match known.votes.map(said) {
-                    [Some(first), _] if first == digest => &mut known.votes[0],
-                    [_, Some(second)] if second == digest => &mut known.votes[1],
-                    [_, Some(_)] => return Heard::Spare,
-                    _ if is_ended => return Heard::Spare,
-                    [Some(first), None] => {
-                        let votes = count.votes.get_mut(&first).expect("it was counted");
-                        *votes -= 1;
-                        count.two_faced += 1;
-                        &mut known.votes[1]
-                    }
-                    [None, None] => {
-                        *count.votes.entry(digest).or_default() += 1;
-                        &mut known.votes[0]
-                    }
+            VoteKind::Vote(digest) => match known.votes.map(|place| vote_at(&self.said, place)) {
+                [Some(first), _] if first == digest => &mut known.votes[0],
+                [_, Some(second)] if second == digest => &mut known.votes[1],
+                [_, Some(_)] => return Heard::Spare,
+                _ if is_ended => return Heard::Spare,
+                [Some(first), None] => {
+                    let votes = count.votes.get_mut(&first).expect("it was counted");
+                    *votes -= 1;
+                    count.two_faced += 1;
+                    &mut known.votes[1]
                 }
-            }
+                [None, None] => {
+                    *count.votes.entry(digest).or_default() += 1;
+                    &mut known.votes[0]
+                }
+            },
             VoteKind::Skip if known.skip == 0 && count.skips >= quorum => return Heard::Spare,
             VoteKind::Skip => {
                 count.skips += usize::from(known.skip == 0);

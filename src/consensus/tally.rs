@@ -152,23 +152,21 @@ mod tests {
         from.said().iter().filter(is_told).map(voter).collect()
     }
 
+    fn tally(votes: &[u16]) -> Tally {
+        Teller::default().count(&decision(votes)).cloned().unwrap()
+    }
+
     #[test]
     fn a_node_is_told_what_it_lacks() {
-        let (ours, theirs) = (decision(&[0, 1, 2, 9]), decision(&[0, 2, 3]));
-        assert_eq!(
-            voters_sent(&ours, Teller::default().count(&theirs).cloned().unwrap(), 5),
-            [1, 9]
-        );
-        assert_eq!(
-            voters_sent(&ours, Teller::default().count(&decision(&[])).cloned().unwrap(), 5),
-            [0, 1, 2, 9]
-        );
+        let ours = decision(&[0, 1, 2, 9]);
+        assert_eq!(voters_sent(&ours, tally(&[0, 2, 3]), 5), [1, 9]);
+        assert_eq!(voters_sent(&ours, tally(&[]), 5), [0, 1, 2, 9]);
     }
 
     #[test]
     fn a_quorum_is_enough_but_a_voter_always_hears_its_own_words() {
         let ours = decision(&[0, 1, 2, 3, 4, 5, 9]);
-        let theirs = Teller::default().count(&decision(&[0, 1, 2, 6, 7])).cloned().unwrap();
+        let theirs = tally(&[0, 1, 2, 6, 7]);
         assert_eq!(voters_sent(&ours, theirs.clone(), 8), [3, 4]);
         assert_eq!(voters_sent(&ours, theirs, 9), [3, 4, 9]);
     }

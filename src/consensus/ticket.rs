@@ -122,18 +122,12 @@ fn pass_statement(bearer: &NodeId) -> [u8; 32] {
 }
 
 /// A ticket with its secret key, as the node that joins has it.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Guest {
     /// The ticket.
     pub ticket: Ticket,
     /// Its key.
     pub keys: Keys,
-}
-
-impl std::fmt::Debug for Guest {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.ticket.fmt(f)
-    }
 }
 
 fn ticket_statement(run: &RunId, key: &NodeId, terms: Terms) -> [u8; 32] {

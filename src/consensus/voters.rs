@@ -286,7 +286,7 @@ impl Voters {
 mod tests {
     use super::*;
 
-    const RULE: VoteRule = VoteRule { trial: 3_600, lapse: 86_400, lasts: true };
+    pub(super) const RULE: VoteRule = VoteRule { trial: 3_600, lapse: 86_400, lasts: true };
 
     pub(crate) fn origins(numbers: &[u16]) -> Vec<Origin> {
         numbers.iter().copied().map(Origin).collect()
@@ -302,40 +302,41 @@ mod tests {
     }
 
     /// The votes of a run, whose members certify one height per minute.
-    struct Run(Voters);
+    #[derive(Clone)]
+    pub(super) struct Run(pub(super) Voters, pub(super) VoteRule);
 
     impl Run {
         /// A run with this number of founders.
         fn founded(founders: u16) -> Run {
-            Run(Voters::new((0..founders).map(Origin)))
-        }
-
-        fn clock(&self) -> u64 {
-            self.0.clocks.back().copied().unwrap_or(1_000_000) + 60
+            Run(Voters::new((0..founders).map(Origin)), RULE)
         }
 
         /// Certifies heights with records of these members.
-        fn work(&mut self, minutes: u64, worked: &[u16]) -> &mut Run {
+        pub(super) fn work(&mut self, minutes: u64, worked: &[u16]) -> &mut Run {
             let worked = origins(worked);
             for _ in 0..minutes {
-                let clock = self.clock();
-                self.0.advance(&News { clock, worked: &worked, ..News::default() }, RULE);
+                self.hear(News { worked: &worked, ..News::default() });
             }
             self
         }
 
         /// Certifies a height with this news.
         fn hear(&mut self, news: News<'_>) -> &mut Run {
-            let clock = self.clock();
-            self.0.advance(&News { clock, ..news }, RULE);
+            let clock = self.0.clocks.back().copied().unwrap_or(1_000_000) + 60;
+            self.0.advance(&News { clock, ..news }, self.1);
             self
         }
 
-        fn invite(&mut self, invited: &[u16]) -> &mut Run {
+        /// Certifies a height in which a member leaves.
+        pub(super) fn leave(&mut self, worked: &[u16], left: u16) -> &mut Run {
+            self.hear(News { worked: &origins(worked), left: &[Origin(left)], ..News::default() })
+        }
+
+        pub(super) fn invite(&mut self, invited: &[u16]) -> &mut Run {
             self.hear(News { invited: &origins(invited), ..News::default() })
         }
 
-        fn voting(&self) -> Vec<u16> {
+        pub(super) fn voting(&self) -> Vec<u16> {
             self.0.voting().iter().map(|origin| origin.0).collect()
         }
     }
@@ -396,9 +397,8 @@ mod tests {
     #[test]
     fn a_member_that_leaves_for_good_never_votes_again() {
         let mut run = Run::founded(4);
-        let (all, left) = ([0, 1, 2, 3], origins(&[1]));
-        run.work(5, &all).hear(News { worked: &origins(&all), left: &left, ..News::default() });
-        assert_eq!(run.voting(), [0, 2, 3]);
+        let all = [0, 1, 2, 3];
+        assert_eq!(run.work(5, &all).leave(&all, 1).voting(), [0, 2, 3]);
         assert_eq!(run.work(5_000, &all).voting(), [0, 2, 3]);
     }
 
@@ -408,14 +408,14 @@ mod tests {
         let mut run = Run::founded(1);
         run.invite(&[1]).work(500, &[0, 1]).invite(&[2]).work(3, &[0, 1, 2]);
         let hand = |to: u16, worked: &[u16]| {
-            let mut run = Run(run.0.clone());
+            let mut run = run.clone();
             let handed = [(Origin(0), Origin(to))];
             run.hear(News { worked: &origins(worked), handed: &handed, ..News::default() });
             run.voting()
         };
         assert_eq!(hand(2, &[0, 1, 2]), [2]);
         assert_eq!(hand(2, &[0, 1]), [0], "it is away");
-        run.hear(News { worked: &origins(&[0, 1, 2]), left: &origins(&[0]), ..News::default() });
+        run.leave(&[0, 1, 2], 0);
         assert_eq!(run.voting(), [1], "without a name, the friend that has worked longest gets it");
     }
 

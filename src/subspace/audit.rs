@@ -289,6 +289,13 @@ impl Sample {
         self.count += other.count;
     }
 
+    /// The sum of at least one sample, under the names of the first.
+    fn sum(samples: &[Sample]) -> Sample {
+        let mut sum = samples[0];
+        samples[1..].iter().for_each(|sample| sum.join(sample));
+        sum
+    }
+
     fn correlation(&self) -> f64 {
         let scale = (self.record * self.repeated).sqrt();
         if scale > 0.0 { self.product / scale } else { 0.0 }
@@ -476,7 +483,7 @@ impl<'a> AuditScores<'a> {
     /// [`DOUBTFUL`]. And the correlation of all together is below [`DOUBTFUL`] and lower than chance explains.
     pub fn suspected(&self, roster_len: usize) -> Vec<Origin> {
         let lowest = |origin: Origin| {
-            let all = self.all_of(origin)?;
+            let all = self.newest_of(origin, self.heights.len())?;
             let newest = (1..=self.heights.len()).find_map(|to| self.newest_of(origin, to))?;
             Some(if newest.correlation <= all.correlation { newest } else { all })
         };
@@ -495,15 +502,10 @@ impl<'a> AuditScores<'a> {
             .collect()
     }
 
-    /// What the heard auditors found about an origin in all heights; `None` where it is too little for a suspicion.
-    fn all_of(&self, origin: Origin) -> Option<Pooled> {
-        self.newest_of(origin, self.heights.len())
-    }
-
-    /// What the auditors found about an origin in the newest `heights` heights.
+    /// What the heard auditors found about an origin in the newest `heights` heights; `None` where it is too little for a suspicion.
     fn newest_of(&self, origin: Origin, heights: usize) -> Option<Pooled> {
         let found = self.heights[..heights].iter().flat_map(|height| self.heard(height, origin));
-        pooled(origin, found, 0)
+        pooled(found, 0)
             .filter(|pooled| pooled.samples >= DOUBT_MIN && pooled.auditors >= DOUBTERS_MIN)
     }
 
@@ -534,7 +536,7 @@ impl<'a> AuditScores<'a> {
     /// What the heard auditors found about an origin in all heights, without the lowest and the highest of them.
     fn middle_of(&self, origin: Origin) -> Option<Pooled> {
         let found = self.heights.iter().flat_map(|height| self.heard(height, origin));
-        pooled(origin, found, self.faulty)
+        pooled(found, self.faulty)
     }
 }
 
@@ -546,19 +548,12 @@ fn not_believed<'a>(
 ) -> [Vec<Origin>; 2] {
     let heard =
         |sample: &&Sample| sample.count > 0 && unheard.binary_search(&sample.auditor).is_err();
-    let mut samples: Vec<&Sample> = samples.filter(heard).collect();
+    let mut samples: Vec<Sample> = samples.filter(heard).copied().collect();
     // A stable order, because sums of floating-point numbers depend on it.
     samples.sort_by_key(|sample| (sample.origin, sample.auditor));
     // One sample per pair of an auditor and an origin, over all heights; sorted by origin.
-    let mut pairs: Vec<Sample> = Vec::new();
-    for sample in samples {
-        match pairs.last_mut() {
-            Some(pair) if (pair.origin, pair.auditor) == (sample.origin, sample.auditor) => {
-                pair.join(sample);
-            }
-            _ => pairs.push(*sample),
-        }
-    }
+    let pairs = samples.chunk_by(|a, b| (a.origin, a.auditor) == (b.origin, b.auditor));
+    let pairs: Vec<Sample> = pairs.map(Sample::sum).collect();
     // Every auditor has an entry, even if it repeated no honest origin.
     let mut of_honest: Vec<Sample> =
         pairs.iter().map(|pair| Sample::new(pair.auditor, pair.origin)).collect();
@@ -571,16 +566,9 @@ fn not_believed<'a>(
         }
     }
     of_honest.sort_by_key(|pair| (pair.auditor, pair.origin));
-    let of_auditors: Vec<Sample> = of_honest
-        .chunk_by(|a, b| a.auditor == b.auditor)
-        .map(|of_auditor| {
-            let mut all = Sample::new(of_auditor[0].auditor, of_auditor[0].auditor);
-            of_auditor.iter().for_each(|pair| all.join(pair));
-            all
-        })
-        .collect();
+    let of_auditors = of_honest.chunk_by(|a, b| a.auditor == b.auditor).map(Sample::sum);
     let (proven, unproven): (Vec<Sample>, Vec<Sample>) =
-        of_auditors.into_iter().partition(|sample| sample.count >= BELIEF_MIN);
+        of_auditors.partition(|sample| sample.count >= BELIEF_MIN);
     let mut fits: Vec<f64> = proven.iter().map(Sample::correlation).collect();
     let usual = median(&mut fits).unwrap_or(1.0);
     if usual < HONEST {
@@ -598,11 +586,7 @@ fn not_believed<'a>(
 
 /// The correlation over all auditors without the `faulty` lowest and the `faulty` highest; `None` if no auditor is
 /// left.
-fn pooled<'a>(
-    origin: Origin,
-    samples: impl Iterator<Item = &'a Sample>,
-    faulty: usize,
-) -> Option<Pooled> {
+fn pooled<'a>(samples: impl Iterator<Item = &'a Sample>, faulty: usize) -> Option<Pooled> {
     let (mut by_auditor, mut fitting): (Vec<Sample>, u32) = (Vec::new(), 0);
     for sample in samples {
         fitting += if sample.correlation() >= HONEST { sample.count } else { 0 };
@@ -618,13 +602,8 @@ fn pooled<'a>(
     by_auditor.sort_by(|a, b| {
         a.correlation().total_cmp(&b.correlation()).then(a.auditor.cmp(&b.auditor))
     });
-    let joined = |samples: &[Sample]| {
-        let mut all = Sample::new(origin, origin);
-        samples.iter().for_each(|sample| all.join(sample));
-        all
-    };
-    let middle = joined(&by_auditor[faulty..auditors - faulty]);
-    let overall = joined(&by_auditor).correlation();
+    let middle = Sample::sum(&by_auditor[faulty..auditors - faulty]);
+    let overall = Sample::sum(&by_auditor).correlation();
     let worth = u64::from(samples) * (4 * auditors - 3 * faulty) as u64 / (4 * auditors) as u64;
     let most_find_lies = by_auditor[auditors / 2].correlation() < DOUBTFUL;
     let (correlation, worth, kept) = (middle.correlation(), worth as u32, middle.count);
@@ -784,23 +763,26 @@ mod tests {
         assert!(heard(&unrelated, &copy).fails);
     }
 
+    /// A sample of two records, whose repetitions are these multiples of them.
+    fn fitting(auditor: u16, origin: u16, [first, second]: [f64; 2]) -> Sample {
+        Sample { origin: Origin(origin), ..sample(auditor, &[(1.0, first), (-0.7, -0.7 * second)]) }
+    }
+
+    /// The samples of all pairs of 15 members. `fits` gets the auditor and the origin.
+    fn all_pairs(fits: impl Fn(u16, u16) -> [f64; 2]) -> Vec<Sample> {
+        let pairs = (0..15).flat_map(|origin| (0..15).map(move |auditor| (auditor, origin)));
+        let others = pairs.filter(|(auditor, origin)| auditor != origin);
+        others.map(|(auditor, origin)| fitting(auditor, origin, fits(auditor, origin))).collect()
+    }
+
     /// What 15 members find about each other in a height; the last five are Byzantine members. About an origin, a Byzantine member reports what
     /// `sign` returns: 1 for records that fit, −1 for the opposite.
     fn found(sign: impl Fn(u16) -> f64) -> Vec<Sample> {
-        let pairs = (0..15).flat_map(|origin| (0..15).map(move |auditor| (origin, auditor)));
-        let found = pairs.filter(|(origin, auditor)| origin != auditor).map(|(origin, auditor)| {
-            let fits = match (auditor < 10, origin < 10) {
-                (true, true) => 0.9,
-                (true, false) => -0.9,
-                (false, _) => sign(origin),
-            };
-            let mut sample = Sample::new(Origin(auditor), Origin(origin));
-            for value in [1.0, -0.7] {
-                sample.add(&[lb8::encode(value, 0)], &[lb8::encode(fits * value, 0)]);
-            }
-            sample
-        });
-        found.collect()
+        all_pairs(|auditor, origin| match (auditor < 10, origin < 10) {
+            (true, true) => [0.9; 2],
+            (true, false) => [-0.9; 2],
+            (false, _) => [sign(origin); 2],
+        })
     }
 
     fn failed(heights: &[&[Sample]], faulty: usize) -> Vec<u16> {
@@ -833,16 +815,7 @@ mod tests {
     #[test]
     fn nearly_half_liars_are_measured_by_the_honest_and_not_by_each_other() {
         // Seven of 15 members copy the bytes of others, but audit like honest members.
-        let pairs = (0..15).flat_map(|origin| (0..15).map(move |auditor| (origin, auditor)));
-        let found = pairs.filter(|(origin, auditor)| origin != auditor).map(|(origin, auditor)| {
-            let mut sample = Sample::new(Origin(auditor), Origin(origin));
-            let fits = if origin < 8 { [0.95, 0.95] } else { [0.9, -0.9] };
-            for (value, fits) in [1.0, -0.7].into_iter().zip(fits) {
-                sample.add(&[lb8::encode(value, 0)], &[lb8::encode(fits * value, 0)]);
-            }
-            sample
-        });
-        let found: Vec<Sample> = found.collect();
+        let found = all_pairs(|_, origin| if origin < 8 { [0.95, 0.95] } else { [0.9, -0.9] });
         let heights = [&found[..]; 3];
         assert_eq!(failed(&heights, 5), [8, 9, 10, 11, 12, 13, 14]);
         // Members that do not count are no reference for the others. Two honest members and seven Byzantine members are left here.
@@ -854,13 +827,7 @@ mod tests {
     /// Whether an origin is suspected if three auditors find `found` in some heights. In `before` older and `after` newer
     /// heights they find it honest.
     fn suspected(found: [f64; 3], heights: usize, [before, after]: [usize; 2]) -> bool {
-        let sample = |auditor: u16, origin: u16, fits: f64| {
-            let mut sample = Sample::new(Origin(auditor), Origin(origin));
-            for value in [1.0, -0.7] {
-                sample.add(&[lb8::encode(value, 0)], &[lb8::encode(fits * value, 0)]);
-            }
-            sample
-        };
+        let sample = |auditor, origin, fits: f64| fitting(auditor, origin, [fits; 2]);
         let of_origin = (1..).zip(found).map(|(auditor, fits)| sample(auditor, 0, fits));
         let others = (1..6).flat_map(|origin| {
             (1..6)

@@ -131,10 +131,11 @@ mod tests {
     use crate::run::manifest::Subspace;
 
     fn manifest() -> Manifest {
-        Manifest {
-            subspace: Subspace { local_steps: 20, local_steps_max: 60, ..Subspace::default() },
-            ..Manifest::template()
-        }
+        Manifest::template_with(Subspace {
+            local_steps: 20,
+            local_steps_max: 60,
+            ..Subspace::default()
+        })
     }
 
     fn after(times: &[[f64; 2]]) -> Pace {

@@ -389,10 +389,13 @@ fn robust_rms(averages: &[Option<f64>]) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::aggregation::Rule;
     use crate::run::manifest::Subspace;
 
-    fn members(n: u16) -> Vec<Origin> {
-        (0..n).map(Origin).collect()
+    /// The order of slots in some round of a run in which all members work.
+    fn dealt(manifest: &Manifest, members: u16) -> SlotOrder {
+        let active = Vec::from_iter((0..members).map(Origin));
+        SlotOrder::new(manifest, &RunId([2; 32]), Round(5), active.len(), &active)
     }
 
     fn taken(slots: &SlotOrder, origin: u16, len: usize) -> Vec<u32> {
@@ -401,11 +404,12 @@ mod tests {
 
     #[test]
     fn equal_assignments_cover_every_slot_equally_often() {
-        let manifest = Manifest {
-            subspace: Subspace { slots_per_round: 32, redundancy: 3, ..Subspace::default() },
-            ..Manifest::template()
-        };
-        let slots = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 8, &members(8));
+        let manifest = Manifest::template_with(Subspace {
+            slots_per_round: 32,
+            redundancy: 3,
+            ..Subspace::default()
+        });
+        let slots = dealt(&manifest, 8);
         assert_eq!(manifest.assignment_len(8), 12);
         let mut records = vec![0; 32];
         for origin in 0..8 {
@@ -417,18 +421,13 @@ mod tests {
     #[test]
     fn short_assignments_that_are_compared_share_every_slot_and_meet_all_members() {
         for (slots_per_round, count) in [(4096, 7), (100, 11), (64, 2), (4, 9), (50, 1)] {
-            let selection = crate::aggregation::Rule::Nna;
-            let manifest = Manifest {
-                subspace: Subspace {
-                    slots_per_round,
-                    selection,
-                    redundancy: 3,
-                    ..Subspace::default()
-                },
-                ..Manifest::template()
-            };
-            let slots =
-                SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), count.into(), &members(count));
+            let manifest = Manifest::template_with(Subspace {
+                slots_per_round,
+                selection: Rule::Nna,
+                redundancy: 3,
+                ..Subspace::default()
+            });
+            let slots = dealt(&manifest, count);
             let assignments =
                 |len| Vec::from_iter((0..count).map(|origin| taken(&slots, origin, len)));
             for mut whole in assignments(usize::MAX) {
@@ -457,12 +456,12 @@ mod tests {
             version: crate::run::manifest::OLDEST_VERSION,
             subspace: Subspace {
                 slots_per_round: 512,
-                selection: crate::aggregation::Rule::Nnm,
+                selection: Rule::Nnm,
                 ..Subspace::default()
             },
             ..Manifest::template()
         };
-        let slots = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 5, &members(5));
+        let slots = dealt(&manifest, 5);
         let first = taken(&slots, 0, 512);
         for origin in 1..5 {
             let mut assignment = taken(&slots, origin, 512);
@@ -475,11 +474,9 @@ mod tests {
 
     #[test]
     fn the_deal_is_pinned() {
-        let manifest = Manifest {
-            subspace: Subspace { slots_per_round: 8, ..Subspace::default() },
-            ..Manifest::template()
-        };
-        let slots = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 4, &members(4));
+        let manifest =
+            Manifest::template_with(Subspace { slots_per_round: 8, ..Subspace::default() });
+        let slots = dealt(&manifest, 4);
         // These values are part of the wire protocol.
         assert_eq!(slots.order, [1, 7, 4, 0, 5, 6, 3, 2]);
         assert_eq!(taken(&slots, 1, 8), [4, 0, 5, 6, 3, 2, 1, 7]);
@@ -546,12 +543,12 @@ mod tests {
     /// Both ways to compute a mean, with several origins per slot and one that is excluded.
     #[test]
     fn the_mean_is_that_of_the_rule() {
-        let manifest = Manifest {
-            subspace: Subspace { slots_per_round: 40, redundancy: 3, ..Subspace::default() },
-            ..Manifest::template()
-        };
-        let members: Vec<Origin> = (0..5).map(Origin).collect();
-        let slot_order = SlotOrder::new(&manifest, &RunId([2; 32]), Round(5), 5, &members);
+        let manifest = Manifest::template_with(Subspace {
+            slots_per_round: 40,
+            redundancy: 3,
+            ..Subspace::default()
+        });
+        let slot_order = dealt(&manifest, 5);
         let mut rng = crate::base::sample::KeyedRng::from_seed("rumormill v2 test", 1, 0);
         let mut assignments = MemberUpdates::default();
         for origin in 0..4 {
@@ -570,13 +567,8 @@ mod tests {
 
     #[test]
     fn excluded_origins_count_for_nothing_and_move_no_choice() {
-        let manifest = Manifest {
-            subspace: Subspace {
-                selection: crate::aggregation::Rule::Stack,
-                ..Subspace::default()
-            },
-            ..Manifest::template()
-        };
+        let manifest =
+            Manifest::template_with(Subspace { selection: Rule::Stack, ..Subspace::default() });
         let honest = |slot: u16| [1.0, -0.5, 0.25, 2.0][usize::from(slot % 4)];
         let round = |attackers: u16| -> RoundRecords {
             let slot = |slot: u16| {

@@ -71,86 +71,53 @@ impl Voters {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::origins;
+    use super::super::tests::{RULE, Run, origins};
     use super::*;
 
-    const RULE: VoteRule = VoteRule { trial: 3_600, lapse: 86_400, lasts: false };
-
-    /// Certifies one height per minute, with records of the members in `worked`.
-    fn work(voters: &mut Voters, minutes: u64, worked: &[u16]) {
-        let worked = origins(worked);
-        for _ in 0..minutes {
-            let clock = voters.clocks.back().copied().unwrap_or(1_000_000) + 60;
-            voters.advance(&News { clock, worked: &worked, ..News::default() }, RULE);
-        }
-    }
-
-    fn leave(voters: &mut Voters, worked: &[u16], left: u16) {
-        let clock = voters.clocks.back().copied().unwrap_or(1_000_000) + 60;
-        let (worked, left) = (origins(worked), origins(&[left]));
-        voters.advance(&News { clock, worked: &worked, left: &left, ..News::default() }, RULE);
+    fn founded(founders: u16) -> Run {
+        Run(Voters::new((0..founders).map(Origin)), VoteRule { lasts: false, ..RULE })
     }
 
     /// If the second member is absent, the first one goes on. If the first one leaves, the second one takes over.
     #[test]
     fn of_two_friends_one_votes_and_hands_it_on() {
-        let mut voters = Voters::new([0, 1].map(Origin).into_iter());
-        assert_eq!(voters.voting(), [Origin(0)]);
-        work(&mut voters, 3_000, &[0]);
-        assert_eq!((voters.voting(), voters.electors.len()), (&[Origin(0)][..], 2));
-        leave(&mut voters, &[0, 1], 0);
-        assert_eq!(voters.voting(), [Origin(1)]);
-        leave(&mut voters, &[1], 1);
-        assert_eq!(voters.voting(), [Origin(1)], "the last voter only pauses");
-        work(&mut voters, 61, &[0, 1]);
-        assert_eq!(voters.electors, origins(&[1]));
-        work(&mut voters, 10, &[0, 1]);
-        assert_eq!(
-            (voters.electors.clone(), voters.voting()),
-            (origins(&[1, 0]), &[Origin(1)][..])
-        );
+        let mut run = founded(2);
+        assert_eq!(run.voting(), [0]);
+        assert_eq!((run.work(3_000, &[0]).voting(), run.0.electors.len()), (vec![0], 2));
+        assert_eq!(run.leave(&[0, 1], 0).voting(), [1]);
+        assert_eq!(run.leave(&[1], 1).voting(), [1], "the last voter only pauses");
+        assert_eq!(run.work(61, &[0, 1]).0.electors, origins(&[1]));
+        assert_eq!(run.work(10, &[0, 1]).0.electors, origins(&[1, 0]));
+        assert_eq!(run.voting(), [1]);
     }
 
     #[test]
     fn strangers_never_vote_and_invited_members_do_after_an_hour() {
-        let mut voters = Voters::new([0].map(Origin).into_iter());
-        let invited = origins(&[1, 2]);
-        voters.advance(&News { clock: 1_000_000, invited: &invited, ..News::default() }, RULE);
-        work(&mut voters, 59, &[0, 1, 2, 3]);
-        assert_eq!(voters.voting(), [Origin(0)]);
-        work(&mut voters, 10, &[0, 1, 2, 3]);
-        assert_eq!(voters.voting(), origins(&[0, 1, 2]));
-        work(&mut voters, 5_000, &[0, 1, 2, 3]);
-        assert_eq!(voters.voting(), origins(&[0, 1, 2]));
+        let mut run = founded(1);
+        run.invite(&[1, 2]);
+        assert_eq!(run.work(59, &[0, 1, 2, 3]).voting(), [0]);
+        assert_eq!(run.work(10, &[0, 1, 2, 3]).voting(), [0, 1, 2]);
+        assert_eq!(run.work(5_000, &[0, 1, 2, 3]).voting(), [0, 1, 2]);
     }
 
     /// Otherwise three members would have to decide, and two of them are absent.
     #[test]
     fn members_that_have_gone_get_no_vote() {
-        let mut voters = Voters::new([0].map(Origin).into_iter());
-        let invited = origins(&[1, 2]);
-        voters.advance(&News { clock: 1_000_000, invited: &invited, ..News::default() }, RULE);
-        work(&mut voters, 1, &[0, 1, 2]);
-        work(&mut voters, 200, &[0]);
-        assert_eq!(voters.electors, origins(&[0]));
+        let mut run = founded(1);
+        run.invite(&[1, 2]).work(1, &[0, 1, 2]).work(200, &[0]);
+        assert_eq!(run.0.electors, origins(&[0]));
         // The last records of a member are in the heights after the one in which it left.
-        let mut voters = Voters::new([0, 1, 2, 3].map(Origin).into_iter());
-        work(&mut voters, 5, &[0, 1, 2, 3]);
-        leave(&mut voters, &[0, 1, 2, 3], 3);
-        work(&mut voters, 2, &[0, 1, 2, 3]);
-        work(&mut voters, 200, &[0, 1, 2]);
-        assert_eq!(voters.electors, origins(&[0, 1, 2]));
+        let (mut run, all) = (founded(4), [0, 1, 2, 3]);
+        run.work(5, &all).leave(&all, 3).work(2, &all).work(200, &[0, 1, 2]);
+        assert_eq!(run.0.electors, origins(&[0, 1, 2]));
     }
 
     #[test]
     fn a_vote_lapses_after_a_day_but_four_stay() {
-        let mut voters = Voters::new((0..7).map(Origin));
-        work(&mut voters, 24 * 60 - 1, &[0, 1, 2]);
-        assert_eq!(voters.voting().len(), 7);
-        work(&mut voters, 10, &[0, 1, 2]);
-        assert_eq!(voters.voting().len(), 4);
-        work(&mut voters, 30 * 24 * 60, &[0, 1, 2]);
-        assert_eq!(voters.voting().len(), 4);
-        assert!([0, 1, 2].iter().all(|&origin| voters.is_elector(Origin(origin))));
+        let mut run = founded(7);
+        assert_eq!(run.work(24 * 60 - 1, &[0, 1, 2]).voting().len(), 7);
+        assert_eq!(run.work(10, &[0, 1, 2]).voting().len(), 4);
+        assert_eq!(run.work(30 * 24 * 60, &[0, 1, 2]).voting().len(), 4);
+        assert!([0, 1, 2].iter().all(|&origin| run.0.is_elector(Origin(origin))));
     }
 }

@@ -68,7 +68,7 @@ impl AuditScores<'_> {
         }
         let doubt = |origin: Origin| {
             let samples = self.heights.iter().flat_map(|height| self.heard(height, origin));
-            match pooled(origin, samples, 0) {
+            match pooled(samples, 0) {
                 _ if suspected.contains(&origin) => Some(-2.0),
                 Some(pooled) => (pooled.correlation < DOUBTFUL).then_some(pooled.correlation),
                 None => Some(DOUBTFUL),
