@@ -166,7 +166,7 @@ fn each_short_help_fits_a_screen_and_has_an_example_with_known_flags() {
         assert!(short.contains(&format!(" {command}")), "{command}: {short}");
         assert!(long.contains(&format!("\n  {command} ")), "{command}: {long}");
         let [short, long] = ["-h", "--help"].map(|flag| run(&[&command, flag]).stdout);
-        assert!(short.lines().count() <= 26, "{short}");
+        assert!(short.lines().count() <= 24, "{short}");
         assert!(long.lines().all(|line| line.chars().count() <= 100), "{long}");
         let examples = short.lines().filter_map(|line| line.strip_prefix("  rumormill "));
         let examples = Vec::from_iter(examples.map(|line| line.split(" -- ").next().unwrap()));

@@ -170,8 +170,13 @@ fn two_members_with_texts_of_their_own_train_by_the_sparse_method() {
     let swapped = reviews.lines().take(81).filter_map(|line| line.split_once('\t'));
     fs::write(&other, String::from_iter(swapped.map(|(label, text)| format!("{text},{label}\n"))))
         .unwrap();
-    let mut command =
-        with(&["local", "--json", "--shards", "own", "--rounds", "200", "--step", "0.005"], &args);
+    let mut command = with(
+        &[
+            "local", "--json", "--shards", "own", "--method", "sparse", "--rounds", "200",
+            "--step", "0.005",
+        ],
+        &args,
+    );
     command.extend(["--data", text(&other), "--labels", "0:bad,1:good"]);
     let ended = run(&command);
     assert_eq!(ended.code, 0, "{ended:#?}");

@@ -82,9 +82,14 @@ fn examples(topic: &Topic) -> String {
     heading.to_owned() + &String::from_iter(lines.map(|line| line.trim_end().to_owned()))
 }
 
+/// Whether a command has the many flags of training data.
+fn reads_data(command: &Command) -> bool {
+    command.get_arguments().any(|flag| flag.get_id() == "script")
+}
+
 /// Puts the flags of a command that has many into groups.
 fn grouped(mut command: Command) -> Command {
-    if topic(&command).is_none_or(|topic| topic.usual.is_empty()) {
+    if !reads_data(&command) {
         return command;
     }
     for (heading, flags) in FLAG_GROUPS {
@@ -100,18 +105,23 @@ fn grouped(mut command: Command) -> Command {
     command.mut_args(|flag| if flag.is_positional() { flag.help_heading(None) } else { flag })
 }
 
-/// Leaves a line for each of the `usual` flags. If there is no such list, all flags keep their first sentence.
+/// Hides all flags but the `usual` ones, if there is such a list. The others get a short line, or keep their first sentence.
 fn shortened(command: Command, usual: &str) -> Command {
+    let lines = if reads_data(&command) { USUAL_FLAGS } else { &[] };
     let shorten = |flag: Arg| {
-        let name = flag.get_long().unwrap_or(flag.get_id().as_str()).to_owned();
+        let name = flag.get_long().unwrap_or(flag.get_id().as_str());
         let place = usual.split(' ').position(|usual| usual == name);
-        let line = USUAL_FLAGS.iter().find(|(usual, _)| *usual == name).filter(|_| place.is_some());
-        let text = line.map_or_else(|| first_sentence(flag.get_help()), |(_, line)| (*line).into());
-        let is_hidden = flag.is_hide_set() || (place.is_none() && !usual.is_empty());
+        let text = match lines.iter().find(|(usual, _)| *usual == name) {
+            Some((_, line)) => (*line).into(),
+            None => first_sentence(flag.get_help()),
+        };
         let has_value = flag.get_action().takes_values();
-        let flag = flag.help(text).long_help(None).help_heading(None).hide(is_hidden);
-        let flag = flag.display_order(place.unwrap_or_default());
-        flag.hide_env(has_value).hide_default_value(has_value && place.is_some())
+        let flag = flag.help(text).long_help(None).help_heading(None).hide_env(has_value);
+        match place {
+            Some(place) => flag.display_order(place).hide_default_value(has_value),
+            None if usual.is_empty() || flag.is_positional() => flag,
+            None => flag.hide(true),
+        }
     };
     command.long_about(None).mut_args(shorten).mut_subcommands(|inner| {
         let about = first_sentence(inner.get_about());

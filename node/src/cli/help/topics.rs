@@ -38,7 +38,7 @@ const TRAINING: &[Topic] = &[
             "--nodes 4 --max-steps 900 -- python train.py",
             "--nodes 7 --family complete --faulty 2:sign-flip",
         ],
-        usual: "script data nodes model method rounds topology faulty export",
+        usual: "data nodes model method rounds topology faulty export",
     },
     Topic {
         name: "share",
@@ -48,25 +48,25 @@ const TRAINING: &[Topic] = &[
             "--shards own --data mine.csv",
             "--max-steps 900 -- python train.py",
         ],
-        usual: "script data with-data shards members admission rounds relay export",
+        usual: "data with-data shards members admission rounds relay export",
     },
     Topic {
         name: "join",
         summary: "Take part in a run, by its ticket or a node's address",
         examples: &["TICKET", "TICKET --data mine.csv", "TICKET -- python train.py"],
-        usual: "from script data weights relay data-dir up-limit export",
+        usual: "data weights relay data-dir up-limit export",
     },
     Topic {
         name: "init",
         summary: "Write run.toml, which every node of a run needs",
         examples: &["--members 3 --data table.csv", "--members 4 --method spsa --lab"],
-        usual: "script data members model method rounds admission lab out",
+        usual: "data members model method rounds admission lab out",
     },
     Topic {
         name: "node",
         summary: "Run a node of run.toml; it finds the others",
         examples: &["--data-dir a", "--peer 192.0.2.7:4001 --export model"],
-        usual: "script run data data-dir peer listen relay up-limit export ui",
+        usual: "run data data-dir peer listen relay up-limit export ui",
     },
 ];
 
@@ -75,13 +75,19 @@ const MODELS: &[Topic] = &[
         name: "look",
         summary: "Show how a data file is read",
         examples: &["table.csv"],
-        usual: "file task label-column ignore-columns sheet",
+        usual: "task label-column ignore-columns sheet",
     },
-    topic("predict", "Apply a trained model to new rows", &["--data new.csv"]),
+    Topic {
+        usual: "data model keep out",
+        ..topic("predict", "Apply a trained model to new rows", &["--data new.csv"])
+    },
     topic("eval", "Evaluate a model on held-out rows", &["--data-dir a --data test.csv"]),
     topic("export", "Write a node's model for PyTorch or ONNX", &["--data-dir a"]),
     topic("models", "List or remove the models of earlier runs", &["", "rm digits"]),
-    topic("chat", "Talk with a language model", &["tuned/ 'Why is the sky blue?'"]),
+    Topic {
+        usual: "adapter system temperature",
+        ..topic("chat", "Talk with a language model", &["tuned/ 'Why is the sky blue?'"])
+    },
 ];
 
 const MONITORING: &[Topic] = &[
@@ -123,14 +129,13 @@ const TOOLS: &[Topic] = &[
     topic("man", "Write the manual pages into a folder", &["~/.local/share/man/man1"]),
 ];
 
-/// The line that `-h` has for a usual flag.
+/// The line that `-h` has for a usual flag of the commands that read training data.
 pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
     ("admission", "Who may join: open, or invited"),
-    ("data", "A table, texts or images [default: digits]"),
+    ("data", "A table, texts or images"),
     ("data-dir", "Folder of the node's key and history"),
     ("export", "Write the model into this new folder"),
     ("faulty", "Byzantine nodes, such as 2:sign-flip"),
-    ("from", "Without one, list the runs of this network"),
     ("ignore-columns", "Columns to leave out"),
     ("label-column", "Column of the labels [default: the last]"),
     ("listen", "Address to listen on, such as 0.0.0.0:4001"),
@@ -144,6 +149,7 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
     ("script", "Your training command, such as python train.py"),
     ("shards", "own: each member has a file, and keeps it"),
     ("task", "regression, classify, causal or chat"),
+    ("ticket", "Without one, list the runs of this network"),
     ("topology", "Graph from a file, such as petgraph's JSON"),
     ("ui", "Show the run in the terminal"),
     ("up-limit", "Upload limit, such as 2Mbit/s"),

@@ -34,7 +34,7 @@ use fetch::fetch;
 pub(crate) struct JoinArgs {
     /// Ticket, or address of a node of the run
     #[arg(value_name = "TICKET|ADDRESS", env = TICKET_VARIABLE, hide_env_values = true)]
-    pub from: Vec<String>,
+    pub ticket: Vec<String>,
     /// What this node reads, if it should not be what the other node says. The run's own settings are only compared.
     #[command(flatten)]
     pub settings: RunArgs,
@@ -77,19 +77,19 @@ const TELLING_WAIT: Duration = Duration::from_secs(3);
 impl JoinArgs {
     /// Takes the words of the ticket out of the arguments from which these were read. Returns the value for [`TICKET_VARIABLE`].
     pub(crate) fn take_ticket<T: PartialEq<str>>(&self, arguments: &mut Vec<T>) -> Option<String> {
-        for word in self.from.iter().rev() {
+        for word in self.ticket.iter().rev() {
             let own =
                 arguments.iter().position(|argument| *argument == *"--").unwrap_or(arguments.len());
             let place = arguments[..own].iter().rposition(|argument| *argument == **word)?;
             arguments.remove(place);
         }
-        Some(self.from.join(" ")).filter(|words| !words.is_empty())
+        Some(self.ticket.join(" ")).filter(|words| !words.is_empty())
     }
 
     /// Reads the ticket or the address, if there is one.
     pub(crate) fn target(&self) -> Result<Option<Destination>> {
         // People paste the whole line, and tickets that were broken into several.
-        let words = self.from.iter().flat_map(|text| text.split_whitespace());
+        let words = self.ticket.iter().flat_map(|text| text.split_whitespace());
         let is_command = |word: &&str| {
             let word = word.trim_matches(['`', '"', '\'', '$']);
             ["", "rumormill", "join"].iter().any(|command| word.eq_ignore_ascii_case(command))
@@ -111,8 +111,8 @@ impl JoinArgs {
 /// Runs the command.
 pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
     // Scripts that call this program may put `--` before the ticket.
-    let after = JoinArgs { from: args.settings.inputs.script.clone(), ..args.clone() };
-    if args.from.is_empty() && !after.from.is_empty() {
+    let after = JoinArgs { ticket: args.settings.inputs.script.clone(), ..args.clone() };
+    if args.ticket.is_empty() && !after.ticket.is_empty() {
         refuse_if(
             after.target().is_err(),
             "name a ticket before --, as in `rumormill join TICKET -- python train.py`",

@@ -75,7 +75,7 @@ pub(crate) fn retained(heights: u64, manifest: &Manifest) -> u64 {
         .sparse
         .as_ref()
         .map(|sparse| RETAINED_BYTES / sparse.round_bytes(SENDERS_MAX).max(1));
-    fitting.map_or(heights, |fitting| heights.min(fitting.max(MODEL_EVERY)))
+    fitting.map_or(heights, |fitting| heights.min((fitting / MODEL_EVERY).max(1) * MODEL_EVERY))
 }
 
 /// The checkpoints that the node keeps, and its downloads.
