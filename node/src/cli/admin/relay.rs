@@ -22,8 +22,8 @@ const LISTEN: &str =
 /// they cannot connect directly. It takes part in no run, and needs neither data nor a model
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RelayArgs {
-    /// Address to listen on; may be given several times
-    #[arg(long, value_name = "ADDRESS", default_value = LISTEN, value_delimiter = ',', value_parser = address::parse_listen)]
+    /// Address to listen on; may be given several times [default: port 7117 of all addresses, with TCP and QUIC]
+    #[arg(long, value_name = "ADDRESS", default_value = LISTEN, hide_default_value = true, value_delimiter = ',', value_parser = address::parse_listen)]
     pub listen: Vec<Multiaddr>,
     /// Public address of the relay, if the server is behind NAT, as in many clouds
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', value_parser = address::parse)]
