@@ -15,6 +15,7 @@ use multiversion::multiversion;
 
 use crate::base::id::{Round, RunId};
 use crate::base::sample::KeyedRng;
+use crate::run::manifest::Sparse;
 
 /// Binary logarithm of the largest group. Its byte has a row and a sign, and no level.
 pub const GROUP_LOG2_MAX: u8 = 7;
@@ -77,6 +78,13 @@ fn blocks(tensors: &[u64], group_log2: u8) -> impl Iterator<Item = Block> + '_ {
 /// The length of a record in bytes, for tensors of these sizes.
 pub fn record_len(tensors: &[u64], group_log2: u8) -> usize {
     blocks(tensors, group_log2).map(|block| block.record_len()).sum()
+}
+
+impl Sparse {
+    /// The length of a record with groups of `2^group_log2` parameters and with its buffers, in bytes.
+    pub fn record_len(&self, group_log2: u8) -> usize {
+        record_len(&self.tensors, group_log2) + super::buffers::LEN * self.buffers as usize
+    }
 }
 
 /// The groups of a round.

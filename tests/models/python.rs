@@ -36,7 +36,7 @@ fn pytorch_modules_and_the_examples_train() {
 
 #[test]
 fn unchanged_scripts_train_behind_the_commands() {
-    pytest("tests/test_command.py", "pytest, torch, safetensors");
+    pytest("tests/test_command.py", "pytest, accelerate, lightning, transformers");
 }
 
 #[test]

@@ -74,9 +74,9 @@ fn a_friend_gets_data_and_a_late_model_at_100_kbit_per_second() {
 #[test]
 fn a_second_friend_gets_a_part_of_the_data_from_the_first() {
     let home = Home::new();
-    std::fs::write(home.path("long.csv"), csv(&clusters(65_000, 0))).unwrap();
+    std::fs::write(home.path("long.csv"), csv(&clusters(170_000, 0))).unwrap();
     let share = "share --members 1 --data long.csv --with-data --model softmax --rounds 100000 --gradient-rate 5";
-    let creator = start(&home, &format!("{share} --up-limit 4Mbit/s --data-dir a"));
+    let creator = start(&home, &format!("{share} --up-limit 8Mbit/s --data-dir a"));
     let join = format!("join 127.0.0.1:{} --gradient-rate 5 --log debug", port(&creator));
     let first = start(&home, &format!("{join} --data-dir b"));
     first.wait_for("this node is a member");

@@ -111,7 +111,7 @@ fn a_founder_gives_up_if_the_others_do_not_come_in_time() {
     let join =
         format!("join {} --data theirs.jsonl --data-dir b", ticket_in(&creator.first_line()));
     let said = home.run(&format!("{join} --timeout 1"), 4).stderr;
-    assert!(said.contains("founders did not come in time"), "{said}");
+    assert!(said.contains("not made in time"), "{said}");
 }
 
 #[test]

@@ -75,7 +75,7 @@ pub fn pack(inputs: &Inputs) -> Result<Option<Vec<u8>>> {
     let size: u64 = sizes.map(|file| file.len()).sum();
     if size > DATA_LEN_MAX as u64 - (1 << 20) {
         bail!(
-            "--with-data: the data files have {} MB, but at most {} MB are sent; pass them on in another way",
+            "--with-data: the data files have {} MiB, but at most {} MiB are sent; pass them on in another way",
             size >> 20,
             (DATA_LEN_MAX >> 20) - 1
         );

@@ -32,7 +32,7 @@ pub struct RunArgs {
     /// project gradients onto shared directions, by backward passes if they can. spsa: forward passes only (SPSA), one byte each,
     /// Poisson clocks for gradients and edges with DADAO's rates, and MoNNA's momentum and nearest-neighbor averaging against
     /// Byzantine peers [default: sparse for own rows and for built-in models of 16384 parameters or more, unless a flag is about slots, audits or
-    /// probes, or --step is given; otherwise subspace]
+    /// probes, or --step, --local-steps or --selection is given; otherwise subspace]
     #[arg(long)]
     pub method: Option<Method>,
     /// Sparse method: parameters per byte, a power of two up to 128 [default: follows from the speed of the links]
@@ -99,7 +99,7 @@ pub struct RunArgs {
     #[arg(long, default_value_t = 20)]
     pub window: u32,
     /// Audits: assignments of other members that a node repeats, per 1000 assignments of its own. They expose false values, and
-    /// need public data and four members (default: 50; 0 in a `local` run without Byzantine members, or with --method spsa)
+    /// need public data and four members (default: 50; in `local`, 0 without Byzantine members or with --method spsa)
     #[arg(long, value_name = "PERMILLE", value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub audits: Option<u16>,
     /// Faulty members to tolerate (default: the maximum, F of 3F + 1 members)

@@ -161,7 +161,7 @@ impl Daemon {
             sync: StateSync::new(
                 setup.checkpoints,
                 layout,
-                sync::retained(setup.retain_heights, &setup.manifest),
+                sync::retention::retained(setup.retain_heights, &setup.manifest),
                 protocol.certified(),
             ),
             faults: Faults::new(setup.lab, keys.clone()),

@@ -11,7 +11,7 @@ macro_rules! files {
 
 /// Python runs a module of this name at its start.
 const STARTUP: (&str, &str) =
-    ("sitecustomize.py", include_str!("../../python/src/rumormill/_startup.py"));
+    ("sitecustomize.py", include_str!("../../python/src/rumormill/_hook_optimizers.py"));
 
 const FILES: &[(&str, &str)] = &files![
     "__init__.py",
@@ -47,7 +47,10 @@ mod tests {
         for entry in source.read_dir().unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
             let is_included = FILES.iter().any(|(included, _)| *included == name);
-            assert!(is_included || name == "_startup.py" || !name.ends_with(".py"), "{name}");
+            assert!(
+                is_included || name == "_hook_optimizers.py" || !name.ends_with(".py"),
+                "{name}"
+            );
         }
     }
 }

@@ -11,7 +11,8 @@ mod subspace;
 pub use check::ManifestError;
 pub use released::OLDEST_VERSION;
 pub use sparse::{
-    BUFFERS_MAX, ENDLESS_STEPS, GROUP_MAX, SPARSE_PARAMETERS_MAX, Sparse, TENSORS_MAX,
+    BUFFER_VALUE_LEN, BUFFERS_MAX, ENDLESS_STEPS, GROUP_MAX, SPARSE_PARAMETERS_MAX, Sparse,
+    TENSORS_MAX,
 };
 pub use subspace::{LOCAL_STEPS_MAX, LocalSteps, PROBES, SLOTS_MAX, Subspace};
 

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{LOCAL_STEPS_MAX, Manifest, Method, Subspace};
 use crate::run::{guard, stopping};
-use crate::sparse::{buffers, codec};
 
 /// Maximum number of parameters. A record has less than 4 GiB even with a byte for each.
 pub const SPARSE_PARAMETERS_MAX: u64 = 4_000_000_000;
@@ -16,6 +15,9 @@ pub const TENSORS_MAX: usize = 16_384;
 
 /// Maximum number of values in buffers.
 pub const BUFFERS_MAX: u32 = 1 << 22;
+
+/// The bytes that a record has for each of them.
+pub const BUFFER_VALUE_LEN: usize = 4;
 
 /// The [`Sparse::steps`] of a run that lasts as long as its members train.
 pub const ENDLESS_STEPS: u64 = 1 << 32;
@@ -106,16 +108,11 @@ impl Sparse {
         least..=((parameters / TINY_RECORD).max(1).ilog2() as u8).clamp(least, most)
     }
 
-    /// The length of a record with groups of `2^group_log2` parameters, in bytes.
-    pub fn record_len(&self, group_log2: u8) -> usize {
-        codec::record_len(&self.tensors, group_log2) + buffers::LEN * self.buffers as usize
-    }
-
     /// The most bytes that the records of a round have, with this many senders or fewer.
     pub fn round_bytes(&self, senders: usize) -> u64 {
         let bytes = |senders: usize| {
             let groups = self.parameters() >> self.group_log2s(senders).start();
-            senders as u64 * (groups + buffers::LEN as u64 * u64::from(self.buffers))
+            senders as u64 * (groups + BUFFER_VALUE_LEN as u64 * u64::from(self.buffers))
         };
         (1..=senders).map(bytes).max().unwrap_or(0)
     }

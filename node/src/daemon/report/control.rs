@@ -128,7 +128,7 @@ mod unix {
         let none = || format!("no node runs with data directory {}", directory.display());
         let mut stream = match by_short_path(&newest, |path| UnixStream::connect(path)) {
             Err(error) if matches!(error.kind(), NotFound | ConnectionRefused) => {
-                anyhow::bail!("{}; `rumormill resume` goes on with a stopped run", none())
+                anyhow::bail!("{}; `rumormill list` shows your runs", none())
             }
             connected => connected.with_context(none)?,
         };

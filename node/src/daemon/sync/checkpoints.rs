@@ -1,21 +1,17 @@
-//! The checkpoints that the node writes: its own, and those that voters sign for late nodes. The log before them can be dropped.
+//! The checkpoints that the node writes: its own, and those that voters sign for late nodes.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use rumormill::base::id::{Height, Round};
-use rumormill::consensus::block::{CertifiedBlock, ChainDigest, MODEL_EVERY, model_digest};
-use rumormill::consensus::header::Header;
+use rumormill::consensus::block::{CertifiedBlock, MODEL_EVERY, model_digest};
+use rumormill::protocol::Protocol;
 use rumormill::protocol::message::Part;
-use rumormill::protocol::{Protocol, Snapshot};
-use tracing::{debug, warn};
+use tracing::warn;
 
 use crate::daemon::compute::trainer::Trainer;
 use crate::daemon::sync::{Checkpoints, DiskResult, NamedModel, StateSync, download};
 use crate::storage::checkpoint::CheckpointId;
 use crate::storage::disk::Disk;
-use crate::storage::log::Store;
 
 impl StateSync {
     pub(crate) fn checkpoint_if_due(
@@ -120,67 +116,4 @@ impl StateSync {
             }
         });
     }
-
-    /// After every [`MODEL_EVERY`] certified heights, drops entries from the log that are no longer needed.
-    pub(crate) fn compact_if_due(&mut self, protocol: &Protocol, disk: &mut Disk<DiskResult>) {
-        let certified = protocol.certified() / MODEL_EVERY * MODEL_EVERY;
-        // The model after `settled` heights is still kept for late nodes.
-        let Some(settled) = certified.checked_sub(MODEL_EVERY) else { return };
-        if certified == self.compacted_then {
-            return;
-        }
-        self.compacted_then = certified;
-        let every = self.retain_heights.checked_next_multiple_of(MODEL_EVERY);
-        let drops = every.is_some_and(|every| every > 0 && settled % every == 0);
-        let fetched = self.downloads.models(certified, Instant::now());
-        let spared =
-            if fetched.iter().any(|model| *model < settled) { download::BEHIND_MAX } else { 0 };
-        let height = Height(settled);
-        let base = self.checkpoints.as_ref().filter(|_| drops);
-        let base = base.and_then(|checkpoints| {
-            Some((checkpoints.directory.clone(), protocol.deciding().chain_after(height)?))
-        });
-        let (handovers, revocable) =
-            (protocol.deciding().handovers(height), protocol.rules().revocable());
-        disk.run(move |store| {
-            let done = match base.filter(|_| settled > store.first() + spared) {
-                Some((directory, chain)) => {
-                    drop_history(store, &directory, height, chain, handovers)
-                }
-                None if store.has_grown() => store.compact(settled, None).map_err(Into::into),
-                None => Ok(()),
-            };
-            if let Err(error) = done {
-                // Nothing is lost. The node tries again later.
-                warn!("the log was not shortened; the node tries again later: {error:#}");
-            }
-            store.records.forget(store.first().saturating_sub(revocable));
-            None
-        });
-    }
-}
-
-/// Drops the history before a height from the log. The model and the snapshot of this height are still there, as they
-/// are kept for late nodes.
-fn drop_history(
-    store: &mut Store,
-    directory: &Path,
-    height: Height,
-    chain: ChainDigest,
-    handovers: Vec<Header>,
-) -> anyhow::Result<()> {
-    let path = download::path_of(directory, height, Part::Snapshot);
-    if !path.exists() || !download::path_of(directory, height, Part::Model).exists() {
-        // The node was behind at this height, so it has no model of it.
-        return Ok(());
-    }
-    let bytes = std::fs::read(&path).with_context(|| path.display().to_string())?;
-    let snapshot = Snapshot::decode(&bytes).with_context(|| path.display().to_string())?;
-    anyhow::ensure!(snapshot.chain() == chain, "{} is of another history", path.display());
-    // The model comes first. With it, the old log is as good as the new one.
-    download::keep_as_base(directory, height)?;
-    store.compact(height.0, Some((Box::new(snapshot), handovers)))?;
-    download::forget_bases(directory, height);
-    debug!(height = height.0, "the history before this height was dropped");
-    Ok(())
 }

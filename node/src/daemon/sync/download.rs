@@ -372,7 +372,7 @@ pub fn hash_pieces(directory: &Path, certified: Height, part: Part) -> Result<()
 pub const SHORT_LEN_MAX: usize = 2 * CHUNK;
 
 /// The key of shared data whose pieces have these hashes. Only a node that shares the data tells the hashes. So members that
-/// have a copy serve nobody whom that node would not serve.
+/// have a copy serve only nodes that have learned the key while the data were shared.
 pub fn data_key(hashes: &[u8]) -> u64 {
     u64::from_le_bytes(*blake3::hash(hashes).as_bytes().first_chunk().expect("32 bytes")).max(1)
 }

@@ -7,11 +7,10 @@ use std::time::{Duration, Instant};
 use libp2p::PeerId;
 use rumormill::base::id::{Height, NodeId};
 use rumormill::consensus::blob::{Blob, BlobId};
-use rumormill::consensus::block::{CertifiedBlock, ChainDigest, MODEL_EVERY, ModelDigest};
+use rumormill::consensus::block::{CertifiedBlock, ChainDigest, ModelDigest};
 use rumormill::model::params::Layout;
 use rumormill::protocol::message::Response;
 use rumormill::run::manifest::Manifest;
-use rumormill::sparse::update::SENDERS_MAX;
 use tokio::sync::mpsc;
 
 use crate::daemon::sync::download::{Fetch, FetchError, VerifiedCheckpoint};
@@ -20,6 +19,7 @@ use crate::storage::log::StoreError;
 pub(crate) mod checkpoints;
 pub mod download;
 mod helpers;
+pub(crate) mod retention;
 mod transfer;
 
 /// How a node keeps checkpoints.
@@ -65,18 +65,6 @@ pub(crate) struct NamedModel {
 
 /// Maximum number of digests that wait for the loop. If there are more, the newest one is dropped and not signed.
 pub(crate) const MODELS_MAX: usize = 4;
-
-/// The large records of the retained heights have at most this number of bytes, unless those between two checkpoints have more.
-const RETAINED_BYTES: u64 = 1 << 30;
-
-/// The interval at which a node drops old history, if its user has set this one.
-pub(crate) fn retained(heights: u64, manifest: &Manifest) -> u64 {
-    let fitting = manifest
-        .sparse
-        .as_ref()
-        .map(|sparse| RETAINED_BYTES / sparse.round_bytes(SENDERS_MAX).max(1));
-    fitting.map_or(heights, |fitting| heights.min((fitting / MODEL_EVERY).max(1) * MODEL_EVERY))
-}
 
 /// The checkpoints that the node keeps, and its downloads.
 pub(crate) struct StateSync {

@@ -88,6 +88,10 @@ impl Visit {
         // A request without a piece shows the ticket to a helper.
         let mut asked = BTreeMap::<RequestId, (Option<usize>, Instant)>::new();
         let mut failures = 0;
+        // They have sent pieces of an earlier file, so they know the ticket.
+        for helper in helpers.extract_if(.., |helper| self.network.is_connected(*helper)) {
+            pieces.add_helper(helper);
+        }
         let helpers_key = if part == Part::Data { data_key(&pieces.hashes) } else { 0 };
         loop {
             if let Some(file) = pieces.take_file() {

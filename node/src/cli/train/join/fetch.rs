@@ -68,8 +68,10 @@ pub(super) fn fetch(
     let folder = plan.directory.join(COPY);
     let data = data.unwrap_or_default();
     if !data.is_empty() && data_files::unpack(&data, &folder, &mut plan.file.node.inputs)? {
-        if plan.file.run.is_hardened() {
-            keep_data(&plan.directory, &data)?;
+        if plan.file.run.is_hardened()
+            && let Err(error) = keep_data(&plan.directory, &data)
+        {
+            tracing::warn!("later friends will get no data from this node: {error:#}");
         }
         tracing::info!("the training data were fetched into {}", folder.display());
     } else if !has_data {
@@ -121,7 +123,7 @@ async fn manifest(
         ensure!(
             timeout.is_none_or(|timeout| since.elapsed() < timeout),
             Unreachable(
-                "the other founders did not come in time; the same command waits for them again"
+                "the run was not made in time; the same command waits for it and its founders again"
                     .into()
             )
         );
