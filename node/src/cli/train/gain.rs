@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
 use rumormill::data::{Dataset, excerpt};
+use rumormill::run::manifest::Manifest;
 
 use crate::config::own_rows;
 use crate::config::prepared::Prepared;
@@ -20,13 +21,12 @@ pub(super) fn after(
     if !is_wanted || !manifest.has_own_rows() {
         return (on_model, alone);
     }
-    let (dataset, seed, measure) =
-        (Arc::clone(&prepared.dataset), manifest.seed, Measure::new(&manifest.model));
+    let (dataset, manifest) = (Arc::clone(&prepared.dataset), manifest.clone());
     let tell: OnModel = Box::new(move |model| {
         let common = model.is_finished.then_some((model.test.accuracy, model.test.loss));
         on_model(model);
         if let Some(common) = common {
-            let score = tell(&dataset, measure, common, seed);
+            let score = tell(&dataset, &manifest, common);
             // The node may have ended.
             let _ = score.map(|score| found.send(score));
         }
@@ -38,18 +38,22 @@ pub(super) fn after(
 /// rows alone, if that takes only seconds.
 pub(super) fn tell(
     dataset: &Dataset,
-    measure: Measure,
+    manifest: &Manifest,
     (score, loss): (f64, f64),
-    seed: u64,
 ) -> Option<f64> {
-    let alone = own_rows::alone(dataset, seed);
+    let (alone, measure) = (own_rows::alone(dataset, manifest.seed), Measure::new(&manifest.model));
     let beside = alone.as_ref().map(|alone| {
         format!("; a model of its rows alone has {}", measure.quality(alone.accuracy, alone.loss))
     });
+    // A time limit may have left some rows out.
+    let rows = if manifest.time_limit_ms > 0 {
+        String::new()
+    } else {
+        format!("{} ", dataset.test.rows())
+    };
     eprintln!(
-        "{}: on its {} held-out rows, the common model has {}{}",
+        "{}: on its {rows}held-out rows, the common model has {}{}",
         excerpt(&dataset.name),
-        dataset.test.rows(),
         measure.quality(score, loss),
         beside.unwrap_or_default()
     );

@@ -12,7 +12,6 @@ use crate::config::own_rows::FoundersRows;
 use crate::config::prepared::Prepared;
 use crate::console::refuse_if;
 use crate::daemon::report::summary::NodeSummary;
-use crate::daemon::report::view::Measure;
 
 /// The inputs of each node, if each has a file.
 pub(super) fn inputs(args: &LocalArgs) -> Vec<Inputs> {
@@ -77,12 +76,7 @@ pub(super) fn members(args: &LocalArgs, first: &Prepared, nodes: usize) -> Resul
 pub(super) fn tell_gains(members: &[Prepared], lines: &mut [NodeSummary]) {
     for (Prepared { manifest, dataset, .. }, line) in members.iter().zip(lines) {
         if manifest.has_own_rows() && !line.faulty && !line.stopped {
-            line.accuracy_alone = gain::tell(
-                dataset,
-                Measure::new(&manifest.model),
-                (line.accuracy, line.loss),
-                manifest.seed,
-            );
+            line.accuracy_alone = gain::tell(dataset, manifest, (line.accuracy, line.loss));
         }
     }
 }
