@@ -1,6 +1,6 @@
 """Fine-tunes MiniLM with AdamW in PyTorch: the parameters, texts and number of examples of rumormill's runs.
 
-usage: adamw.py MODEL_FOLDER TRAIN.tsv.gz TEST.tsv.gz [RANK RATE STEPS ROWS SEED]
+usage: adamw_adapters.py MODEL_FOLDER TRAIN.tsv.gz TEST.tsv.gz [RANK RATE STEPS ROWS SEED]
 
 Like rumormill, it trains LoRA of the query and value matrices, and a linear layer on the mean over a text's tokens.
 """

@@ -1,6 +1,6 @@
 """LoRA with AdamW in PyTorch, on the conversations that rumormill learns from.
 
-python adamw.py MODEL TRAIN.jsonl TEST.jsonl RATE
+python adamw_chat.py MODEL TRAIN.jsonl TEST.jsonl RATE
 
 Trains adapters of rank 2 on the queries and values of the last six layers, with 1,024 conversations in minibatches of 16.
 Prints the held-out loss per token of an answer, and the share of answers whose first token is right.

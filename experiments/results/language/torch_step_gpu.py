@@ -1,6 +1,6 @@
-"""One SPSA step in PyTorch on a card: as its users write it, and as a good engineer would.
+"""One SPSA step in PyTorch on a GPU: as its users write it, and as a good engineer would.
 
-usage: torch_step.py MODEL_FOLDER BATCH TOKENS STEPS
+usage: torch_step_gpu.py MODEL_FOLDER BATCH TOKENS STEPS
 """
 
 import sys

@@ -1,7 +1,7 @@
 """Readings of the reference's counts of A2CiD2, apart from the Rust code. Needs numpy.
 
-`python readings.py readings` prints, for 16 nodes, starts and measures: mean over streams of the first
-fall below a millionth / of the last / of the mean over streams. `python readings.py dimensions` prints the
+`python acid_readings.py readings` prints, for 16 nodes, starts and measures: mean over streams of the first
+fall below a millionth / of the last / of the mean over streams. `python acid_readings.py dimensions` prints the
 first fall of the mean error of x in 1, 2 and 4 dimensions.
 """
 import numpy as np, sys

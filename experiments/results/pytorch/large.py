@@ -35,7 +35,7 @@ def fullness(sent: Counter[int], end: int) -> list[float]:
     return [size / seconds / 12.5e6 for size, seconds in sizes if size > 2e6]
 
 
-settings = ["--members=4", f"--max-steps={5 * rounds}", "--local-steps=5", "--group=16"]
+settings = ["--members=4", f"--max-steps={5 * rounds}", "--local-steps=5", "--group=32"]
 subprocess.run(["rumormill", "init", *settings, *script], check=True)
 with hosts(5, 100, 50, 9000) as sent:
     nodes, peaks, disk = {host: node(host) for host in range(4)}, Counter[int](), {}
