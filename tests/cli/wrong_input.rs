@@ -211,6 +211,7 @@ fn mistakes_on_the_command_line_end_with_2() {
     let local = |args: &[&str], says: &[&str]| {
         refused(here.path(), &[&["local", "--json"], args].concat(), 2, says);
     };
+    local(&["python", "train.py"], &["put -- before"]);
     local(&["--bogus"], &["--bogus", "--help"]);
     local(&["--node", "3"], &["--node", "--nodes"]);
     local(&["--nodes"], &["--nodes"]);

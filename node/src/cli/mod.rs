@@ -252,6 +252,9 @@ fn mistake(rendered: &str) -> String {
             return format!("error: there is no {flag}; {hint} (see --help)");
         }
     }
+    if rendered.contains("unexpected argument 'python") {
+        return "error: put -- before the script's command, as in `rumormill local -- python train.py`".into();
+    }
     let message = rendered.split("\nUsage:").next().unwrap_or(rendered);
     let message = message.split("\nFor more information").next().unwrap_or(message);
     one_line(message) + " (see --help)"

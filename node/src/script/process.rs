@@ -139,7 +139,7 @@ impl Process {
         let name = command.get_program().to_owned();
         let spawned = command.env("RUMORMILL_SOCKET", &path).spawn();
         let mut child =
-            spawned.with_context(|| format!("cannot start {name:?}, the first word after --"))?;
+            spawned.with_context(|| format!("cannot start {name:?}, the first word after --, which must be a program such as python"))?;
         let (pid, socket, code) = (Pid::from_child(&child), OnceLock::new(), OnceLock::new());
         let process = Arc::new(Process { pid, shares_signals, listener, path, socket, code, log });
         let watched = Arc::clone(&process);

@@ -68,7 +68,7 @@ impl Exported {
         };
         ensure!(
             !model.starts_with("program") && model != rumormill::model::objective::SCRIPT,
-            "is the model of a program; load it there, in PyTorch with load_state_dict"
+            "is the model of a script or a program; load it there, in PyTorch with load_state_dict. `rumormill models` lists the others"
         );
         let mut layers: Vec<(usize, Layer)> = Vec::new();
         for name in tensors.names() {

@@ -42,8 +42,8 @@ pub struct Identity {
 pub enum LockError {
     /// Another process holds it.
     #[error(
-        "the data directory {} is in use by another node; stop that one or choose another \
-         directory", directory.display()
+        "the data directory {} is in use by another node; choose another one with --data-dir, or \
+         stop that node", directory.display()
     )]
     InUse {
         /// The directory.

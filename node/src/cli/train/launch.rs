@@ -385,7 +385,7 @@ fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
         crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;
     } else if let Some(steps) = status.steps {
         if let Some(all) = steps.all.filter(|all| steps.done < *all) {
-            eprintln!("warning: {}", super::ended_early(steps.done, all));
+            eprintln!("warning: {}", super::ended_early(all));
         }
         // Stdout is the script's.
         eprintln!(

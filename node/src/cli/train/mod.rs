@@ -39,9 +39,10 @@ fn with_scripts(
     anyhow::bail!("scripts need Unix sockets; on Windows, use WSL")
 }
 
-/// Says what it means if a script ends after `done` of `all` steps.
-fn ended_early(done: u64, all: u64) -> String {
+/// Says what it means if a script ends before the run's `all` steps.
+fn ended_early(all: u64) -> String {
     format!(
-        "the script has ended at step {done} of the run's {all}, so a model that it has saved is its own, and not the agreed one"
+        "the script has ended before the run's {all} steps, so a model that it has saved is its own, and not the agreed one; \
+         `rumormill export` has that, or give --max-steps the script's own number of steps"
     )
 }

@@ -75,6 +75,7 @@ impl Reports {
                 let names = if names.is_empty() { "none".into() } else { names };
                 match protocol.manifest().sparse {
                     Some(_) => info!(round = from.0 - 2, "left out by MoNNA: {names}"),
+                    None if origins.is_empty() => info!(from = from.0, "no member is suspected any more"),
                     None => info!(from = from.0, "suspected after audits, without weight for now: {names}"),
                 }
             }
@@ -87,9 +88,8 @@ impl Reports {
                 ));
             }
             Event::TooSlow(plan) => self.tell_once(&format!(
-                "the links are too slow for joining to pay: even with one byte per {} parameters, members need {} steps or more \
-                 between two exchanges, and the run is too short for that; train for longer, or with fewer parameters, or alone",
-                1_u32 << plan.group_log2,
+                "the links are too slow for joining to pay: members need {} steps or more between two exchanges, so that they do not \
+                 mostly wait, and the run is too short for that; train for longer, or with fewer parameters, or alone",
                 plan.steps
             )),
             Event::SameMinibatches(member) => self.tell_once(&format!(

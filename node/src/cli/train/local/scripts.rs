@@ -68,10 +68,10 @@ pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session
     }
     // Stdout is the script's.
     eprint!("{}", summary.to_text());
-    if let Some((all, pace)) =
-        args.run.rounds.zip(summary.pace).filter(|(all, pace)| pace.steps < *all)
+    if let Some(all) =
+        args.run.rounds.filter(|all| summary.pace.is_some_and(|pace| pace.steps < *all))
     {
-        eprintln!("warning: {}", ended_early(pace.steps, all));
+        eprintln!("warning: {}", ended_early(all));
     }
     Ok(summary.exit_code())
 }

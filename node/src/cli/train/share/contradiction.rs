@@ -127,7 +127,7 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
     let limit = run.time_limit_s().map_or("no limit".into(), |limit_s| format!("{limit_s:.0}"));
     let all = [
         differs(
-            "rounds",
+            if run.has_scripts() { "max-steps" } else { "rounds" },
             args.rounds.filter(|asked| asked.div_ceil(steps) != run.rounds),
             run.rounds * steps,
         ),
