@@ -27,7 +27,8 @@ class Block(nn.Module):
         queries, keys, values = self.heads(x).view(len(x), TOKENS, 3, -1, HEAD).permute(2, 0, 3, 1, 4)
         attention = scaled_dot_product_attention(queries, keys, values, is_causal=True)
         x = x + self.out(attention.transpose(1, 2).flatten(2))
-        return x + self.mlp(x)
+        output: Tensor = x + self.mlp(x)
+        return output
 
 
 class GPT(nn.Module):

@@ -25,7 +25,7 @@ class Block(nn.Module):
         self.shortcut = nn.Identity() if stride == 1 else convolution(inputs, outputs, 1, stride)
 
     def forward(self, x: Tensor) -> Tensor:
-        return (self.second(self.first(x).relu()) + self.shortcut(x)).relu()
+        return torch.relu(self.second(self.first(x).relu()) + self.shortcut(x))
 
 
 def read(path: str) -> tuple[Tensor, Tensor]:

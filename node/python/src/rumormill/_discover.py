@@ -14,7 +14,9 @@ def discover(first: torch.optim.Optimizer) -> Weights:
     gc.collect()
     # `isinstance` would wake lazy objects of other packages.
     things = gc.get_objects()
-    modules = [thing for thing in things if issubclass(type(thing), torch.nn.Module) and is_built(thing)]
+    modules: list[torch.nn.Module] = [
+        thing for thing in things if issubclass(type(thing), torch.nn.Module) and is_built(thing)
+    ]
     others = [thing for thing in things if issubclass(type(thing), torch.optim.Optimizer) and thing is not first]
     # The order of all this must be the same at every member.
     optimizers = [first, *sorted(others, key=lambda other: [tuple(value.shape) for value in optimized(other)])]

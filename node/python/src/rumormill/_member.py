@@ -45,7 +45,8 @@ class Member:
         self._rest: list[Callable[[], None]] = []
         self._order: dict[str, Any] = {}
         self._rounds, self._taken, self._due, self._began = 0, 0, 0, 0.0
-        self._offset, self._loss, self._minibatch, self._has_warned = 0, None, Minibatch(), False
+        self._offset, self._minibatch, self._has_warned = 0, Minibatch(), False
+        self._loss: torch.Tensor | float | None = None
         if self._link:
             self._link.say("model", protocol=2, **weights.describe())
             order = self._link.order()

@@ -8,7 +8,7 @@ import sys
 import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import IO, Any
+from typing import IO, Any, Protocol, cast
 
 import numpy as np
 import torch
@@ -17,6 +17,12 @@ from ._model import Array, Function, Mode, bare, read_into, write_arrays
 
 # With more numbers that are not trained, an export gets only the buffers.
 ADDED_MAX = 1 << 28
+
+
+class Normalization(Protocol):
+    """A layer with running statistics. PyTorch declares all attributes of a `Module` as tensors or modules."""
+
+    momentum: float | None
 
 
 class TorchModel:
@@ -132,17 +138,17 @@ class TorchModel:
 
     def finish(self, loss: Function, batches: list[Array]) -> None:
         """Measures running statistics anew, on the same rows at every member."""
-        momenta = {layer: layer.momentum for layer in self.statistics}
+        momenta = {layer: cast(Normalization, layer).momentum for layer in self.statistics}
         for layer, values in self.statistics.items():
             for buffer, value in zip(layer.buffers(), values, strict=True):
                 buffer.copy_(value)
         # The first minibatch replaces the statistics of the layers that it reaches.
         for count, rows in enumerate(batches if momenta else [], 1):
             for layer in momenta:
-                layer.momentum = 1 / count
+                cast(Normalization, layer).momentum = 1 / count
             self.call(loss, rows, 0, "validate")
         for layer, momentum in momenta.items():
-            layer.momentum = momentum
+            cast(Normalization, layer).momentum = momentum
             self.statistics[layer] = list(layer.buffers())
 
     def complete_export(self, path: str) -> None:
@@ -223,7 +229,7 @@ def has_statistics(layer: torch.nn.Module) -> bool:
     return bool(getattr(layer, "track_running_stats", False))
 
 
-def to_numpy(tensor: torch.Tensor) -> Any:
+def to_numpy(tensor: torch.Tensor) -> Array:
     dense = tensor.to_dense() if tensor.is_sparse else tensor
     real = torch.view_as_real(dense.detach()) if dense.is_complex() else dense.detach()
     return real.to("cpu", torch.float32).numpy()

@@ -95,7 +95,8 @@ class Weights:
 
     def parts(self, numbers: torch.Tensor) -> Iterator[tuple[torch.Tensor, torch.Tensor]]:
         """Each shared tensor with its part of the file's numbers."""
-        for value, part in zip(self.shared(), numbers.split(self.sizes), strict=True):
+        parts: Sequence[torch.Tensor] = numbers.split(self.sizes)
+        for value, part in zip(self.shared(), parts, strict=True):
             yield value, part.view(value.shape)
 
     def describe(self) -> dict[str, Any]:
@@ -182,7 +183,7 @@ def sample(value: torch.Tensor) -> bytes:
     return bytes(raw(value if value.is_sparse else value.detach().reshape(-1)[:: value.numel() // 64 | 1]))
 
 
-def raw(value: torch.Tensor) -> Any:
+def raw(value: torch.Tensor) -> bytes | memoryview:
     """A tensor's bytes."""
     dense = value.to_dense() if value.is_sparse else value
     flat = dense.detach().reshape(-1).to("cpu", copy=True, memory_format=torch.contiguous_format)
