@@ -93,8 +93,8 @@ def test_a_script_that_diverges_alone_is_not_held_up():
 
 @pytest.mark.parametrize(("steps", "is_behind"), [("1", True), ('order["steps"]', False)])
 def test_a_member_that_is_behind_moves_the_model_little_more_than_the_others(steps, is_behind):
-    moves = '[1.0, 1.0] if order["member"] and order["step"] >= 20 else [1e-4, 1e-4]'
-    source = (EXAMPLES / "own_loop.py").read_text().replace("[slope - first[0], height - first[1]]", moves)
+    pseudo_gradient = '[1.0, 1.0] if order["member"] and order["step"] >= 20 else [1e-4, 1e-4]'
+    source = (EXAMPLES / "own_loop.py").read_text().replace("[slope - first[0], height - first[1]]", pseudo_gradient)
     source = source.replace('steps=order["steps"]', f'steps={steps} if order["member"] else order["steps"]')
     Path("hot.py").write_text(source)
     out, _ = end(start("local --no-page --max-steps 200 --local-steps 10", sys.executable, "hot.py"))

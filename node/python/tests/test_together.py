@@ -163,7 +163,7 @@ def test_the_trainer_of_transformers_tunes_adapters():
     assert model(**minibatch).loss < before - 0.02
 
 
-@pytest.mark.parametrize("place", ["write_moves", "read"])
+@pytest.mark.parametrize("place", ["write_pseudo_gradient", "read"])
 def test_an_interrupted_exchange_spoils_nothing(place, monkeypatch):
     model, calls = make_model(), iter(range(1000))
     optimizer, method = torch.optim.AdamW(model.parameters(), 0.01), getattr(Weights, place)

@@ -41,8 +41,8 @@ class Member:
         self._weights, self._is_grouped = weights, is_grouped()
         self._link = Link(connection, explain) if connection else None
         self._counter, self._optimizers = StepCounter(), set[int]()
-        # What remains of an exchange that Ctrl-C has interrupted.
-        self._rest: list[Callable[[], None]] = []
+        # The calls that an exchange has yet to make. They remain if Ctrl-C interrupts it.
+        self._pending_calls: list[Callable[[], None]] = []
         self._order: dict[str, Any] = {}
         self._rounds, self._taken, self._due, self._began = 0, 0, 0, 0.0
         self._offset, self._minibatch, self._has_warned = 0, Minibatch(), False
@@ -139,9 +139,9 @@ class Member:
         if self._link and self._is_watched() and not self._has_warned:
             self._has_warned = warn(self._weights.unshared_change())
         # If writing is interrupted, the file is of no use. The round then has no steps.
-        self._rest = self._question("trained", report)
+        self._pending_calls = self._question("trained", report)
         if self._link:
-            self._weights.write_moves(self._link.model())
+            self._weights.write_pseudo_gradient(self._link.model())
         report |= {"steps": self._taken, "loss": loss if math.isfinite(loss) else None}
         self._resume()
 
@@ -149,19 +149,19 @@ class Member:
         return [lambda: self._link.say(what, **keys) if self._link else None, self._hear, self._obey]
 
     def _ask(self, what: str) -> None:
-        self._rest = self._question(what, {})
+        self._pending_calls = self._question(what, {})
         self._resume()
 
     def _notice_end(self) -> None:
         """The node says nothing unasked, except that the run has ended."""
         if self._link and not self._is_grouped and not self.is_finished and self._link.has_order():
-            self._rest = [self._hear, self._obey]
+            self._pending_calls = [self._hear, self._obey]
             self._resume()
 
     def _resume(self) -> None:
-        while self._rest:
-            self._rest[0]()
-            del self._rest[0]
+        while self._pending_calls:
+            self._pending_calls[0]()
+            del self._pending_calls[0]
 
     def _is_watched(self) -> bool:
         """Whether this round looks for the script's mistakes. Fewer and fewer do."""

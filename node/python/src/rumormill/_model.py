@@ -50,9 +50,9 @@ def write_arrays(file: IO[bytes], arrays: Iterable[Any]) -> None:
     """Replaces the file's numbers."""
     file.seek(0)
     for array in arrays:
-        rest = np.ascontiguousarray(array, np.float32).data.cast("B")
-        while rest:
-            rest = rest[file.write(rest) :]
+        unwritten = np.ascontiguousarray(array, np.float32).data.cast("B")
+        while unwritten:
+            unwritten = unwritten[file.write(unwritten) :]
 
 
 def read_into(file: Any, array: Array) -> Array:

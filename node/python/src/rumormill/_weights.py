@@ -1,6 +1,6 @@
 """The tensors of a script's model, by what a run does with them.
 
-* *Trained* parameters have `requires_grad`. How far they move is compressed.
+* *Trained* parameters have `requires_grad`. Their pseudo-gradient is compressed.
 * *Buffers*, such as the statistics of BatchNorm, travel whole. Matrices do so only if they are small.
 * All others are *fixed*. They must be the same at all members, and only exports need them.
 """
@@ -115,8 +115,11 @@ class Weights:
         for value, part in self.parts(numbers):
             part.copy_(value)
 
-    def write_moves(self, numbers: torch.Tensor) -> None:
-        """Replaces the weights of the round's start by how far they have moved, and the buffers by their values."""
+    def write_pseudo_gradient(self, numbers: torch.Tensor) -> None:
+        """Replaces the weights of the round's start by the pseudo-gradient, and the buffers by their values.
+
+        The pseudo-gradient is the weights after the round minus the weights before it, so it points downhill.
+        """
         for place, (value, part) in enumerate(self.parts(numbers)):
             if place < len(self.trained):
                 # A type with fewer bits has rounded the start.
