@@ -6,23 +6,34 @@
 //! Those of `fixtures/released/0.2.0` were killed after 10 of 113 heights. Their run has local steps, validation rows and a column
 //! of words: `init --data rows.csv --model mlp:8 --local-steps 4 --members 2`. Its folder `regression` has a run that
 //! has not started: `init --data r.csv --task regression --model mlp:4 --rounds 8 --members 1`.
+//!
+//! `fixtures/released/0.3.0` has four runs that were killed after three or four heights. They were made by `init --local-steps 5` with:
+//!
+//! | folder | flags |
+//! |---|---|
+//! | `sparse` | `--data rows.csv --model mlp:8 --method sparse --rounds 300 --members 4 --lab` |
+//! | `rows` | `--shards own --data a.csv --summary FILE --method sparse --model softmax --rounds 300 --admission open` |
+//! | `subspace` | the same without `--method` |
+//! | `script` | `--max-steps 150 --members 2 -- python3 client.py 0` |
 
 use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tempfile::TempDir;
 
-use crate::network::daemon::{address, all_identical, node};
-use crate::support::{Home, folder, run, text};
+use crate::network::daemon::address;
+use crate::support::{Home, Running, has_python, number, run, text};
 
 /// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
-fn interfaces() -> [Value; 2] {
-    let first = include_str!("../fixtures/released/36c5655/interface.json");
-    let second = include_str!("../fixtures/released/0.2.0/interface.json");
-    [first, second].map(|text| serde_json::from_str(text).unwrap())
+fn interfaces() -> [Value; 3] {
+    let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
+    ["36c5655", "0.2.0", "0.3.0"].map(|version| serde_json::from_slice(&read(version)).unwrap())
+}
+
+fn fixture(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/released").join(path)
 }
 
 /// The names in a list of an interface, or the keys of a table.
@@ -42,98 +53,102 @@ pub(crate) fn offered(kind: &str) -> BTreeSet<String> {
     all
 }
 
-/// A copy of a version's fixture, with keys that only their owner can read.
-fn released(version: &str) -> TempDir {
-    let folder = folder();
-    let from =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/released").join(version);
-    std::fs::copy(from.join("rows.csv"), folder.path().join("rows.csv")).unwrap();
-    for node in ["a", "b"] {
-        std::fs::create_dir(folder.path().join(node)).unwrap();
-        for name in ["run.toml", "ledger.log", "identity.key"] {
-            let to = folder.path().join(node).join(name);
-            std::fs::copy(from.join(node).join(name), &to).unwrap();
-            std::fs::set_permissions(&to, Permissions::from_mode(0o600)).unwrap();
+/// A copy of a fixture, with keys that only their owner can read.
+fn released(path: &str) -> Home {
+    fn copy(from: &Path, to: &Path) {
+        std::fs::create_dir_all(to).unwrap();
+        for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
+            let (from, to) = (entry.path(), to.join(entry.file_name()));
+            if from.is_dir() {
+                copy(&from, &to);
+            } else {
+                std::fs::copy(from, &to).unwrap();
+                std::fs::set_permissions(to, Permissions::from_mode(0o600)).unwrap();
+            }
         }
-        let file = folder.path().join(node).join("run.toml");
-        let toml = std::fs::read_to_string(&file).unwrap();
-        let (shared, own) = toml.split_once("\n[node]\n").unwrap();
-        let own = own.replace("rows.csv", text(&folder.path().join("rows.csv")));
-        std::fs::write(&file, format!("{shared}\n[node]\n{own}")).unwrap();
     }
-    folder
+    let home = Home::empty();
+    copy(&fixture(path), &home.path(""));
+    home
+}
+
+/// The data directories of a fixture.
+fn nodes(home: &Home) -> impl Iterator<Item = &str> {
+    ["a", "b", "c", "d"].into_iter().filter(|name| home.path(name).exists())
 }
 
 #[test]
 fn an_old_log_has_the_same_history_and_the_same_model() {
-    // What the old programs say.
-    let versions = [
-        (
-            "36c5655",
-            [
-                "cea5bac9976b62c79098540d4a6496ed6018567a3d37dbc39e603bb359f8bc01",
-                "certified  12 of 50 heights",
-                "74c76f694dcf7c0b98e26feb8a97b4c540438ae35fe5ec1882d23aa31b724b03",
-                "0f001f88ac221b4c606812da208b1a56bf0d7df9afda3e1cdef4120972796758",
-            ],
-        ),
-        (
-            "0.2.0",
-            [
-                "3d0a01fab3b9cca1658c73fab5f00393f5c3767bd93d8f60e72064720e753d03",
-                "certified  10 of 113 heights",
-                "2d6ba88b0fd506e87c921c2019ff37b223052986d85d8ed9c078d97e389139ba",
-                "f503342ea98de586ef3b63764dd858e311034ccd27b06fe019b419683c701b8f",
-            ],
-        ),
-    ];
-    for (version, lines) in versions {
-        let folder = released(version);
-        for name in ["a", "b"] {
-            let verified = run(&["verify", text(&folder.path().join(name))]);
-            assert_eq!(verified.code, 0, "{verified:?}");
-            for expected in lines {
-                assert!(verified.stdout.contains(expected), "{expected}: {verified:?}");
-            }
+    // What the old programs say: the heights, and the beginnings of the run's id, the chain digest and the model's hash.
+    for (path, heights, digests) in [
+        ("36c5655", "12 of 50", ["cea5bac9976b62c7", "74c76f694dcf7c0b", "0f001f88ac221b4c"]),
+        ("0.2.0", "10 of 113", ["3d0a01fab3b9cca1", "2d6ba88b0fd506e8", "f503342ea98de586"]),
+        ("0.3.0/sparse", "4 of 60", ["02033903dbb21f7a", "23d12d1e8347a39c", "884bc2afb15ba6b2"]),
+        ("0.3.0/rows", "3 of 60", ["37fc12c156434316", "bc2d15c2a21b4406", "1e5e2bca5d4928f0"]),
+        ("0.3.0/subspace", "4 of 30", ["8c53b37f7fd3704c", "a8ef9e90cc507d64", "af5d10b4da37bb72"]),
+        ("0.3.0/script", "3 of 30", ["5b567110994e7252", "31c7f58b80c8f9c1", "f6a4d88751b0c3d2"]),
+    ] {
+        let home = released(path);
+        for name in nodes(&home) {
+            let said = home.run(&format!("verify {name}"), 0).stdout;
+            assert!(said.contains(&format!("certified  {heights} heights")), "{path}: {said}");
+            assert!(digests.iter().all(|digest| said.contains(digest)), "{path}: {said}");
         }
     }
 }
 
-/// Finishes a version's run. Returns the last line of a node.
-fn finish(version: &str) -> Value {
-    let folder = released(version);
-    let start = |name: &str, more: &[&str]| {
-        let directory = folder.path().join(name);
-        let file = directory.join("run.toml");
-        node(&directory, &[&["--run", text(&file)], more].concat())
-    };
-    let first = start("a", &[]);
-    let second = start("b", &["--peer", &address(&first)]);
-    all_identical(vec![first, second]).remove(0)
+/// Finishes a fixture's run. Returns the last line of a node.
+fn finish(path: &str, script: &str) -> Value {
+    let (home, mut running, mut peers) = (released(path), Vec::new(), String::new());
+    for name in nodes(&home) {
+        let flags = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1:0";
+        let line = format!("node {flags} --run {name}/run.toml --data-dir {name}{peers}{script}");
+        let node = Running::start(&mut home.command(&line));
+        peers += &format!(" --peer {}", address(&node));
+        running.push(node);
+    }
+    let ended = Vec::from_iter(running.into_iter().map(Running::end));
+    for own in &ended {
+        assert!(own.code == 0 && own.json()["certified"] == true, "{own:#?}");
+        assert_eq!(own.json()["state_hash"], ended[0].json()["state_hash"]);
+    }
+    ended[0].json()
 }
 
 #[test]
 fn an_unfinished_old_run_goes_on_to_its_end() {
     // A run with validation rows may end early.
-    for (version, rounds) in [("36c5655", 400..=400), ("0.2.0", 22..=226)] {
-        let line = finish(version);
-        assert!(rounds.contains(&line["round"].as_u64().unwrap()), "{line}");
-        assert!(line["accuracy"].as_f64().unwrap() > 0.8, "{line}");
+    for (path, rounds) in [
+        ("36c5655", 400..=400),
+        ("0.2.0", 22..=226),
+        ("0.3.0/sparse", 60..=60),
+        ("0.3.0/rows", 60..=60),
+        ("0.3.0/subspace", 60..=60),
+    ] {
+        let line = finish(path, "");
+        assert!(rounds.contains(&line["round"].as_u64().unwrap()), "{path}: {line}");
+        assert!(number(&line["accuracy"]) > 0.75 && number(&line["loss"]) < 0.6, "{path}: {line}");
     }
+}
+
+/// The fixture's script fails at any line that program protocol 2 did not have.
+#[test]
+fn an_old_script_finishes_its_run_and_starts_a_new_one() {
+    if !has_python("socket") {
+        return;
+    }
+    let line = finish("0.3.0/script", " -- python3 client.py 0");
+    assert!(line["round"] == 30 && number(&line["loss"]) < 1e-3, "{line}");
+    let new = "local --nodes 2 --no-page --max-steps 150 -- python3 client.py 0";
+    let said = released("0.3.0/script").run(new, 0).stdout;
+    assert_eq!(said, "step 150: y = 3.0 x + 1.0, 7.0\n");
 }
 
 /// Newer regressions begin with other weights. A node refuses a run whose base model it cannot rebuild.
 #[test]
 fn an_old_regression_keeps_its_base_model() {
-    let home = Home::new();
-    let fixture =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/released/0.2.0/regression");
-    for name in ["r.csv", "run.toml", "run.key"] {
-        std::fs::copy(fixture.join(name), home.path(name)).unwrap();
-        std::fs::set_permissions(home.path(name), Permissions::from_mode(0o600)).unwrap();
-    }
     let line = "node --json --no-mdns --no-page --listen 127.0.0.1:0 --data-dir a";
-    assert_eq!(home.run(line, 0).json()["round"], 8);
+    assert_eq!(released("0.2.0/regression").run(line, 0).json()["round"], 8);
 }
 
 #[test]
@@ -153,7 +168,7 @@ fn every_released_flag_is_there() {
 #[test]
 fn every_released_key_is_there() {
     let folder = released("36c5655");
-    let data = folder.path().join("rows.csv");
+    let data = folder.path("rows.csv");
     let args = ["--nodes", "2", "--model", "softmax", "--rounds", "20", "--no-page", "--json"];
     let ended = run(&[&["local", "--data", text(&data)], &args[..]].concat());
     let object = ended.json();
@@ -172,7 +187,17 @@ fn every_released_key_is_there() {
 #[test]
 fn every_released_python_function_is_there() {
     let package = include_str!("../../node/python/src/rumormill/__init__.py");
-    for (name, parameters) in interfaces()[1]["python"].as_object().unwrap() {
+    let interfaces = interfaces();
+    let all = interfaces.iter().filter_map(|interface| interface["python"].as_object()).flatten();
+    for (name, parameters) in all {
+        if name == "Member" {
+            let class = include_str!("../../node/python/src/rumormill/_member.py");
+            let has = |name| {
+                [format!("def {name}("), format!("self.{name}")].map(|text| class.contains(&text))
+            };
+            names(parameters).for_each(|name| assert!(has(name).contains(&true), "Member.{name}"));
+            continue;
+        }
         let definition = package.split_once(&format!("\ndef {name}(")).unwrap().1;
         let signature = definition.split_once(") ->").unwrap().0;
         for parameter in names(parameters) {

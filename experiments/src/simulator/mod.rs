@@ -1,6 +1,8 @@
 //! A deterministic discrete-event network that drives the daemon's own protocol, with real models.
 
 pub mod bookkeeper;
+#[cfg(test)]
+mod bowl;
 pub mod link;
 pub mod network;
 pub mod trainer;

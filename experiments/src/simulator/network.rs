@@ -367,4 +367,6 @@ fn passes(assignment: &Assignment, manifest: &Manifest) -> u64 {
 }
 
 #[cfg(test)]
+mod released;
+#[cfg(test)]
 mod tests;

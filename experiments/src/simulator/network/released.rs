@@ -1,0 +1,196 @@
+//! Pins the rules of protocol 20 by whole simulated runs. The digests are those that release 0.3.0 computes.
+//!
+//! A soak compares nodes of one build, so it cannot notice a changed rule. Here, any change of a plan, a weight, a verdict or an
+//! encoding gives another digest. Such a change needs a new protocol version, or a setting in the manifest.
+
+use std::sync::Arc;
+
+use rumormill::base::id::Height;
+use rumormill::base::keys::Keys;
+use rumormill::base::time::Time;
+use rumormill::fault::FaultKind;
+use rumormill::fault::value::Lie;
+use rumormill::model::objective::Objective;
+use rumormill::model::params::State;
+use rumormill::protocol::{Config, GradientClock};
+use rumormill::run::manifest::{Manifest, Method};
+use rumormill::subspace::projected_gradient::Gradient;
+use serde_json::{Value, json};
+
+use super::{Action, Simulation, founders};
+use crate::simulator::bowl::Bowl;
+use crate::simulator::link::LinkModel;
+use crate::simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpec};
+
+/// A simulated run on a complete graph.
+struct Case {
+    nodes: usize,
+    /// How many of the nodes are founders. The others join.
+    founders: usize,
+    /// The sizes of the model's tensors.
+    tensors: [usize; 2],
+    /// The lies of the last nodes.
+    lies: &'static [FaultKind],
+    /// Bytes per second that a node can send.
+    upload: f64,
+    /// What the manifest has besides the settings of [`Case::manifest`].
+    settings: Value,
+}
+
+impl Case {
+    fn new(nodes: usize, tensors: [usize; 2], settings: Value) -> Case {
+        Case { nodes, founders: nodes, tensors, lies: &[], upload: f64::INFINITY, settings }
+    }
+
+    /// A case of the sparse method with this number of steps.
+    fn sparse(nodes: usize, tensors: [usize; 2], steps: u64, more: Value) -> Case {
+        let sparse = json!({
+            "tensors": tensors, "steps": steps, "local_steps": 2, "local_steps_max": 1024, "monna": true,
+        });
+        let settings = json!({
+            "method": "sparse", "rounds": steps / 2, "rounds_per_height": 1, "step_24": 1 << 16, "sparse": sparse,
+        });
+        Case::new(nodes, tensors, merged(settings, &more))
+    }
+
+    /// The manifest, as 0.3.0 writes it. No default of this build is in it.
+    fn manifest(&self) -> Manifest {
+        let common = json!({
+            "version": 20, "name": "pinned", "seed": 3, "model": "softmax", "data": "bowl", "data_hash": "", "base_hash": "",
+            "data_mode": "public", "shards": "public", "batch": 8, "step_24": 1 << 22, "decay_from_permille": 700,
+            "founders": founders(0..self.founders), "admission": "open", "trial_s": 3600, "lapse_s": 86400, "lab": false,
+        });
+        serde_json::from_value(merged(common, &self.settings)).unwrap()
+    }
+
+    /// Runs the case. One member is three times as slow as the others, and one crashes and comes back.
+    fn run(&self) -> Simulation<ModelTrainer> {
+        let (manifest, objective) = (self.manifest(), Arc::new(Bowl::new(self.tensors)));
+        let base = State::from_base(objective.tensors(), objective.base(0)).unwrap();
+        let base = if manifest.method == Method::Sparse { base.widened() } else { base };
+        let task = LearningTask { objective, flipped: None, population: Bowl::ROWS, base };
+        let spec = |node: usize| NodeSpec {
+            id: Keys::simulated(node as u64).id(),
+            rows: None,
+            lie: self.lies.get(self.nodes - 1 - node).map(|kind| Lie::new(*kind, None)),
+        };
+        let specs = (0..self.nodes).map(spec).collect();
+        let trainer = ModelTrainer::new(&manifest, task, specs, Auditors::Honest, 1);
+        let probes = manifest.method == Method::Spsa;
+        let config = |node: usize| Config {
+            clock_seed: [node as u8 + 1; 32],
+            gradient: if probes { Gradient::Probe } else { Gradient::Backprop },
+            clock: GradientClock::of(manifest.method),
+            ..Config::default()
+        };
+        let configs = (0..self.nodes).map(config).collect();
+        let edges = (0..self.nodes).flat_map(|a| (0..a).map(move |b| (b, a))).collect();
+        let link = LinkModel { upload: self.upload, ..LinkModel::default() };
+        let mut network = Simulation::new(manifest, configs, edges, link, 1, trainer);
+        network.nodes[1].pass_time = Time::from_millis(15);
+        network.start_all();
+        network.plan(Time::from_millis(1_500), Action::Crash { node: 2, lost_tail: 0 });
+        network.plan(Time::from_millis(2_500), Action::Start(2));
+        assert!(network.run(Time::from_millis(3_600_000)));
+        network
+    }
+
+    /// The number of heights, and the beginnings of the chain digest, of the model's hash and of the last snapshot's hash.
+    fn digests(&self) -> String {
+        let network = self.run();
+        let protocol = network.protocol(0);
+        let (rules, heights) = (protocol.rules(), protocol.certified());
+        let last = network.history.range(heights.saturating_sub(rules.looked_back())..);
+        let last = last.map(|(_, block)| block.clone()).collect();
+        let snapshot = protocol.deciding().snapshot(rules, Height(heights), last).unwrap().encode();
+        let digests =
+            [protocol.digest().0, network.trainer.state(0).hash(), blake3::hash(&snapshot).into()];
+        format!("{heights} {}", digests.map(|digest| hex::encode(&digest[..8])).join(" "))
+    }
+}
+
+fn merged(mut table: Value, more: &Value) -> Value {
+    table.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    table
+}
+
+#[test]
+fn sparse_on_fast_links() {
+    assert_eq!(
+        Case::sparse(4, [3000, 40], 120, json!({})).digests(),
+        "49 2b01e23f5869daf7 812b4b75fee0fdfe d745f89f9c18d91c"
+    );
+}
+
+#[test]
+fn sparse_on_thin_links_with_two_liars_and_a_newcomer() {
+    let case = Case {
+        founders: 7,
+        lies: &[FaultKind::Borderline, FaultKind::SignFlip],
+        upload: 150e3,
+        ..Case::sparse(8, [140_000, 300], 160, json!({}))
+    };
+    assert_eq!(case.digests(), "15 d61b42e6cb3c6c3f eefe7b13ce9e2199 ecccce4a24274d20");
+}
+
+#[test]
+fn sparse_with_a_time_limit_on_links_that_are_too_slow() {
+    let limited = json!({"time_limit_ms": 40_000});
+    let case = Case { upload: 10e3, ..Case::sparse(3, [140_000, 300], 1000, limited) };
+    assert_eq!(case.digests(), "6 4398e68c511b80b0 e9217cab1202ea18 0d7efd4329444e07");
+}
+
+#[test]
+fn sparse_with_more_members_than_senders() {
+    let lies = &[FaultKind::LargestOpposing, FaultKind::Alie, FaultKind::Mimic, FaultKind::Apart];
+    assert_eq!(
+        Case { lies, ..Case::sparse(18, [70_000, 40], 30, json!({})) }.digests(),
+        "15 54266f12218224e7 367160c018208b20 a2ee210f340a05ee"
+    );
+}
+
+#[test]
+fn sparse_with_own_rows_and_a_liar() {
+    let outline = json!({"content": "classes", "features": 1, "head": {"names": []}, "scaling": "per-column"});
+    let schema = json!({
+        "outline": outline, "rows": 400, "full_rows": 100, "classes": [["a", 200], ["b", 200]], "smoothing": 0.01,
+        "scales": [[0.0, 1.0]],
+    });
+    let own = json!({
+        "shards": "own", "data_mode": "private", "schema": schema, "guard": true, "validation_rows": 6,
+    });
+    let case = Case::sparse(4, [3000, 40], 600, own);
+    assert_eq!(
+        Case { lies: &[FaultKind::Foe], upload: 30e3, ..case }.digests(),
+        "85 488053022101bfd8 97c0fa9df9480474 3a412e66ff16d8e7"
+    );
+}
+
+#[test]
+fn sparse_with_rollbacks() {
+    let diverging = json!({"guard": true, "step_24": 1 << 23});
+    assert_eq!(
+        Case::sparse(3, [3000, 40], 120, diverging).digests(),
+        "57 b420e09412b31ff5 31a0213c88c05417 ae581ed553800af2"
+    );
+}
+
+#[test]
+fn subspace_with_local_steps_audits_and_a_liar() {
+    let settings = json!({
+        "rounds": 48, "rounds_per_height": 2, "slots_per_round": 256, "redundancy": 3, "selection": "nnm", "local_steps": 4,
+        "local_steps_max": 12, "audit_permille": 500, "step_auto": true, "guard": true, "validation_rows": 6,
+    });
+    let case = Case { lies: &[FaultKind::SignFlip], ..Case::new(6, [300, 40], settings) };
+    assert_eq!(case.digests(), "14 e364e74c444cb6aa 72adb55decbdb417 ba14160025fb2425");
+}
+
+#[test]
+fn spsa_with_a_liar_and_a_newcomer() {
+    let settings = json!({
+        "method": "spsa", "rounds": 48, "rounds_per_height": 4, "slots_per_round": 48, "redundancy": 3, "selection": "stack",
+        "staleness": 2,
+    });
+    let case = Case { founders: 4, lies: &[FaultKind::Alie], ..Case::new(5, [30, 4], settings) };
+    assert_eq!(case.digests(), "12 1d45cbd388dfc19b 1f36bc5527dd51ee ff3c2d89f0726301");
+}
