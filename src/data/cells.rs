@@ -35,6 +35,16 @@ pub struct Columns {
     pub decimal: Option<DecimalMark>,
     /// Whether the labels are numbers to predict.
     pub has_targets: bool,
+    /// Whether a summary of the rows leaves this machine. Then a file is refused if an ignored column would be in it.
+    pub is_summarized: bool,
+}
+
+impl Columns {
+    /// The name of an ignored column among those that are `read`, if the rows are summarized.
+    pub(super) fn leaked(&self, first: &StringRecord, read: &[usize]) -> Option<String> {
+        let is_read = |name: &&String| position(name, first).is_some_and(|at| read.contains(&at));
+        self.ignored.iter().find(is_read).filter(|_| self.is_summarized).cloned()
+    }
 }
 
 /// What becomes of a row with a missing number.

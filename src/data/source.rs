@@ -147,7 +147,7 @@ impl DataSource {
     /// # Errors
     /// See [`DataError`]; each names the file.
     pub fn outline(&self, look: Look<'_>) -> Result<(Outline, Summary), DataError> {
-        let (rows, _) = self.tables(None, look)?;
+        let (rows, _) = self.summarized().tables(None, look)?;
         let outline = Outline::new(&rows, self.content, &self.columns);
         let summary = Summary::new(&rows, &outline).map_err(|source| self.unfit(source))?;
         Ok((outline, summary))
@@ -162,7 +162,7 @@ impl DataSource {
         outline: &Outline,
         look: Look<'_>,
     ) -> Result<(Summary, Vec<String>), DataError> {
-        let (rows, _) = self.tables_like(outline, true, look)?;
+        let (rows, _) = self.summarized().tables_like(outline, true, look)?;
         Ok((Summary::new(&rows, outline).map_err(|source| self.unfit(source))?, rows.notes))
     }
 
@@ -172,6 +172,11 @@ impl DataSource {
     /// See [`DataError`]; each names the file.
     pub fn read(&self, file: &DataFile, model: Option<ModelInput<'_>>) -> Result<Raw, DataError> {
         self.parse(Path::new(&self.data), file, model)
+    }
+
+    fn summarized(&self) -> DataSource {
+        let columns = Columns { is_summarized: true, ..self.columns.clone() };
+        DataSource { columns, ..self.clone() }
     }
 
     fn name(&self) -> String {
@@ -277,6 +282,9 @@ impl DataSource {
             _ if self.format == Some(DataFormat::Idx) => {
                 Err("idx data is a folder of images and labels; name the folder, not a file".into())
             }
+            _ if is_libsvm && columns.is_summarized && !columns.ignored.is_empty() => Err(
+                "--ignore-columns cannot leave features of a LIBSVM file out; take them out of the file".into(),
+            ),
             _ if is_libsvm => {
                 let from_zero = model.is_some_and(|model| model.head.from_zero);
                 libsvm::parse_like(&file.bytes, from_zero).map_err(|error| error.to_string())

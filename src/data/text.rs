@@ -60,6 +60,12 @@ pub enum TextError {
         /// The first line's cells.
         expected: usize,
     },
+    /// An ignored column would be read.
+    #[error(
+        "column {0:?} would be read for texts or labels, although --ignore-columns names it; name others with --text-column and \
+         --label-column"
+    )]
+    Ignored(String),
     /// A row whose text is empty.
     #[error("line {0}: the text is empty or null; take the row out")]
     NoText(usize),
@@ -257,6 +263,9 @@ impl TextColumns {
         };
         if is_labeled && label.is_none() {
             return Err(absent(&LABEL_NAMES.join("|"), "--label-column"));
+        }
+        if let Some(name) = columns.leaked(first, &[&texts, label.as_slice()].concat()) {
+            return Err(TextError::Ignored(name));
         }
         let has_names = header.unwrap_or_else(|| {
             let asked = || [&columns.text, &columns.label].into_iter().flatten();

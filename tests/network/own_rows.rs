@@ -104,6 +104,32 @@ fn founders_of_init_pass_their_summaries_as_files() {
     assert!(home.run("predict --data all.csv", 0).stdout.contains("high"));
 }
 
+/// The friend's log has all messages that it sends, before encryption.
+#[test]
+fn no_word_of_an_ignored_column_leaves_the_machine() {
+    let home = Home::new();
+    for (name, owner) in [("mine.csv", "mine"), ("theirs.csv", "theirs")] {
+        let row = |x: f64, y: f64, class: &str| {
+            let word = ["north", "south", "west"][(10.0 * y.abs()) as usize % 3];
+            format!("secret-{owner}-{word},open-{owner}-{word},{x:.3},{class}")
+        };
+        std::fs::write(home.path(name), table("customer,site,x,kind", &[0, 1], row)).unwrap();
+    }
+    let creator = start(&home, "share --shards own --data mine.csv --data-dir a --rounds 40");
+    let flags = FLAGS.replace("debug", "info,sent=trace");
+    let join = format!("join {} --data theirs.csv {flags}", ticket_in(&creator.first_line()));
+    let refused = home.run(&format!("{join} --data-dir c --ignore-columns kind"), 1).stderr;
+    assert!(refused.contains("has the labels") && !refused.contains("middle"), "{refused}");
+    let log = home.run(&format!("{join} --data-dir b --ignore-columns customer"), 0).stderr;
+    let sent = |kind: &str, word: &str| {
+        log.lines().any(|line| line.contains(&format!("sends a {kind}")) && line.contains(word))
+    };
+    assert!(sent("request", "open-theirs-north") && sent("frame", "open-theirs-north"), "{log}");
+    assert!(!sent("", "secret-theirs"));
+    let run = std::fs::read_to_string(home.path("run.toml")).unwrap();
+    assert!(run.contains("open-theirs") && !run.contains("secret-theirs"), "{run}");
+}
+
 #[test]
 fn a_founder_gives_up_if_the_others_do_not_come_in_time() {
     let home = friends();

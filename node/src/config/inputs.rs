@@ -156,13 +156,13 @@ impl Inputs {
             },
             columns: Columns {
                 sheet: self.sheet.clone(),
-                has_targets: false,
                 text: self.text_column.clone(),
                 label: self.label_column.clone(),
                 header: self.header.map(|answer| answer == YesOrNo::Yes),
                 missing: self.missing.unwrap_or_default(),
                 ignored: self.ignore_columns.clone(),
                 decimal: self.decimal,
+                ..Columns::default()
             },
         }
     }

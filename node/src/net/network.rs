@@ -29,6 +29,11 @@ use super::transport::{self, ByteCounts};
 
 mod events;
 
+/// Shows a message before it is encrypted, with `--log info,sent=trace`. All messages of a run pass here.
+fn trace_sent(kind: &str, bytes: &[u8]) {
+    tracing::trace!(target: "sent", "sends a {kind}: {}", bytes.escape_ascii());
+}
+
 /// A node's connection to the network. One task owns it and calls [`next_event`](Self::next_event).
 pub struct Network {
     swarm: Swarm<Behaviour>,
@@ -150,6 +155,7 @@ impl Network {
     /// If there is no link to the peer, its queue is full, or the frame is empty or too long. The frame is then lost,
     /// and the link is unchanged.
     pub fn send(&mut self, peer: PeerId, frame: Vec<u8>) -> Result<(), SendError> {
+        trace_sent("frame", &frame);
         self.swarm.behaviour_mut().exchange.send(&peer, frame)
     }
 
@@ -241,6 +247,7 @@ impl Network {
         } else if under_way >= self.config.requests_max {
             RequestError::Busy(under_way)
         } else {
+            trace_sent("request", &bytes);
             let outbound = self.swarm.behaviour_mut().fetch.send_request(&peer, bytes);
             self.requests.insert(outbound, (id, peer));
             return id;
@@ -258,6 +265,7 @@ impl Network {
         if len > max {
             return Err(RespondError::TooLong { len, max });
         }
+        trace_sent("response", &bytes);
         let fetch = &mut self.swarm.behaviour_mut().fetch;
         fetch.send_response(token.0, bytes).map_err(|_| RespondError::Gone)
     }

@@ -70,7 +70,7 @@ pub(super) fn choose(
     if let Some(ModelInput { head, purpose, .. }) =
         model.filter(|model| !model.head.names.is_empty())
     {
-        if let Some(chosen) = by_name(head, purpose, names, asked)? {
+        if let Some(chosen) = by_name(head, purpose, names, asked, &ignored)? {
             return Ok(ChosenColumns { has_units: has_units(&below, &read), ..chosen });
         }
         // With names of its own, a table of other columns would be read in the wrong order.
@@ -132,12 +132,14 @@ pub(super) fn choose(
     Ok(ChosenColumns { features, label, has_names, has_units, kinds, notes })
 }
 
-/// The columns with the names that a model knows. `None` if the line has none of the names.
+/// The columns with the names that a model knows. `None` if the line has none of the names. For a member, `ignored` features are
+/// missing.
 fn by_name(
     head: &TableHead,
     purpose: Purpose,
     first: &StringRecord,
     asked: Option<usize>,
+    ignored: &[usize],
 ) -> Result<Option<ChosenColumns>, TableError> {
     // The last place of a name comes first. Several columns may have none.
     let places = |name: fn(&str) -> String| {
@@ -157,7 +159,7 @@ fn by_name(
             };
         exact.get_mut(name).and_then(Vec::pop).or_else(name_alone)
     };
-    let features: Vec<usize> =
+    let mut features: Vec<usize> =
         head.names.iter().map(|name| place(name).unwrap_or(ABSENT)).collect();
     let label = asked.or_else(|| place(head.label.as_ref()?));
     let missing = head.names.iter().zip(&features).filter(|(_, place)| **place == ABSENT);
@@ -174,18 +176,23 @@ fn by_name(
         let label = label.ok_or_else(|| {
             TableError::NoLabels(excerpt(head.label.as_deref().unwrap_or_default()))
         })?;
-        let mut is_read = vec![false; first.len()];
-        features
-            .iter()
-            .chain([&label])
-            .filter(|place| **place != ABSENT)
-            .for_each(|place| is_read[*place] = true);
-        let others =
-            listed(first.iter().zip(is_read).filter(|(_, is)| !is).map(|(name, _)| excerpt(name)));
+        let mut is_other = vec![true; first.len()];
+        let known = features.iter().chain([&label]).chain(ignored);
+        known.filter(|place| **place != ABSENT).for_each(|place| is_other[*place] = false);
+        let name = |index: &usize| excerpt(&first[*index]);
+        let others = listed((0..first.len()).filter(|index| is_other[*index]).map(|at| name(&at)));
         notes.extend(
             (!others.is_empty())
                 .then(|| format!("left out, because the run has no such columns: {others}")),
         );
+        notes.extend((!ignored.is_empty()).then(|| {
+            let names = listed(ignored.iter().map(name));
+            format!("left out by --ignore-columns, and empty in all rows where the run has them: {names}")
+        }));
+        features
+            .iter_mut()
+            .filter(|place| ignored.contains(place))
+            .for_each(|place| *place = ABSENT);
         notes.extend((!missing.is_empty()).then(|| {
             let names = listed(missing.iter().map(|name| excerpt(name)));
             format!("warning: columns of the run are missing here, so its average stands for them in all rows: {names}")

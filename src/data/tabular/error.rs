@@ -73,6 +73,11 @@ pub enum TableError {
         "the run's labels are in a column {0:?}, which is missing here; name yours with --label-column"
     )]
     NoLabels(String),
+    /// The column of labels is ignored.
+    #[error(
+        "column {0:?} has the labels, so --ignore-columns cannot leave it out; name another one with --label-column"
+    )]
+    IgnoredLabels(String),
     /// A cell that is no number, among numbers.
     #[error(
         "line {line}, column {column}{name}: {cell:?} is no number, but other cells of this column are; correct it, or leave \

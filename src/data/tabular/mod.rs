@@ -116,6 +116,9 @@ impl<'a> TableReader<'a> {
         let first = sheet.rows().next().ok_or(TableError::Empty)?;
         let names = named(&first);
         let mut choice = choose(&sheet, &first, &names, columns, model)?;
+        if let Some(name) = columns.leaked(&names, choice.label.as_slice()) {
+            return Err(TableError::IgnoredLabels(name));
+        }
         let mut notes = std::mem::take(&mut sheet.notes);
         notes.extend(
             choice.has_units.then(|| "the line below the names has units, and is left out".into()),
