@@ -37,16 +37,11 @@ pub(crate) fn folder() -> TempDir {
     tempfile::Builder::new().prefix("rumormill-test-").tempdir().expect("a temporary folder")
 }
 
-/// A folder of real data, if this machine has it.
-pub(crate) fn shared(path: &str) -> Option<PathBuf> {
-    let root = std::env::var_os("RUMORMILL_SHARED").map(PathBuf::from);
-    let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared");
-    let path = root.unwrap_or_else(beside).join(path);
-    if !path.exists() {
-        println!("skipped: {} is not here", path.display());
-        return None;
-    }
-    Some(path)
+/// A file or folder of the reference data.
+pub(crate) fn shared(path: &str) -> PathBuf {
+    let root =
+        std::env::var_os("RUMORMILL_SHARED").expect("RUMORMILL_SHARED names the reference data");
+    Path::new(&root).join(path)
 }
 
 /// Waits until a condition holds.

@@ -146,7 +146,7 @@ fn records(dim: usize) {
         group_log2: 5,
         power_8: 6,
         gain: 1.0,
-        is_robust: true,
+        block_clip: Some(3.0),
         records,
     };
     let bytes: Vec<&[u8]> = update.records.iter().map(|(record, _)| record.bytes()).collect();
@@ -309,7 +309,7 @@ fn local_steps(title: &str, objective: Arc<dyn Objective>, population: usize) {
 
 fn gradient(title: &str, objective: &dyn Objective, rows: usize) {
     let (run, node) = (RunId([1; 32]), NodeId([2; 32]));
-    let frames = Basis { draws: run, pages: 1 };
+    let basis = Basis { draws: run, pages: 1 };
     let state = State::from_base(objective.tensors(), objective.base(0)).expect("finite");
     let slots: Vec<Slot> = (0..different_slots(state.layout().dim())).map(Slot).collect();
     let mut batch = [0; 256];
@@ -318,7 +318,7 @@ fn gradient(title: &str, objective: &dyn Objective, rows: usize) {
     let [mut first, mut second, mut third, mut fourth] =
         std::array::from_fn(|_| Scratch::default());
     let measure = |slots: &[Slot], gradient: Gradient, rows: &[u32], scratch: &mut Scratch| {
-        let along = Directions { frames: &frames, round: Round(0), slots };
+        let along = Directions { basis: &basis, round: Round(0), slots };
         black_box(projected_gradients(objective, &state, along, gradient, rows, scratch));
     };
     let kernels = vec![

@@ -5,7 +5,7 @@ use bincode::{Decode, Encode};
 use crate::id::RunId;
 
 /// BLAKE3 of a proposal.
-pub type SetDigest = [u8; 32];
+pub type ProposalDigest = [u8; 32];
 
 /// BLAKE3 of the model after some certified heights, and of its snapshot.
 pub type ModelDigest = [u8; 32];
@@ -22,7 +22,7 @@ impl ChainDigest {
     }
 
     /// The digest after a height. `payouts` contains the height's coefficients in canonical order.
-    pub fn next(&self, set: &SetDigest, payouts: &[u8]) -> ChainDigest {
+    pub fn next(&self, set: &ProposalDigest, payouts: &[u8]) -> ChainDigest {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.0).update(set).update(payouts);
         ChainDigest(*hasher.finalize().as_bytes())

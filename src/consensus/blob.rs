@@ -14,7 +14,8 @@ type Hash = [u8; 32];
 const PIECES: usize = 64;
 
 /// The shortest and the longest piece, in bytes. A vote waits behind a few of them.
-const PIECE_LENS: [usize; 2] = [8 << 10, 256 << 10];
+const PIECE_LEN_MIN: usize = 8 << 10;
+const PIECE_LEN_MAX: usize = 256 << 10;
 
 /// The name of a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -30,7 +31,7 @@ pub struct BlobId {
 impl BlobId {
     /// The length of all pieces but the last one.
     pub fn piece_len(&self) -> usize {
-        (self.len as usize / PIECES).next_power_of_two().clamp(PIECE_LENS[0], PIECE_LENS[1])
+        (self.len as usize / PIECES).next_power_of_two().clamp(PIECE_LEN_MIN, PIECE_LEN_MAX)
     }
 
     /// The number of pieces. There is at least one.
@@ -64,8 +65,11 @@ impl Blob {
     pub fn new(height: u64, bytes: Vec<u8>) -> Blob {
         let id =
             BlobId { height, len: bytes.len().try_into().expect("below 4 GiB"), root: [0; 32] };
-        let mut level: Vec<Hash> =
-            (0..id.pieces()).map(|index| leaf(&bytes[id.range(index)])).collect();
+        let leaves = (0..id.pieces()).map(|index| leaf(&bytes[id.range(index)])).collect();
+        Blob::with_leaves(id, bytes, leaves)
+    }
+
+    fn with_leaves(id: BlobId, bytes: Vec<u8>, mut level: Vec<Hash>) -> Blob {
         let mut tree = Vec::new();
         while level.len() > 1 {
             let above = level
@@ -121,6 +125,58 @@ fn parent(left: &Hash, right: &Hash) -> Hash {
     blake3::derive_key("rumormill v20 pieces", [*left, *right].as_flattened())
 }
 
+/// A blob of which some pieces are here. Each is hashed and copied once, when it arrives, so the last one costs no more than the others.
+pub struct Partial {
+    id: BlobId,
+    bytes: Vec<u8>,
+    /// The hash and the proof of each piece that is here.
+    held: Vec<Option<(Hash, Vec<Hash>)>>,
+}
+
+impl Partial {
+    /// A blob without any piece.
+    pub fn new(id: BlobId) -> Partial {
+        Partial { id, bytes: Vec::new(), held: vec![None; id.pieces() as usize] }
+    }
+
+    /// Whether each piece is here.
+    pub fn held(&self) -> impl Iterator<Item = bool> {
+        self.held.iter().map(Option::is_some)
+    }
+
+    /// Whether the blob has such a piece, and it is not here.
+    pub fn lacks(&self, index: u32) -> bool {
+        self.held.get(index as usize).is_some_and(Option::is_none)
+    }
+
+    /// A piece, if it is here.
+    pub fn piece(&self, index: u32) -> Option<Piece> {
+        let (_, proof) = self.held.get(index as usize)?.clone()?;
+        Some(Piece { id: self.id, index, proof, bytes: self.bytes[self.id.range(index)].to_vec() })
+    }
+
+    /// Adds a piece. Returns `false` if it is none of this blob.
+    pub fn add(&mut self, piece: Piece) -> bool {
+        let hash = leaf(&piece.bytes);
+        if piece.id != self.id || !piece.has_leaf(hash) {
+            return false;
+        }
+        if self.bytes.is_empty() {
+            self.bytes = vec![0; self.id.len as usize];
+        }
+        self.bytes[self.id.range(piece.index)].copy_from_slice(&piece.bytes);
+        self.held[piece.index as usize] = Some((hash, piece.proof));
+        true
+    }
+
+    /// Takes the blob out, once all pieces are here.
+    pub fn take_whole(&mut self) -> Option<Blob> {
+        let leaves = self.held.iter().map(|held| Some(held.as_ref()?.0)).collect::<Option<_>>()?;
+        self.held.clear();
+        Some(Blob::with_leaves(self.id, std::mem::take(&mut self.bytes), leaves))
+    }
+}
+
 /// A piece of a blob.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Piece {
@@ -137,11 +193,15 @@ pub struct Piece {
 impl Piece {
     /// Whether it is a piece of the blob that it names.
     pub fn is_valid(&self) -> bool {
+        self.has_leaf(leaf(&self.bytes))
+    }
+
+    fn has_leaf(&self, leaf: Hash) -> bool {
         let (mut index, mut width) = (self.index, self.id.pieces());
         if index >= width || self.bytes.len() != self.id.range(index).len() {
             return false;
         }
-        let (mut hash, mut proof) = (leaf(&self.bytes), self.proof.iter());
+        let (mut hash, mut proof) = (leaf, self.proof.iter());
         while width > 1 {
             if index ^ 1 < width {
                 let Some(sibling) = proof.next() else { return false };

@@ -1,7 +1,7 @@
 //! Heights: which records count.
 //!
 //! `E` rounds form a height. Its [`Proposal`] says which prefix of each origin's segment counts. It also names the
-//! origins that contradicted themselves, and the control records. The voters decide on one set per height
+//! origins that contradicted themselves, and the control records. The voters decide on one proposal per height
 //! ([`crate::simplex`]), and the decision is final. A quorum of their signatures makes a [`CertifiedBlock`].
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::roster::Roster;
 use crate::simplex::{Ballot, Question, View, VoteKind, VoteSignature};
 use crate::ticket::{Invitation, Revocation};
 
-pub use rumormill_base::digest::{ChainDigest, ModelDigest, SetDigest};
+pub use rumormill_base::digest::{ChainDigest, ModelDigest, ProposalDigest};
 
 /// Voters name their model each time this number of heights has been certified. A new node can then begin with that
 /// model, whichever node sends it.
@@ -164,7 +164,7 @@ pub struct Proposal {
     pub equivocators: Vec<Origin>,
     /// Control records, in the order of their keys.
     pub controls: Vec<Control>,
-    /// The clock of the voter that proposed the set, in seconds since 1970.
+    /// The clock of the leader that proposed it, in seconds since 1970.
     pub clock: u64,
     /// BLAKE3 of the records.
     pub records: [u8; 32],
@@ -182,7 +182,7 @@ pub fn voters_digest(voters: &[(u16, NodeId)]) -> [u8; 32] {
 }
 
 /// The digest of a proposal, from [`Proposal::body`] and its voters.
-pub fn set_digest(body: &[u8; 32], voters: &[u8; 32]) -> SetDigest {
+pub fn proposal_digest(body: &[u8; 32], voters: &[u8; 32]) -> ProposalDigest {
     let mut hasher = blake3::Hasher::new_derive_key("rumormill v4 record set");
     hasher.update(body).update(voters);
     *hasher.finalize().as_bytes()
@@ -202,7 +202,7 @@ fn records_digest(ledger: &Ledger, lens: &[u32]) -> [u8; 32] {
 }
 
 impl Proposal {
-    /// The set of everything in a ledger. It names no voters yet.
+    /// The proposal of everything in a ledger. It names no voters yet.
     pub fn new(ledger: &Ledger, controls: Vec<Control>, clock: u64) -> Proposal {
         let origins = (0..ledger.roster_len() as u16).map(Origin);
         let lens: Vec<u32> = origins.map(|origin| ledger.len_of(origin) as u32).collect();
@@ -211,9 +211,9 @@ impl Proposal {
         Proposal { lens, equivocators, controls, clock, records, voters: [0; 32] }
     }
 
-    /// BLAKE3 of the whole set.
-    pub fn digest(&self) -> SetDigest {
-        set_digest(&self.body(), &self.voters)
+    /// BLAKE3 of the whole proposal.
+    pub fn digest(&self) -> ProposalDigest {
+        proposal_digest(&self.body(), &self.voters)
     }
 
     /// BLAKE3 of all but the voters.
@@ -238,7 +238,7 @@ impl Proposal {
         *hasher.finalize().as_bytes()
     }
 
-    /// Whether the set has the right form for a roster of `roster_len` members. Voters never vote for a malformed set,
+    /// Whether the proposal has the right form for a roster of `roster_len` members. Voters never vote for a malformed proposal,
     /// because other nodes could not read it back.
     pub fn is_well_formed(&self, roster_len: usize) -> bool {
         let counts_not = |origin: &Origin| self.lens.get(origin.index()) == Some(&0);
@@ -248,7 +248,7 @@ impl Proposal {
             && are_in_order(&self.controls)
     }
 
-    /// Whether a ledger holds everything that the set counts, judged by lengths alone.
+    /// Whether a ledger holds everything that the proposal counts, judged by lengths alone.
     pub fn is_held(&self, ledger: &Ledger) -> bool {
         let holds =
             |(index, len): (usize, &u32)| ledger.len_of(Origin(index as u16)) >= *len as usize;
@@ -257,7 +257,7 @@ impl Proposal {
             && self.equivocators.iter().all(|origin| ledger.evidence().contains_key(origin))
     }
 
-    /// Whether a ledger that [holds](Self::is_held) the set has exactly the records that it counts.
+    /// Whether a ledger that [holds](Self::is_held) the proposal has exactly the records that it counts.
     pub fn fits(&self, ledger: &Ledger) -> bool {
         records_digest(ledger, &self.lens) == self.records
     }
@@ -297,7 +297,7 @@ pub struct CertifiedBlock {
     pub equivocators: Vec<u16>,
     /// Control records.
     pub controls: Vec<Control>,
-    /// The clock of the voter that proposed the set ([`Proposal::clock`]).
+    /// The clock of the leader that proposed it ([`Proposal::clock`]).
     pub clock: u64,
     /// The digest of the next height's voters ([`Proposal::voters`]).
     pub voters: [u8; 32],
@@ -334,7 +334,7 @@ pub enum CertificateError {
 }
 
 impl CertifiedBlock {
-    /// The records in the height, and the set that counts them.
+    /// The records in the height, and the proposal that counts them.
     ///
     /// # Errors
     /// Segments, origins or control records break a limit or repeat.
@@ -378,8 +378,8 @@ impl CertifiedBlock {
         if !are_in_order(&self.controls) {
             return Err(malformed());
         }
-        let set = Proposal::new(&ledger, self.controls.clone(), self.clock);
-        Ok((ledger, Proposal { voters: self.voters, ..set }))
+        let proposal = Proposal::new(&ledger, self.controls.clone(), self.clock);
+        Ok((ledger, Proposal { voters: self.voters, ..proposal }))
     }
 
     /// Checks the height's signatures against its voters, and returns its contents.
@@ -394,19 +394,19 @@ impl CertifiedBlock {
         electorate: &Electorate,
         limits: SegmentLimits,
     ) -> Result<VerifiedHeight, CertificateError> {
-        let (ledger, set) = self.open(roster.len_at(question.height), limits)?;
+        let (ledger, proposal) = self.open(roster.len_at(question.height), limits)?;
         let voter = |origin: u16| {
             let origin = Origin(origin);
             roster.id(origin).filter(|_| electorate.voters.contains(&origin))
         };
-        let (kind, most) = (VoteKind::Final(set.digest()), electorate.voters.len());
+        let (kind, most) = (VoteKind::Final(proposal.digest()), electorate.voters.len());
         let finals = self.finals.iter().take(most);
         let finals = signed(question, scheme, self.view, kind, finals, voter);
         if finals.len() < electorate.quorum {
             let (height, valid, quorum) = (self.height, finals.len(), electorate.quorum);
             return Err(CertificateError::Quorum { height, valid, quorum });
         }
-        Ok(VerifiedHeight { ledger, set, finals })
+        Ok(VerifiedHeight { ledger, proposal, finals })
     }
 }
 
@@ -419,11 +419,11 @@ pub fn signed<'a>(
     finals: impl Iterator<Item = &'a (u16, VoteSignature)>,
     voter: impl Fn(u16) -> Option<&'a NodeId>,
 ) -> BTreeMap<Origin, VoteSignature> {
-    let is_signed = |(origin, seal): &&(u16, VoteSignature)| {
-        let ballot = Ballot { view, kind, seal: *seal };
+    let is_signed = |(origin, signature): &&(u16, VoteSignature)| {
+        let ballot = Ballot { view, kind, signature: *signature };
         voter(*origin).is_some_and(|id| question.is_signed(scheme, id, &ballot))
     };
-    finals.filter(is_signed).map(|&(origin, seal)| (Origin(origin), seal)).collect()
+    finals.filter(is_signed).map(|&(origin, signature)| (Origin(origin), signature)).collect()
 }
 
 /// Whether there are at most [`CONTROLS_MAX`] control records, sorted by key and without duplicates.
@@ -446,7 +446,7 @@ pub struct VerifiedHeight {
     /// Its records.
     pub ledger: Ledger,
     /// What was decided.
-    pub set: Proposal,
+    pub proposal: Proposal,
     /// The finals with valid signatures, at least a quorum. Other finals in the message are ignored.
     pub finals: BTreeMap<Origin, VoteSignature>,
 }
@@ -461,9 +461,9 @@ mod tests {
         let (run, chain) = (RunId([3; 32]), ChainDigest([4; 32]));
         let question = Question { run: &run, height: Height(17), chain: &chain };
         let ids: Vec<NodeId> = (0..4).map(|voter| Keys::simulated(voter).id()).collect();
-        let set = Proposal::new(&Ledger::new(4), Vec::new(), 9);
-        let kind = VoteKind::Final(set.digest());
-        let sign = |voter: u64| question.sign(&Keys::simulated(voter), 2, kind, None).seal;
+        let proposal = Proposal::new(&Ledger::new(4), Vec::new(), 9);
+        let kind = VoteKind::Final(proposal.digest());
+        let sign = |voter: u64| question.sign(&Keys::simulated(voter), 2, kind, None).signature;
         let forged =
             |voter: u16| (voter, VoteSignature { model: Some([9; 32]), ..sign(u64::from(voter)) });
         let mut finals: Vec<(u16, VoteSignature)> =

@@ -11,7 +11,7 @@ use rumormill_base::digest::{ChainDigest, ModelDigest};
 use rumormill_base::id::{Height, NodeId, RunId};
 use rumormill_base::keys::Scheme;
 
-use crate::block::{set_digest, signed, voters_digest};
+use crate::block::{proposal_digest, signed, voters_digest};
 use crate::simplex::{Question, View, VoteKind, VoteSignature};
 use crate::voters::{faulty_of, quorum};
 
@@ -78,7 +78,7 @@ impl KnownVoters {
         scheme: Scheme,
     ) -> Result<Option<ModelDigest>, HeaderError> {
         let question = Question { run, height: Height(header.height), chain: &header.chain };
-        let kind = VoteKind::Final(set_digest(&header.body, &voters_digest(&header.voters)));
+        let kind = VoteKind::Final(proposal_digest(&header.body, &voters_digest(&header.voters)));
         let finals = header.finals.iter().take(self.voters.len());
         let voter = |origin: u16| self.voters.get(&origin);
         let finals = signed(&question, scheme, header.view, kind, finals, voter);
@@ -96,7 +96,7 @@ impl KnownVoters {
 /// The model that more voters name than can be faulty. So at least one of these voters is honest.
 pub fn named(finals: impl Iterator<Item = VoteSignature>, faulty: usize) -> Option<ModelDigest> {
     let mut count: BTreeMap<ModelDigest, usize> = BTreeMap::new();
-    for model in finals.filter_map(|seal| seal.model) {
+    for model in finals.filter_map(|signature| signature.model) {
         *count.entry(model).or_default() += 1;
     }
     count.into_iter().find(|(_, voters)| *voters > faulty).map(|(model, _)| model)
@@ -117,9 +117,9 @@ mod tests {
     fn header(height: u64, next: &[u16], signers: &[(u16, Option<ModelDigest>)]) -> Header {
         let (chain, body, voters) = (ChainDigest([height as u8; 32]), [7; 32], ids(next));
         let question = Question { run: &RUN, height: Height(height), chain: &chain };
-        let kind = VoteKind::Final(set_digest(&body, &voters_digest(&voters)));
+        let kind = VoteKind::Final(proposal_digest(&body, &voters_digest(&voters)));
         let sign = |&(voter, model): &(u16, Option<ModelDigest>)| {
-            (voter, question.sign(&Keys::simulated(voter.into()), 1, kind, model).seal)
+            (voter, question.sign(&Keys::simulated(voter.into()), 1, kind, model).signature)
         };
         let finals = signers.iter().map(sign).collect();
         Header { height, chain, body, voters, view: 1, finals }

@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
-use rumormill_base::digest::{ChainDigest, ModelDigest, SetDigest};
+use rumormill_base::digest::{ChainDigest, ModelDigest, ProposalDigest};
 use rumormill_base::id::{Height, NodeId, Origin, RunId};
 use rumormill_base::keys::{Keys, Scheme, Signature};
 
@@ -33,11 +33,11 @@ const AHEAD_MAX: View = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum VoteKind {
     /// The value may be decided.
-    Vote(SetDigest),
+    Vote(ProposalDigest),
     /// This view takes too long.
     Skip,
     /// A quorum voted for the value, and this voter will never say that the view was skipped.
-    Final(SetDigest),
+    Final(ProposalDigest),
 }
 
 /// What a voter adds to a vote.
@@ -49,15 +49,15 @@ pub struct VoteSignature {
     pub signature: Signature,
 }
 
-/// A vote with its view and its voter's seal.
+/// A vote with its view and its voter's signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Ballot {
     /// The view.
     pub view: View,
     /// The vote.
     pub kind: VoteKind,
-    /// The voter's seal.
-    pub seal: VoteSignature,
+    /// The voter's signature.
+    pub signature: VoteSignature,
 }
 
 /// What is decided. A signature made for one question is not valid for another.
@@ -96,13 +96,13 @@ impl Question<'_> {
         model: Option<ModelDigest>,
     ) -> Ballot {
         let signature = keys.sign(&self.statement(view, &kind, &model));
-        Ballot { view, kind, seal: VoteSignature { model, signature } }
+        Ballot { view, kind, signature: VoteSignature { model, signature } }
     }
 
     /// Whether `voter` signed the ballot.
     pub fn is_signed(&self, scheme: Scheme, voter: &NodeId, ballot: &Ballot) -> bool {
-        let Ballot { view, kind, seal } = ballot;
-        scheme.verify(voter, &self.statement(*view, kind, &seal.model), &seal.signature)
+        let Ballot { view, kind, signature } = ballot;
+        scheme.verify(voter, &self.statement(*view, kind, &signature.model), &signature.signature)
     }
 }
 
@@ -126,9 +126,9 @@ pub enum Duty {
     Propose,
     /// Vote for this value, because an earlier view ended with it. The leader can wait with this vote, while the last
     /// view may still decide.
-    Carry(SetDigest),
+    Carry(ProposalDigest),
     /// Check whether this value is valid. The leader voted for it.
-    Judge(SetDigest),
+    Judge(ProposalDigest),
 }
 
 /// Something that other nodes are told. [`Decision::said`] gives the order.
@@ -137,7 +137,7 @@ pub enum Broadcast {
     /// A voter's ballot.
     Ballot(Origin, Ballot),
     /// A value that the leader voted for.
-    Value(SetDigest),
+    Value(ProposalDigest),
 }
 
 /// What one voter said in a view. Each number is a place in [`Decision::said`] plus one, or zero for nothing.
@@ -151,7 +151,7 @@ struct Voter {
 }
 
 /// The value of the vote at a place that a [`Voter`] names.
-fn vote_at(said: &[Broadcast], place: u32) -> Option<SetDigest> {
+fn vote_at(said: &[Broadcast], place: u32) -> Option<ProposalDigest> {
     match said.get((place as usize).checked_sub(1)?)? {
         Broadcast::Ballot(_, Ballot { kind: VoteKind::Vote(digest), .. }) => Some(*digest),
         _ => None,
@@ -162,10 +162,10 @@ fn vote_at(said: &[Broadcast], place: u32) -> Option<SetDigest> {
 #[derive(Clone, Debug, Default)]
 struct Count {
     voters: Vec<Voter>,
-    votes: BTreeMap<SetDigest, usize>,
+    votes: BTreeMap<ProposalDigest, usize>,
     two_faced: usize,
     skips: usize,
-    finals: BTreeMap<SetDigest, usize>,
+    finals: BTreeMap<ProposalDigest, usize>,
 }
 
 /// What this node has said in a view, before or after a restart.
@@ -185,8 +185,8 @@ pub struct Decision<V> {
     view: View,
     views: BTreeMap<View, Count>,
     own: BTreeMap<View, OwnWords>,
-    values: BTreeMap<SetDigest, V>,
-    decided: Option<(View, SetDigest)>,
+    values: BTreeMap<ProposalDigest, V>,
+    decided: Option<(View, ProposalDigest)>,
     said: Vec<Broadcast>,
 }
 
@@ -246,7 +246,7 @@ impl<V> Decision<V> {
     }
 
     /// The view that decided, and its value.
-    pub fn decided(&self) -> Option<(View, SetDigest)> {
+    pub fn decided(&self) -> Option<(View, ProposalDigest)> {
         self.decided
     }
 
@@ -254,7 +254,7 @@ impl<V> Decision<V> {
     pub fn finals(&self) -> impl Iterator<Item = (Origin, VoteSignature)> + '_ {
         self.said.iter().filter_map(|said| match said {
             Broadcast::Ballot(origin, ballot) if self.is_deciding(ballot) => {
-                Some((*origin, ballot.seal))
+                Some((*origin, ballot.signature))
             }
             _ => None,
         })
@@ -282,12 +282,12 @@ impl<V> Decision<V> {
     }
 
     /// The value of a digest.
-    pub fn value(&self, digest: &SetDigest) -> Option<&V> {
+    pub fn value(&self, digest: &ProposalDigest) -> Option<&V> {
         self.values.get(digest)
     }
 
     /// Whether a value is worth keeping: a leader, or a quorum, has named it.
-    pub fn is_named(&self, digest: &SetDigest) -> bool {
+    pub fn is_named(&self, digest: &ProposalDigest) -> bool {
         let led = |(&view, count): (&View, &Count)| {
             self.vote_of(count, self.leader(view)).contains(&Some(*digest))
                 || self.notarized(view) == Some(*digest)
@@ -296,19 +296,19 @@ impl<V> Decision<V> {
     }
 
     /// The value that the leader of the first view proposed, as far as it is known.
-    pub fn first_proposal(&self) -> Option<SetDigest> {
+    pub fn first_proposal(&self) -> Option<ProposalDigest> {
         self.vote_of(self.views.get(&1)?, self.leader(1))[0]
     }
 
     /// Whether a voter has proposed a value, as the leader of a view.
-    pub fn has_proposed(&self, voter: Origin, digest: &SetDigest) -> bool {
+    pub fn has_proposed(&self, voter: Origin, digest: &ProposalDigest) -> bool {
         self.views.iter().any(|(&view, count)| {
             self.leader(view) == voter && self.vote_of(count, voter).contains(&Some(*digest))
         })
     }
 
     /// Keeps a value. Returns its place in [`Decision::said`].
-    pub fn learn(&mut self, digest: SetDigest, value: V) -> usize {
+    pub fn learn(&mut self, digest: ProposalDigest, value: V) -> usize {
         if self.values.insert(digest, value).is_none() {
             self.said.push(Broadcast::Value(digest));
         }
@@ -316,7 +316,7 @@ impl<V> Decision<V> {
         index.expect("it was told when it was learned")
     }
 
-    fn vote_of(&self, count: &Count, voter: Origin) -> [Option<SetDigest>; 2] {
+    fn vote_of(&self, count: &Count, voter: Origin) -> [Option<ProposalDigest>; 2] {
         let voter = self.position(voter).and_then(|index| count.voters.get(index));
         voter.copied().unwrap_or_default().votes.map(|place| vote_at(&self.said, place))
     }
@@ -343,15 +343,18 @@ impl<V> Decision<V> {
     pub fn decide(
         &mut self,
         view: View,
-        digest: SetDigest,
+        digest: ProposalDigest,
         value: V,
         finals: BTreeMap<Origin, VoteSignature>,
     ) {
         self.learn(digest, value);
         self.decided = Some((view, digest));
-        let ballot = |seal| Ballot { view, kind: VoteKind::Final(digest), seal };
-        self.said
-            .extend(finals.into_iter().map(|(voter, seal)| Broadcast::Ballot(voter, ballot(seal))));
+        let ballot = |signature| Ballot { view, kind: VoteKind::Final(digest), signature };
+        self.said.extend(
+            finals
+                .into_iter()
+                .map(|(voter, signature)| Broadcast::Ballot(voter, ballot(signature))),
+        );
     }
 
     /// Counts a ballot. The caller has checked its signature.
@@ -414,7 +417,7 @@ impl<V> Decision<V> {
     }
 
     /// The value for which a quorum voted in a view. There is at most one, because an honest voter votes once.
-    fn notarized(&self, view: View) -> Option<SetDigest> {
+    fn notarized(&self, view: View) -> Option<ProposalDigest> {
         let count = self.views.get(&view)?;
         let enough = |votes: &usize| *votes > 0 && votes + count.two_faced >= self.quorum;
         count.votes.iter().find(|(_, votes)| enough(votes)).map(|(digest, _)| *digest)
@@ -430,7 +433,7 @@ impl<V> Decision<V> {
 
     /// The value that the leader of a view must carry on. `None` means that it is not known yet. `Some(None)` means
     /// that there is none.
-    fn carried(&self, view: View) -> Option<Option<SetDigest>> {
+    fn carried(&self, view: View) -> Option<Option<ProposalDigest>> {
         for before in (1..view).rev() {
             if let Some(digest) = self.notarized(before) {
                 return Some(Some(digest));
@@ -446,7 +449,7 @@ impl<V> Decision<V> {
     ///
     /// `Some(true)`: an earlier view ended with it, and all views since were skipped. `Some(false)`: all earlier views
     /// were skipped, so a new value may be voted for. `None`: the value may not be voted for now.
-    fn is_carried(&self, view: View, digest: &SetDigest) -> Option<bool> {
+    fn is_carried(&self, view: View, digest: &ProposalDigest) -> Option<bool> {
         for before in (1..view).rev() {
             if self.notarized(before) == Some(*digest) {
                 return Some(true);
@@ -479,7 +482,7 @@ impl<V> Decision<V> {
     }
 
     /// The *final* that `me` still has to say, if there is one.
-    pub fn owed(&self, me: Origin) -> Option<(View, SetDigest)> {
+    pub fn owed(&self, me: Origin) -> Option<(View, ProposalDigest)> {
         if self.decided.is_some() || self.voters.binary_search(&me).is_err() {
             return None;
         }
@@ -523,8 +526,8 @@ impl<V> Decision<V> {
 mod tests {
     use super::*;
 
-    const A: SetDigest = [1; 32];
-    const B: SetDigest = [2; 32];
+    const A: ProposalDigest = [1; 32];
+    const B: ProposalDigest = [2; 32];
 
     /// Four voters, of which one may be faulty.
     fn decision() -> Decision<()> {
@@ -532,9 +535,9 @@ mod tests {
     }
 
     fn say(decision: &mut Decision<()>, voters: &[u16], view: View, kind: VoteKind) {
-        let seal = VoteSignature { model: None, signature: Signature([0; 64]) };
+        let signature = VoteSignature { model: None, signature: Signature([0; 64]) };
         for &voter in voters {
-            decision.hear(Origin(voter), Ballot { view, kind, seal });
+            decision.hear(Origin(voter), Ballot { view, kind, signature });
         }
     }
 
@@ -612,8 +615,8 @@ mod tests {
     #[test]
     fn strangers_and_far_views_are_not_counted() {
         let mut decision = decision();
-        let seal = VoteSignature { model: None, signature: Signature([0; 64]) };
-        let skip = |view| Ballot { view, kind: VoteKind::Skip, seal };
+        let signature = VoteSignature { model: None, signature: Signature([0; 64]) };
+        let skip = |view| Ballot { view, kind: VoteKind::Skip, signature };
         assert_eq!(decision.hear(Origin(4), skip(1)), Heard::Stranger);
         for view in [0, 1 + AHEAD_MAX + 1, View::MAX] {
             assert_eq!(decision.hear(Origin(1), skip(view)), Heard::Early);

@@ -4,7 +4,7 @@
 //! says first which ones it has, and neighbors send the others.
 
 use bincode::{Decode, Encode};
-use rumormill_base::digest::SetDigest;
+use rumormill_base::digest::ProposalDigest;
 use rumormill_base::id::Origin;
 
 use crate::simplex::{Broadcast, Decision, VoteKind};
@@ -92,7 +92,7 @@ impl Tally {
     pub fn add<V>(
         &mut self,
         decision: &Decision<V>,
-        proposed: SetDigest,
+        proposed: ProposalDigest,
         said: &Broadcast,
         to: Option<Origin>,
     ) -> bool {
@@ -127,10 +127,14 @@ mod tests {
     use crate::simplex::{Ballot, VoteSignature};
     use rumormill_base::keys::Signature;
 
-    const VALUE: SetDigest = [7; 32];
+    const VALUE: ProposalDigest = [7; 32];
 
     fn ballot(view: u32, kind: VoteKind) -> Ballot {
-        Ballot { view, kind, seal: VoteSignature { model: None, signature: Signature([0; 64]) } }
+        Ballot {
+            view,
+            kind,
+            signature: VoteSignature { model: None, signature: Signature([0; 64]) },
+        }
     }
 
     /// A decision of ten voters, seven of which make a quorum. These have voted for the value.

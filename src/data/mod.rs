@@ -466,11 +466,11 @@ mod tests {
 
     use super::*;
 
-    fn unpacked(path: &str) -> Option<Vec<u8>> {
+    fn unpacked(path: &str) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let packed = crate::shared(&format!("data/{path}.gz"))?;
+        let packed = crate::shared(&format!("data/{path}.gz"));
         flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut bytes).unwrap();
-        Some(bytes)
+        bytes
     }
 
     fn assembled(train: &str, test: Option<&str>) -> Result<Dataset, AssembleError> {
@@ -572,11 +572,11 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs the reference data"]
     fn mnist_has_its_published_mean_and_deviation() {
         let images = |name: &str| unpacked(&format!("mnist/{name}-images-idx3-ubyte"));
         let labels = |name: &str| unpacked(&format!("mnist/{name}-labels-idx1-ubyte"));
-        let files = (images("train"), labels("train"), images("t10k"), labels("t10k"));
-        let (Some(a), Some(b), Some(c), Some(d)) = files else { return };
+        let (a, b, c, d) = (images("train"), labels("train"), images("t10k"), labels("t10k"));
         let table = |images: &[u8], labels: &[u8]| {
             idx::table(idx::parse_images(images).unwrap(), &idx::parse_labels(labels).unwrap())
         };
@@ -590,10 +590,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs the reference data"]
     fn a9a_is_read_as_described() {
-        let (Some(train), Some(test)) = (unpacked("libsvm/a9a"), unpacked("libsvm/a9a.t")) else {
-            return;
-        };
+        let (train, test) = (unpacked("libsvm/a9a"), unpacked("libsvm/a9a.t"));
         let parse = |bytes: &[u8]| libsvm::parse(bytes).unwrap();
         let a9a = Dataset::assemble("a9a", parse(&train), Some(parse(&test))).unwrap();
         assert_eq!((a9a.train.rows(), a9a.test.rows(), a9a.features), (32_561, 16_282, 123));

@@ -24,7 +24,8 @@ use super::{
 const APART: f64 = 0.02;
 
 /// The least [`Schema::smoothing`], and how it grows with the share of pairs of classes that are apart.
-const SMOOTHING: [f64; 2] = [0.01, 3.0];
+const SMOOTHING_MIN: f64 = 0.01;
+const SMOOTHING_GROWTH: f64 = 3.0;
 
 /// Only pairs of so many of the largest classes are looked at.
 const PAIRED_MAX: usize = 100;
@@ -178,7 +179,7 @@ impl Schema {
             mean.is_finite() && (0.0..f64::INFINITY).contains(deviation)
         };
         self.outline.is_valid()
-            && (SMOOTHING[0]..=1.0).contains(&self.smoothing)
+            && (SMOOTHING_MIN..=1.0).contains(&self.smoothing)
             && (1..=super::CLASSES_MAX).contains(&self.classes.len())
             && self.classes.iter().all(|(_, rows)| (1..=self.rows).contains(rows))
             && (content.is_text() || [1, features].contains(&self.scales.len()))
@@ -355,7 +356,8 @@ fn smoothing(classes: &[(String, u64)], summaries: &[Summary]) -> f64 {
         all += pooled;
         apart += if kept < APART * pooled { pooled } else { 0.0 };
     }
-    (100.0 * SMOOTHING[1] * apart / all.max(1.0) + 100.0 * SMOOTHING[0]).round().min(100.0) / 100.0
+    (100.0 * SMOOTHING_GROWTH * apart / all.max(1.0) + 100.0 * SMOOTHING_MIN).round().min(100.0)
+        / 100.0
 }
 
 /// The training rows of the largest founder. One that boasts cannot make the others idle.

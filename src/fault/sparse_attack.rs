@@ -1,7 +1,7 @@
 //! A lying member of the sparse method. It trains like any other, and sends another record.
 //!
 //! Most lies change each number as they change a projected gradient ([`super::value`]). Three exist only here. They have the usual
-//! length, so clipping does not help against them:
+//! norm, so clipping does not help against them:
 //!
 //! ```text
 //! against      the largest parts of the honest mean, reversed; all liars send the same
@@ -16,6 +16,7 @@ use crate::consensus::blob::Blob;
 use crate::learner::Learner;
 use crate::sparse::codec::Codec;
 use crate::sparse::job::{Job, Trained};
+use crate::sparse::member::Member;
 use crate::sparse::monna::Ratings;
 
 /// The largest number in a record.
@@ -27,21 +28,15 @@ const BORDERLINE: f32 = 0.6;
 impl ValueAttack {
     /// Trains a round, perhaps on flipped labels.
     pub fn train(&self, learner: &mut Learner, job: &Job) -> Trained {
-        learner.train_on(job, self.flipped.as_deref())
+        learner.train(job, self.flipped.as_deref())
     }
 
-    /// Replaces the record of a round, and gives all others the worst rating. `honest` are the numbers from which honest members make theirs. If none are known, the liar's
-    /// own stand for them.
-    pub fn forge(
-        &mut self,
-        learner: &Learner,
-        job: &Job,
-        honest: &[&[f32]],
-        trained: &mut Trained,
-    ) {
+    /// Replaces the record of a round, and gives all others the worst rating. `honest` are the residuals of honest members. If none are
+    /// known, the liar's own stands for them.
+    pub fn forge(&mut self, member: &Member, job: &Job, honest: &[&[f32]], trained: &mut Trained) {
         trained.ratings = Ratings::new(job.rated.iter().map(|_| Some(-1.0)));
         let Some(record) = &mut trained.record else { return };
-        let (codec, own) = (learner.codec(job), learner.rest());
+        let (codec, own) = (member.codec(job), member.residual());
         let honest = if honest.is_empty() { &[own] } else { honest };
         let values = match self.attacker.lie.kind {
             FaultKind::Against | FaultKind::Apart | FaultKind::Borderline => {
@@ -52,7 +47,7 @@ impl ValueAttack {
                 let known = if self.attacker.lie.needs_crowd() { honest } else { &[] };
                 let tell = |(index, own): (usize, &f32)| {
                     let crowd = HonestValues::new(
-                        known.iter().map(|rest| rest[index].into()),
+                        known.iter().map(|residual| residual[index].into()),
                         self.honest,
                         self.faulty,
                     );
@@ -72,18 +67,18 @@ impl ValueAttack {
         }
     }
 
-    /// The numbers of a record with the usual length.
+    /// The numbers of a record with the usual norm.
     fn unnoticed(&self, codec: &Codec, honest: &[&[f32]]) -> Vec<f32> {
         let sent = |values: &[f32]| {
             codec
                 .encode(values)
                 .map_or_else(|| vec![0.0; values.len()], |record| codec.decode(&record))
         };
-        let records: Vec<Vec<f32>> = honest.iter().map(|rest| sent(rest)).collect();
+        let records: Vec<Vec<f32>> = honest.iter().map(|residual| sent(residual)).collect();
         let usual = records.iter().map(|record| dot(record, record).sqrt()).sum::<f32>()
             / records.len() as f32;
-        let scaled = |values: Vec<f32>, length: f32| {
-            let factor = length / dot(&values, &values).sqrt().max(f32::MIN_POSITIVE);
+        let scaled = |values: Vec<f32>, norm: f32| {
+            let factor = norm / dot(&values, &values).sqrt().max(f32::MIN_POSITIVE);
             Vec::from_iter(values.into_iter().map(|value| value * factor))
         };
         let mean = sent(&sum(records.iter().map(Vec::as_slice)));
@@ -112,7 +107,7 @@ impl ValueAttack {
         // MoNNA's score and rating, against the honest members from one on.
         let agreement = |values: &[f32], first: usize| {
             let score: f32 = records[first..].iter().map(|record| cosine(values, record)).sum();
-            score.min(honest[first..].iter().map(|rest| cosine(values, rest)).sum())
+            score.min(honest[first..].iter().map(|residual| cosine(values, residual)).sum())
                 / (records.len() - first) as f32
         };
         // A liar that knows only its own numbers guesses how well honest records agree.

@@ -303,8 +303,8 @@ impl ProtocolAttack {
             }
         };
         exchange.segments.iter_mut().for_each(|delta| spoil(&mut delta.signature));
-        let seals = exchange.ballots.iter_mut().flat_map(|ballots| &mut ballots.seals);
-        seals.for_each(|seal| spoil(&mut seal.1.signature));
+        let signatures = exchange.ballots.iter_mut().flat_map(|ballots| &mut ballots.signatures);
+        signatures.for_each(|signature| spoil(&mut signature.1.signature));
     }
 
     fn replay(&mut self, bytes: Vec<u8>) -> Vec<Vec<u8>> {
@@ -343,49 +343,59 @@ impl ProtocolAttack {
     /// Holds back the node's own votes and sends them at random times, to whichever neighbor is next.
     fn late_vote(&mut self, exchange: &mut Exchange, me: u16) {
         for ballots in &mut exchange.ballots {
-            let own = ballots.seals.iter().filter(|seal| seal.0 == me).copied().collect::<Vec<_>>();
-            ballots.seals.retain(|seal| seal.0 != me);
+            let own = ballots
+                .signatures
+                .iter()
+                .filter(|signature| signature.0 == me)
+                .copied()
+                .collect::<Vec<_>>();
+            ballots.signatures.retain(|signature| signature.0 != me);
             if !own.is_empty() {
                 self.held.retain(|held| held.height == ballots.height);
-                self.held.push(Ballots { seals: own, ..ballots.clone() });
+                self.held.push(Ballots { signatures: own, ..ballots.clone() });
             }
         }
-        exchange.ballots.retain(|ballots| !ballots.seals.is_empty());
+        exchange.ballots.retain(|ballots| !ballots.signatures.is_empty());
         if self.rng.index(8) == 0 {
             exchange.ballots.extend(self.held.iter().cloned());
         }
     }
 
-    /// Contradicts what the other half was sent. As a leader, the node proposes another set. It skips what it finished,
+    /// Contradicts what the other half was sent. As a leader, the node makes another proposal. It skips what it finished,
     /// and it finishes what it skipped.
     fn false_vote(&self, exchange: &mut Exchange, me: u16, chain: &ChainDigest) {
         let height = exchange.certified;
         let question = Question { run: &self.run, height: Height(height), chain };
         let mut own = Vec::new();
         for ballots in exchange.ballots.iter_mut().filter(|ballots| ballots.height == height) {
-            let before = ballots.seals.len();
-            ballots.seals.retain(|seal| seal.0 != me);
-            if ballots.seals.len() < before {
+            let before = ballots.signatures.len();
+            ballots.signatures.retain(|signature| signature.0 != me);
+            if ballots.signatures.len() < before {
                 own.push((ballots.view, ballots.kind));
             }
         }
         for (view, kind) in own {
             let kind = match kind {
                 VoteKind::Vote(digest) => {
-                    let led = exchange.sets.iter().find(|(_, set)| set.digest() == digest);
-                    let other = led.map(|(_, set)| {
-                        Arc::new(Proposal { clock: set.clock.wrapping_add(1), ..(**set).clone() })
+                    let led =
+                        exchange.proposals.iter().find(|(_, proposal)| proposal.digest() == digest);
+                    let other = led.map(|(_, proposal)| {
+                        Arc::new(Proposal {
+                            clock: proposal.clock.wrapping_add(1),
+                            ..(**proposal).clone()
+                        })
                     });
-                    let kind =
-                        VoteKind::Vote(other.as_ref().map_or([view as u8; 32], |set| set.digest()));
-                    exchange.sets.extend(other.map(|set| (height, set)));
+                    let kind = VoteKind::Vote(
+                        other.as_ref().map_or([view as u8; 32], |proposal| proposal.digest()),
+                    );
+                    exchange.proposals.extend(other.map(|proposal| (height, proposal)));
                     kind
                 }
                 VoteKind::Final(_) => VoteKind::Skip,
                 VoteKind::Skip => VoteKind::Final([view as u8; 32]),
             };
-            let seals = vec![(me, question.sign(&self.keys, view, kind, None).seal)];
-            exchange.ballots.push(Ballots { height, view, kind, seals });
+            let signatures = vec![(me, question.sign(&self.keys, view, kind, None).signature)];
+            exchange.ballots.push(Ballots { height, view, kind, signatures });
         }
     }
 }
@@ -448,11 +458,15 @@ fn malformed(exchange: &Exchange, bytes: Vec<u8>, rng: &mut KeyedRng) -> Vec<Vec
             other.sums = vec![Sums { height: other.certified, sums }];
         }
         7 => {
-            let seal = VoteSignature { model: Some([1; 32]), signature: Signature([0; 64]) };
+            let signature = VoteSignature { model: Some([1; 32]), signature: Signature([0; 64]) };
             let kind = [VoteKind::Vote([0; 32]), VoteKind::Skip, VoteKind::Final([0; 32])]
                 [rng.index(3) as usize];
-            let ballots =
-                |height, view| Ballots { height, view, kind, seals: vec![(0, seal); 100] };
+            let ballots = |height, view| Ballots {
+                height,
+                view,
+                kind,
+                signatures: vec![(0, signature); 100],
+            };
             other.ballots =
                 vec![ballots(far, 1), ballots(0, 0), ballots(other.certified, rng.next_u32())];
         }
@@ -478,7 +492,7 @@ mod tests {
 
     const CHAIN: ChainDigest = ChainDigest([8; 32]);
 
-    fn set() -> Proposal {
+    fn proposal() -> Proposal {
         let (equivocators, controls) = (Vec::new(), Vec::new());
         Proposal {
             lens: vec![4, 1],
@@ -537,7 +551,7 @@ mod tests {
     }
 
     fn exchange() -> Exchange {
-        let seal = |byte| VoteSignature { model: None, signature: Signature([byte; 64]) };
+        let signature = |byte| VoteSignature { model: None, signature: Signature([byte; 64]) };
         let other = segment(3, &[9]).delta(3, Origin(1), 0);
         Exchange {
             common: 3,
@@ -546,10 +560,10 @@ mod tests {
             ballots: vec![Ballots {
                 height: 3,
                 view: 1,
-                kind: VoteKind::Vote(set().digest()),
-                seals: vec![(0, seal(1)), (1, seal(2))],
+                kind: VoteKind::Vote(proposal().digest()),
+                signatures: vec![(0, signature(1)), (1, signature(2))],
             }],
-            sets: vec![(3, Arc::new(set()))],
+            proposals: vec![(3, Arc::new(proposal()))],
             ..Exchange::empty(Stage::Open, 3)
         }
     }
@@ -690,7 +704,7 @@ mod tests {
         assert_eq!(shown(&mut saboteur), [false, false]);
         let run = Manifest::template().run_id();
         let question = Question { run: &run, height: Height(3), chain: &CHAIN };
-        let ballot = question.sign(&keys(), 1, VoteKind::Vote(set().digest()), None);
+        let ballot = question.sign(&keys(), 1, VoteKind::Vote(proposal().digest()), None);
         saboteur.record(&Entry::Broadcast { height: 3, ballot });
         assert_eq!(shown(&mut saboteur), [true, false]);
     }
@@ -699,10 +713,14 @@ mod tests {
     fn a_false_voter_proposes_another_set_to_each_half() {
         let mut saboteur = saboteur(FaultKind::FalseVote);
         let [a, b] = HALVES.map(|to| {
-            let Exchange { ballots, sets, .. } = sent_to(&mut saboteur, to);
-            let own = ballots.iter().find(|ballots| ballots.seals.iter().any(|seal| seal.0 == 0));
+            let Exchange { ballots, proposals, .. } = sent_to(&mut saboteur, to);
+            let own = ballots
+                .iter()
+                .find(|ballots| ballots.signatures.iter().any(|signature| signature.0 == 0));
             let kind = own.expect("it votes").kind;
-            assert!(sets.iter().any(|(_, set)| VoteKind::Vote(set.digest()) == kind));
+            assert!(
+                proposals.iter().any(|(_, proposal)| VoteKind::Vote(proposal.digest()) == kind)
+            );
             kind
         });
         assert_ne!(a, b);
@@ -710,7 +728,8 @@ mod tests {
 
     #[test]
     fn false_history_differs_and_survives_empty_heights() {
-        let seal = |byte| VoteSignature { model: Some([7; 32]), signature: Signature([byte; 64]) };
+        let signature =
+            |byte| VoteSignature { model: Some([7; 32]), signature: Signature([byte; 64]) };
         let segment = CertifiedSegment {
             origin: 0,
             tag: Gradient::Probe.into(),
@@ -725,7 +744,7 @@ mod tests {
             clock: 4,
             voters: [5; 32],
             view: 1,
-            finals: vec![(0, seal(1)), (1, seal(2))],
+            finals: vec![(0, signature(1)), (1, signature(2))],
         };
         let empty = CertifiedBlock { segments: Arc::default(), finals: Vec::new(), ..full.clone() };
         let mut saboteur = saboteur(FaultKind::FalseHistory);

@@ -25,7 +25,6 @@ use std::sync::Arc;
 
 use super::{Learner, seed};
 use crate::base::id::NodeId;
-use crate::base::sample::minibatch;
 use crate::model::direction::{PAGE_SLOTS, Page};
 use crate::model::objective::{Minibatch, Objective};
 use crate::model::params::{Update, coefficients};
@@ -57,19 +56,13 @@ impl Learner {
         objective: Option<&dyn Objective>,
     ) -> Vec<f64> {
         let steps = usize::from(path.steps.max(1));
-        let batch = self.batch.len();
-        let mut drawn = vec![0; batch * steps];
-        let population = rows.map_or(self.population, <[u32]>::len);
-        minibatch(&self.frames.draws, node, assignment.round, population, &mut drawn);
-        if let Some(rows) = rows {
-            drawn.iter_mut().for_each(|row| *row = rows[*row as usize]);
-        }
+        let (batch, drawn) = (self.batch, self.draw(node, assignment.round, rows, steps));
         let mut pages: Vec<PagePath> = (0..)
-            .zip((0..self.slots).step_by(PAGE_SLOTS))
+            .zip((0..self.projecting.slots).step_by(PAGE_SLOTS))
             .map(|(page, first)| PagePath {
-                page: self.frames.page(assignment.round, page),
+                page: self.basis.page(assignment.round, page),
                 displacement: Arc::default(),
-                grads: vec![0.0; (self.slots - first).min(PAGE_SLOTS)],
+                grads: vec![0.0; (self.projecting.slots - first).min(PAGE_SLOTS)],
             })
             .collect();
         let own = Arc::clone(&self.objective);
@@ -78,17 +71,18 @@ impl Learner {
         let mut second_moment = objective.needs_preconditioner().then(SecondMoment::default);
         let (mut measured, mut step, mut part) = (0, 0, 1.0);
         while let Some(rows) = drawn.chunks(batch).nth(step) {
-            let seed = seed(&self.frames.draws, node, assignment.round).wrapping_add(step as u64);
+            let seed = seed(&self.basis.draws, node, assignment.round).wrapping_add(step as u64);
             let loss = self.add_grads(objective, seed, rows, &mut pages, second_moment.as_mut());
             measured += u32::from(loss.is_some());
             if step == 0 {
-                worst = loss.map_or(f64::INFINITY, |loss| too_high(loss.max(self.base_loss)));
+                worst = loss
+                    .map_or(f64::INFINITY, |loss| too_high(loss.max(self.projecting.base_loss)));
             }
             let is_worse = loss.is_some_and(|loss| loss.is_nan() || loss > worst);
             let is_suspect = is_worse && step > 0 && part > SHORTENED_MIN;
             if is_suspect && self.is_raised(objective, loss, rows, &mut pages) {
                 part /= SHORTENING;
-                self.shortened = self.shortened.min(part);
+                self.projecting.shortened = self.projecting.shortened.min(part);
                 pages.iter_mut().for_each(|walked| walked.grads.fill(0.0));
                 second_moment = second_moment.map(|_| SecondMoment::default());
                 (measured, step) = (0, 0);
@@ -156,7 +150,7 @@ impl Learner {
 
     /// Moves the model to where the projected gradients so far lead.
     fn go(&mut self, pages: &mut [PagePath], rate: f64) {
-        let unit = rate / self.slots.min(PAGE_SLOTS) as f64;
+        let unit = rate / self.projecting.slots.min(PAGE_SLOTS) as f64;
         let updates: Vec<Update> = pages
             .iter_mut()
             .map(|walked| {

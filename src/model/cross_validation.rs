@@ -20,7 +20,8 @@ const PENALTIES: [f64; 5] = [0.1, 0.5, 2.5, 15.0, 100.0];
 const FOLDS: usize = 4;
 
 /// Steps with the first penalty, and with each further one, which goes on from the model before.
-const STEPS: [usize; 2] = [300, 50];
+const FIRST_STEPS: usize = 300;
+const FURTHER_STEPS: usize = 50;
 
 /// Maximum number of rows in a step, and in a fold.
 const BATCH: usize = 128;
@@ -31,11 +32,14 @@ const WORK_MAX: usize = 3_000_000_000;
 
 /// A model of a member's rows alone sees each row this often, within the fewest and the most steps. Its work is limited, too.
 const ALONE_EPOCHS: usize = 20;
-const ALONE_STEPS: [usize; 2] = [500, 1000];
+const ALONE_STEPS_MIN: usize = 500;
+const ALONE_STEPS_MAX: usize = 1000;
 const ALONE_WORK_MAX: usize = 5 * WORK_MAX;
 
 /// A hidden layer must lower the loss to this part, on a small and on a large table. Smaller gains are mostly chance.
-const CLEARLY_LOWER: [f64; 2] = [0.85, 0.97];
+fn clearly_lower(is_small: bool) -> f64 {
+    if is_small { 0.85 } else { 0.97 }
+}
 
 /// With a rare class, a hidden layer may even raise the loss by this factor. Each fold lacks a quarter of that class's few
 /// rows, and that harms the larger model more.
@@ -45,8 +49,7 @@ const RARE_MARGIN: f64 = 1.1;
 pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> (ModelSpec, Option<f64>) {
     let is_small = dataset.train.rows() < SMALL_TABLE;
     let usual_l2 = if is_small { 1.0 / dataset.train.rows() as f64 } else { 0.0 };
-    let margin =
-        if has_rare_class(dataset) { RARE_MARGIN } else { CLEARLY_LOWER[usize::from(!is_small)] };
+    let margin = if has_rare_class(dataset) { RARE_MARGIN } else { clearly_lower(is_small) };
     let (hidden, trial) = best_model(dataset, margin, seed);
     let spec = spec(dataset, hidden, trial.as_ref().map_or(usual_l2, |trial| trial.l2));
     let score = |trial: Trial| {
@@ -63,7 +66,7 @@ pub fn choose_for(dataset: &Arc<Dataset>, rows: usize, seed: u64) -> ModelSpec {
     let own = dataset.train.rows();
     let margin = match (own < SMALL_TABLE, rows < SMALL_TABLE) {
         (true, false) => f64::INFINITY,
-        (is_small, _) => CLEARLY_LOWER[usize::from(!is_small)],
+        (is_small, _) => clearly_lower(is_small),
     };
     let (hidden, trial) = best_model(dataset, margin, seed);
     let usual_penalty = f64::from(rows < SMALL_TABLE);
@@ -100,7 +103,7 @@ pub fn train_alone(dataset: &Arc<Dataset>, seed: u64) -> Option<Evaluation> {
     let model = TableModel::new(&choose(dataset, seed).0, Arc::clone(dataset)).ok()?;
     let rows = KeyedRng::from_seed("rumormill v20 alone", seed, 0)
         .permutation(dataset.train.rows() as u32);
-    let steps = (ALONE_EPOCHS * rows.len() / BATCH).clamp(ALONE_STEPS[0], ALONE_STEPS[1]);
+    let steps = (ALONE_EPOCHS * rows.len() / BATCH).clamp(ALONE_STEPS_MIN, ALONE_STEPS_MAX);
     if model.dim() * rows.len().min(BATCH) * steps > ALONE_WORK_MAX {
         return None;
     }
@@ -134,7 +137,7 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
     let model = TableModel::mlp(Arc::clone(dataset), hidden, 0.0);
     let parameters: usize = model.dim();
     let folds = if rows < SMALL_TABLE { FOLDS } else { 1 };
-    let work = parameters * rows.min(BATCH) * (STEPS[0] + STEPS[1] * (PENALTIES.len() - 1));
+    let work = parameters * rows.min(BATCH) * (FIRST_STEPS + FURTHER_STEPS * (PENALTIES.len() - 1));
     // All candidates must be evaluated on the same rows.
     if work * folds > WORK_MAX || rows < 4 * FOLDS {
         return None;
@@ -149,7 +152,13 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
         for (index, trial) in trials.iter_mut().enumerate() {
             let penalized = TableModel::mlp(Arc::clone(dataset), hidden, trial.l2);
             let rate = if hidden.is_empty() { 0.1 } else { 0.03 };
-            adam(&penalized, &mut params, seen, STEPS[index.min(1)], rate);
+            adam(
+                &penalized,
+                &mut params,
+                seen,
+                if index == 0 { FIRST_STEPS } else { FURTHER_STEPS },
+                rate,
+            );
             trial.params = params.iter().map(|param| *param as f32).collect();
             trial.loss += balanced_loss(&model, &trial.params, unseen, &dataset.train.labels);
         }
@@ -171,18 +180,19 @@ fn balanced_loss(model: &TableModel, params: &[f32], rows: &[u32], labels: &[u16
 
 /// Trains on these rows. The learning rate falls linearly to zero.
 fn adam(model: &TableModel, params: &mut [f64], rows: &[u32], steps: usize, rate: f64) {
-    const KEPT: [f64; 2] = [0.9, 0.99];
+    const BETA_1: f64 = 0.9;
+    const BETA_2: f64 = 0.99;
     let (mut scratch, mut grads) = (Scratch::default(), vec![0.0; params.len()]);
     let mut moments = vec![[0.0_f64; 2]; params.len()];
     let mut endless = rows.iter().copied().cycle();
     for step in 0..steps {
         let batch: Vec<u32> = endless.by_ref().take(rows.len().min(BATCH)).collect();
         model.gradient(params, &batch, &mut grads, &mut scratch);
-        let weights = KEPT.map(|kept| 1.0 - kept.powi(step as i32 + 1));
+        let weights = [BETA_1, BETA_2].map(|kept| 1.0 - kept.powi(step as i32 + 1));
         let rate = rate * (1.0 - step as f64 / steps as f64) * weights[1].sqrt() / weights[0];
         for ((param, grad), [mean, square]) in params.iter_mut().zip(&grads).zip(&mut moments) {
-            *mean += (1.0 - KEPT[0]) * (grad - *mean);
-            *square += (1.0 - KEPT[1]) * (grad * grad - *square);
+            *mean += (1.0 - BETA_1) * (grad - *mean);
+            *square += (1.0 - BETA_2) * (grad * grad - *square);
             *param -= rate * *mean / (square.sqrt() + 1e-8);
         }
     }

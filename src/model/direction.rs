@@ -346,12 +346,12 @@ mod tests {
     #[test]
     fn pages_that_share_the_parameters_see_all_of_a_gradient_together() {
         let gradient = vec![1.0; 9001];
-        let frames = Basis { draws: RUN, pages: 3 };
+        let basis = Basis { draws: RUN, pages: 3 };
         let squares = |page: Page| -> f32 {
             page.grads(&gradient).iter().map(|grad| grad * grad / PAGE_SLOTS as f32).sum()
         };
         // Each page has one period of its own, so nothing of the gradient is lost or seen twice.
-        let parts = [0, 1, 2].map(|page| squares(frames.page(Round(4), page)));
+        let parts = [0, 1, 2].map(|page| squares(basis.page(Round(4), page)));
         for (found, expected) in parts.into_iter().zip([4096.0, 4096.0, 809.0]) {
             assert!((found - expected).abs() < 1.0, "{parts:?}");
         }

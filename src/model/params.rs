@@ -40,6 +40,9 @@ pub use update::{
 };
 pub use view::End;
 
+/// A parameter beyond this magnitude, in units of its tensor's LSB, is about to leave its range.
+pub const STATE_MAX: u32 = 1 << 30;
+
 /// The exact parameters of a model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
@@ -197,6 +200,12 @@ impl State {
     /// The mark of the values as they are now.
     pub fn mark(&self) -> Mark {
         self.mark.clone()
+    }
+
+    /// Whether a parameter is near the end of its integer range.
+    pub fn is_out_of_range(&self) -> bool {
+        let parameters = &self.values[..self.layout.buffers().start];
+        parameters.iter().any(|value| value.unsigned_abs() > STATE_MAX)
     }
 
     /// Adds another state of the same layout, such as the difference between a model and its base model.

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use super::agreed::Verdicts;
 use super::deciding::Situation;
 use super::method::Notice;
-use super::{Entry, Event, Offence, Output, Protocol};
+use super::{Entry, Event, Output, Protocol, RunState};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
-use crate::consensus::block::{CertifiedBlock, Proposal};
+use crate::consensus::block::Proposal;
 use crate::protocol::message::Response;
 
 impl Protocol {
@@ -43,10 +44,12 @@ impl Protocol {
 
     /// Ends this node's part in heights that are complete as far as it can tell.
     fn complete_heights(&mut self, now: Time, out: &mut Vec<Output>) {
-        let neighbors = self.neighbors.greeted().map(|(peer, _)| peer);
-        let ends_early = self.deciding.ends_height_early(&self.run, neighbors);
+        // If a node that decides alone wants to leave, no other node could end the height.
+        let ends_early = self.deciding.requests.is_leaving()
+            && self.deciding.chain.decides_alone(&self.run.me)
+            && self.can_leave();
         let lowest = self.certified();
-        for height in self.deciding.open() {
+        for height in self.deciding.chain.open() {
             let is_complete = match ends_early {
                 true => height == lowest && !self.deciding.is_complete(height),
                 // Records that cannot be signed yet would be lost.
@@ -59,7 +62,9 @@ impl Protocol {
             if is_complete {
                 self.tell(Notice::Complete(height), now, out);
                 self.sign(height, true, out);
-                self.deciding.set_complete(height, now);
+                if let Some(mut open) = self.deciding.intake(&self.run, height) {
+                    open.set_complete(now);
+                }
             }
         }
     }
@@ -74,27 +79,32 @@ impl Protocol {
         let signed = method.sign(node, height, all);
         let Some((origin, segment)) = signed else { return };
         out.push(Output::Record(Entry::Own { height, segment: segment.clone() }));
-        self.deciding.set_own(&self.run, height, origin, segment);
+        if let Some(mut open) = self.deciding.intake(&self.run, height) {
+            open.set_own(origin, segment);
+        }
     }
 
-    /// Certifies the lowest open height, once it is decided and its records are here. Returns whether it did.
+    /// Certifies the lowest open height, once it is decided, its records are here, and the method is prepared. Returns whether it did.
     pub(super) fn certify(&mut self, now: Time, out: &mut Vec<Output>) -> bool {
-        let Some(set) = self.deciding.decided(now) else { return false };
-        self.complete(&set, now, out);
-        true
+        let Some(blobs) = self.deciding.decided(&self.run.rules) else { return false };
+        let (method, node) = self.method();
+        let is_prepared = method.is_prepared(node, &blobs, out);
+        if is_prepared {
+            self.commit(now, out);
+        }
+        is_prepared
     }
 
-    /// Makes the lowest open height certified.
+    /// Makes the lowest open height certified. It must be decided.
     ///
-    /// Each step needs the one before: the ledger keeps exactly the records of this set, so the rounds end with their final
-    /// coefficients. These change the model, and the run's next state follows from both. Only then can older heights be
-    /// forgotten.
-    fn complete(&mut self, set: &Arc<Proposal>, now: Time, out: &mut Vec<Output>) {
-        self.deciding.settle_on(set);
-        let (method, node) = self.method();
-        let applied = method.apply(node, set, now, out);
-        self.deciding.advance(&self.run, &applied, out);
-        self.tell(Notice::Committed, now, out);
+    /// Each step needs the one before: the ledger keeps exactly the records of the block, so the method's rounds end with their final
+    /// updates. The run's next state follows from both. Only then can older heights be forgotten.
+    pub(super) fn commit(&mut self, now: Time, out: &mut Vec<Output>) {
+        let block = self.deciding.settle(now);
+        self.tell(Notice::Decided(&block), now, out);
+        let (next, verdicts) = self.next_state(&block);
+        self.deciding.advance(&self.run, &block, next, out);
+        self.tell(Notice::Committed(&verdicts), now, out);
         if self.is_finished() && self.times.finished_at.is_none() {
             self.times.finished_at = Some(now);
             // Neighbors are to hear of it before their own clocks fire.
@@ -103,19 +113,20 @@ impl Protocol {
         }
     }
 
-    /// Adopts the next certified height from history. Any other height has no effect. If blobs are missing, the height is only
-    /// decided.
-    pub(super) fn adopt(
-        &mut self,
-        certified: &CertifiedBlock,
-        now: Time,
-        out: &mut Vec<Output>,
-    ) -> Result<(), Offence> {
-        if let Some(set) = self.deciding.adopt(&self.run.rules, certified)? {
-            self.neighbors.go_on_recalling();
-            self.complete(&set, now, out);
+    /// The state after the settled block. The nodes of one process derive it once.
+    fn next_state(&self, block: &Proposal) -> (Arc<RunState>, Verdicts) {
+        let height = self.certified();
+        let cache = self.run.cache.as_ref().zip(self.deciding.certified_key(height));
+        if let Some(known) = cache.and_then(|(cache, key)| cache.lock().next_state(height, &key)) {
+            return known;
         }
-        Ok(())
+        let conclusion = self.training.0.conclude(self.node());
+        let next =
+            (Arc::new(self.state().next(&self.run.rules, block, &conclusion)), conclusion.verdicts);
+        if let Some((cache, key)) = cache {
+            cache.lock().remember_state(height, key, next.clone());
+        }
+        next
     }
 
     /// Adopts the heights of a neighbor's history, as far as their blobs are here. Returns whether it certified any.
@@ -124,9 +135,16 @@ impl Protocol {
         while !self.deciding.awaits_blobs()
             && let Some((from, height)) = self.backlog.pop_front()
         {
-            if let Err(offence) = self.adopt(&height, now, out) {
-                self.backlog.clear();
-                self.offend(from, offence, out);
+            match self.deciding.adopt(&self.run.rules, &height) {
+                Ok(true) if self.deciding.decided(&self.run.rules).is_some() => {
+                    self.neighbors.go_on_recalling();
+                    self.certify(now, out);
+                }
+                Ok(_) => {}
+                Err(offence) => {
+                    self.backlog.clear();
+                    self.offend(from, offence, out);
+                }
             }
         }
         self.certified() > before
@@ -148,16 +166,22 @@ impl Protocol {
             Some(Response::History(heights)) => {
                 self.backlog = heights.into_iter().map(|height| (from, height)).collect();
                 self.take_backlog(now, out);
-                self.deciding.wish_to_join(&self.run);
+                self.deciding.ask_to_join(&self.run);
             }
             Some(Response::HistoryFrom(first)) => self.neighbors.note_history_from(&from, first),
             Some(Response::Headers(headers)) => {
-                if self.deciding.is_fetching() || !self.is_started() {
+                if self.deciding.sync.is_fetching() || !self.is_started() {
                     return;
                 }
                 let lacks = self.neighbors.lacks(&from, self.certified());
-                let (followed, checked) =
-                    self.deciding.follow(&self.run, from, headers, lacks, out);
+                let (followed, checked) = self.deciding.sync.follow(
+                    &self.run,
+                    &self.deciding.chain,
+                    from,
+                    headers,
+                    lacks,
+                    out,
+                );
                 if let Err(offence) = checked {
                     self.offend(from, offence, out);
                 }

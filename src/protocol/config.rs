@@ -8,7 +8,7 @@ use crate::base::keys::Keys;
 use crate::base::time::Time;
 use crate::consensus::genesis::Founding;
 use crate::consensus::ticket::Guest;
-use crate::run::manifest::Method;
+use crate::run::manifest::MethodKind;
 use crate::subspace::projected_gradient::Gradient;
 use smart_default::SmartDefault;
 
@@ -23,15 +23,15 @@ pub enum GradientClock {
     Share(f64),
 }
 
-/// The share of the time in which a node of [`Method::Spsa`] measures. A Poisson clock needs idle time to be one.
+/// The share of the time in which a node of [`MethodKind::Spsa`] measures. A Poisson clock needs idle time to be one.
 const POISSON_SHARE: f64 = 0.9;
 
 impl GradientClock {
     /// The clock of a method, unless the user sets a rate.
-    pub fn of(method: Method) -> GradientClock {
+    pub fn of(method: MethodKind) -> GradientClock {
         match method {
-            Method::Subspace | Method::Sparse => GradientClock::Auto,
-            Method::Spsa => GradientClock::Share(POISSON_SHARE),
+            MethodKind::Subspace | MethodKind::Sparse => GradientClock::Auto,
+            MethodKind::Spsa => GradientClock::Share(POISSON_SHARE),
         }
     }
 }
@@ -94,6 +94,10 @@ pub struct Config {
     pub model_wait: Time,
     /// Number of parameters of the model. [`CatchUp::Auto`] needs it for its estimate.
     pub parameters: u64,
+    /// The protocol compares the records of a round itself up to this number of bytes, which takes less than a millisecond. For more,
+    /// it asks with [`Output::Compare`](super::Output::Compare).
+    #[default(256 << 10)]
+    pub compared_bytes_max: usize,
     /// How this node measures projected gradients.
     #[default(Gradient::Probe)]
     pub gradient: Gradient,

@@ -42,7 +42,7 @@ impl Protocol {
                     _ => {}
                 }
             }
-            Ok(Frame::Transfer(_)) if self.manifest().sparse.is_none() => {
+            Ok(Frame::Transfer(_)) if !self.run.rules.shape.has_blobs => {
                 self.offend(from, Offence::Undecodable("this run has no blobs".into()), out);
             }
             Ok(Frame::Transfer(transfer)) => {
@@ -129,9 +129,9 @@ impl Protocol {
             }
             Stage::Close => return,
         }
-        let is_downloading =
-            self.deciding.is_decided(self.certified()) && self.blobs.is_moving(now);
-        if !self.is_resting() && !is_downloading {
+        let is_nearly_certified = self.deciding.is_decided(self.certified())
+            && (self.blobs.is_moving(now) || self.deciding.decided(&self.run.rules).is_some());
+        if !self.is_resting() && !is_nearly_certified {
             self.neighbors.ask_history(&self.run, &self.deciding, from, now, out);
         }
         if stage == Stage::Answer && self.neighbors.opens_again(&from) {
@@ -152,7 +152,7 @@ impl Protocol {
         now: Time,
         out: &mut Vec<Output>,
     ) {
-        for height in self.deciding.open() {
+        for height in self.deciding.chain.open() {
             self.sign(height, false, out);
         }
         self.neighbors.send_exchange(&self.run, &self.deciding, peer, stage, now, out);
@@ -176,8 +176,9 @@ impl Protocol {
         }
         for evidence in exchange.evidence {
             let (height, origin) = (evidence.height, Origin(evidence.origin));
-            let taken = self.deciding.take_evidence(&self.run.rules, evidence);
-            let Some(is_new) = taken.map_err(|error| invalid(error.to_string()))? else { continue };
+            let Some(mut open) = self.deciding.intake(&self.run, height) else { continue };
+            let is_new =
+                open.take_evidence(evidence).map_err(|error| invalid(error.to_string()))?;
             self.neighbors.note_evidence(from, height, origin);
             if is_new {
                 self.on_equivocation(height, origin, now, out);
@@ -190,11 +191,15 @@ impl Protocol {
             {
                 continue;
             }
-            if !self.deciding.take_control(&self.run, height, control) {
+            if self
+                .deciding
+                .intake(&self.run, height)
+                .is_some_and(|mut open| !open.take_control(control))
+            {
                 return Err(invalid("control record".into()));
             }
             // Only requests that are held here, because any node can invent requests to join.
-            if self.deciding.controls(height).is_some_and(|held| held.contains_key(&key)) {
+            if self.deciding.height(height).is_some_and(|held| held.controls.contains_key(&key)) {
                 self.neighbors.note_control(from, height, key);
             }
         }
@@ -204,13 +209,15 @@ impl Protocol {
         for ballots in exchange.ballots {
             let (height, neighbors) = (ballots.height, &mut self.neighbors);
             let heard = |ballot| neighbors.note_ballot(from, height, &ballot);
-            if !self.deciding.take_ballots(&self.run, ballots, are_checked, heard) {
+            let Some(mut open) = self.deciding.intake(&self.run, height) else { continue };
+            if !open.take_ballots(ballots, are_checked, heard) {
                 return Err(invalid("a voter's word".into()));
             }
         }
-        for (height, set) in exchange.sets {
-            if let Some(place) = self.deciding.take_set(height, set) {
-                self.neighbors.note_set(from, height, place);
+        for (height, proposal) in exchange.proposals {
+            let open = self.deciding.intake(&self.run, height);
+            if let Some(place) = open.and_then(|mut open| open.take_proposal(proposal)) {
+                self.neighbors.note_proposal(from, height, place);
             }
         }
         Ok(())
@@ -226,8 +233,9 @@ impl Protocol {
     ) -> Result<(), InsertError> {
         let (height, origin) = statement.subject();
         let members = self.deciding.ledger(height).map_or(0, |ledger| ledger.roster_len());
+        let Some(mut open) = self.deciding.intake(&self.run, height) else { return Ok(()) };
         if me == Some(origin) {
-            match self.deciding.take_own(&self.run, statement.into_delta())? {
+            match open.take_own(statement.into_delta())? {
                 Inserted::Extended(_) => {
                     let segment =
                         self.deciding.ledger(height).and_then(|ledger| ledger.segment(origin));
@@ -242,15 +250,12 @@ impl Protocol {
             return Ok(());
         }
         let mut rounds = Vec::new();
-        let taken = self.deciding.take_segment(&self.run, statement, |round| rounds.push(round))?;
+        let taken = open.take_segment(statement, |round| rounds.push(round))?;
         self.tell(Notice::Extended { rounds: &rounds, members }, now, out);
         match taken {
-            Taken::Nothing => {}
             Taken::NeedsWhole => self.neighbors.want_whole(from, height, origin),
             Taken::Held { len, records, is_equivocation } => {
-                if records > 0
-                    && (self.manifest().has_local_steps() || self.manifest().sparse.is_some())
-                {
+                if records > 0 && self.run.rules.shape.has_long_rounds {
                     self.neighbors.note_records();
                 }
 

@@ -6,6 +6,7 @@ use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ticket::Revocation;
 use crate::protocol::message::Response;
+use crate::sparse::gram::Gram;
 use crate::sparse::job::Trained;
 use crate::subspace::job::Assignment;
 use crate::subspace::learning_rate::Distance;
@@ -46,6 +47,8 @@ pub enum Input {
     },
     /// The result of [`Output::Train`](super::Output::Train).
     Trained(Trained),
+    /// The result of [`Output::Compare`](super::Output::Compare).
+    Compared(Gram),
     /// The answer to [`Output::Load`](super::Output::Load).
     Loaded {
         /// The blob that was asked for.

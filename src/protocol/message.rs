@@ -102,14 +102,14 @@ pub struct Exchange {
     /// Ballots about the height that the receiver decides on.
     pub ballots: Vec<Ballots>,
     /// Proposals that ballots name, with their height.
-    pub sets: Vec<(u64, Arc<Proposal>)>,
+    pub proposals: Vec<(u64, Arc<Proposal>)>,
     /// Control records, with their height.
     pub controls: Vec<(u64, Control)>,
     /// Proofs of equivocation in uncertified heights.
     pub evidence: Vec<Evidence>,
     /// Segments that the sender wants from their start: (height, origin).
     pub wanted: Vec<(u64, u16)>,
-    /// Hashes of the sender's records, if a proposed set counts other records. A neighbor with other records sends
+    /// Hashes of the sender's records, if a proposal counts other records. A neighbor with other records sends
     /// them. Both together prove that their origin contradicted itself.
     pub sums: Vec<Sums>,
 }
@@ -129,7 +129,7 @@ impl Exchange {
             segments: Vec::new(),
             wish: VoteRequest::Everything,
             ballots: Vec::new(),
-            sets: Vec::new(),
+            proposals: Vec::new(),
             controls: Vec::new(),
             evidence: Vec::new(),
             wanted: Vec::new(),
@@ -165,8 +165,8 @@ pub struct Ballots {
     pub view: View,
     /// What the voters said.
     pub kind: VoteKind,
-    /// Voters and their seals.
-    pub seals: Vec<(u16, VoteSignature)>,
+    /// Voters and their signatures.
+    pub signatures: Vec<(u16, VoteSignature)>,
 }
 
 /// A question to a neighbor, outside the exchange.

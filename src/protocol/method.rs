@@ -1,21 +1,20 @@
 //! The seam between consensus and a training method.
 //!
 //! Consensus orders signed records, and cannot read them. A method makes the records of this node, says when a height has enough
-//! of them, and applies each decided block to the model. [`super::Protocol`] changes a method by these calls alone.
+//! of them, concludes what a decided block means, and applies it to the model. [`super::Protocol`] changes a method by these calls alone.
+//! What consensus asks of a method's rules is in [`MethodRules`](super::rules::MethodRules).
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
+use super::agreed::{Conclusion, Verdicts};
 use super::blobs::Blobs;
 use super::deciding::Deciding;
 use super::run::Run;
 use super::{Input, Neighbors, Output, Stats, Tempo};
 use crate::base::id::{Height, Origin, Round};
 use crate::base::time::Time;
+use crate::consensus::blob::BlobId;
 use crate::consensus::block::{ChainDigest, Proposal};
 use crate::consensus::ledger::Segment;
 use crate::learner::Change;
-use crate::subspace::round::RoundUpdate;
 
 /// What a method may read of the node.
 #[derive(Clone, Copy)]
@@ -46,8 +45,10 @@ pub(super) enum Notice<'a> {
     Lost(u64),
     /// This node's part in this height ends.
     Complete(u64),
-    /// The run's state includes the block that was settled last.
-    Committed,
+    /// The ledger of the lowest open height holds exactly the records of this decided block.
+    Decided(&'a Proposal),
+    /// The run's state includes that block, with these verdicts.
+    Committed(&'a Verdicts),
     /// The history begins with a snapshot.
     Snapshot,
     /// The caller has the model after this height of this chain already.
@@ -68,8 +69,16 @@ pub(super) struct View<'a> {
     pub(super) round: Round,
     pub(super) stalled: Option<&'a str>,
     pub(super) awaited_fits: Option<bool>,
-    pub(super) updates: &'a BTreeMap<u64, Arc<RoundUpdate>>,
     pub(super) stats: &'a Stats,
+}
+
+/// How the members have counted in a round, by origin.
+#[derive(Clone, Debug)]
+pub struct Weights {
+    /// Their weights in the update.
+    pub weights: Vec<f64>,
+    /// How much each agrees with the others, from −1 to 1. It is empty if the run compares no members.
+    pub trust: Vec<f64>,
 }
 
 /// A training method, as a client of consensus.
@@ -92,15 +101,13 @@ pub(super) trait Method {
     /// Whether a height has enough records to be proposed.
     fn is_complete(&mut self, node: Context<'_>, height: u64, now: Time) -> bool;
 
-    /// Applies the decided block to the model. The ledger holds exactly its records. Returns the updates by round, if the run's
-    /// next state follows from them.
-    fn apply(
-        &mut self,
-        node: Context<'_>,
-        block: &Proposal,
-        now: Time,
-        out: &mut Vec<Output>,
-    ) -> Vec<(u64, Arc<RoundUpdate>)>;
+    /// Whether the decided block with these blobs can be concluded at once. If not, the method asks for the work that is missing.
+    fn is_prepared(&mut self, _: Context<'_>, _: &[BlobId], _: &mut Vec<Output>) -> bool {
+        true
+    }
+
+    /// What follows from the block of the last [`Notice::Decided`]. It is the same at every node.
+    fn conclude(&self, node: Context<'_>) -> Conclusion;
 
     /// When time alone gives it something to do. No height becomes complete while the node `is_recovering`.
     fn deadline(&self, node: Context<'_>, is_started: bool, is_recovering: bool) -> Option<Time>;
@@ -110,6 +117,14 @@ pub(super) trait Method {
 
     /// The changes that lead to the model before a round. `None` if some of the later rounds are forgotten.
     fn changes_to(&self, node: Context<'_>, round: Round) -> Option<Vec<Change>>;
+
+    /// How the members have counted in a closed round. `None` if it was certified long ago.
+    fn weights(&self, node: Context<'_>, round: Round) -> Option<Weights>;
+
+    /// How well each member's records fit their audits, by origin. `None` without enough audits.
+    fn audit_scores(&self, node: Context<'_>) -> Vec<Option<f64>> {
+        vec![None; node.deciding.state().roster().len()]
+    }
 
     /// What it shows in reports.
     fn view(&self) -> View<'_>;

@@ -15,6 +15,7 @@
 //! [`Protocol`] carries what one part says to the others. [`Training`] is the training method, behind the seam in `method`.
 //! `blobs` fetches the records that are too large for segments. [`RunState`] is what all nodes agree on.
 
+mod agreed;
 mod blobs;
 mod blocks;
 mod config;
@@ -33,14 +34,15 @@ mod run_state;
 mod training;
 
 pub use config::{Config, EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate, GradientClock, LogSource};
-pub use deciding::{CatchUp, Deciding};
+pub use deciding::{CatchUp, Chain, Deciding, StateSync};
 pub use in_process::{Cache, Passed};
 pub use input::Input;
+pub use method::Weights;
 pub use neighbors::Neighbors;
 pub use output::{EdgeCount, Entry, Event, Offence, Output, Stats};
 pub use rules::Rules;
 pub use run_state::{RunState, SNAPSHOT_LEN_MAX, Snapshot};
-pub use training::Training;
+pub use training::{Commitment, Training};
 
 use std::collections::VecDeque;
 
@@ -107,7 +109,7 @@ impl Protocol {
     /// A field of the manifest is out of its range.
     pub fn new(manifest: Manifest, keys: Keys, config: Config) -> Result<Protocol, ManifestError> {
         manifest.check()?;
-        let run = Run::new(manifest, keys, config);
+        let run = Run::new(training::rules(manifest, keys.scheme()), keys, config);
         Ok(Protocol {
             neighbors: Neighbors::default(),
             deciding: Deciding::new(&run.rules),
@@ -121,7 +123,7 @@ impl Protocol {
 
     /// Shares results with other nodes of this process. This changes nothing that the node does.
     pub fn set_cache(&mut self, cache: Cache) {
-        self.deciding.share_state(&cache);
+        self.deciding.chain.share(&cache);
         self.run.cache = Some(cache);
     }
 
@@ -156,20 +158,21 @@ impl Protocol {
             }
             Input::Loaded { id, blob } => self.blobs.on_loaded(id, blob, out),
             Input::Gradients { .. }
+            | Input::Compared(_)
             | Input::Distance(_)
             | Input::Validated(_)
             | Input::StopMeasuring => self.tell(Notice::Input(input), now, out),
             Input::Response { from, response } => self.on_response(from, response, now, out),
             Input::SyncFailed { from } => {
-                self.deciding.end_fetching();
+                self.deciding.sync.end_fetching();
                 self.neighbors.note_declined(&from, now);
             }
-            Input::Revoke(revocations) => self.deciding.revoke(revocations),
+            Input::Revoke(revocations) => self.deciding.requests.revoke(revocations),
             Input::Follow(follows) => self.run.follows = follows,
             Input::Rest(time) => self.times.rests_until = Some(now + time),
             Input::Leave(to) => {
                 self.tell(Notice::Input(Input::StopMeasuring), now, out);
-                self.deciding.leave(to);
+                self.deciding.requests.leave(to);
             }
         }
         self.step(now, out);
@@ -205,16 +208,17 @@ impl Protocol {
         if !self.run.follows {
             self.blobs.announce(blob.id(), Vec::new(), out);
         }
-        self.deciding.store(blob);
+        self.deciding.blobs.insert(blob);
     }
 
-    /// Lets the training method work. A commitment goes to all neighbors at once, because they cannot ask for its record before.
+    /// Lets the training method work. A segment that names a blob goes to all neighbors at once, because they cannot ask for the
+    /// blob before.
     fn work(&mut self, now: Time, out: &mut Vec<Output>) {
         while let (method, node) = self.method()
             && method.next_work(node, now, out)
         {
             self.neighbors.note_records();
-            if self.manifest().sparse.is_none() {
+            if !self.run.rules.shape.has_blobs {
                 return;
             }
             self.sign(self.certified(), true, out);
@@ -252,9 +256,8 @@ impl Protocol {
             for height in self.neighbors.recall(&self.run, &self.deciding, now) {
                 self.tell(Notice::Lost(height), now, out);
             }
-            let neighbors = self.neighbors.greeted().map(|(peer, _)| peer);
-            self.deciding.wish_to_leave(&self.run, neighbors);
-            self.deciding.wish_to_revoke(&self.run);
+            let can_leave = self.deciding.requests.is_leaving() && self.can_leave();
+            self.deciding.make_requests(&self.run, can_leave);
             self.tell(Notice::Records, now, out);
             self.agree(now, out);
             self.work(now, out);
@@ -360,12 +363,23 @@ impl Protocol {
         self.training.0.changes_to(self.node(), round)
     }
 
+    /// How the members have counted in a closed round. `None` if it is not closed, or was certified long ago.
+    pub fn weights(&self, round: Round) -> Option<Weights> {
+        self.training.0.weights(self.node(), round)
+    }
+
+    /// How well each member's records fit their audits, by origin. An excluded member keeps the score that excluded it. `None`
+    /// without enough audits.
+    pub fn audit_scores(&self) -> Vec<Option<f64>> {
+        self.training.0.audit_scores(self.node())
+    }
+
     /// Numbers for people and metrics.
     pub fn stats(&self) -> Stats {
         let Times { idle, running, .. } = self.times;
         let parts = [
             self.neighbors.stats(),
-            self.deciding.stats(),
+            &self.deciding.stats,
             self.blobs.stats(),
             self.training.0.view().stats,
         ];
@@ -384,10 +398,10 @@ impl Protocol {
 
     /// The learning rate of the oldest open round, or of the last round if all are closed. It does not include the final
     /// decay.
-    pub fn step_size(&self) -> f64 {
+    pub fn learning_rate(&self) -> f64 {
         let (rules, manifest) = (self.rules(), self.manifest());
         let round = self.training.round().0.min(self.state().rounds(manifest) - 1);
-        self.state().step_of(manifest, rules.height_of(round))
+        self.state().learning_rate(manifest, rules.height_of(round))
     }
 
     /// Whether this node rests, after [`Input::Rest`].
@@ -438,13 +452,14 @@ impl Protocol {
     /// Whether this node has a vote that a neighbor could take over.
     pub fn can_leave(&self) -> bool {
         let neighbors = self.neighbors.greeted().map(|(peer, _)| peer);
-        self.deciding.can_leave(&self.run, neighbors)
+        self.deciding.chain.can_leave(&self.run, neighbors)
     }
 
     /// Whether this node may exit after [`Input::Leave`]. Either it has given up its vote and a voter among its neighbors
     /// knows this, or no neighbor can take over.
     pub fn may_go(&self) -> bool {
-        let has_left = self.deciding.has_left(self.neighbors.greeted());
+        let has_left =
+            self.deciding.requests.has_left(&self.deciding.chain, self.neighbors.greeted());
         has_left.unwrap_or_else(|| self.is_finished() || !self.can_leave())
     }
 
@@ -452,6 +467,6 @@ impl Protocol {
     /// chain. This node's *final* on height `certified + 1` names it. If the digest comes too late, or the chain is
     /// another one by then, no model is named.
     pub fn tell_model(&mut self, certified: Height, chain: ChainDigest, digest: ModelDigest) {
-        self.deciding.tell_model(certified, chain, digest);
+        self.deciding.sync.tell_model(certified, chain, digest);
     }
 }

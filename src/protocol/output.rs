@@ -19,6 +19,7 @@ use crate::learner::Change;
 use crate::protocol::message::{Request, Start};
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
+use crate::sparse::gram::Comparison;
 use crate::sparse::job::Job;
 use crate::sparse::plan::Plan;
 use crate::subspace::audit::Score;
@@ -65,6 +66,9 @@ pub enum Output {
     },
     /// Train a round of the sparse method, with all changes before this output.
     Train(Job),
+    /// Compute the Gram matrix of a decided round, and answer with [`Input::Compared`](super::Input::Compared). It needs no model,
+    /// and should not wait for the trainer.
+    Compare(Comparison),
     /// Measure projected gradients, with all changes before this output.
     Measure(Assignment),
     /// Move the *trailing model*: a second model that is two heights behind.
@@ -127,7 +131,7 @@ pub enum Entry {
         /// The height.
         height: u64,
         /// The proposal.
-        set: Arc<Proposal>,
+        proposal: Arc<Proposal>,
         /// The segments of other members that the set counts. After a restart, this node must still hold exactly these
         /// records. It may be the only node that has them.
         segments: Vec<(Origin, Arc<StoredSegment>)>,

@@ -40,14 +40,14 @@ impl Protocol {
             Entry::Certified(certified) => {
                 // The signatures were checked when the height was written, and are again.
                 let (height, expected) = (certified.height, self.certified());
-                self.adopt(&certified, Time::ZERO, &mut effects)?;
-                if self.deciding.awaits_blobs() {
-                    self.deciding.load_blobs(load);
-                    if !self.certify(Time::ZERO, &mut effects) {
+                if self.deciding.adopt(&self.run.rules, &certified)? {
+                    self.load_blobs(load);
+                    if self.deciding.decided(&self.run.rules).is_none() {
                         return Err(Offence::FalseHistory(format!(
                             "records of height {height} are missing or damaged"
                         )));
                     }
+                    self.commit(Time::ZERO, &mut effects);
                 }
                 if height != expected || self.certified() != expected + 1 {
                     let problem = format!("height {height} stands where {expected} should");
@@ -59,21 +59,35 @@ impl Protocol {
                 self.tell(Notice::Snapshot, Time::ZERO, &mut effects);
             }
             Entry::Own { height, segment } => {
-                if self.deciding.restore_own(&self.run, height, &segment) {
+                let open = self.deciding.intake(&self.run, height);
+                if open.is_some_and(|mut open| open.restore_own(&segment)) {
                     self.tell(Notice::Recovered(height, &segment), Time::ZERO, &mut effects);
                 }
             }
-            Entry::Backed { height, set, segments, evidence } => {
-                self.deciding.restore_backed(height, set, segments, evidence)?;
+            Entry::Backed { height, proposal, segments, evidence } => {
+                if let Some(mut open) = self.deciding.intake(&self.run, height) {
+                    open.restore_backed(proposal, segments, evidence)?;
+                }
             }
             Entry::Broadcast { height, ballot } => {
-                self.deciding.restore_said(&self.run, height, ballot)
+                if let Some(mut open) = self.deciding.intake(&self.run, height) {
+                    open.restore_said(ballot);
+                }
             }
-            Entry::Heard { height, ballots } => self.deciding.restore_heard(height, ballots),
+            Entry::Heard { height, ballots } => {
+                if let Some(mut open) = self.deciding.intake(&self.run, height) {
+                    open.restore_heard(ballots);
+                }
+            }
         }
-        self.deciding.load_blobs(load);
+        self.load_blobs(load);
         out.extend(effects.into_iter().filter(|output| matches!(output, Output::Apply(_))));
         Ok(())
+    }
+
+    fn load_blobs(&mut self, load: &dyn Fn(&BlobId) -> Option<Blob>) {
+        let lacking = self.deciding.lacking_blobs(&self.run.rules);
+        lacking.iter().filter_map(load).for_each(|blob| self.deciding.blobs.insert(blob));
     }
 
     /// Tells the protocol that the caller already has a model, such as a checkpoint. It is the model after `height`
@@ -156,9 +170,9 @@ mod tests {
             Segment { counts, bytes, closed: false, tag: Gradient::Probe.into(), signature };
         let mut ledger = Ledger::new(4);
         ledger.set_certified(Origin(1), Some(segment));
-        let set = Arc::new(Proposal::new(&ledger, Vec::new(), 0));
+        let proposal = Arc::new(Proposal::new(&ledger, Vec::new(), 0));
         let segments = vec![(Origin(1), Arc::clone(ledger.held(Origin(1)).unwrap()))];
-        let entry = Entry::Backed { height: 0, set, segments, evidence: Vec::new() };
+        let entry = Entry::Backed { height: 0, proposal, segments, evidence: Vec::new() };
         assert!(protocol.restore(entry, &|_| None, &mut Vec::new()).is_err());
         wake_as_asked(&mut protocol);
     }

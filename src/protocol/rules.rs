@@ -1,14 +1,80 @@
 //! What a run is to all its members.
 
-use super::run_state::SNAPSHOT_LEN_MAX;
-use crate::base::id::{Height, RunId};
+use std::fmt::Debug;
+
+use super::agreed::{HeightSettings, MethodSettings};
+use super::run_state::{RunState, SNAPSHOT_LEN_MAX};
+use crate::base::id::{Height, Origin, RunId};
 use crate::base::keys::Scheme;
-use crate::consensus::ledger::{Context, SegmentLimits};
+use crate::consensus::blob::BlobId;
+use crate::consensus::ledger::{Context, Ledger, SegmentLimits};
 use crate::run::manifest::Manifest;
-use crate::run::stopping;
-use crate::sparse::commitment::Commitment;
-use crate::subspace::outer_momentum::MOMENTUM_ROUNDS;
-use crate::subspace::{audit, pace};
+
+/// The state of a run holds the outcomes of at least this number of heights.
+pub(super) const REMEMBERED_MIN: u64 = 32;
+
+/// Assumed speed of a link, in bytes per second: 100 Mbit/s.
+pub(super) const LINK_BYTES_PER_S: f64 = 12.5e6;
+
+/// The rules of a training method that consensus needs. They follow from the manifest and the run's state alone.
+///
+/// A method without blobs needs only the first three.
+pub(super) trait MethodRules: Debug + Send + Sync {
+    /// The sizes and habits of a run.
+    fn shape(&self, manifest: &Manifest) -> Shape;
+
+    /// The method's settings of a height with these active members.
+    fn settings(
+        &self,
+        manifest: &Manifest,
+        state: &RunState,
+        height: u64,
+        active: &[Origin],
+    ) -> MethodSettings;
+
+    /// Whether a model with this number of parameters is fetched sooner than the history of so many heights.
+    fn is_checkpoint_faster(
+        &self,
+        rules: &Rules,
+        state: &RunState,
+        heights: f64,
+        parameters: f64,
+    ) -> bool;
+
+    /// The blobs that the segments of a ledger name, with their members.
+    fn blobs(&self, _: &HeightSettings, _: &Ledger) -> Vec<(Origin, BlobId)> {
+        Vec::new()
+    }
+
+    /// The number of members whose blobs a fair leader tries to include. Zero if any proposal is fair.
+    fn expected_blobs(&self, _: &Manifest, _: &RunState, _: &HeightSettings) -> usize {
+        0
+    }
+
+    /// The blobs that are in the update of a remembered height.
+    fn applied_blobs(&self, _: &RunState, _height: u64) -> Vec<BlobId> {
+        Vec::new()
+    }
+}
+
+/// The sizes and habits of a run that depend on its method.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shape {
+    /// The limits of a segment.
+    pub(super) limits: SegmentLimits,
+    /// About how many bytes the segments of a height have at most.
+    pub(super) height_bytes: u64,
+    /// See [`Rules::looked_back`].
+    pub(super) looked_back: u64,
+    /// The byte of a segment that is no record, if there is one.
+    pub(super) abstention: Option<u8>,
+    /// Whether segments name blobs.
+    pub(super) has_blobs: bool,
+    /// Whether a member's records end a long round. Then they are passed on at once.
+    pub(super) has_long_rounds: bool,
+    /// Whether members wait while a height is decided. Then votes are passed on at once.
+    pub(super) waits_for_decisions: bool,
+}
 
 /// The manifest of a run, and what the signatures in it name.
 #[derive(Clone, Debug)]
@@ -23,9 +89,21 @@ pub struct Rules {
     pub genesis_id: RunId,
     /// How members sign.
     pub scheme: Scheme,
+    pub(super) method: &'static dyn MethodRules,
+    pub(super) shape: Shape,
 }
 
 impl Rules {
+    pub(super) fn new(
+        manifest: Manifest,
+        scheme: Scheme,
+        method: &'static dyn MethodRules,
+    ) -> Rules {
+        let (id, ticket_id, shape) =
+            (manifest.run_id(), manifest.ticket_id(), method.shape(&manifest));
+        Rules { manifest, id, ticket_id, genesis_id: id, scheme, method, shape }
+    }
+
     /// The height that a round belongs to.
     pub(super) fn height_of(&self, round: u64) -> u64 {
         round / u64::from(self.manifest.rounds_per_height)
@@ -41,71 +119,31 @@ impl Rules {
         self.first_round(height)..self.first_round(height + 1)
     }
 
-    /// Number of bytes in a member's report before [`stopping::Report`]: on the learning rate, and with local steps on the pace.
-    pub(super) fn before_stopping(&self) -> usize {
-        if self.manifest.has_local_steps() { 1 + pace::REPORT_LEN } else { 1 }
-    }
-
-    /// Number of bytes in a member's report before its audits.
-    pub(super) fn before_audits(&self) -> usize {
-        self.before_stopping()
-            + if self.manifest.has_loss_reports() { stopping::Report::LEN } else { 0 }
-    }
-
     /// Number of heights that the end of the run or a rollback may take back.
     pub fn revocable(&self) -> u64 {
-        let [by_guard, by_end] = self.manifest.reach();
-        by_guard * u64::from(self.manifest.guard)
-            + by_end * u64::from(self.manifest.validation_rows > 0)
-    }
-
-    /// The limits of a segment. They follow from the manifest alone.
-    pub(super) fn limits(&self) -> SegmentLimits {
-        if self.manifest.sparse.is_some() {
-            return SegmentLimits { rounds: 1, bytes_per_round: Commitment::LEN, report: 0 };
-        }
-        SegmentLimits {
-            rounds: self.manifest.rounds_per_height as usize,
-            bytes_per_round: self.manifest.subspace.slots_per_round as usize,
-            report: self.before_audits() + audit::len_max(&self.manifest),
-        }
+        self.manifest.revocable()
     }
 
     /// The context in which segments of a height are signed and checked.
     pub(super) fn context(&self, height: u64) -> Context<'_> {
         let (run, scheme) = (&self.genesis_id, self.scheme);
-        Context { run, height: Height(height), scheme, limits: self.limits() }
+        Context { run, height: Height(height), scheme, limits: self.shape.limits }
     }
 
     /// Number of heights that later ones look back at. A snapshot contains them.
     pub fn looked_back(&self) -> u64 {
-        if self.manifest.sparse.is_some() {
-            // The state names the records that can be taken back.
-            return 2;
-        }
-        let (window, per_height) =
-            (u64::from(self.manifest.subspace.window), u64::from(self.manifest.rounds_per_height));
-        let by_updates = match self.manifest.has_local_steps() {
-            // The updates of the last rounds still grow. They follow from a window and from the heights before last.
-            true => (window + MOMENTUM_ROUNDS + 1).div_ceil(per_height) + 2,
-            false => window.div_ceil(per_height).max(2),
-        };
-        by_updates + self.revocable()
+        self.shape.looked_back
     }
 
     /// Number of heights whose outcomes the state of a run holds.
     pub(super) fn remembered(&self) -> u64 {
-        self.looked_back().max(self.revocable() + 2).max(audit::WINDOW) + 2
+        self.looked_back().max(self.revocable() + 2).max(REMEMBERED_MIN) + 2
     }
 
-    /// The longest snapshot of this run, in bytes.
+    /// The largest snapshot of this run, in bytes.
     pub fn snapshot_len_max(&self) -> u64 {
-        let manifest = &self.manifest;
-        let records = u64::from(manifest.subspace.slots_per_round)
-            * u64::from(manifest.rounds_per_height)
-            * u64::from(manifest.subspace.redundancy);
         // There is also room for the reports, counts and names of the largest roster.
-        let most = (self.looked_back() + 2) * (2 * records + (1 << 20)) + (16 << 20);
-        most.min(SNAPSHOT_LEN_MAX as u64)
+        let height = 2 * self.shape.height_bytes + (1 << 20);
+        ((self.looked_back() + 2) * height + (16 << 20)).min(SNAPSHOT_LEN_MAX as u64)
     }
 }

@@ -3,7 +3,6 @@
 use super::{Cache, Config, Rules};
 use crate::base::id::NodeId;
 use crate::base::keys::Keys;
-use crate::run::manifest::Manifest;
 
 /// The rules of the run, this node's key, and its own settings.
 pub(super) struct Run {
@@ -21,16 +20,9 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn new(manifest: Manifest, keys: Keys, config: Config) -> Run {
-        let id = manifest.run_id();
+    pub(super) fn new(rules: Rules, keys: Keys, config: Config) -> Run {
         Run {
-            rules: Rules {
-                ticket_id: manifest.ticket_id(),
-                manifest,
-                id,
-                genesis_id: id,
-                scheme: keys.scheme(),
-            },
+            rules,
             me: keys.id(),
             keys,
             config,

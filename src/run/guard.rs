@@ -27,7 +27,8 @@ const TOLERATED: f32 = 0.5;
 
 /// The least and the most by which a rollback divides the learning rate. Between them, it is the root of the factor by which
 /// the loss rose: near an optimum, the loss grows with the square of the step.
-const SHORTENING: [f64; 2] = [2.0, 64.0];
+const SHORTENING_MIN: f64 = 2.0;
+const SHORTENING_MAX: f64 = 64.0;
 
 /// The factor by which the limit of the learning rate rises with each good model. It doubles in about 16 heights.
 const RECOVERY: f64 = 1.044;
@@ -108,7 +109,7 @@ impl Guard {
             recent: vec![Validated { heights: rollback.resumes(), ..best }],
             last: Some(rollback),
             rollbacks: self.rollbacks.saturating_add(1),
-            step_max: Some(step / rise.sqrt().clamp(SHORTENING[0], SHORTENING[1])),
+            step_max: Some(step / rise.sqrt().clamp(SHORTENING_MIN, SHORTENING_MAX)),
             ..self
         }
     }

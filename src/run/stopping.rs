@@ -19,16 +19,18 @@ use crate::run::manifest::Manifest;
 const PROGRESS: f32 = 0.003;
 
 /// The fewest and the most heights that a run waits for a lower loss. Between them, it waits half as long as it has learned.
-const PATIENCE: [u64; 2] = [5, 14];
+const PATIENCE_MIN: u64 = 5;
+const PATIENCE_MAX: u64 = 14;
 
 /// The fewest and the most heights in which the learning rate then falls to zero.
-const DECAY: [u64; 2] = [4, 15];
+const DECAY_MIN: u64 = 4;
+const DECAY_MAX: u64 = 15;
 
 /// Heights between a model and the first schedule that knows its loss.
 const LAG: u64 = 3;
 
 /// Maximum number of heights that are taken back at the end.
-pub const REACH: u64 = PATIENCE[1] + LAG + DECAY[1];
+pub const REACH: u64 = PATIENCE_MAX + LAG + DECAY_MAX;
 
 /// An earlier model counts if the last loss is this part higher. Smaller differences are noise of the validation rows.
 const WORSE: f32 = 0.02;
@@ -130,7 +132,7 @@ impl Losses {
     }
 
     fn are_flat(&self) -> bool {
-        let patience = (self.fallen.heights / 2).clamp(PATIENCE[0], PATIENCE[1]);
+        let patience = (self.fallen.heights / 2).clamp(PATIENCE_MIN, PATIENCE_MAX);
         self.last.heights >= self.fallen.heights + patience
     }
 }
@@ -181,12 +183,12 @@ impl Stopping {
         }
         let round = Round(opened * u64::from(manifest.rounds_per_height));
         if self.flat_from.is_none() && self.losses.is_some_and(|losses| losses.are_flat()) {
-            let ends_soon = self.heights <= opened + DECAY[1];
+            let ends_soon = self.heights <= opened + DECAY_MAX;
             if !(ends_soon && self.schedule(manifest).factor(round) < 1.0) {
                 self.flat_from = Some(opened);
             }
         }
-        let by_loss = self.flat_from.map(|from| from + (from / 3).clamp(DECAY[0], DECAY[1]));
+        let by_loss = self.flat_from.map(|from| from + (from / 3).clamp(DECAY_MIN, DECAY_MAX));
         let by_time = manifest.time_limit_s().zip(self.pace_s).map(|(limit_s, pace_s)| {
             let left = (limit_s as f32 - self.elapsed_s) / (pace_s * f32::from(next_steps.max(1)));
             (left as u64).saturating_add(height + 1)
@@ -239,7 +241,7 @@ impl Stopping {
         let Losses { last, best, .. } = self.losses?;
         let margin = if last.heights <= best.heights + RECENT { RECENTLY_WORSE } else { WORSE };
         let is_worse = last.loss > best.loss + margin * best.loss.abs();
-        (is_worse && best.heights + manifest.reach()[1] >= self.heights).then_some(best)
+        (is_worse && best.heights + manifest.reach().end >= self.heights).then_some(best)
     }
 
     /// Whether these numbers are possible after this height.

@@ -6,8 +6,9 @@ use super::codec::ROUNDER;
 use crate::base::float::pow2_f64;
 use crate::model::params::{Layout, State};
 
-/// The factors of the two moments.
-const BETAS: [f32; 2] = [0.9, 0.99];
+/// The decay of the gradient's mean, and that of its square.
+const BETA_1: f32 = 0.9;
+const BETA_2: f32 = 0.99;
 
 /// PyTorch's defaults.
 const EPSILON: f32 = 1e-8;
@@ -38,7 +39,7 @@ impl AdamW {
         self.means.resize(gradient.len(), 0.0);
         self.squares.resize(gradient.len(), 0.0);
         self.steps = self.steps.saturating_add(1);
-        let unbiased = BETAS.map(|beta| 1.0 / (1.0 - beta.powi(self.steps)));
+        let unbiased = [BETA_1, BETA_2].map(|beta| 1.0 / (1.0 - beta.powi(self.steps)));
         let tensors = weights.layout().tensors().iter();
         let tensors: Vec<_> = tensors
             .map(|tensor| (tensor.offset..tensor.offset + tensor.len, tensor.lsb_log2))
@@ -69,8 +70,8 @@ fn step(
     // Moments of unused parameters would become subnormal numbers, which are slow.
     let flushed = |moment: f32| if moment.abs() < 1e-30 { 0.0 } else { moment };
     for (((value, grad), mean), square) in values.iter_mut().zip(gradient).zip(means).zip(squares) {
-        *mean = flushed(BETAS[0] * *mean + (1.0 - BETAS[0]) * grad);
-        *square = flushed(BETAS[1] * *square + (1.0 - BETAS[1]) * grad * grad);
+        *mean = flushed(BETA_1 * *mean + (1.0 - BETA_1) * grad);
+        *square = flushed(BETA_2 * *square + (1.0 - BETA_2) * grad * grad);
         let step = rate * *mean / ((unbiased * *square).sqrt() + EPSILON) + decay * *value as f32;
         let rounded =
             (step.clamp(-STEP_MAX, STEP_MAX) + ROUNDER).to_bits().wrapping_sub(ROUNDER.to_bits());

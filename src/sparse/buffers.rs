@@ -6,7 +6,7 @@
 use crate::model::params::buffer::key;
 
 /// Bytes per number.
-pub const LEN: usize = crate::run::manifest::BUFFER_VALUE_LEN;
+pub const LEN: usize = 4;
 
 /// The bytes for a member's finite values.
 pub fn encode<'a>(values: &'a [f32], agreed: &'a [i32]) -> impl Iterator<Item = u8> + 'a {

@@ -1,4 +1,4 @@
-//! Records: one byte for each group of parameters.
+//! Records: top-k compression with one byte for each group of parameters. The byte names the group's largest magnitude.
 //!
 //! Each tensor is cut into *blocks* of up to 32,768 parameters. A block is read as a table of `G` rows, and each row is rotated by
 //! an offset that follows from the round's shared seed. A column is a *group*. A record has this for each block:
@@ -8,14 +8,13 @@
 //! bytes        one per group: the row of its largest number (log₂ G bits), the sign, and a level (the other bits)
 //! ```
 //!
-//! The number's magnitude is `low + level · step`. The byte 0 means that nothing changes. All bytes of the right length are a
+//! The number's magnitude is `low + level · step`. The byte 0 means that nothing changes. All bytes of the right size are a
 //! valid record. Decoding uses only IEEE additions and multiplications in a fixed order, so every CPU gets the same bits.
 
 use multiversion::multiversion;
 
 use crate::base::id::{Round, RunId};
 use crate::base::sample::KeyedRng;
-use crate::run::manifest::Sparse;
 
 /// Binary logarithm of the largest group. Its byte has a row and a sign, and no level.
 pub const GROUP_LOG2_MAX: u8 = 7;
@@ -75,16 +74,9 @@ fn blocks(tensors: &[u64], group_log2: u8) -> impl Iterator<Item = Block> + '_ {
     })
 }
 
-/// The length of a record in bytes, for tensors of these sizes.
+/// The size of a record in bytes, for tensors of these sizes.
 pub fn record_len(tensors: &[u64], group_log2: u8) -> usize {
     blocks(tensors, group_log2).map(|block| block.record_len()).sum()
-}
-
-impl Sparse {
-    /// The length of a record with groups of `2^group_log2` parameters and with its buffers, in bytes.
-    pub fn record_len(&self, group_log2: u8) -> usize {
-        record_len(&self.tensors, group_log2) + super::buffers::LEN * self.buffers as usize
-    }
 }
 
 /// The groups of a round.
@@ -139,7 +131,7 @@ impl Codec {
         Codec { blocks, turns: std::array::from_fn(|_| rng.next_u32()) }
     }
 
-    /// The length of a record, in bytes.
+    /// The size of a record, in bytes.
     pub fn record_len(&self) -> usize {
         self.blocks.last().map_or(0, |last| last.at + last.record_len())
     }
@@ -185,7 +177,7 @@ impl Codec {
         }
     }
 
-    /// The length of the part of some values, one per parameter, that lies along a record. It is zero for an empty record.
+    /// The norm of the part of some values, one per parameter, that lies along a record. It is zero for an empty record.
     pub fn project(&self, record: &[u8], values: &[f32]) -> f64 {
         let (mut decoded, mut product, mut square) = (Decoded::default(), 0.0, f64::MIN_POSITIVE);
         for block in &self.blocks {
@@ -264,14 +256,14 @@ fn to_bfloat16(value: f32) -> u16 {
 fn decode_bytes(
     bytes: &[u8],
     group_log2: u8,
-    ladder: [f32; 2],
+    [low, step]: [f32; 2],
     rows: &mut [u8],
     values: &mut [f32],
 ) {
     let level_bits = u32::from(GROUP_LOG2_MAX - group_log2);
     for ((&byte, row), value) in bytes.iter().zip(rows).zip(values) {
         let code = u32::from(byte);
-        let magnitude = ladder[0] + (code & ((1 << level_bits) - 1)) as i32 as f32 * ladder[1];
+        let magnitude = low + (code & ((1 << level_bits) - 1)) as i32 as f32 * step;
         let signed = magnitude.to_bits() | (code >> level_bits) << 31;
         *row = if byte == 0 { NO_ROW } else { (code >> (level_bits + 1)) as u8 };
         *value = f32::from_bits(if byte == 0 { 0 } else { signed });

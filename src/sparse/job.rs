@@ -17,7 +17,7 @@ pub struct Job {
     /// The number of steps that this member takes.
     pub steps: u16,
     /// The learning rate, before the plan's schedule.
-    pub rate: f64,
+    pub learning_rate: f64,
     /// Whether this member sends a record in this round.
     pub sends: bool,
     /// What became of its last round.
@@ -26,8 +26,8 @@ pub struct Job {
     pub rated: Vec<Option<Blob>>,
     /// The group size of these records.
     pub rated_group_log2: u8,
-    /// The median length of the other members' last records, while any of these members is there.
-    pub usual_length: Option<f32>,
+    /// The median norm of the other members' last records, while any of these members is there.
+    pub usual_norm: Option<f32>,
     /// This member's number in the roster.
     pub member: u16,
     /// Whether no other member is expected to send.
@@ -54,7 +54,7 @@ pub struct Trained {
     pub steps: u16,
     /// The record, if one was asked for and the member's numbers are finite.
     pub record: Option<Blob>,
-    /// How the job's rated records agree with this member's own numbers.
+    /// How the job's rated records agree with this member's residual.
     pub ratings: Ratings,
     /// What only a member with a loop of its own knows.
     pub own_loop: Option<LoopReport>,

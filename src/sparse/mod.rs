@@ -1,25 +1,31 @@
 //! The sparse method: members train in all parameters, and send one byte per group of parameters.
 //!
-//! In each round, a member takes `H` steps with its own optimizer. Then, with `N` records that count:
+//! In each round, a member takes `H` steps with its own optimizer. How far its weights move is its *pseudo-gradient*. Then, with `N`
+//! records that count:
 //!
 //! ```text
-//! rest    ← 0.97 · rest + (weights − weights at the round's start)      `feedback`
-//! record  ← the largest number of each group of G numbers of rest        `codec`
-//! rest    ← rest − record
-//! agreed  ← agreed + Σ records / (senders^p · N^(1−p))                   `update`; `senders` chose this number
-//! weights ← agreed + 0.6 · rest
+//! residual ← 0.97 · residual + pseudo-gradient                            `member`: error feedback
+//! record   ← top-1 of each group of G numbers of the residual             `codec`
+//! residual ← residual − record
+//! agreed   ← agreed + Σ records / (senders^p · N^(1−p))                   `update`; `senders` chose this number
+//! weights  ← agreed + 0.6 · residual
 //! ```
 //!
-//! This is SparseLoCo (Sarfi et al. 2025, arXiv 2508.15706) with two changes: shared random groups replace the indices, and a member
-//! keeps a part of what it could not send. [`monna`] says which records count, and [`plan`] chooses `H` and `G`. Consensus sees only
-//! a [`commitment`] of each record.
+//! This is SparseLoCo (Sarfi et al. 2025, arXiv 2508.15706) with two changes: shared random groups replace the indices of top-k, and a
+//! member keeps a part of its residual in its weights. [`monna`] says which records count, and [`plan`] chooses `H` and `G`. The fitted
+//! numbers are settings of the run ([`fit`]). The steps are taken by [`built_in`], or by a script ([`own_loop`]).
 
 pub mod adamw;
 pub mod buffers;
+pub mod built_in;
 pub mod codec;
-pub mod commitment;
-pub mod feedback;
+pub mod fit;
+pub mod gram;
 pub mod job;
+pub mod member;
 pub mod monna;
+pub mod outcome;
+pub mod own_loop;
 pub mod plan;
+pub mod settings;
 pub mod update;

@@ -1,18 +1,16 @@
 //! MoNNA on records: which of them count, and how much (Farhadkhani et al. 2023).
 //!
 //! A record's *score* is its mean cosine with the nearest two thirds of the others. That misses lies about numbers which no other
-//! record has. So members also *rate* the last round's records, by the cosine with their own uncompressed numbers. The lower one of
+//! record has. So members also *rate* the last round's records, by the cosine with their own residuals. The lower one of
 //! score and median rating counts, and a member's *trust* is its momentum. Members below half of the median trust are left out, and
-//! the others are clipped to the median length. All of this is in the decided block, so every node finds the same, without audits or
+//! the others are clipped to the median norm. All of this is in the decided block, so every node finds the same, without audits or
 //! common data.
 
+use super::fit::Fit;
 use super::update::{SENDERS_MAX, WHOLE_SHARE, Weight};
 
 /// With fewer members, none can be outvoted.
 pub const COMPARED_MIN: usize = 4;
-
-/// The part of a new score in a member's trust.
-const NEW: f64 = 0.3;
 
 /// A member's cosines with the records of a round, by sender, in 1/127. −128 stands for none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,17 +65,20 @@ pub struct Verdict {
 /// Weighs the records with this Gram matrix. `absent` is the trust of the members whose records are missing in this round. Up to
 /// `faulty` of all these members may lie. If none may, nothing is left out or clipped.
 pub fn weigh(
+    fit: &Fit,
     gram: &[Vec<f64>],
     senders: &[Sender],
     absent: &[Option<f32>],
     faulty: usize,
 ) -> Vec<Verdict> {
-    let lengths: Vec<f64> = (0..senders.len()).map(|index| gram[index][index].sqrt()).collect();
+    let norms: Vec<f64> = (0..senders.len()).map(|index| gram[index][index].sqrt()).collect();
     let trust: Vec<Option<f32>> = (0..senders.len())
         .map(|index| {
-            let (score, before) = (score(gram, &lengths, index, faulty), senders[index].trust);
+            let (score, before) = (score(gram, &norms, index, faulty), senders[index].trust);
             let after = |score| {
-                before.map_or(score, |before| f64::from(before) + NEW * (score - f64::from(before)))
+                before.map_or(score, |before| {
+                    f64::from(before) + fit.trust_rate * (score - f64::from(before))
+                })
             };
             score
                 .into_iter()
@@ -93,7 +94,8 @@ pub fn weigh(
     // Where honest records hardly agree, half of them could be below any threshold. So at most `faulty` are left out.
     let least =
         nth_largest(trust.iter().chain(absent).map(known), members.saturating_sub(faulty + 1));
-    let is_left_out = |index: usize| known(&trust[index]) < least.min(usual - 0.5 * usual.abs());
+    let is_left_out =
+        |index: usize| known(&trust[index]) < least.min(usual - fit.trust_margin * usual.abs());
     let kept = || (0..senders.len()).filter(|index| !is_left_out(*index));
     let middle = kept().count().saturating_sub(1) / 2;
     // So many senders cannot make the others look slow.
@@ -102,20 +104,20 @@ pub fn weigh(
     let part = |index: usize| {
         (f64::from(senders[index].steps) / most_steps).clamp(1.0 / f64::from(WHOLE_SHARE), 1.0)
     };
-    // The length of a path grows at least with the root of its steps.
-    let whole_length = |index: usize| lengths[index] / part(index).sqrt();
-    let usual_length = nth_largest(kept().map(whole_length), kept().count() / 2);
+    // The norm of a path grows at least with the root of its steps.
+    let whole_norm = |index: usize| norms[index] / part(index).sqrt();
+    let usual_norm = nth_largest(kept().map(whole_norm), kept().count() / 2);
     let verdict = |index: usize| {
         let (clip, part) = match faulty {
             0 => (1.0, part(index)),
             // A tiny record must not dilute the others.
             _ => (
-                (usual_length / whole_length(index)).min(1.0),
-                part(index).min(2.0 * lengths[index] / usual_length),
+                (usual_norm / whole_norm(index)).min(1.0),
+                part(index).min(norms[index] / fit.whole_norm / usual_norm),
             ),
         };
         let share = ((part * f64::from(WHOLE_SHARE)).round() as u8).max(1);
-        let weight = (lengths[index] > 0.0 && !is_left_out(index))
+        let weight = (norms[index] > 0.0 && !is_left_out(index))
             .then_some(Weight { clip: clip as f32, share });
         Verdict { weight, trust: trust[index], is_left_out: is_left_out(index) }
     };
@@ -130,21 +132,21 @@ pub fn independent(gram: &[Vec<f64>], verdicts: &[Verdict]) -> f64 {
             .enumerate()
             .filter_map(|(index, verdict)| Some((index, f64::from(verdict.weight?.clip))))
     };
-    let lengths: f64 = counted().map(|(index, clip)| clip * gram[index][index].sqrt()).sum();
+    let norms: f64 = counted().map(|(index, clip)| clip * gram[index][index].sqrt()).sum();
     let square: f64 = counted()
         .flat_map(|(a, clip)| counted().map(move |(b, other)| clip * other * gram[a][b]))
         .sum();
-    (lengths * lengths / square).min(counted().count() as f64).max(1.0)
+    (norms * norms / square).min(counted().count() as f64).max(1.0)
 }
 
 /// The mean cosine with the nearest records. `None` if there is no other record, or honest ones may be no majority.
-fn score(gram: &[Vec<f64>], lengths: &[f64], own: usize, faulty: usize) -> Option<f64> {
-    let cosine = |other: usize| match lengths[own] * lengths[other] {
+fn score(gram: &[Vec<f64>], norms: &[f64], own: usize, faulty: usize) -> Option<f64> {
+    let cosine = |other: usize| match norms[own] * norms[other] {
         0.0 => 0.0,
         both => gram[own][other] / both,
     };
     let mut cosines: Vec<f64> =
-        (0..lengths.len()).filter(|other| *other != own).map(cosine).collect();
+        (0..norms.len()).filter(|other| *other != own).map(cosine).collect();
     cosines.sort_by(|a, b| b.total_cmp(a));
     let nearest =
         &cosines[..cosines.len().checked_sub(faulty).filter(|nearest| *nearest >= faulty)?];
@@ -178,7 +180,7 @@ mod tests {
             records.iter().map(|a| records.iter().map(|b| dot(a, b)).collect()).collect();
         let sender =
             |index| Sender { steps: if index < 5 { 10 } else { steps }, trust: None, rating: None };
-        weigh(&gram, &(0..7).map(sender).collect::<Vec<_>>(), &[], faulty)
+        weigh(&Fit::default(), &gram, &(0..7).map(sender).collect::<Vec<_>>(), &[], faulty)
     }
 
     fn times(factor: f32) -> impl Fn(&[f32], u64) -> Vec<f32> {
@@ -216,7 +218,8 @@ mod tests {
             trust: Some(trust),
             rating: None,
         });
-        let verdicts = weigh(&gram, &[sender(0.4), sender(-0.4)], &[Some(0.4); 2], 1);
+        let verdicts =
+            weigh(&Fit::default(), &gram, &[sender(0.4), sender(-0.4)], &[Some(0.4); 2], 1);
         assert_eq!((counted(&verdicts), verdicts[0].trust), (vec![true, false], Some(0.4)));
     }
 
@@ -226,7 +229,13 @@ mod tests {
             let gram = [vec![1.0, cosine], vec![cosine, 1.0]];
             independent(
                 &gram,
-                &weigh(&gram, &[Sender { steps: 1, trust: None, rating: None }; 2], &[], 0),
+                &weigh(
+                    &Fit::default(),
+                    &gram,
+                    &[Sender { steps: 1, trust: None, rating: None }; 2],
+                    &[],
+                    0,
+                ),
             )
         };
         assert_eq!([1.0, 0.0, -1.0].map(worth), [1.0, 2.0, 2.0]);
@@ -245,7 +254,7 @@ mod tests {
         let sender =
             |of| Sender { steps: 1, trust: None, rating: Ratings::median((0..4).map(rate), of, 1) };
         assert_eq!(
-            counted(&weigh(&gram, &[0, 1, 2, 3].map(sender), &[], 1)),
+            counted(&weigh(&Fit::default(), &gram, &[0, 1, 2, 3].map(sender), &[], 1)),
             [true, true, true, false]
         );
         assert_eq!(Ratings::median((2..4).map(rate), 0, 1), None);
@@ -264,6 +273,9 @@ mod tests {
             trust: Some(trust),
             rating: None,
         });
-        assert_eq!(counted(&weigh(&gram, &senders, &[], 1)), [true, true, true, false]);
+        assert_eq!(
+            counted(&weigh(&Fit::default(), &gram, &senders, &[], 1)),
+            [true, true, true, false]
+        );
     }
 }

@@ -5,32 +5,14 @@
 //! plan weighs this *staleness* against the time that members wait:
 //!
 //! ```text
-//! H · (1 + (G/48)²)        fitted to a small GPT: groups of 32 cost as much as 1.4 times the steps, groups of 128 as 8 times
+//! H · (1 + (G/48)²)        with the usual fit: groups of 32 cost as much as 1.4 times the steps, groups of 128 as 8 times
 //! ```
 
 use bincode::{Decode, Encode};
 
 use super::codec::GROUP_LOG2_MAX;
-use super::update::DENSE_LOG2;
-use crate::run::manifest::{Manifest, Sparse};
-
-/// Members compute this many times as long as they exchange. They also wait a little for slower ones, so a fifth in all.
-const WORK_PER_WAIT: f64 = 5.0;
-
-/// Members need the seventh root of the staleness times as many steps for the same loss. Measured on the same GPT.
-const TIME_POWER: u32 = 7;
-
-/// Rounds do not grow so long that a run has fewer. Members with own files drift apart sooner, so they have the second number.
-const ROUNDS_MIN: [f64; 2] = [12.0, 100.0];
-
-/// Joining does not pay if a run has fewer steps than this multiple of the staleness. Measured on the same GPT.
-const PAYING_STALENESSES: f64 = 6.0;
-
-/// Steps in which the learning rate rises at the start, unless that is more than a tenth of the run.
-const WARMUP: u64 = 20;
-
-/// Binary logarithm of the group size until times are known. With more than eight senders, groups are twice as large.
-const FIRST_GROUP_LOG2: u8 = 5;
+use super::fit::Fit;
+use super::settings::Sparse;
 
 /// How long things take. Zero stands for a time that is not known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
@@ -39,7 +21,7 @@ pub struct Timing {
     pub step_s: f32,
     /// An exchange of tiny records, and the decision on them.
     pub latency_s: f32,
-    /// What each byte in the length of a record adds to that.
+    /// What each byte of a record adds to that.
     pub byte_s: f32,
 }
 
@@ -77,7 +59,7 @@ impl Timing {
         }
     }
 
-    /// How long an exchange of records of this length takes, in seconds.
+    /// How long an exchange of records of this size takes, in seconds.
     pub fn exchange_s(&self, record_len: usize) -> f32 {
         self.latency_s + self.byte_s * record_len as f32
     }
@@ -98,65 +80,86 @@ pub struct Plan {
     pub steps: u16,
     /// Binary logarithm of `G`.
     pub group_log2: u8,
-    /// The learning rate falls from the first of these steps on, and is zero at the second.
-    pub decay: [u64; 2],
+    /// The steps over which the learning rate falls.
+    pub decay: Decay,
     /// The times that it is made for.
     pub timing: Timing,
     /// Whether exchanges take so long that one machine alone would do as well.
     pub is_too_slow: bool,
 }
 
-impl Plan {
+/// The end of a learning rate's schedule, in steps of the run.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub struct Decay {
+    /// The learning rate falls from this step on.
+    pub from: u64,
+    /// It is zero at this step.
+    pub end: u64,
+}
+
+/// The settings of a run from which its plans follow.
+#[derive(Clone, Copy, Debug)]
+pub struct Planner<'a> {
+    /// The settings of the method.
+    pub sparse: &'a Sparse,
+    /// The part of the run, in 1/1000, after which the learning rate falls.
+    pub decay_from_permille: u32,
+    /// The time after which the run ends.
+    pub time_limit_s: Option<f64>,
+    /// Whether each member brings a file of rows.
+    pub has_own_files: bool,
+}
+
+impl Planner<'_> {
     /// The plan of one of the first two rounds, for which no times are known.
-    pub fn first(manifest: &Manifest, sparse: &Sparse, round: u64, senders: usize) -> Plan {
+    pub fn first(&self, round: u64, senders: usize) -> Plan {
+        let sparse = self.sparse;
         let first_step = (round * u64::from(sparse.local_steps)).min(sparse.steps);
         let groups = sparse.group_log2s(senders);
         Plan {
             first_step,
             steps: (sparse.steps - first_step).min(sparse.local_steps.into()) as u16,
-            group_log2: (FIRST_GROUP_LOG2 + u8::from(senders > 8))
+            group_log2: (sparse.fit.first_group_log2 + u8::from(senders > 8))
                 .clamp(*groups.start(), *groups.end()),
-            decay: decay(manifest, sparse.steps),
+            decay: self.decay(sparse.steps),
             timing: Timing::default(),
             is_too_slow: false,
         }
     }
 
-    /// The plan of the round after this one, as if the run had no end. [`Plan::ending`] completes it.
-    pub fn next(
-        &self,
-        manifest: &Manifest,
-        sparse: &Sparse,
-        timing: Timing,
-        senders: usize,
-    ) -> Plan {
+    /// The plan of the round after `before`, as if the run had no end. [`Planner::ending`] completes it.
+    pub fn next(&self, before: &Plan, timing: Timing, senders: usize) -> Plan {
+        let Planner { sparse, has_own_files, .. } = *self;
+        let fit = &sparse.fit;
         let [step_s, latency_s, byte_s] =
             [timing.step_s, timing.latency_s, timing.byte_s].map(f64::from);
-        let next = Plan { first_step: self.first_step + u64::from(self.steps), timing, ..*self };
+        let first_step = before.first_step + u64::from(before.steps);
+        let next = Plan { first_step, timing, ..*before };
         if step_s == 0.0 || latency_s == 0.0 {
             return Plan { steps: sparse.local_steps, ..next };
         }
-        let run_steps = manifest
-            .time_limit_s()
+        let run_steps = self
+            .time_limit_s
             .map_or(f64::INFINITY, |limit_s| limit_s / step_s)
             .min(sparse.steps as f64);
         let least = f64::from(sparse.local_steps);
-        let has_own_files = manifest.schema.is_some();
-        let most = (run_steps / ROUNDS_MIN[usize::from(has_own_files)])
-            .floor()
-            .clamp(least, sparse.local_steps_max.into());
+        let rounds_min = if has_own_files { fit.own_files_rounds_min } else { fit.rounds_min };
+        let most =
+            (run_steps / f64::from(rounds_min)).floor().clamp(least, sparse.local_steps_max.into());
         let choice = |group_log2: u8| {
             let exchange_s = latency_s + byte_s * sparse.record_len(group_log2) as f64;
-            let needed = (WORK_PER_WAIT * exchange_s / step_s).ceil().max(least);
-            let staleness = needed * (1.0 + f64::from(1_u32 << (2 * group_log2)) / (48.0 * 48.0));
+            let needed = (fit.work_per_wait * exchange_s / step_s).ceil().max(least);
+            let squared = f64::from(1_u32 << (2 * group_log2));
+            let staleness = needed * (1.0 + squared / (fit.doubling_group * fit.doubling_group));
             // Members with own files join for the others' rows.
             let is_too_slow = !has_own_files
                 && senders > 1
                 && needed > least
-                && PAYING_STALENESSES * staleness > run_steps;
+                && fit.paying_stalenesses * staleness > run_steps;
             let steps = needed.min(most);
             let slowdown = 1.0 + exchange_s / (steps * step_s);
-            let cost = (0..TIME_POWER).fold(staleness * steps / needed, |cost, _| cost * slowdown);
+            let cost =
+                (0..fit.staleness_root).fold(staleness * steps / needed, |cost, _| cost * slowdown);
             (cost, Plan { steps: steps as u16, group_log2, is_too_slow, ..next })
         };
         sparse
@@ -166,20 +169,24 @@ impl Plan {
             .map_or(next, |(_, plan)| plan)
     }
 
-    /// This plan in a run that has at most `rounds` more, with this one. If the loss `is_flat`, the learning rate falls from now on.
-    pub fn ending(self, manifest: &Manifest, sparse: &Sparse, rounds: u64, is_flat: bool) -> Plan {
-        let end = sparse
-            .steps
-            .min(self.first_step.saturating_add(rounds.saturating_mul(self.steps.into())));
-        let [from, end] = decay(manifest, end);
-        let from = if is_flat { from.min(self.decay[0]).min(self.first_step) } else { from };
+    /// A plan in a run that has at most `rounds` more, with this one. If the loss `is_flat`, the learning rate falls from now on.
+    pub fn ending(&self, plan: Plan, rounds: u64, is_flat: bool) -> Plan {
+        let end = plan.first_step.saturating_add(rounds.saturating_mul(plan.steps.into()));
+        let Decay { from, end } = self.decay(end.min(self.sparse.steps));
+        let from = if is_flat { from.min(plan.decay.from).min(plan.first_step) } else { from };
         Plan {
-            steps: end.saturating_sub(self.first_step).min(self.steps.into()) as u16,
-            decay: [from, end],
-            ..self
+            steps: end.saturating_sub(plan.first_step).min(plan.steps.into()) as u16,
+            decay: Decay { from, end },
+            ..plan
         }
     }
 
+    fn decay(&self, end: u64) -> Decay {
+        Decay { from: end * u64::from(self.decay_from_permille) / 1000, end }
+    }
+}
+
+impl Plan {
     /// How long this round takes with these times, exchange included, in steps.
     pub fn duration(&self, sparse: &Sparse, timing: Timing) -> u16 {
         let exchange_s = timing.exchange_s(sparse.record_len(self.group_log2));
@@ -190,21 +197,23 @@ impl Plan {
         })
     }
 
-    /// The exponent `p` of the outer step, in eighths: `log₂(H·G/16) / 5`, from 0 to ¾. With few bytes per step, a number has grown
+    /// The exponent `p` of the outer step, in eighths: usually `log₂(H·G/16) / 5`, from 0 to ¾. With few bytes per step, a number has grown
     /// for long before a member sends it, and other members would send the same later. So it must not be divided by all members.
-    pub fn power_8(&self) -> u8 {
+    pub fn power_8(&self, fit: &Fit) -> u8 {
         let steps_per_byte = u64::from(self.steps.max(1)) << self.group_log2;
         // Four times the logarithm, in integers.
-        let quarters = u128::from(steps_per_byte).pow(4).ilog2().saturating_sub(16);
-        // Small groups have a gain of their own.
-        ((2 * quarters + 2) / 5).min(if self.group_log2 <= DENSE_LOG2 { 3 } else { 6 }) as u8
+        let quarters = u128::from(steps_per_byte).pow(4).ilog2();
+        let quarters = quarters.saturating_sub(4 * u32::from(fit.power_from_log2));
+        let is_dense = self.group_log2 <= fit.dense_group_log2;
+        let most = if is_dense { fit.dense_power_8_max } else { fit.power_8_max };
+        ((2 * quarters + 2) / u32::from(fit.power_doublings)).min(most.into()) as u8
     }
 
     /// The part of the learning rate that applies after this part of the round.
-    pub fn rate_factor(&self, part: f64) -> f64 {
+    pub fn rate_factor(&self, fit: &Fit, part: f64) -> f64 {
         let step = self.first_step as f64 + part * f64::from(self.steps);
-        let [from, end] = self.decay.map(|step| step as f64);
-        let warmup = WARMUP.min(self.decay[1] / 10).max(1) as f64;
+        let (from, end) = (self.decay.from as f64, self.decay.end as f64);
+        let warmup = u64::from(fit.warmup_steps).min(self.decay.end / 10).max(1) as f64;
         ((step + 1.0) / warmup).min((end - step) / (end - from).max(1.0)).clamp(0.0, 1.0)
     }
 
@@ -218,19 +227,16 @@ impl Plan {
     }
 }
 
-fn decay(manifest: &Manifest, end: u64) -> [u64; 2] {
-    [end * u64::from(manifest.decay_from_permille) / 1000, end]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// The plan for a million parameters and four members, with steps of 0.1 s.
     fn plan(latency_s: f32, mbit: f32, sparse: &Sparse) -> Plan {
-        let manifest = Manifest::template();
+        let planner =
+            Planner { sparse, decay_from_permille: 700, time_limit_s: None, has_own_files: false };
         let timing = Timing { step_s: 0.1, latency_s, byte_s: 3.0 * 8e-6 / mbit };
-        Plan::first(&manifest, sparse, 1, 4).next(&manifest, sparse, timing, 4)
+        planner.next(&planner.first(1, 4), timing, 4)
     }
 
     fn sparse() -> Sparse {
@@ -291,15 +297,23 @@ mod tests {
 
     #[test]
     fn the_exponent_follows_the_steps_per_byte() {
-        let power_8 =
-            |steps, group_log2| Plan { steps, group_log2, ..plan(0.05, 1.0, &sparse()) }.power_8();
+        let power_8 = |steps, group_log2| {
+            Plan { steps, group_log2, ..plan(0.05, 1.0, &sparse()) }.power_8(&Fit::default())
+        };
         assert_eq!([power_8(15, 5), power_8(4, 4), power_8(15, 0), power_8(1024, 7)], [6, 3, 0, 6]);
     }
 
     #[test]
     fn the_learning_rate_rises_stays_and_falls_to_zero() {
-        let plan =
-            Plan { first_step: 0, steps: 1000, decay: [700, 1000], ..plan(0.05, 1.0, &sparse()) };
-        assert_eq!([0.0, 0.5, 0.85, 1.0].map(|part| plan.rate_factor(part)), [0.05, 1.0, 0.5, 0.0]);
+        let plan = Plan {
+            first_step: 0,
+            steps: 1000,
+            decay: Decay { from: 700, end: 1000 },
+            ..plan(0.05, 1.0, &sparse())
+        };
+        assert_eq!(
+            [0.0, 0.5, 0.85, 1.0].map(|part| plan.rate_factor(&Fit::default(), part)),
+            [0.05, 1.0, 0.5, 0.0]
+        );
     }
 }

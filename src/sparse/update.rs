@@ -13,6 +13,7 @@ use multiversion::multiversion;
 
 use super::buffers::add_median;
 use super::codec::{Block, Codec, Decoded, ROUNDER, dot};
+use super::fit::Fit;
 use crate::base::float::pow2_f64;
 use crate::base::id::{Round, RunId};
 use crate::consensus::blob::Blob;
@@ -23,13 +24,6 @@ pub const SENDERS_MAX: usize = 16;
 
 /// The [`Weight::share`] of a member that took all steps. The shares of all senders fit a byte.
 pub const WHOLE_SHARE: u8 = 15;
-
-/// With groups up to this size, most numbers have several senders, and the update is nearly their mean.
-pub(super) const DENSE_LOG2: u8 = 2;
-
-/// In a robust update, a record is in no block longer than this multiple of the median. Otherwise, an attacker could spend its
-/// whole length on one sensitive tensor.
-const BLOCK_CLIP: f32 = 3.0;
 
 /// Minimum number of record bytes for which a thread of its own is worthwhile.
 const THREAD_BYTES_MIN: usize = 1 << 18;
@@ -44,9 +38,10 @@ pub struct Weight {
 }
 
 /// The [`Update::gain`] for this number of [independent](super::monna::independent) records. Their mean has less noise than a member's
-/// own path, so a nearly dense update is lengthened by the fourth root, up to √2. At 1.8, training on MNIST is unstable.
-pub fn gain(group_log2: u8, independent: f64) -> f32 {
-    if group_log2 <= DENSE_LOG2 { independent.min(4.0).sqrt().sqrt() as f32 } else { 1.0 }
+/// own path, so a dense update is lengthened by the fourth root.
+pub fn gain(fit: &Fit, group_log2: u8, independent: f64) -> f32 {
+    let is_dense = group_log2 <= fit.dense_group_log2;
+    if is_dense { independent.min(fit.gain_records_max).sqrt().sqrt() as f32 } else { 1.0 }
 }
 
 /// The records of a round that count.
@@ -62,8 +57,8 @@ pub struct Update {
     pub power_8: u8,
     /// The factor of the whole update.
     pub gain: f32,
-    /// Whether records are clipped in each block.
-    pub is_robust: bool,
+    /// In each block, records are clipped to this multiple of their median norm.
+    pub block_clip: Option<f32>,
     /// At most [`SENDERS_MAX`].
     pub records: Vec<(Blob, Weight)>,
 }
@@ -78,14 +73,17 @@ impl Update {
         let codec = Codec::new(&state.layout().sizes(), self.group_log2, &self.draws, self.round);
         let parts =
             (codec.record_len() * self.records.len() / THREAD_BYTES_MIN).clamp(1, threads.max(1));
-        let (mut rest, buffers) = state.values_mut().split_at_mut(codec.dim());
+        let (mut parameters, buffers) = state.values_mut().split_at_mut(codec.dim());
         let records = Vec::from_iter(self.records.iter().map(|(record, _)| record.bytes()));
         add_median(&records, is_undone, buffers);
         let factors = self.factors();
         let mut parts =
             codec.blocks.chunks(codec.blocks.len().div_ceil(parts).max(1)).map(|blocks| {
                 let len = blocks.iter().map(|block| block.len).sum();
-                (blocks, rest.split_off_mut(..len).expect("the blocks are those of this model"))
+                (
+                    blocks,
+                    parameters.split_off_mut(..len).expect("the blocks are those of this model"),
+                )
             });
         let add =
             |(blocks, values)| self.add(&codec, blocks, &tensors, &factors, is_undone, values);
@@ -157,20 +155,18 @@ impl Update {
     /// The factor of each record in a block.
     fn clips(&self, decoded: &[Decoded]) -> Vec<f32> {
         let clips = self.records.iter().map(|(_, weight)| weight.clip);
-        if !self.is_robust {
-            return clips.collect();
-        }
-        let lengths: Vec<f32> = decoded
+        let Some(block_clip) = self.block_clip else { return clips.collect() };
+        let norms: Vec<f32> = decoded
             .iter()
             .zip(clips.clone())
             .map(|(own, clip)| clip * dot(own, own).sqrt())
             .collect();
-        let mut sorted = lengths.clone();
+        let mut sorted = norms.clone();
         sorted.sort_by(f32::total_cmp);
-        let most = BLOCK_CLIP * sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);
+        let most = block_clip * sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);
         clips
-            .zip(lengths)
-            .map(|(clip, length)| if length > most { clip * most / length } else { clip })
+            .zip(norms)
+            .map(|(clip, norm)| if norm > most { clip * most / norm } else { clip })
             .collect()
     }
 }
@@ -230,7 +226,7 @@ mod tests {
                 group_log2,
                 power_8,
                 gain: 1.0,
-                is_robust: false,
+                block_clip: None,
                 records,
             },
             decoded,
@@ -279,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn no_member_spends_its_length_on_one_tensor() {
+    fn no_member_spends_its_norm_on_one_tensor() {
         let mut members: Vec<_> = (0..4).map(|seed| (noise(DIM, seed), WHOLE_SHARE)).collect();
         members[0].0[70_001..].fill(0.5);
         let (plain, _) = update(2, 0, &members);
@@ -287,14 +283,14 @@ mod tests {
             applied(update)[70_001..].iter().fold(0.0, |most, value| value.abs().max(most))
         };
         assert!(largest(&plain) > 0.1);
-        assert!(largest(&Update { is_robust: true, ..plain }) < 0.04);
+        assert!(largest(&Update { block_clip: Some(3.0), ..plain }) < 0.04);
     }
 
     #[test]
     fn every_machine_gets_these_bits() {
         let members: Vec<_> = (0..3).map(|_| (vec![0.0; DIM], 11)).collect();
         let (mut update, mut state) =
-            (Update { is_robust: true, ..update(5, 5, &members).0 }, zeros());
+            (Update { block_clip: Some(3.0), ..update(5, 5, &members).0 }, zeros());
         for (number, (record, _)) in update.records.iter_mut().enumerate() {
             let bytes =
                 (0..record.bytes().len()).map(|index| ((index * index + number * 31) % 61) as u8);

@@ -32,7 +32,7 @@ pub use watch::Watch;
 use crate::base::id::{Height, NodeId, Origin, RunId};
 use crate::base::keys::{Keys, Scheme, Signature};
 use crate::base::sample::KeyedRng;
-use crate::consensus::block::SetDigest;
+use crate::consensus::block::ProposalDigest;
 use crate::run::manifest::Manifest;
 use crate::subspace::lb8;
 
@@ -140,7 +140,7 @@ pub fn len_max(manifest: &Manifest) -> usize {
     }
 }
 
-fn statement(run: &RunId, height: Height, digest: &SetDigest) -> [u8; 32] {
+fn statement(run: &RunId, height: Height, digest: &ProposalDigest) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new_derive_key("rumormill v1 audit seed");
     hasher.update(&run.0).update(&height.0.to_le_bytes()).update(digest);
     *hasher.finalize().as_bytes()
@@ -148,7 +148,7 @@ fn statement(run: &RunId, height: Height, digest: &SetDigest) -> [u8; 32] {
 
 /// The seed of a member's audits of a certified height. No other member can foresee it. A faulty auditor could try
 /// several signatures, but it could as well lie about its results.
-pub fn seed(run: &RunId, height: Height, digest: &SetDigest, keys: &Keys) -> Signature {
+pub fn seed(run: &RunId, height: Height, digest: &ProposalDigest, keys: &Keys) -> Signature {
     keys.sign(&statement(run, height, digest))
 }
 
@@ -158,7 +158,7 @@ pub fn is_seed_of(
     seed: &Signature,
     run: &RunId,
     height: Height,
-    digest: &SetDigest,
+    digest: &ProposalDigest,
     scheme: Scheme,
 ) -> bool {
     scheme.verify(auditor, &statement(run, height, digest), seed)

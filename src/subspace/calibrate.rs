@@ -124,7 +124,7 @@ pub struct RangeTest<'a> {
     objective: &'a dyn Objective,
     base: &'a State,
     population: usize,
-    frames: Basis,
+    basis: Basis,
     slot_order: SlotOrder,
     assignment: Vec<Slot>,
     gradient: Gradient,
@@ -147,7 +147,7 @@ impl<'a> RangeTest<'a> {
         population: usize,
     ) -> RangeTest<'a> {
         let run = RunId(blake3::derive_key("rumormill v2 scale", manifest.base_hash.as_bytes()));
-        let frames = Basis { draws: run, ..manifest.basis() };
+        let basis = Basis { draws: run, ..manifest.basis() };
         let slot_order = SlotOrder::new(manifest, &run, Round(0), 1, &[Origin(0)]);
         let count = match gradient {
             Gradient::Backprop => slot_order.slots(),
@@ -162,7 +162,7 @@ impl<'a> RangeTest<'a> {
             objective,
             base,
             population,
-            frames,
+            basis,
             slot_order,
             assignment,
             gradient,
@@ -188,7 +188,7 @@ impl<'a> RangeTest<'a> {
     }
 
     fn draw(&mut self, round: Round) {
-        minibatch(&self.frames.draws, &NodeId([0; 32]), round, self.population, &mut self.rows);
+        minibatch(&self.basis.draws, &NodeId([0; 32]), round, self.population, &mut self.rows);
     }
 
     /// The scale exponent that suits the projected gradients on the rows of a round.
@@ -216,8 +216,8 @@ impl<'a> RangeTest<'a> {
         round: Round,
         rows: &[u32],
     ) -> Vec<f64> {
-        let RangeTest { frames, assignment, gradient, sizes, scratch, .. } = self;
-        let along = Directions { frames: &*frames, round, slots: &assignment[..] };
+        let RangeTest { basis, assignment, gradient, sizes, scratch, .. } = self;
+        let along = Directions { basis: &*basis, round, slots: &assignment[..] };
         match sizes {
             Some(sizes) => by_gradient(objective, state, along, rows, Some(sizes), scratch),
             None => projected_gradients(objective, state, along, *gradient, rows, scratch),
@@ -249,7 +249,7 @@ impl<'a> RangeTest<'a> {
         let (mut first, mut best) = (f64::NAN, (f64::INFINITY, first_tried));
         // All trials are evaluated on the same rows. On fresh ones, an outlier would look like a step that is too long.
         let mut evaluation = vec![0; self.evaluation_batches * self.rows.len()];
-        minibatch(&self.frames.draws, &NodeId([0; 32]), Round(0), self.population, &mut evaluation);
+        minibatch(&self.basis.draws, &NodeId([0; 32]), Round(0), self.population, &mut evaluation);
         for round in (1..=TRIALS).take_while(|trial| goes_on(*trial)).map(Round) {
             self.draw(round);
             let loss = self.objective.losses(&state, &[None], &evaluation, &mut self.scratch)[0];
@@ -308,7 +308,7 @@ impl<'a> RangeTest<'a> {
         assignments.push(Origin(0), found.iter().map(finite));
         let update = mean_update(&self.slot_order, outer_step, &assignments, 1);
         let page = |(number, to)| Update {
-            page: self.frames.page(round, number),
+            page: self.basis.page(round, number),
             from: Arc::default(),
             to,
         };

@@ -60,8 +60,8 @@ pub struct PageChange {
 
 impl PageChange {
     /// This change as an update of a model's state.
-    pub fn update(&self, frames: &Basis) -> Update {
-        let page = frames.page(self.round, self.page);
+    pub fn update(&self, basis: &Basis) -> Update {
+        let page = basis.page(self.round, self.page);
         Update { page, from: Arc::clone(&self.from), to: Arc::clone(&self.to) }
     }
 

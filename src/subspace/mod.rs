@@ -5,6 +5,7 @@ pub mod calibrate;
 pub mod job;
 pub mod lb8;
 pub mod learning_rate;
+pub mod outcome;
 pub mod outer_momentum;
 pub mod pace;
 pub mod projected_gradient;

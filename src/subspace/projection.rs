@@ -11,7 +11,7 @@ use crate::subspace::second_moment::SecondMoment;
 #[derive(Clone, Copy)]
 pub struct Directions<'a> {
     /// What directions are made from.
-    pub frames: &'a Basis,
+    pub basis: &'a Basis,
     /// The round.
     pub round: Round,
     /// Their numbers.
@@ -27,7 +27,7 @@ pub struct Directions<'a> {
 pub fn projected_gradients(
     objective: &dyn Objective,
     state: &State,
-    along @ Directions { frames, round, slots }: Directions<'_>,
+    along @ Directions { basis, round, slots }: Directions<'_>,
     gradient: Gradient,
     rows: &[u32],
     scratch: &mut Scratch,
@@ -36,7 +36,7 @@ pub fn projected_gradients(
         return by_gradient(objective, state, along, rows, None, scratch);
     }
     let directions: Vec<Direction> =
-        slots.iter().map(|slot| frames.direction(round, *slot)).collect();
+        slots.iter().map(|slot| basis.direction(round, *slot)).collect();
     let end = |direction, plus| Some(End { direction, epsilon_log2: EPSILON_LOG2, plus });
     let inverse = 2f64.powi(-EPSILON_LOG2);
     if slots.len() <= TWO_SIDED_MAX {
@@ -58,7 +58,7 @@ pub fn projected_gradients(
 pub fn by_gradient(
     objective: &dyn Objective,
     state: &State,
-    Directions { frames, round, slots }: Directions<'_>,
+    Directions { basis, round, slots }: Directions<'_>,
     rows: &[u32],
     second_moment: Option<&mut SecondMoment>,
     scratch: &mut Scratch,
@@ -66,7 +66,7 @@ pub fn by_gradient(
     let (_, gradient) = scaled_gradient(objective, state, rows, second_moment, scratch);
     let last = slots.iter().map(|slot| slot.0 as usize / PAGE_SLOTS).max();
     let pages: Vec<Vec<f32>> = (0..last.map_or(0, |last| last as u32 + 1))
-        .map(|page| frames.page(round, page).grads(&gradient))
+        .map(|page| basis.page(round, page).grads(&gradient))
         .collect();
     scratch.gradient = gradient;
     let grad = |slot: &Slot| pages[slot.0 as usize / PAGE_SLOTS][slot.0 as usize % PAGE_SLOTS];

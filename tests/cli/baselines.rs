@@ -119,9 +119,10 @@ fn a_diverging_run_ends_with_its_verdict_and_without_nan_in_the_table() {
 
 /// The optimum is 0.37272374686393 (Newton's method, gradient below 1e-14).
 #[test]
+#[ignore = "needs the reference data"]
 fn dadao_reaches_a9a_s_optimum_to_1e_4_over_sockets() {
-    let Some(data) = shared("data/libsvm/a9a.gz") else { return };
-    let test = shared("data/libsvm/a9a.t.gz").expect("both files come together");
+    let data = shared("data/libsvm/a9a.gz");
+    let test = shared("data/libsvm/a9a.t.gz");
     let data = ["--data", text(&data), "--test", text(&test), "--format", "libsvm"];
     let more = ["--model", "logistic:0.01:no-bias", "--rounds", "700"];
     let result = baseline("dadao", &[&data[..], &more].concat());

@@ -359,8 +359,9 @@ fn the_run_file_has_what_flags_and_defaults_say() {
 
 /// Trains for two heights on the real images. The test does not check the accuracy that the README states.
 #[test]
+#[ignore = "needs the reference data"]
 fn mnist_is_read_and_learned() {
-    let Some(mnist) = shared("data/mnist") else { return };
+    let mnist = shared("data/mnist");
     let args = ["--data", text(&mnist), "--model", "mlp:32", "--nodes", "4", "--rounds", "64"];
     let result = local(&args);
     assert!(accuracy(&result) > 0.4, "{}", result["accuracy"]);

@@ -91,7 +91,9 @@ fn the_samples_are_of_every_kind() {
     assert!(frames.iter().any(|frame| matches!(frame, Frame::Hello { .. })));
     assert!(frames.iter().any(|frame| matches!(frame, Frame::Start { founding: Some(_), .. })));
     assert!(exchanges().any(|exchange| !exchange.segments.is_empty()));
-    assert!(exchanges().any(|exchange| !exchange.ballots.is_empty() && !exchange.sets.is_empty()));
+    assert!(
+        exchanges().any(|exchange| !exchange.ballots.is_empty() && !exchange.proposals.is_empty())
+    );
     assert!(exchanges().any(|exchange| !exchange.have.is_empty()));
     assert!(exchanges().any(|exchange| exchange.stage == Stage::Close));
     let entries = (targets::target("entry").samples)();

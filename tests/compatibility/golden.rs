@@ -74,7 +74,7 @@ fn exchange() -> Exchange {
         segments: vec![segment().delta(3, rumormill::base::id::Origin(1), 2)],
         wish: VoteRequest::Rest(Tally::default()),
         ballots: Vec::new(),
-        sets: Vec::new(),
+        proposals: Vec::new(),
         controls: Vec::new(),
         evidence: Vec::new(),
         wanted: vec![(3, 1)],
@@ -210,7 +210,7 @@ fn frames() -> Vec<Frame> {
         height: 3,
         view: 300,
         kind: VoteKind::Final([8; 32]),
-        seals: vec![
+        signatures: vec![
             (0, VoteSignature { model: None, signature }),
             (1, VoteSignature { model: Some([9; 32]), signature }),
         ],
@@ -220,7 +220,7 @@ fn frames() -> Vec<Frame> {
     let evidence = Evidence { height: 3, origin: 1, first: segment(), second: segment() };
     let full = Exchange {
         ballots,
-        sets: vec![(3, Arc::new(set().0))],
+        proposals: vec![(3, Arc::new(proposal().0))],
         controls: vec![
             (3, Control::join(&RUN, Height(3), &keys, invitation)),
             (3, Control::leave(&RUN, Height(3), &keys, None)),
@@ -242,37 +242,37 @@ fn frames() -> Vec<Frame> {
 }
 
 /// A proposal, and a voter's ballot on it.
-fn set() -> (Proposal, Ballot) {
+fn proposal() -> (Proposal, Ballot) {
     let mut ledger = Ledger::new(2);
     ledger.set_certified(rumormill::base::id::Origin(1), Some(segment()));
     let control = Control::join(&RUN, Height(3), &Keys::simulated(4), None);
     let voters = [0, 1].map(|voter| (voter, Keys::simulated(voter.into()).id()));
-    let set = Proposal {
+    let proposal = Proposal {
         voters: voters_digest(&voters),
         ..Proposal::new(&ledger, vec![control], 1 << 31)
     };
     let chain = ChainDigest([6; 32]);
     let question = Question { run: &RUN, height: Height(3), chain: &chain };
-    let ballot = question.sign(&Keys::simulated(0), 2, VoteKind::Final(set.digest()), None);
-    (set, ballot)
+    let ballot = question.sign(&Keys::simulated(0), 2, VoteKind::Final(proposal.digest()), None);
+    (proposal, ballot)
 }
 
 /// The expected value is from another program that follows the definition (`blake3`, and a keyed hash for a signature).
 #[test]
 fn a_last_word_names_run_height_history_view_and_set() {
-    let (set, ballot) = set();
+    let (proposal, ballot) = proposal();
     assert_eq!(
-        hex(&set.digest()),
+        hex(&proposal.digest()),
         "1f45687976ee47aaa3f3639000d4f9efa857fa77f152a1b3ae34523e4cc4db3d"
     );
     assert_eq!(
-        hex(&ballot.seal.signature.0[..32]),
+        hex(&ballot.signature.signature.0[..32]),
         "d2ddc4aebb6e88f44d663d4bd9905fc0d27136597d546370e16e1da8749069d4"
     );
 }
 
 fn certified_height() -> CertifiedBlock {
-    let (set, ballot) = set();
+    let (proposal, ballot) = proposal();
     CertifiedBlock {
         height: 3,
         segments: Arc::new(vec![rumormill::consensus::block::CertifiedSegment {
@@ -282,23 +282,23 @@ fn certified_height() -> CertifiedBlock {
             bytes: segment().bytes,
         }]),
         equivocators: vec![0],
-        controls: set.controls,
-        clock: set.clock,
-        voters: set.voters,
+        controls: proposal.controls,
+        clock: proposal.clock,
+        voters: proposal.voters,
         view: ballot.view,
-        finals: vec![(0, ballot.seal)],
+        finals: vec![(0, ballot.signature)],
     }
 }
 
 fn header() -> Header {
-    let (set, ballot) = set();
+    let (proposal, ballot) = proposal();
     Header {
         height: 3,
         chain: ChainDigest([6; 32]),
-        body: set.body(),
+        body: proposal.body(),
         voters: vec![(0, Keys::simulated(0).id())],
         view: ballot.view,
-        finals: vec![(0, ballot.seal)],
+        finals: vec![(0, ballot.signature)],
     }
 }
 
@@ -441,7 +441,8 @@ impl Pair {
                 Output::Store(_)
                 | Output::Load(_)
                 | Output::SendPiece { .. }
-                | Output::Train(_) => {
+                | Output::Train(_)
+                | Output::Compare(_) => {
                     unreachable!("released runs have no blobs")
                 }
                 Output::Pass { .. } => unreachable!("frames are bytes here"),
@@ -528,7 +529,7 @@ impl Pair {
             Request::Manifest => Response::Manifest(Box::new(self.nodes[node].manifest().clone())),
             Request::Founders => Response::Founders(self.nodes[node].state().founding().cloned()),
             Request::Headers { from } => {
-                Response::Headers(self.nodes[node].deciding().headers(Height(*from)))
+                Response::Headers(self.nodes[node].deciding().sync.headers(Height(*from)))
             }
             Request::Checkpoint { .. }
             | Request::Here { .. }

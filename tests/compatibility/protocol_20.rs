@@ -10,10 +10,10 @@ use rumormill::base::keys::{Keys, Signature};
 use rumormill::consensus::blob::{Blob, BlobId, Piece};
 use rumormill::consensus::block::Control;
 use rumormill::consensus::ticket::{Guest, Revocation, Terms};
+use rumormill::protocol::Commitment;
 use rumormill::protocol::message::{Frame, Misfit, Part, Refusal, Request, Response, Transfer};
 use rumormill::run::manifest::Manifest;
 use rumormill::run::stopping::Report;
-use rumormill::sparse::commitment::Commitment;
 use rumormill::sparse::monna::Ratings;
 use rumormill::sparse::plan::Timing;
 

@@ -23,10 +23,11 @@ use rumormill::data::{idx, libsvm, tabular};
 use rumormill::model::params::{State, TensorSpec};
 use rumormill::protocol::message::{Frame, Part, Request, Response};
 use rumormill::protocol::{Config, Entry, Input, Output, Protocol};
-use rumormill::run::manifest::{Founders, Manifest, Sparse, Subspace};
+use rumormill::run::manifest::{Founders, Manifest, Subspace};
 use rumormill::sparse::codec::{Codec, record_len};
 use rumormill::sparse::job;
 use rumormill::sparse::monna::{Sender, weigh};
+use rumormill::sparse::settings::Sparse;
 use rumormill::sparse::update::Update;
 use rumormill::subspace::learning_rate::Distance;
 
@@ -231,9 +232,9 @@ fn signed_again(node: &Protocol, bytes: &[u8]) -> Vec<u8> {
     let chain = node.digest();
     for said in &mut exchange.ballots {
         let question = Question { run: &run, height: Height(said.height), chain: &chain };
-        for (origin, seal) in &mut said.seals {
+        for (origin, signature) in &mut said.signatures {
             if let Some(keys) = keys(*origin) {
-                *seal = question.sign(&keys, said.view, said.kind, seal.model).seal;
+                *signature = question.sign(&keys, said.view, said.kind, signature.model).signature;
             }
         }
     }
@@ -259,6 +260,7 @@ fn record(bytes: &[u8]) {
     );
     let blobs = [(); 4].map(|()| Blob::new(0, bytes.by_ref().take(codec.record_len()).collect()));
     let verdicts = weigh(
+        &Default::default(),
         &codec.gram(&blobs.each_ref().map(Blob::bytes)),
         &[Sender { steps: 1, trust: None, rating: None }; 4],
         &[],
@@ -280,7 +282,7 @@ fn record(bytes: &[u8]) {
             group_log2: group % 8,
             power_8,
             gain: 1.4,
-            is_robust: true,
+            block_clip: Some(3.0),
             records,
         },
         base.clone(),
@@ -494,7 +496,7 @@ fn run(manifest: &Manifest) -> Trained {
     }
     assert!(nodes.values().all(Protocol::is_finished), "the sample run ends");
     let founding = nodes[&ids[0]].state().founding().cloned();
-    let headers = nodes[&ids[0]].deciding().headers(Height(0));
+    let headers = nodes[&ids[0]].deciding().sync.headers(Height(0));
     let manifest = Box::new(manifest.clone());
     let all = [
         Response::Manifest(manifest),

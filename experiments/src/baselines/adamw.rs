@@ -14,7 +14,8 @@ use super::sparseloco::SparseLoco;
 use super::{BaselineMethod, add, ask};
 
 /// DiLoCo's η and μ. With the few rounds of these runs, they are better than the paper's 0.7 and 0.9.
-const OUTER: (f64, f64) = (0.8, 0.7);
+const OUTER_RATE: f64 = 0.8;
+const OUTER_MOMENTUM: f64 = 0.7;
 
 /// When a run ends.
 #[derive(Clone, Copy, Debug)]
@@ -138,9 +139,9 @@ impl BaselineMethod for LocalAdamW {
                 velocity
                     .iter_mut()
                     .zip(&mean)
-                    .for_each(|(velocity, mean)| *velocity = OUTER.1 * *velocity + mean);
-                add(&mut self.shared, OUTER.0, &mean);
-                add(&mut self.shared, OUTER.0 * OUTER.1, velocity);
+                    .for_each(|(velocity, mean)| *velocity = OUTER_MOMENTUM * *velocity + mean);
+                add(&mut self.shared, OUTER_RATE, &mean);
+                add(&mut self.shared, OUTER_RATE * OUTER_MOMENTUM, velocity);
             }
             Outer::SparseLoco(_) => add(&mut self.shared, 1.0, &mean),
         }

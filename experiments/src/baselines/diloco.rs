@@ -19,7 +19,8 @@ use super::{BaselineMethod, Seat, Trip, add, ask};
 const INNER: u32 = 20;
 
 /// The outer learning rate η and momentum μ of the paper's section 3.
-const OUTER: (f64, f64) = (0.7, 0.9);
+const OUTER_RATE: f64 = 0.7;
+const OUTER_MOMENTUM: f64 = 0.9;
 
 /// A node.
 #[derive(Clone, Debug)]
@@ -49,7 +50,7 @@ impl BaselineMethod for Diloco {
             _ => None,
         };
         if let Some(moved) = mean {
-            let (step, momentum) = OUTER;
+            let (step, momentum) = (OUTER_RATE, OUTER_MOMENTUM);
             self.velocity.iter_mut().for_each(|v| *v *= momentum);
             add(&mut self.velocity, 1.0, &moved);
             let mut shared = std::mem::take(&mut self.trip.base);

@@ -52,7 +52,7 @@ struct HonestVoter {
 }
 
 fn ballot((view, kind): (View, VoteKind)) -> Ballot {
-    Ballot { view, kind, seal: VoteSignature { model: None, signature: Signature([0; 64]) } }
+    Ballot { view, kind, signature: VoteSignature { model: None, signature: Signature([0; 64]) } }
 }
 
 impl World {

@@ -19,7 +19,8 @@ use rumormill::base::time::Time;
 use rumormill::fault::FaultKind;
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::protocol::Config;
-use rumormill::run::manifest::{DataMode, Manifest, Sparse, Subspace};
+use rumormill::run::manifest::{DataMode, Manifest, Subspace};
+use rumormill::sparse::settings::Sparse;
 use rumormill::subspace::projected_gradient::Gradient;
 
 use crate::simulator::bookkeeper::Bookkeeper;
@@ -402,6 +403,7 @@ fn network(
     let mut network = Simulation::new(manifest, configs, edges, link, seed, trainer);
     // Half of the seeds pass frames as values, as large simulations do. The result must be the same.
     network.passes_frames = seed % 2 == 1;
+    network.compare_time = (seed % 3 > 0).then(|| Time::from_millis(seed % 400));
     for node in &mut network.nodes {
         node.pass_time = Time::from_millis(1 + u64::from(rng.index(14)));
     }

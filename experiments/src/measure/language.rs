@@ -104,8 +104,8 @@ fn time(args: &TimingArgs, model: &LanguageModel, state: &mut State, rows: usize
         let mut took = PARTS.map(|_| f64::NAN);
         if model.is_differentiable() {
             let began = Instant::now();
-            let frames = Basis { draws: run, pages: 1 };
-            let along = Directions { frames: &frames, round: number, slots: &slots[..] };
+            let basis = Basis { draws: run, pages: 1 };
+            let along = Directions { basis: &basis, round: number, slots: &slots[..] };
             projected_gradients(model, state, along, Gradient::Backprop, &batch, &mut scratch);
             took[0] = began.elapsed().as_secs_f64();
         }

@@ -13,7 +13,7 @@ use rumormill::data::shard::Shards;
 use rumormill::data::source::DataFormat;
 use rumormill::fault::FaultKind;
 use rumormill::model::objective::ModelSpec;
-use rumormill::run::manifest::{LocalSteps, Manifest, Method};
+use rumormill::run::manifest::{LocalSteps, Manifest, MethodKind};
 use rumormill::subspace::learning_rate::StepChoice;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::family::Family;
@@ -309,7 +309,7 @@ pub struct RunKeys {
     /// `spsa`: forward passes only, Poisson clocks for gradients, DADAO's rates for the edges, and MoNNA. `sparse`: AdamW in all
     /// parameters, whose learning rate is `step`. Default: `subspace`.
     #[serde(deserialize_with = "text")]
-    pub method: Method,
+    pub method: MethodKind,
     /// Parameters per byte of the sparse method. Default: it follows from the links.
     pub group: Option<u8>,
     /// Model seconds after which a run of the sparse method ends, even if steps are left.
@@ -358,7 +358,7 @@ pub struct RunKeys {
 impl RunKeys {
     /// The aggregation rule.
     pub(crate) fn selection(&self) -> Rule {
-        self.selection.unwrap_or(if self.method == Method::Subspace {
+        self.selection.unwrap_or(if self.method == MethodKind::Subspace {
             Rule::Mean
         } else {
             Rule::Nna
@@ -367,7 +367,7 @@ impl RunKeys {
 
     /// How nodes measure projected gradients.
     pub(crate) fn gradient(&self) -> Gradients {
-        if self.method == Method::Spsa { Gradients::Probe } else { self.gradient }
+        if self.method == MethodKind::Spsa { Gradients::Probe } else { self.gradient }
     }
 
     /// The manifest for members that take local steps, if they do.

@@ -12,7 +12,7 @@ use rumormill::fault::value::Lie;
 use rumormill::fault::{Fault, FaultKind};
 use rumormill::model::objective::{ModelSpec, Objective, TableModel};
 use rumormill::model::params::State;
-use rumormill::run::manifest::{Method, usual_rounds_per_height};
+use rumormill::run::manifest::{MethodKind, usual_rounds_per_height};
 use rumormill_topology::Topology;
 use rumormill_topology::family::{Family, Parameters, generate};
 use rumormill_topology::format::{Format, parse};
@@ -207,7 +207,7 @@ impl Plan {
         if topology.edge_count() == 0 {
             return Ok(Vec::new());
         }
-        let usual = if self.scenario.run.method == Method::Spsa {
+        let usual = if self.scenario.run.method == MethodKind::Spsa {
             RateScheme::Optimal
         } else {
             RateScheme::Uniform
@@ -439,7 +439,7 @@ fn check_numbers(scenario: &Scenario, nodes: usize) -> Result<(), String> {
     check_range("run.exchanges_per_round", run.exchanges_per_round, 1e-3, 1e3)?;
     check_range("run.patience_s", run.patience_s, 1e-3, 1e6)?;
     check_range("run.seconds", run.seconds.unwrap_or(1.0), 1e-3, TIME_MAX_S)?;
-    if run.method != Method::Sparse && (run.group.is_some() || run.seconds.is_some()) {
+    if run.method != MethodKind::Sparse && (run.group.is_some() || run.seconds.is_some()) {
         return Err("run.group and run.seconds need run.method = \"sparse\"".into());
     }
     let vector = &scenario.vector;
@@ -472,7 +472,7 @@ fn lies(scenario: &Scenario, nodes: usize) -> Result<Vec<Option<Lie>>, String> {
             let algorithm = scenario.algorithm;
             return Err(format!("fault.kind: {kind} is a fault of rumormill, not of {algorithm}"));
         }
-        if kind.needs_sparse() && (is_vector || scenario.run.method != Method::Sparse) {
+        if kind.needs_sparse() && (is_vector || scenario.run.method != MethodKind::Sparse) {
             return Err(format!("fault.kind: {kind} needs run.method = \"sparse\""));
         }
         match (fault.nodes.is_empty(), fault.count) {

@@ -14,8 +14,9 @@ use rumormill::model::direction::usual_slots;
 use rumormill::model::objective::{Scratch, Split};
 use rumormill::model::params::State;
 use rumormill::protocol::{Config, EdgeRate, Event, GradientClock, Protocol};
-use rumormill::run::manifest::{DataMode, Manifest, Method, Sparse, Subspace};
+use rumormill::run::manifest::{DataMode, Manifest, MethodKind, Subspace};
 use rumormill::sparse::adamw::usual_rate;
+use rumormill::sparse::settings::Sparse;
 use rumormill::subspace::calibrate::{RangeTest, scales};
 use rumormill::subspace::learning_rate::StepChoice;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -45,7 +46,7 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
     let wrong = |problem| plan.usage(problem);
     let (run, task) = (&plan.scenario.run, &plan.scenario.task);
     let mut base = plan.base(seed).map_err(wrong)?;
-    if run.method == Method::Sparse {
+    if run.method == MethodKind::Sparse {
         base = base.widened();
     }
     let public = task.shards == Shards::Public;
@@ -77,7 +78,7 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
         },
         ..Manifest::template()
     };
-    if run.method == Method::Sparse {
+    if run.method == MethodKind::Sparse {
         let sparse =
             Sparse::new(base.layout().sizes(), run.rounds, false).fixed(run.local_steps, run.group);
         let rate = run.step.size().unwrap_or_else(|| usual_rate(base.layout()));
@@ -116,7 +117,7 @@ fn configs(
     let parts = plan.probabilities(topology)?;
     let edges = topology.edge_count() as f64;
     let least =
-        if run.method == Method::Spsa { exchanges_per_gradient(topology, &parts) } else { 0.0 };
+        if run.method == MethodKind::Spsa { exchanges_per_gradient(topology, &parts) } else { 0.0 };
     let config = |node: usize| {
         let shares = neighbor_parts(node, topology, &parts).into_iter();
         Config {
@@ -234,10 +235,10 @@ impl Judged {
         // Reads all rounds that the node still holds, because their values may have changed since the last look.
         let held = (0..witness.training().round().0)
             .rev()
-            .map(|round| (round, witness.training().update_of(Round(round))));
+            .map(|round| (round, witness.weights(Round(round))));
         let held = held.skip_while(|(_, update)| update.is_none());
         for (round, update) in held.map_while(|(round, update)| Some((round, update?))) {
-            self.rounds.insert(round, (update.trust.clone(), update.weights.clone()));
+            self.rounds.insert(round, (update.trust, update.weights));
         }
     }
 
@@ -320,7 +321,7 @@ fn assessments(plan: &Plan, network: &Network, judged: &Judged) -> Vec<Assessmen
         })
     };
     let excluded = witness.state().excluded();
-    let scores = witness.deciding().audit_scores();
+    let scores = witness.audit_scores();
     let nodes = 0..plan.nodes;
     nodes
         .filter_map(|node| {
@@ -333,7 +334,7 @@ fn assessments(plan: &Plan, network: &Network, judged: &Judged) -> Vec<Assessmen
                 node,
                 suspected_from: suspected_from(id).map(|from| from * per_height),
                 excluded_from,
-                audit_score: scores[origin.index()].map(|score| score.correlation),
+                audit_score: scores[origin.index()],
                 trust,
                 weight,
             })

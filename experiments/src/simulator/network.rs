@@ -131,6 +131,8 @@ pub struct Simulation<T: Trainer> {
     blobs: BTreeMap<BlobId, Blob>,
     /// Number of recent heights that a node can send to others; `None` means all.
     pub retained: Option<u64>,
+    /// How long the Gram matrix of a round takes, beside the protocol. `None`: no time, and the protocol computes it itself.
+    pub compare_time: Option<Time>,
     /// The models.
     pub trainer: T,
 }
@@ -181,6 +183,7 @@ impl<T: Trainer> Simulation<T> {
             snapshots: BTreeMap::new(),
             blobs: BTreeMap::new(),
             retained: None,
+            compare_time: None,
             trainer,
         }
     }
@@ -218,7 +221,9 @@ impl<T: Trainer> Simulation<T> {
     /// Rebuilds a node from its log and starts it.
     fn boot(&mut self, node: usize) {
         let host = &mut self.nodes[node];
-        let protocol = Protocol::new(self.manifest.clone(), host.keys.clone(), host.config.clone());
+        let compared_bytes_max = if self.compare_time.is_some() { 0 } else { usize::MAX };
+        let config = Config { compared_bytes_max, ..host.config.clone() };
+        let protocol = Protocol::new(self.manifest.clone(), host.keys.clone(), config);
         let mut protocol = protocol.expect("the scenario's manifest is valid");
         if let Some(cache) = &self.cache {
             protocol.set_cache(cache.clone());

@@ -8,7 +8,7 @@ use rumormill::base::sample::KeyedRng;
 use rumormill::fault::FaultKind;
 use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, ValueAttack};
-use rumormill::learner::{Change, Learner, Task};
+use rumormill::learner::{Change, Learner, Replica, Task};
 use rumormill::model::objective::Objective;
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
@@ -140,7 +140,7 @@ impl ModelTrainer {
 
     /// Whether a parameter of a node is near the end of its range.
     pub fn is_out_of_range(&self, node: usize) -> bool {
-        self.learners[node].is_out_of_range()
+        self.state(node).is_out_of_range()
     }
 
     /// The values that a faulty auditor reports without measuring; `None` if it measures.
@@ -182,7 +182,7 @@ impl Trainer for ModelTrainer {
 
     fn train(&mut self, node: usize, job: &Job) -> Trained {
         self.gradients += u64::from(job.steps);
-        let Some(lie) = &self.lies[node] else { return self.learners[node].train(job) };
+        let Some(lie) = &self.lies[node] else { return self.learners[node].train(job, None) };
         self.jobs.insert(node, job.clone());
         lie.train(&mut self.learners[node], job)
     }
@@ -191,9 +191,11 @@ impl Trainer for ModelTrainer {
         let Some((lie, job)) = self.lies[node].as_mut().zip(self.jobs.get(&node)) else { return };
         let honest =
             self.pupils.iter().zip(&self.learners).filter(|(pupil, _)| pupil.lie.is_none());
-        let rests: Vec<&[f32]> =
-            honest.map(|(_, learner)| learner.rest()).filter(|rest| !rest.is_empty()).collect();
-        lie.forge(&self.learners[node], job, &rests, trained);
+        let residuals = honest.filter_map(|(_, learner)| Some(learner.member()?.residual()));
+        let residuals = Vec::from_iter(residuals.filter(|residual| !residual.is_empty()));
+        if let Some(member) = self.learners[node].member() {
+            lie.forge(member, job, &residuals, trained);
+        }
     }
 
     fn distance(&mut self, node: usize) -> Distance {

@@ -28,7 +28,8 @@ pub(super) mod inspect;
 mod passes;
 
 /// Number of tokens in a forward pass of an evaluation: on the CPU, and on a device.
-const EVALUATION_TOKENS: [usize; 2] = [1 << 11, 1 << 14];
+const CPU_EVALUATION_TOKENS: usize = 1 << 11;
+const DEVICE_EVALUATION_TOKENS: usize = 1 << 14;
 
 /// Maximum number of held-out texts that are evaluated while the model trains. All of them may take a minute.
 const SAMPLE_ROWS: usize = 64;
@@ -202,7 +203,11 @@ impl LanguageModel {
 
     /// The rows of a split, in pieces for one pass.
     fn pieces(&self, split: Split) -> Vec<Vec<u32>> {
-        let most = EVALUATION_TOKENS[usize::from(!view::by_half(&self.core.device))];
+        let most = if view::by_half(&self.core.device) {
+            CPU_EVALUATION_TOKENS
+        } else {
+            DEVICE_EVALUATION_TOKENS
+        };
         let (mut pieces, mut tokens) = (Vec::<Vec<u32>>::new(), 0);
         let sequences = &self.texts.split(split).sequences;
         let stride = split.stride(sequences.len(), SAMPLE_ROWS);

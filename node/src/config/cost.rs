@@ -1,7 +1,7 @@
 //! What a run may cost a node, and what it will cost.
 
 use rumormill::consensus::block::MODEL_EVERY;
-use rumormill::run::manifest::{Founders, Manifest, Method};
+use rumormill::run::manifest::{Founders, Manifest, MethodKind};
 
 use crate::config::amount::Bytes;
 use crate::config::node_settings::Participation;
@@ -57,7 +57,7 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
         Founders::Minimum(minimum) => usize::from(*minimum).max(2),
     };
     let (records, steps) = (
-        run.sent_per_round(members, manifest.method == Method::Spsa),
+        run.sent_per_round(members, manifest.method == MethodKind::Spsa),
         f64::from(manifest.local_steps()),
     );
     let model = 4.0 * run.task.base.layout().dim() as f64 / MODEL_EVERY as f64;

@@ -168,8 +168,8 @@ pub struct Lab {
     pub dataset: Arc<Dataset>,
     /// The model, for flipped labels.
     pub spec: ModelSpec,
-    /// The model on the unchanged data.
-    pub objective: Arc<dyn Objective>,
+    /// The model on the unchanged data, unless a script has it.
+    pub objective: Option<Arc<dyn Objective>>,
 }
 
 impl Lab {
@@ -181,7 +181,7 @@ impl Lab {
             crowds: Crowds::default(),
             dataset: Arc::clone(&prepared.dataset),
             spec: prepared.spec.clone(),
-            objective: Arc::clone(&prepared.task.objective),
+            objective: prepared.task.objective().ok().cloned(),
         }
     }
 
@@ -190,7 +190,7 @@ impl Lab {
     /// # Errors
     /// The model does not fit the data.
     pub fn flipped(&self) -> Result<Arc<dyn Objective>> {
-        if let Some(flipped) = self.objective.with_flipped_labels() {
+        if let Some(flipped) = self.objective.as_ref().and_then(|own| own.with_flipped_labels()) {
             return Ok(flipped);
         }
         let dataset = Arc::new(self.dataset.with_flipped_labels());

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use rumormill::model::objective::Objective;
-use rumormill::run::manifest::Method;
+use rumormill::run::manifest::MethodKind;
 use rumormill::subspace::projected_gradient::Gradient;
 
 use crate::config::memory::available;
@@ -27,10 +27,10 @@ impl GradientChoice {
     ///
     /// # Errors
     /// The method forbids it.
-    pub fn within(self, method: Method) -> Result<GradientChoice> {
+    pub fn within(self, method: MethodKind) -> Result<GradientChoice> {
         match (method, self) {
-            (Method::Subspace, choice) => Ok(choice),
-            (Method::Sparse, choice) => {
+            (MethodKind::Subspace, choice) => Ok(choice),
+            (MethodKind::Sparse, choice) => {
                 if choice == GradientChoice::Probe {
                     tracing::warn!(
                         "this run has the sparse method, so this node uses backward passes despite --gradient probe"
@@ -38,12 +38,12 @@ impl GradientChoice {
                 }
                 Ok(GradientChoice::Backprop)
             }
-            (Method::Spsa, GradientChoice::Backprop) => {
+            (MethodKind::Spsa, GradientChoice::Backprop) => {
                 bail!(
                     "--gradient backprop: the method of this run is spsa, which has forward passes only; leave --gradient out"
                 )
             }
-            (Method::Spsa, _) => Ok(GradientChoice::Probe),
+            (MethodKind::Spsa, _) => Ok(GradientChoice::Probe),
         }
     }
 

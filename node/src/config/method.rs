@@ -4,8 +4,9 @@ use anyhow::{Result, bail};
 use rumormill::aggregation::Rule;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::Layout;
-use rumormill::run::manifest::{Manifest, Method, Sparse};
+use rumormill::run::manifest::{Manifest, MethodKind};
 use rumormill::sparse::adamw::usual_rate;
+use rumormill::sparse::settings::Sparse;
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 
 use crate::config::gradient::GradientChoice;
@@ -20,7 +21,8 @@ const SPARSE_FROM: usize = 1 << 14;
 const ROUND_ROWS_MAX: u32 = 1 << 22;
 
 /// The usual learning rates of AdamW for pretrained models: in all parameters, and in adapters.
-const PRETRAINED_RATES: [f64; 2] = [1e-4, 2e-3];
+const FULL_TUNING_RATE: f64 = 1e-4;
+const ADAPTER_RATE: f64 = 2e-3;
 
 impl RunArgs {
     /// The first given flag that the sparse method does not have.
@@ -47,20 +49,22 @@ impl RunArgs {
     ///
     /// # Errors
     /// They belong to different methods.
-    pub(super) fn named_method(&self, choice: GradientChoice) -> Result<Option<Method>> {
+    pub(super) fn named_method(&self, choice: GradientChoice) -> Result<Option<MethodKind>> {
         // These flags are older than the sparse method, and mean something else there.
         let is_older = self.step != StepChoice::Auto
             || self.selection.is_some()
             || self.audits.is_some()
             || self.local_steps.is_some();
-        match (self.method.or(self.group.map(|_| Method::Sparse)), self.subspace_flag(choice)) {
-            (Some(Method::Sparse), Some(flag)) => Err(usage(format!(
+        match (self.method.or(self.group.map(|_| MethodKind::Sparse)), self.subspace_flag(choice)) {
+            (Some(MethodKind::Sparse), Some(flag)) => Err(usage(format!(
                 "{flag} is not for the sparse method; leave it out, or use --method subspace"
             ))),
-            (Some(method), _) if method != Method::Sparse && self.group.is_some() => Err(usage(
-                format!("--group is for the sparse method; leave it out, or --method {method}"),
-            )),
-            (None, flag) if flag.is_some() || is_older => Ok(Some(Method::Subspace)),
+            (Some(method), _) if method != MethodKind::Sparse && self.group.is_some() => {
+                Err(usage(format!(
+                    "--group is for the sparse method; leave it out, or --method {method}"
+                )))
+            }
+            (None, flag) if flag.is_some() || is_older => Ok(Some(MethodKind::Subspace)),
             (method, _) => Ok(method),
         }
     }
@@ -83,7 +87,11 @@ impl RunArgs {
             }
             (StepChoice::Size(rate), _) => rate,
             (StepChoice::Auto, ModelSpec::Language(spec)) => {
-                PRETRAINED_RATES[usize::from(spec.lora > 0)]
+                if spec.lora > 0 {
+                    ADAPTER_RATE
+                } else {
+                    FULL_TUNING_RATE
+                }
             }
             (StepChoice::Auto, _) => usual_rate(layout),
         };
@@ -99,13 +107,13 @@ impl RunArgs {
 }
 
 /// The default method of a model. Files of the members' own differ, and the sparse method copes better with that.
-pub(super) fn usual(Loaded { spec, task, .. }: &Loaded, has_own_files: bool) -> Method {
+pub(super) fn usual(Loaded { spec, task, .. }: &Loaded, has_own_files: bool) -> MethodKind {
     if (spec.is_built_in() && task.base.layout().dim() >= SPARSE_FROM)
-        || (has_own_files && task.objective.is_differentiable())
+        || (has_own_files && task.objective().is_ok_and(|own| own.is_differentiable()))
     {
-        Method::Sparse
+        MethodKind::Sparse
     } else {
-        Method::Subspace
+        MethodKind::Subspace
     }
 }
 

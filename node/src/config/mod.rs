@@ -24,4 +24,5 @@ pub mod run_file;
 #[cfg(feature = "language")]
 pub mod scorer;
 pub(crate) mod script;
+pub mod task;
 pub mod ticket;

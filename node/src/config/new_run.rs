@@ -9,13 +9,13 @@ use rumormill::base::id::Round;
 use rumormill::base::progress;
 use rumormill::data::schema::Schema;
 use rumormill::data::shard::Shards;
-use rumormill::learner::Task;
 use rumormill::model::direction::{PAGE_SLOTS, different_slots, usual_slots};
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::State;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{
-    DataMode, Founders, LocalSteps, Manifest, Method, SLOTS_MAX, Subspace, usual_rounds_per_height,
+    DataMode, Founders, LocalSteps, Manifest, MethodKind, SLOTS_MAX, Subspace,
+    usual_rounds_per_height,
 };
 use rumormill::subspace::calibrate::{RangeTest, TRIALS, scales};
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
@@ -25,10 +25,9 @@ use crate::config::busy::busy;
 use crate::config::defaults::{self, Length};
 use crate::config::gradient::GradientChoice;
 use crate::config::language::look;
-use crate::config::prepared::{
-    EVALUATION_SHARE, Loaded, Prepared, base_hash, cores, model, round_s, task,
-};
+use crate::config::prepared::{EVALUATION_SHARE, Loaded, Prepared, cores, model, round_s};
 use crate::config::run_args::RunArgs;
+use crate::config::task::TrainingTask;
 use crate::config::{method, program};
 use crate::storage::exported::Exported;
 use crate::storage::warm;
@@ -76,7 +75,7 @@ impl RunArgs {
         };
         let loading_s = began.elapsed().as_secs_f64();
         let method = method.unwrap_or_else(|| method::usual(&loaded, schema.is_some()));
-        if method == Method::Sparse {
+        if method == MethodKind::Sparse {
             loaded.task.base = loaded.task.base.widened();
         }
         let rows = schema.as_ref().map_or(loaded.task.population, |schema| schema.rows as usize);
@@ -87,19 +86,18 @@ impl RunArgs {
             Length::new(&RunArgs { rounds: None, seconds: None, ..self.clone() }, &loaded, rows);
         let is_short = self.seconds.is_some() || length.gradients < usual.gradients;
         let trial_score = trial_score.filter(|_| !is_short && choice != GradientChoice::Probe);
-        let mut run =
-            Prepared { trial_score, ..Prepared::new(manifest, loaded, self.shards, None) };
-        if method == Method::Sparse {
+        let mut run = Prepared { trial_score, ..Prepared::new(manifest, loaded, self.shards) };
+        if method == MethodKind::Sparse {
             run.manifest = self.with_sparse(run.manifest, &run.spec, run.task.base.layout())?;
             run.manifest.check()?;
             run.check_sparse(nodes)?;
-            run.time_gradient(Gradient::Backprop);
+            run.time_gradient(Gradient::Backprop)?;
         } else {
             self.calibrate(&mut run, &length, nodes, choice)?;
         }
         let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
         if let Some(limit_s) = defaults::time_limit_s(self, &run.spec, gradient_s) {
-            let all_s = *run.evaluation_s.insert(run.time_evaluation());
+            let all_s = *run.evaluation_s.insert(run.time_evaluation()?);
             let turns = processes.div_ceil(cores()) as f64;
             let again_s = turns * (loading_s + 2.0 * round_s(&run.spec, run.measuring_s, 1));
             let end_s = START_AND_END_S + LAST_GRADIENTS * gradient_s;
@@ -127,10 +125,10 @@ impl RunArgs {
             .filter(|_| choice != GradientChoice::Probe);
         manifest.clone().with_local_steps(&paced.unwrap_or(SINGLE)).check()?;
         // This refuses what does not fit before anything is measured.
-        choice.decide(&*task.objective, manifest.batch as usize, nodes)?;
+        choice.decide(&**task.objective()?, manifest.batch as usize, nodes)?;
         // Probes need shorter steps, so the trials of their runs use probes, too.
         let trials = if choice == GradientChoice::Probe { choice } else { GradientChoice::Auto };
-        let (gradient, _) = trials.decide(&*task.objective, manifest.batch as usize, 1)?;
+        let (gradient, _) = trials.decide(&**task.objective()?, manifest.batch as usize, 1)?;
         busy("measuring how fast this machine is", || self.measure(run, gradient))?;
         let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
         let limit_s = defaults::time_limit_s(self, &run.spec, gradient_s);
@@ -139,7 +137,7 @@ impl RunArgs {
             take_local_steps(run, &paced, fitting)?;
         }
         let search_s = limit_s.map_or(f64::INFINITY, |limit_s| SEARCH_SHARE * limit_s);
-        let mut range_test = range_test(run, gradient);
+        let mut range_test = range_test(run, gradient)?;
         // A trial has a forward pass more than a step.
         let trial_s = 1.4 * round_s(&run.spec, run.measuring_s, 1) * range_test.rows() as f64
             / f64::from(run.manifest.batch);
@@ -212,7 +210,7 @@ impl RunArgs {
                 .for_each(|warning| eprintln!("warning: {warning}"));
             base = State::from_base(objective.tensors(), parameters)?;
         }
-        let task = task(objective, &dataset, base);
+        let task = TrainingTask::new(objective, &dataset, base);
         let data_hash = match schema {
             Some(_) => String::new(),
             None => hex::encode(busy("hashing the data", || dataset.hash())),
@@ -223,12 +221,12 @@ impl RunArgs {
     /// The manifest, before anything is measured.
     fn manifest(
         &self,
-        method: Method,
+        method: MethodKind,
         founders: Founders,
         loaded: &Loaded,
         length: &Length,
     ) -> Result<Manifest> {
-        let Loaded { dataset, data_hash, spec, task: Task { objective, base, .. } } = loaded;
+        let Loaded { dataset, data_hash, spec, task: task @ TrainingTask { base, .. } } = loaded;
         let template = Manifest::template();
         let decay_from_permille = match self.decay_from {
             Some(percent) if (0.0..=100.0).contains(&percent) => (10.0 * percent).round() as u32,
@@ -257,7 +255,7 @@ impl RunArgs {
             model: spec.to_string(),
             data: if self.has_own_files() { "own rows".into() } else { dataset.name.clone() },
             data_hash: data_hash.clone(),
-            base_hash: busy("hashing the model", || base_hash(&**objective, base)),
+            base_hash: busy("hashing the model", || task.hash_of(base)),
             data_mode: if public { DataMode::Public } else { DataMode::Private },
             shards: self.shards.to_string(),
             rounds: length.gradients,
@@ -290,7 +288,8 @@ impl RunArgs {
 
     /// Measures the scales of tensors and projected gradients on the base model, and how long that takes.
     fn measure(&self, run: &mut Prepared, gradient: Gradient) -> Result<()> {
-        let (batch, Task { objective, base, population, .. }) = (run.manifest.batch, &mut run.task);
+        let (batch, objective) = (run.manifest.batch, Arc::clone(run.task.objective()?));
+        let TrainingTask { base, population, .. } = &mut run.task;
         let done = |passes| progress::report("the passes", passes, 3);
         done(0);
         // Features have one size, and a model without hidden layers has the same curvature in weights and biases.
@@ -298,12 +297,12 @@ impl RunArgs {
         if gradient == Gradient::Backprop && !is_even {
             // The last layer of a regression starts small. So the gradients before it are small only at first.
             let most = if matches!(run.spec, ModelSpec::Regression { .. }) { '2' } else { '9' };
-            let digits = scales(&**objective, base, batch, *population);
+            let digits = scales(&*objective, base, batch, *population);
             run.manifest.subspace.scales = digits.chars().map(|digit| digit.min(most)).collect();
             base.set_scales(&run.manifest.subspace.scales).map_err(anyhow::Error::msg)?;
         }
         done(1);
-        let mut range_test = range_test(run, gradient);
+        let mut range_test = range_test(run, gradient)?;
         if self.rounds.is_none() {
             range_test = range_test.with_rows(batch);
         }
@@ -342,8 +341,8 @@ impl RunArgs {
 
 impl Prepared {
     /// Measures how long this machine needs for a gradient of a run that was made before.
-    pub fn time_gradient(&mut self, gradient: Gradient) {
-        let mut range_test = range_test(self, gradient).with_rows(self.manifest.batch);
+    pub fn time_gradient(&mut self, gradient: Gradient) -> Result<()> {
+        let mut range_test = range_test(self, gradient)?.with_rows(self.manifest.batch);
         let (began, mut shortest_s) = (Instant::now(), f64::INFINITY);
         for round in (0..5).take_while(|round| *round == 0 || began.elapsed().as_millis() < 200) {
             let started = Instant::now();
@@ -351,12 +350,13 @@ impl Prepared {
             shortest_s = shortest_s.min(started.elapsed().as_secs_f64());
         }
         self.measuring_s = shortest_s * if self.spec.is_built_in() { 1.0 } else { cores() as f64 };
+        Ok(())
     }
 }
 
-fn range_test(run: &Prepared, gradient: Gradient) -> RangeTest<'_> {
-    let Task { objective, base, population, .. } = &run.task;
-    RangeTest::new(&run.manifest, &**objective, base, gradient, *population)
+fn range_test(run: &Prepared, gradient: Gradient) -> Result<RangeTest<'_>> {
+    let TrainingTask { base, population, .. } = &run.task;
+    Ok(RangeTest::new(&run.manifest, &**run.task.objective()?, base, gradient, *population))
 }
 
 /// Lets members take several steps per round. Their number suits a run that has time for `fitting` gradients.
@@ -366,7 +366,7 @@ fn take_local_steps(run: &mut Prepared, paced: &LocalSteps, fitting: u64) -> Res
     *manifest =
         Manifest { rounds: gradients.min(fitting), ..manifest.clone() }.with_local_steps(paced);
     manifest.rounds = gradients.div_ceil(manifest.subspace.local_steps.into());
-    if manifest.has_local_steps() && task.objective.needs_preconditioner() {
+    if manifest.has_local_steps() && task.objective()?.needs_preconditioner() {
         // Local steps are divided by the size of each parameter's gradients. So tensors need no scales, and the learning rate that the
         // trials find stays right.
         manifest.subspace.step_auto = false;

@@ -9,7 +9,6 @@ use rumormill::data::shard::Shards;
 use rumormill::data::source::DataSource;
 use rumormill::data::summary::Summary;
 use rumormill::data::{Dataset, excerpt, listed};
-use rumormill::learner::Task;
 use rumormill::model::cross_validation::train_alone;
 use rumormill::model::objective::Evaluation;
 use serde::{Deserialize, Serialize};
@@ -17,8 +16,9 @@ use serde::{Deserialize, Serialize};
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
 use crate::config::language::look;
-use crate::config::prepared::{Prepared, model, task};
+use crate::config::prepared::{Prepared, model};
 use crate::config::run_args::RunArgs;
+use crate::config::task::TrainingTask;
 
 /// What the schema of a new run is settled from.
 #[derive(Clone, Debug, PartialEq)]
@@ -105,9 +105,9 @@ impl Prepared {
         let (objective, _) = busy("preparing model and data", || {
             model(&self.spec, &dataset, self.manifest.seed, inputs)
         })?;
-        let task = Task {
+        let task = TrainingTask {
             threads: self.task.threads,
-            ..task(objective, &dataset, self.task.base.clone())
+            ..TrainingTask::new(objective, &dataset, self.task.base.clone())
         };
         Ok(Prepared { dataset, task, ..self.clone() })
     }

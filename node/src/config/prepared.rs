@@ -6,7 +6,6 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
-use rumormill::learner::Task;
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
@@ -16,7 +15,7 @@ use rumormill::sparse::update::SENDERS_MAX;
 
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
-use crate::script::Session;
+use crate::config::task::TrainingTask;
 
 /// A run that is ready to start.
 #[derive(Clone)]
@@ -27,8 +26,8 @@ pub struct Prepared {
     pub dataset: Arc<Dataset>,
     /// The model.
     pub spec: ModelSpec,
-    /// The objective on this data, with the base model.
-    pub task: Task,
+    /// The base model, and what trains it.
+    pub task: TrainingTask,
     /// How the training rows are distributed.
     pub shards: Shards,
     /// Seconds that one core of this machine needs for one member's part of a round.
@@ -39,8 +38,6 @@ pub struct Prepared {
     pub trial_score: Option<f64>,
     /// With own rows, what this member compares the final model with.
     pub own_baseline: Option<Baseline>,
-    /// The script that trains for this node, if the run has scripts.
-    pub script: Option<Arc<Session>>,
 }
 
 /// The data and the model of a run.
@@ -49,7 +46,7 @@ pub(super) struct Loaded {
     /// What the manifest has of the data.
     pub(super) data_hash: String,
     pub(super) spec: ModelSpec,
-    pub(super) task: Task,
+    pub(super) task: TrainingTask,
 }
 
 /// Seconds of a round with one step, if this many nodes share this machine. Exchanges take as long as short measurements.
@@ -65,12 +62,7 @@ pub fn cores() -> usize {
 
 impl Prepared {
     /// A run of which nothing is measured yet.
-    pub(super) fn new(
-        manifest: Manifest,
-        loaded: Loaded,
-        shards: Shards,
-        script: Option<Arc<Session>>,
-    ) -> Prepared {
+    pub(super) fn new(manifest: Manifest, loaded: Loaded, shards: Shards) -> Prepared {
         let Loaded { dataset, spec, task, .. } = loaded;
         let (measuring_s, evaluation_s, trial_score) = (0.0, None, None);
         Prepared {
@@ -83,21 +75,20 @@ impl Prepared {
             evaluation_s,
             trial_score,
             own_baseline: None,
-            script,
         }
     }
 
     /// Checks that the model can still be computed.
     ///
     /// # Errors
-    /// [`Objective::failure`].
+    /// [`LearnerKind::failure`](crate::config::task::LearnerKind::failure).
     pub fn works(&self) -> Result<()> {
-        self.task.objective.failure().map_or(Ok(()), |failure| Err(anyhow::Error::msg(failure)))
+        self.task.learner.failure().map_or(Ok(()), |failure| Err(anyhow::Error::msg(failure)))
     }
 
     /// The classes of the training rows, by which they are cut into shards.
     pub fn labels(&self) -> Vec<u16> {
-        match self.task.objective.training_rows() {
+        match self.task.objective().ok().and_then(|objective| objective.training_rows()) {
             // Running text has no classes.
             Some(rows) => vec![0; rows],
             None => self.dataset.train.labels.clone(),
@@ -127,12 +118,21 @@ impl Prepared {
             (1000.0 * (limit_s - other_s).max(0.1 * limit_s)).ceil() as u64;
     }
 
+    /// Notes for the user about the data, one per line.
+    pub fn notes(&self) -> Vec<String> {
+        let of_model = self.task.objective().map_or(Vec::new(), |objective| objective.notes());
+        [self.dataset.notes(), of_model].concat()
+    }
+
     /// Evaluates the base model on held-out rows.
-    pub fn evaluate_base(&self, split: Split) -> Evaluation {
-        let Task { objective, base, .. } = &self.task;
-        busy("evaluating the base model", || {
+    ///
+    /// # Errors
+    /// The run has scripts.
+    pub fn evaluate_base(&self, split: Split) -> Result<Evaluation> {
+        let (objective, base) = (self.task.objective()?, &self.task.base);
+        Ok(busy("evaluating the base model", || {
             objective.quality(base, split, &mut Scratch::default())
-        })
+        }))
     }
 
     /// Lets a new run compare its final model with a base model of this quality, and with the trials.
@@ -144,11 +144,11 @@ impl Prepared {
     }
 
     /// How long all held-out rows take, by the time for some of them.
-    pub(super) fn time_evaluation(&self) -> f64 {
+    pub(super) fn time_evaluation(&self) -> Result<f64> {
         let started = Instant::now();
-        let judged = self.evaluate_base(Split::Sample).count;
-        let rows = self.task.objective.held_out_rows().unwrap_or(judged);
-        started.elapsed().as_secs_f64() * rows as f64 / judged.max(1) as f64
+        let judged = self.evaluate_base(Split::Sample)?.count;
+        let rows = self.task.objective()?.held_out_rows().unwrap_or(judged);
+        Ok(started.elapsed().as_secs_f64() * rows as f64 / judged.max(1) as f64)
     }
 
     /// About how many bytes a node sends per round: each projected gradient once, and a signed record from each member.
@@ -174,13 +174,13 @@ impl Prepared {
     }
 
     fn node_memory(&self, members: usize) -> usize {
-        let Task { objective, base, .. } = &self.task;
-        let pass = objective.grads_memory(self.manifest.batch as usize);
+        let (base, batch) = (&self.task.base, self.manifest.batch as usize);
+        let pass = self.task.objective().map_or(0, |objective| objective.grads_memory(batch));
         let (parameter, records) = match &self.manifest.sparse {
-            // The agreed model, the weights, the rest and AdamW's moments take 20 bytes. The others are copies, as measured.
+            // The agreed model, the weights, the residual and AdamW's moments take 20 bytes. The others are copies, as measured.
             Some(sparse) => {
-                let rounds =
-                    (self.manifest.reach().iter().sum::<u64>() + 3).min(self.manifest.rounds);
+                let reach = self.manifest.reach();
+                let rounds = (reach.rollback + reach.end + 3).min(self.manifest.rounds);
                 (44, (rounds * sparse.round_bytes(members.clamp(4, SENDERS_MAX))) as usize)
             }
             None => (12, SLOT_MEMORY * self.manifest.subspace.slots_per_round as usize),
@@ -193,7 +193,7 @@ impl Prepared {
     /// # Errors
     /// The model has no backward pass, or memory is lacking.
     pub fn check_sparse(&self, nodes: usize) -> Result<()> {
-        if !self.task.objective.is_differentiable() {
+        if !self.task.objective()?.is_differentiable() {
             bail!(
                 "the sparse method needs a backward pass, which this model lacks on this device; a run of --method subspace needs none"
             );
@@ -244,21 +244,4 @@ pub(super) fn model(
     let base = State::from_base(objective.tensors(), objective.base(seed))
         .context("the base model cannot be represented")?;
     Ok((objective, base))
-}
-
-/// The hash of the whole base model: the trained state, and the fixed part if there is one.
-pub(crate) fn base_hash(objective: &dyn Objective, base: &State) -> String {
-    match objective.fixed_hash() {
-        None => hex::encode(base.hash()),
-        Some(fixed) => {
-            let both = [base.hash(), fixed].concat();
-            hex::encode(blake3::derive_key("rumormill v1 base model", &both))
-        }
-    }
-}
-
-/// The objective with its base model.
-pub(super) fn task(objective: Arc<dyn Objective>, dataset: &Dataset, base: State) -> Task {
-    let population = objective.training_rows().unwrap_or(dataset.train.rows());
-    Task { objective, rows: None, population, base, threads: 1 }
 }

@@ -14,9 +14,10 @@ use rumormill::run::manifest::Manifest;
 
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
-use crate::config::prepared::{Loaded, task};
+use crate::config::prepared::Loaded;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
+use crate::config::task::TrainingTask;
 use crate::program::message::Description;
 use crate::program::{Fingerprint, ProgramObjective, Session, check_answers, check_tensors};
 use crate::storage::{checkpoint, weights};
@@ -75,7 +76,7 @@ pub(super) fn load_new(args: &RunArgs, session: &Arc<Session>) -> Result<Loaded>
     }
     let (fingerprint, has_score) = try_out(description, &objective, &base, batch, args.shards)?;
     let dataset = Arc::new(described(Some(description)));
-    let task = task(Arc::new(objective), &dataset, base);
+    let task = TrainingTask::new(Arc::new(objective), &dataset, base);
     Ok(Loaded {
         dataset,
         data_hash: serde_json::to_string(&fingerprint)?,
@@ -100,7 +101,7 @@ pub(super) fn load(file: &RunFile, shards: Shards) -> Result<Loaded> {
         own.check(&serde_json::from_str(&run.data_hash).context("run.data_hash")?)?;
     }
     let dataset = Arc::new(described(description));
-    let task = task(Arc::new(objective), &dataset, base);
+    let task = TrainingTask::new(Arc::new(objective), &dataset, base);
     Ok(Loaded { dataset, data_hash: run.data_hash.clone(), spec: run.model.parse()?, task })
 }
 

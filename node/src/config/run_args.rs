@@ -7,7 +7,7 @@ use rumormill::aggregation::Rule;
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
 use rumormill::model::objective::{ModelSpec, language};
-use rumormill::run::manifest::Method;
+use rumormill::run::manifest::MethodKind;
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 
 use crate::config::given::Given;
@@ -34,7 +34,7 @@ pub struct RunArgs {
     /// Byzantine peers [default: sparse for own rows and for built-in models of 16384 parameters or more, unless a flag is about slots, audits or
     /// probes, or --step, --local-steps or --selection is given; otherwise subspace]
     #[arg(long)]
-    pub method: Option<Method>,
+    pub method: Option<MethodKind>,
     /// Sparse method: parameters per byte, a power of two up to 128 [default: follows from the speed of the links]
     #[arg(long, value_name = "G", value_parser = group)]
     pub group: Option<u8>,
@@ -157,9 +157,9 @@ impl RunArgs {
         RunArgs { is_defended: true, ..self }
     }
 
-    /// Whether the user has chosen [`Method::Spsa`].
+    /// Whether the user has chosen [`MethodKind::Spsa`].
     pub fn is_spsa(&self) -> bool {
-        self.method == Some(Method::Spsa)
+        self.method == Some(MethodKind::Spsa)
     }
 
     /// The rate of audits in a run of the subspace method.

@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 use crate::config::busy::busy;
 use crate::config::language::look;
 use crate::config::node_settings::{self, NodeSettings};
-use crate::config::prepared::{Loaded, Prepared, base_hash, model, task};
+use crate::config::prepared::{Loaded, Prepared, model};
+use crate::config::task::TrainingTask;
 
 /// The content of `run.toml`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -283,7 +284,7 @@ impl RunFile {
             );
         }
         let (objective, base) = busy("preparing model and data", || self.model(&dataset))?;
-        let task = task(objective, &dataset, base);
+        let task = TrainingTask::new(objective, &dataset, base);
         Ok(Loaded { dataset, data_hash, spec, task })
     }
 
@@ -294,10 +295,9 @@ impl RunFile {
             DataMode::Public => Shards::Public,
             DataMode::Private => self.run.shards.parse()?,
         };
-        let session = self.node.inputs.session.clone();
         let loaded = match spec {
             ModelSpec::Script => crate::config::script::load(self)?,
-            _ if session.is_some() => bail!(
+            _ if self.node.inputs.session.is_some() => bail!(
                 "this run trains {spec}, not the model of a script; take part without the script, or name another run"
             ),
             ModelSpec::Program { .. } => crate::config::program::load(self, shards)?,
@@ -315,7 +315,7 @@ impl RunFile {
                 "run.sparse.tensors are not those of the model {spec}: the file was changed by hand; make a new run"
             );
         }
-        let found = base_hash(&*task.objective, &task.base);
+        let found = task.hash_of(&task.base);
         if found != self.run.base_hash {
             let remedy = match &self.node.inputs.weights {
                 Some(path) => format!("{path} holds other weights; use the run's weights"),
@@ -328,7 +328,7 @@ impl RunFile {
                 self.run.base_hash
             );
         }
-        Ok(Prepared::new(self.run.clone(), loaded, shards, session))
+        Ok(Prepared::new(self.run.clone(), loaded, shards))
     }
 }
 

@@ -6,22 +6,23 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use rumormill::aggregation::Rule;
 use rumormill::data::shard::Shards;
-use rumormill::learner::Task;
 use rumormill::model::objective::{ModelSpec, SCRIPT};
 use rumormill::model::params::{State, TensorSpec};
 use rumormill::run::continuation::Continuation;
-use rumormill::run::manifest::{DataMode, ENDLESS_STEPS, Founders, Manifest, Method, Sparse};
+use rumormill::run::manifest::{DataMode, Founders, Manifest, MethodKind};
+use rumormill::sparse::settings::{ENDLESS_STEPS, Sparse};
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 
 use crate::config::gradient::GradientChoice;
 use crate::config::inputs::Inputs;
-use crate::config::prepared::{Loaded, Prepared, base_hash};
+use crate::config::prepared::{Loaded, Prepared};
 use crate::config::program::{dataset, read_base};
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
+use crate::config::task::{LearnerKind, TrainingTask};
 use crate::console::usage;
 use crate::program::check_tensors;
-use crate::script::{ScriptObjective, Session};
+use crate::script::Session;
 
 /// The file of a data directory that has the tensors which only exports need.
 pub(crate) const FIXED_NAME: &str = "fixed.safetensors";
@@ -47,7 +48,7 @@ impl RunArgs {
             ("--shards", self.shards.are_dealt()),
             ("--step", self.step != StepChoice::Auto),
             ("--decay-from", self.decay_from.is_some()),
-            ("this --method", self.method.is_some_and(|method| method != Method::Sparse)),
+            ("this --method", self.method.is_some_and(|method| method != MethodKind::Sparse)),
         ];
         let flag = own.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag));
         if let Some(flag) = flag.or(self.subspace_flag(GradientChoice::Auto)) {
@@ -83,7 +84,7 @@ impl RunArgs {
             model: SCRIPT.into(),
             data: loaded.dataset.name.clone(),
             data_hash: loaded.data_hash.clone(),
-            base_hash: base_hash(&*loaded.task.objective, &loaded.task.base),
+            base_hash: loaded.task.hash_of(&loaded.task.base),
             data_mode: DataMode::Private,
             shards: Shards::Public.to_string(),
             time_limit_ms: self.seconds.map_or(0, |seconds| (1000.0 * seconds).ceil() as u64),
@@ -96,7 +97,7 @@ impl RunArgs {
         let manifest =
             manifest.with_sparse(Sparse { buffers: buffers.len() as u32, monna, ..sparse });
         manifest.check()?;
-        Ok(Prepared::new(manifest, loaded, Shards::Public, Some(Arc::clone(session))))
+        Ok(Prepared::new(manifest, loaded, Shards::Public))
     }
 }
 
@@ -105,8 +106,7 @@ impl Prepared {
     pub(crate) fn for_script(&self, session: &Arc<Session>) -> Result<Prepared> {
         check(session, &self.manifest, &self.task.base)?;
         let loaded = loaded(self.task.base.clone(), String::new(), Some(session));
-        let mut own =
-            Prepared::new(self.manifest.clone(), loaded, self.shards, Some(Arc::clone(session)));
+        let mut own = Prepared::new(self.manifest.clone(), loaded, self.shards);
         own.task.threads = self.task.threads;
         Ok(own)
     }
@@ -121,8 +121,12 @@ pub(super) fn load(file: &RunFile) -> Result<Loaded> {
 
 fn loaded(base: State, data_hash: String, session: Option<&Arc<Session>>) -> Loaded {
     let name = session.and_then(|session| session.description.name.as_deref()).or(Some("model"));
-    let objective = Arc::new(ScriptObjective { tensors: specs(&base), session: session.cloned() });
-    let task = Task { objective, rows: None, population: 1, base, threads: 1 };
+    let task = TrainingTask {
+        base,
+        learner: LearnerKind::Script(session.cloned()),
+        population: 0,
+        threads: 1,
+    };
     Loaded {
         dataset: Arc::new(dataset(name, Vec::new(), [0; 2])),
         data_hash,

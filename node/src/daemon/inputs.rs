@@ -147,7 +147,7 @@ impl Daemon {
             }
             Ok(Request::Founders) => Response::Founders(self.protocol.state().founding().cloned()),
             Ok(Request::Headers { from }) => {
-                Response::Headers(self.protocol.deciding().headers(Height(from)))
+                Response::Headers(self.protocol.deciding().sync.headers(Height(from)))
             }
             Ok(Request::Here { process }) => {
                 self.presence.meet_process(&self.protocol, &mut self.network, node, process)

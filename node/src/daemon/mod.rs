@@ -114,7 +114,6 @@ impl Daemon {
             setup.shards,
             setup.labels,
             setup.on_model,
-            setup.script,
         );
         let compute = compute.with_baseline(setup.baseline);
         let restored = setup.entries.len();
@@ -281,6 +280,7 @@ impl Daemon {
                     Some(measured) => self.on_measured(measured)?,
                     None => return Err(DaemonError::Compute(self.compute.trainer.failure())),
                 },
+                Some(gram) = self.compute.grams.next() => self.feed(Input::Compared(gram))?,
                 event = self.compute.said.next() => self.on_script(event)?,
                 done = self.disk.next() => self.on_disk(done)?,
                 Some(NamedModel { certified, chain, digest }) = self.sync.digests.recv() => {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use rumormill::base::id::NodeId;
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
-use rumormill::learner::Task;
 use rumormill::protocol::Config;
 use rumormill::protocol::message::Refusal;
 use rumormill::run::failure::Baseline;
@@ -16,13 +15,13 @@ use rumormill::run::manifest::Manifest;
 use crate::config::cost::Limits;
 use crate::config::fault::Lab;
 use crate::config::prepared::Prepared;
+use crate::config::task::TrainingTask;
 use crate::daemon::compute::OnModel;
 use crate::daemon::peers::Peering;
 use crate::daemon::report::history::HistoryFiles;
 use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::sync::{Checkpoints, Next};
 use crate::net::NetworkConfig;
-use crate::script::Session;
 use crate::storage::checkpoint::CheckpointDelta;
 use crate::storage::identity::Identity;
 use crate::storage::log::{Logged, Store};
@@ -41,9 +40,7 @@ pub struct Setup {
     /// The node's neighbors.
     pub neighbors: Peering,
     /// What to train on.
-    pub task: Task,
-    /// The script that takes the steps, if the run has scripts.
-    pub script: Option<Arc<Session>>,
+    pub task: TrainingTask,
     /// Whether the node leaves the run when its script does. Otherwise it goes on voting and relaying.
     pub leaves_with_script: bool,
     /// The dataset, for the names of its classes and the unit of its targets.
@@ -110,7 +107,6 @@ impl Setup {
             network,
             neighbors,
             task: prepared.task,
-            script: prepared.script,
             leaves_with_script: false,
             dataset: prepared.dataset,
             on_model: None,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use rumormill::model::params::TensorSpec;
-use rumormill::run::manifest::{BUFFERS_MAX, SPARSE_PARAMETERS_MAX, TENSORS_MAX};
+use rumormill::sparse::settings::{BUFFERS_MAX, SPARSE_PARAMETERS_MAX, TENSORS_MAX};
 use serde::{Deserialize, Serialize};
 
 use crate::program::process::excerpt;

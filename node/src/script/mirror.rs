@@ -14,8 +14,9 @@ const FOLDER_ENTRIES_MAX: usize = 500;
 const ENTRIES_MAX: usize = 5_000;
 
 /// The most bytes of a file that is copied, and of all copies. Checkpoints may be larger, because scripts overwrite them.
-const BYTES_MAX: [u64; 2] = [16 << 20, 256 << 20];
-const CHECKPOINT_BYTES_MAX: [u64; 2] = [2 << 30, 2 << 30];
+const FILE_BYTES_MAX: u64 = 16 << 20;
+const ALL_BYTES_MAX: u64 = 256 << 20;
+const CHECKPOINT_BYTES_MAX: u64 = 2 << 30;
 
 /// Parts of the names of checkpoints.
 const CHECKPOINTS: [&str; 5] = [".pt", ".safetensors", "ckpt", "checkpoint", "model"];
@@ -38,7 +39,8 @@ pub(super) fn make(folder: &Path, root: &Path, own: &Path) -> io::Result<PathBuf
         let (path, Ok(about)) = (entry.path(), entry.metadata()) else { continue };
         let name = entry.file_name().to_string_lossy().into_owned();
         let is_checkpoint = CHECKPOINTS.iter().any(|part| name.contains(part));
-        let [each, all] = if is_checkpoint { CHECKPOINT_BYTES_MAX } else { BYTES_MAX };
+        let [each, all] =
+            if is_checkpoint { [CHECKPOINT_BYTES_MAX; 2] } else { [FILE_BYTES_MAX, ALL_BYTES_MAX] };
         let copied_bytes = &mut bytes[usize::from(is_checkpoint)];
         let is_foreign = name.starts_with('.') || about.dev() != device;
         if about.is_dir()

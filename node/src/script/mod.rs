@@ -1,18 +1,15 @@
 //! Training scripts that keep their own loop, optimizer and data. `node/docs/reference/program-protocols.md` has what node and script say to each other.
 //!
 //! `process` starts the scripts of this machine. It gives them the Python `package` that hooks into their optimizers, and all but
-//! the first a `mirror` of the working directory. A `session` exchanges `message`s and weights with one script. `objective` stands
-//! for a script's model where the node wants one.
+//! the first a `mirror` of the working directory. A `session` exchanges `message`s and weights with one script.
 
 pub mod message;
 #[cfg(unix)]
 mod mirror;
-mod objective;
 #[cfg(unix)]
 mod package;
 #[cfg(unix)]
 pub(crate) mod process;
 mod session;
 
-pub use objective::ScriptObjective;
 pub use session::Session;

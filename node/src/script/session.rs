@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use super::message::{Description, LINE_LEN_MAX, Order, Said};
 use crate::program::new_file;
 
-/// Bytes that a node needs per parameter: the agreed model, the rest and the file take four each, and records the others.
+/// Bytes that a node needs per parameter: the agreed model, the residual and the file take four each, and records the others.
 const BYTES_PER_PARAMETER: usize = 14;
 
 /// Bytes of shared memory that are left to the workers of data loaders.
@@ -31,8 +31,6 @@ pub struct Session {
     file: File,
     orders: Mutex<Box<dyn Write + Send>>,
     said: Mutex<Option<mpsc::Receiver<Said>>>,
-    /// Its last training loss. It is NaN until one is known.
-    loss: Mutex<f64>,
     failure: Arc<OnceLock<String>>,
     /// Whether it needs the node no more: it has the last model, or has left.
     is_released: Arc<AtomicBool>,
@@ -98,7 +96,6 @@ impl Session {
             file,
             orders: Mutex::new(Box::new(to)),
             said: Mutex::new(Some(said)),
-            loss: Mutex::new(f64::NAN),
             failure: Arc::default(),
             is_released: Arc::default(),
         };
@@ -147,16 +144,6 @@ impl Session {
         let mut values = vec![0.0; self.description.dim()];
         self.file_at(0)?.read_exact(bytemuck::cast_slice_mut(&mut values))?;
         Ok(values)
-    }
-
-    /// The script's last training loss, or NaN.
-    pub fn loss(&self) -> f64 {
-        *self.loss.lock()
-    }
-
-    /// Notes the script's training loss.
-    pub fn set_loss(&self, loss: f64) {
-        *self.loss.lock() = loss;
     }
 
     /// Notes why the session cannot go on.

@@ -248,8 +248,8 @@ mod tests {
     use rumormill::consensus::simplex::{Ballot, VoteKind, VoteSignature};
 
     fn said(height: u64) -> Entry {
-        let seal = VoteSignature { model: None, signature: Signature([1; 64]) };
-        Entry::Broadcast { height, ballot: Ballot { view: 1, kind: VoteKind::Skip, seal } }
+        let signature = VoteSignature { model: None, signature: Signature([1; 64]) };
+        Entry::Broadcast { height, ballot: Ballot { view: 1, kind: VoteKind::Skip, signature } }
     }
 
     #[tokio::test]

@@ -30,7 +30,8 @@ const FEW_NEIGHBORS: usize = 4;
 const BATCH_BYTES: usize = 64 << 10;
 
 /// The shortest and the longest time between two looks at downloads that do not move.
-const TICKS: [Time; 2] = [Time::from_millis(50), Time::from_millis(5_000)];
+const TICK_MIN: Time = Time::from_millis(50);
+const TICK_MAX: Time = Time::from_millis(5_000);
 
 /// The blobs that are on their way to this node, and what its neighbors hold of them.
 #[derive(Default)]
@@ -56,7 +57,7 @@ impl Blobs {
     /// Takes a neighbor that has greeted, and tells it which blobs of the open heights are here.
     pub(super) fn connect(&mut self, deciding: &Deciding, peer: NodeId, out: &mut Vec<Output>) {
         self.holders.entry(peer).or_default();
-        self.answer(deciding, peer, &deciding.open_blobs(), out);
+        self.answer(deciding, peer, &deciding.blobs.since(deciding.certified()), out);
     }
 
     pub(super) fn disconnect(&mut self, peer: &NodeId) {
@@ -75,7 +76,7 @@ impl Blobs {
 
     /// Whether blobs are on their way, and arriving.
     pub(super) fn is_moving(&self, now: Time) -> bool {
-        !self.downloads.is_empty() && now.since(self.moved_at) < TICKS[1]
+        !self.downloads.is_empty() && now.since(self.moved_at) < TICK_MAX
     }
 
     /// The time from the first news of a recent blob to its last piece, in seconds. `None` if it was not downloaded.
@@ -113,7 +114,7 @@ impl Blobs {
         let mut have = Vec::new();
         for id in ids.iter().take(BLOBS_MAX) {
             match self.downloads.get(id) {
-                _ if deciding.blob(id).is_some() || self.lending.get(id).is_some() => {
+                _ if deciding.blobs.get(id).is_some() || self.lending.get(id).is_some() => {
                     have.push((*id, Vec::new()))
                 }
                 Some(download) => have.extend(download.bitmap().map(|pieces| (*id, pieces))),
@@ -138,12 +139,12 @@ impl Blobs {
     ) {
         let (mut room, mut missing) = (WINDOW_MAX, Vec::new());
         for (id, indices) in wanted.into_iter().take(BLOBS_MAX) {
-            let whole = deciding.blob(&id).or_else(|| self.lending.get(&id)).cloned();
+            let whole = deciding.blobs.get(&id).or_else(|| self.lending.get(&id)).cloned();
             if whole.is_none() && !self.downloads.contains_key(&id) {
                 missing.push(id);
             }
             for index in indices.into_iter().take(room / id.piece_len()) {
-                let partial = || self.downloads.get(&id)?.piece(index).cloned();
+                let partial = || self.downloads.get(&id)?.pieces.piece(index);
                 let Some(piece) = whole.as_ref().map_or_else(partial, |blob| blob.piece(index))
                 else {
                     continue;
@@ -158,10 +159,11 @@ impl Blobs {
     }
 
     fn on_piece(&mut self, from: NodeId, piece: Piece, now: Time) -> Result<Option<Blob>, Offence> {
-        let (id, index) = (piece.id, piece.index);
-        let download = self.downloads.get_mut(&id).filter(|download| download.lacks(index));
+        let (id, index, len) = (piece.id, piece.index, piece.bytes.len());
+        let mut download =
+            self.downloads.get_mut(&id).filter(|download| download.pieces.lacks(index));
         self.has_news = true;
-        if download.is_some() && !piece.is_valid() {
+        if download.as_mut().is_some_and(|download| !download.pieces.add(piece)) {
             self.holders.entry(from).or_default().distrust();
             return Err(Offence::InvalidStatement(
                 "a piece of a record does not fit its hash".into(),
@@ -169,11 +171,12 @@ impl Blobs {
         }
         self.holders.entry(from).or_default().delivered(id, index, now);
         let Some(download) = download else {
-            self.stats.duplicates += piece.bytes.len() as u64;
+            self.stats.duplicates += len as u64;
             return Ok(None);
         };
         self.moved_at = now;
-        let Some(blob) = download.add(piece) else { return Ok(None) };
+        download.unannounced += len;
+        let Some(blob) = download.pieces.take_whole() else { return Ok(None) };
         self.took_s.insert(id, now.since(download.since).as_secs_f64());
         if self.took_s.len() > 2 * BLOBS_MAX {
             self.took_s.pop_first();
@@ -206,7 +209,7 @@ impl Blobs {
         now: Time,
         out: &mut Vec<Output>,
     ) {
-        let wanted = deciding.lacking_blobs();
+        let wanted = deciding.lacking_blobs(&run.rules);
         self.downloads.retain(|id, _| wanted.contains(id));
         let mut is_due = self.tick.is_some_and(|tick| tick <= now);
         for id in wanted {
@@ -240,7 +243,7 @@ impl Blobs {
         if is_due {
             self.search(out);
         }
-        let tick = now + Time(now.since(self.moved_at).0 / 2).clamp(TICKS[0], TICKS[1]);
+        let tick = now + Time(now.since(self.moved_at).0 / 2).clamp(TICK_MIN, TICK_MAX);
         self.tick = Some(self.tick.filter(|_| !is_due).map_or(tick, |before| before.min(tick)));
     }
 
@@ -270,7 +273,7 @@ impl Blobs {
                     let is_free = asked
                         .get(&(*id, index))
                         .is_none_or(|since| overdue.is_some_and(|after| now.since(*since) > after));
-                    if is_free && download.lacks(index) && holder.has(id, index) {
+                    if is_free && download.pieces.lacks(index) && holder.has(id, index) {
                         holder.ask(*id, index, now);
                         asked.insert((*id, index), now);
                         indices.push(index);

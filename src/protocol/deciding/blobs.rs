@@ -3,124 +3,100 @@
 //! Segments spread at once, but one counts only with its blob. A leader proposes only blobs that it holds, and a voter votes only
 //! for those. So a decided blob has an honest holder, and a withheld one never counts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::Rules;
-use super::super::run_state::HeightSettings;
-use super::{Deciding, HeightState};
+use super::super::agreed::HeightSettings;
+use super::super::run_state::RunState;
+use super::heights::HeightState;
 use crate::base::id::Origin;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::block::Proposal;
 use crate::consensus::ledger::Ledger;
-use crate::sparse::monna::COMPARED_MIN;
 
 /// Number of heights whose blobs stay in memory beyond those that may be taken back. Checkpoints are made a little later.
 const SPARE_HEIGHTS: u64 = 1;
 
-impl Deciding {
+/// The blobs of the open heights, and of those that may be taken back.
+#[derive(Default)]
+pub(in crate::protocol) struct BlobStore {
+    held: BTreeMap<BlobId, Blob>,
+    /// The blobs before a snapshot that may be taken back, and are not here yet.
+    past: BTreeSet<BlobId>,
+}
+
+impl BlobStore {
     /// A blob of an open height or of one of the last, if it is here.
-    pub(in crate::protocol) fn blob(&self, id: &BlobId) -> Option<&Blob> {
-        self.blobs.get(id)
+    pub(in crate::protocol) fn get(&self, id: &BlobId) -> Option<&Blob> {
+        self.held.get(id)
     }
 
-    /// The blobs of the open heights that are here.
-    pub(in crate::protocol) fn open_blobs(&self) -> Vec<BlobId> {
-        self.blobs.keys().rev().take_while(|id| id.height >= self.certified()).copied().collect()
+    /// The blobs that are here, from this height on.
+    pub(in crate::protocol) fn since(&self, height: u64) -> Vec<BlobId> {
+        self.held.keys().rev().take_while(|id| id.height >= height).copied().collect()
     }
 
     /// Keeps a blob.
-    pub(in crate::protocol) fn store(&mut self, blob: Blob) {
-        self.past_blobs.remove(&blob.id());
-        self.blobs.insert(blob.id(), blob);
+    pub(in crate::protocol) fn insert(&mut self, blob: Blob) {
+        self.past.remove(&blob.id());
+        self.held.insert(blob.id(), blob);
     }
 
-    /// Keeps the lacking blobs that `load` has.
-    pub(in crate::protocol) fn load_blobs(&mut self, load: &dyn Fn(&BlobId) -> Option<Blob>) {
-        self.lacking_blobs().iter().filter_map(load).for_each(|blob| self.store(blob));
+    /// Notes that the history begins with a snapshot of this state.
+    pub(super) fn begin_after(&mut self, rules: &Rules, state: &RunState) {
+        let heights = state.certified().saturating_sub(rules.revocable())..state.certified();
+        self.past = heights.flat_map(|height| rules.method.applied_blobs(state, height)).collect();
     }
 
-    /// Whether the lowest open height came as history, and lacks blobs.
-    pub fn awaits_blobs(&self) -> bool {
-        self.heights.get(&self.certified()).is_some_and(|state| state.agreement.is_adopted)
+    /// Whether blobs are missing that a rollback or the end of the run may take back.
+    pub(super) fn lacks_past(&self) -> bool {
+        !self.past.is_empty()
     }
 
-    pub(super) fn forget_blobs(&mut self, rules: &Rules) {
-        let height = self.certified().saturating_sub(rules.revocable() + SPARE_HEIGHTS);
-        self.blobs = self.blobs.split_off(&BlobId { height, len: 0, root: [0; 32] });
+    /// Drops the blobs that are no longer needed after this number of certified heights.
+    pub(super) fn forget(&mut self, rules: &Rules, certified: u64) {
+        let height = certified.saturating_sub(rules.revocable() + SPARE_HEIGHTS);
+        self.held = self.held.split_off(&BlobId { height, len: 0, root: [0; 32] });
     }
 
-    /// The blobs that this node needs, and does not hold.
-    pub(in crate::protocol) fn lacking_blobs(&self) -> BTreeSet<BlobId> {
-        let states = self.open().filter_map(|height| self.heights.get(&height));
-        let named = states.flat_map(|state| {
-            let ledgers = state.agreement.backed.values().chain([&state.ledger]);
-            ledgers.flat_map(|ledger| state.settings.blobs(ledger).map(|(_, id)| id))
+    /// The blobs that this node needs with these open heights, and does not hold.
+    pub(super) fn lacking<'a>(
+        &self,
+        rules: &Rules,
+        open: impl Iterator<Item = &'a HeightState>,
+    ) -> BTreeSet<BlobId> {
+        let named = open.flat_map(|height| {
+            let ledgers = height.agreement.backed().chain([&height.ledger]);
+            ledgers.flat_map(|ledger| rules.method.blobs(&height.settings, ledger))
         });
-        named
-            .filter(|id| !self.blobs.contains_key(id))
-            .chain(self.past_blobs.iter().copied())
-            .collect()
+        let lacking = named.map(|(_, id)| id).filter(|id| !self.held.contains_key(id));
+        lacking.chain(self.past.iter().copied()).collect()
     }
 
-    /// Whether the voters have decided a height, even if its blobs are not here yet.
-    pub(in crate::protocol) fn is_decided(&self, height: u64) -> bool {
-        height < self.certified()
-            || self.decision(height).is_some_and(|decision| decision.decided().is_some())
-    }
-
-    /// Whether all blobs are here that a set counts.
-    pub(super) fn holds_blobs(
+    /// The blobs that a proposal counts, if all are here. A part of a segment names none.
+    pub(super) fn counted(
         &self,
+        rules: &Rules,
         settings: &HeightSettings,
         ledger: &Ledger,
-        set: &Proposal,
-    ) -> bool {
-        counted(settings, ledger, set).all(|id| self.blobs.contains_key(&id))
-    }
-
-    /// Whether a decided set can be applied: with its own blobs, and with those of the heights that it may take back.
-    pub(super) fn can_apply(
-        &self,
-        settings: &HeightSettings,
-        ledger: &Ledger,
-        set: &Proposal,
-    ) -> bool {
-        self.past_blobs.is_empty() && self.holds_blobs(settings, ledger, set)
+        proposal: &Proposal,
+    ) -> Option<Vec<BlobId>> {
+        let counts = |origin: Origin| {
+            proposal.lens.get(origin.index()) == Some(&(ledger.len_of(origin) as u32))
+        };
+        let named = rules.method.blobs(settings, ledger).into_iter();
+        let counted = named.filter(|(origin, _)| counts(*origin));
+        counted.map(|(_, id)| self.held.contains_key(&id).then_some(id)).collect()
     }
 
     /// The ledger of a height, without the segments whose blobs are not here.
-    pub(super) fn available(&self, state: &HeightState) -> Ledger {
-        let mut ledger = state.ledger.clone();
-        for (origin, _) in
-            state.settings.blobs(&state.ledger).filter(|(_, id)| !self.blobs.contains_key(id))
-        {
-            ledger.set_certified(origin, None);
+    pub(super) fn available(&self, rules: &Rules, height: &HeightState) -> Ledger {
+        let mut ledger = height.ledger.clone();
+        for (origin, id) in rules.method.blobs(&height.settings, &height.ledger) {
+            if !self.held.contains_key(&id) {
+                ledger.set_certified(origin, None);
+            }
         }
         ledger
     }
-
-    /// Whether a set has two thirds of the records that this node expects, or of those that it holds once it has waited. Otherwise, a
-    /// Byzantine leader could leave out honest records until its accomplices are the majority.
-    pub(super) fn is_fair(&self, state: &HeightState, set: &Proposal) -> bool {
-        let Some(round) = &state.settings.sparse else { return true };
-        let is_enough =
-            |all: usize| 3 * counted(&state.settings, &state.ledger, set).count() >= 2 * all;
-        let expected = round.senders.iter().filter(|origin| self.state.was_seen(**origin)).count();
-        let held =
-            state.settings.blobs(&state.ledger).filter(|(_, id)| self.blobs.contains_key(id));
-        expected < COMPARED_MIN
-            || is_enough(expected)
-            || (state.complete_at.is_some() && is_enough(held.count()))
-    }
-}
-
-/// The blobs that a set counts. A part of a segment names none.
-fn counted<'a>(
-    settings: &'a HeightSettings,
-    ledger: &'a Ledger,
-    set: &'a Proposal,
-) -> impl Iterator<Item = BlobId> + 'a {
-    let counts =
-        |origin: Origin| set.lens.get(origin.index()) == Some(&(ledger.len_of(origin) as u32));
-    settings.blobs(ledger).filter(move |(origin, _)| counts(*origin)).map(|(_, id)| id)
 }

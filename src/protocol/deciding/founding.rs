@@ -1,11 +1,9 @@
 //! How a run starts whose manifest does not name its founders.
 
-use std::sync::Arc;
-
 use super::super::run::Run;
 use super::super::run_state::RunState;
 use super::super::{Entry, Output};
-use super::Deciding;
+use super::{Chain, Deciding};
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::consensus::genesis::{Founding, PRESENT_MAX, Presence};
@@ -47,9 +45,9 @@ impl Deciding {
         if self.gathering.take().is_some() {
             rules.genesis_id = Founding::id(&rules.id, &founding.founders);
             let state = RunState::first(rules, &founding.founders, Some(founding.clone()));
-            self.state = Arc::new(state);
+            self.chain = Chain::new(state);
             out.push(Output::Record(Entry::Founded(founding)));
-            self.open_heights(rules);
+            self.heights.follow(rules, &self.chain);
         }
         true
     }
@@ -73,9 +71,14 @@ impl Deciding {
 
     /// How the run has started, if it has.
     pub(in crate::protocol) fn start(&self, run: &Run) -> Option<Start> {
-        let roster = self.state.roster();
+        let roster = self.state().roster();
         let creator = *roster.id(Origin(0))?;
         Some(Start { genesis_id: run.rules.genesis_id, creator, members: roster.len() as u16 })
+    }
+
+    /// The number of nodes that are present, and the number that is needed, while the run gathers its founders.
+    pub fn gathering(&self, now: Time) -> Option<(usize, usize)> {
+        self.gathering.as_ref().map(|gathering| (gathering.present(now).len(), gathering.minimum()))
     }
 
     /// What this node tells neighbors while it waits for the founders.

@@ -1,244 +1,82 @@
-//! Certified heights: how a decision takes effect, and what other nodes get of it.
+//! Certified heights: how a decision takes effect, and how history and snapshots stand in for decisions.
 
 use std::sync::Arc;
 
 use super::super::run::Run;
-use super::super::run_state::{self, RunState, Verdicts};
+use super::super::run_state::{RunState, Snapshot};
 use super::super::{Entry, Event, Offence, Output, Rules};
-use super::{Agreement, Decided, Deciding, HeightState};
-use crate::base::id::{Height, NodeId, Origin};
-use crate::base::keys::Signature;
+use super::agreement::Agreement;
+use super::{Chain, Deciding, Heights, StateSync};
+use crate::base::id::{Height, Origin};
 use crate::base::time::Time;
-use crate::consensus::block::{
-    CertifiedBlock, CertifiedSegment, ControlKey, Proposal, VerifiedHeight,
-};
-use crate::consensus::ledger::{Ledger, Segment, counts_of_prefix};
-use crate::consensus::simplex::{Decision, Question, View};
-use crate::subspace::round::RoundUpdate;
-
-/// Number of heights between records and their audit. At height `h`, height `h − 2` is certified at every node.
-pub(in crate::protocol) const AUDIT_LAG: u64 = 2;
-
-/// Maximum time with which a view counts in the mean time of views, in seconds. A node may hear of a decision long
-/// after it was made.
-const VIEW_S_MAX: f64 = 60.0;
-
-/// The signature of records that only a certificate covers.
-pub(in crate::protocol) const UNSIGNED: Signature = Signature([0; 64]);
+use crate::consensus::blob::BlobId;
+use crate::consensus::block::{CertifiedBlock, ControlKey, Proposal, VerifiedHeight};
+use crate::consensus::genesis::Founding;
+use crate::consensus::header::Header;
+use crate::consensus::ledger::Ledger;
+use crate::consensus::simplex::{Decision, Question};
 
 impl Deciding {
-    /// The set of the lowest open height, once it is decided and its records are here. Then these are the height's
-    /// records.
-    pub(in crate::protocol) fn decided(&mut self, now: Time) -> Option<Arc<Proposal>> {
-        let began = self.view_began();
-        let lowest = self.certified();
-        let state = self.heights.get(&lowest)?;
-        let decision = state.agreement.decision.as_ref()?;
-        let (_, digest) = decision.decided()?;
-        let set = Arc::clone(decision.value(&digest)?);
-        // Evidence that came since may have removed records that the set counts.
-        let held =
-            || (set.is_held(&state.ledger) && set.fits(&state.ledger)).then_some(&state.ledger);
-        let ledger = state.agreement.backed.get(&digest).or_else(held)?;
-        let ledger = self.can_apply(&state.settings, ledger, &set).then(|| ledger.clone())?;
-        self.heights.get_mut(&lowest)?.ledger = ledger;
-        if let Some((_, since)) = began {
-            let took = now.since(since).as_secs_f64().min(VIEW_S_MAX);
-            self.view_s += (took - self.view_s) / 8.0;
-        }
-        Some(set)
+    /// The blobs of the lowest open height, once it is decided and all that it needs is here.
+    pub(in crate::protocol) fn decided(&self, rules: &Rules) -> Option<Vec<BlobId>> {
+        let lowest = self.lowest().filter(|_| !self.blobs.lacks_past())?;
+        let (block, ledger) = lowest.agreement.decided(&lowest.ledger)?;
+        self.blobs.counted(rules, &lowest.settings, ledger, block)
     }
 
-    /// Makes the records of this set those of the lowest open height, for ever.
-    pub(in crate::protocol) fn settle_on(&mut self, set: &Arc<Proposal>) {
-        let height = self.certified();
-        let state = self.heights.get_mut(&height).expect("only open heights are certified");
-        for index in 0..state.ledger.roster_len() {
-            let (origin, len) = (Origin(index as u16), set.lens[index] as usize);
-            let Some(segment) = state.ledger.segment(origin) else { continue };
-            if segment.bytes.len() > len {
-                // A prefix has no signature of its own. The certificate covers it.
-                let prefix = Segment {
-                    counts: counts_of_prefix(&segment.counts, len),
-                    bytes: segment.bytes[..len].to_vec(),
-                    closed: true,
-                    tag: segment.tag,
-                    signature: UNSIGNED,
-                };
-                state.ledger.set_certified(origin, (len > 0).then_some(prefix));
-            }
+    /// Makes the [decided](Deciding::decided) records those of the lowest open height, for ever. Returns its block.
+    pub(in crate::protocol) fn settle(&mut self, now: Time) -> Arc<Proposal> {
+        let lowest = self.heights.get_mut(self.chain.certified()).expect("it is decided");
+        let (block, ledger) = lowest.agreement.decided(&lowest.ledger).expect("it is decided");
+        let (block, ledger) = (Arc::clone(block), ledger.clone());
+        self.view_time.note(lowest, now);
+        lowest.settle(&block, ledger);
+        if !block.equivocators.is_empty() {
+            self.chain.exclude(&block.equivocators);
         }
-        state.agreement.backed.clear();
-        state.controls.clear();
-        state.certified = Some(Decided { digest: set.digest(), set: Arc::clone(set) });
-        if !set.equivocators.is_empty() {
-            let without = Arc::new(self.state.without(&set.equivocators));
-            self.earlier.insert(height, std::mem::replace(&mut self.state, without));
-        }
+        block
     }
 
-    /// Ends the lowest open height, whose rounds add `updates` to the model, and opens the next one.
+    /// Ends the settled height with the state that follows from its block, and opens the next one.
     pub(in crate::protocol) fn advance(
         &mut self,
         run: &Run,
-        updates: &[(u64, Arc<RoundUpdate>)],
+        block: &Proposal,
+        next: Arc<RunState>,
         out: &mut Vec<Output>,
     ) {
-        let height = self.certified();
-        let (next, verdicts) = self.next_state(run, updates);
-        let set =
-            self.heights[&height].certified.as_ref().map(|certified| Arc::clone(&certified.set));
-        let set = set.expect("the caller has settled on it");
-        self.report(&next, &verdicts, out);
-        self.verdicts.extend(verdicts);
-        self.verdicts.retain(|origin, _| next.failed_audits().contains_key(origin));
-        let before = std::mem::replace(&mut self.state, next);
-        let before = Arc::clone(self.earlier.entry(height).or_insert(before));
-        self.report_members(run, &before, &set, out);
-        self.note_header(&run.rules, &before);
-        out.push(Output::Record(Entry::Certified(self.export(run, height))));
-        out.push(Output::Event(Event::Certified {
-            height: Height(height),
-            view: self.decided_in(height),
-            records: set.len(),
-            digest: self.state.chain(),
-        }));
-        self.forget();
-        self.forget_blobs(&run.rules);
-        self.open_heights(&run.rules);
-        self.wish_to_join(run);
-    }
-
-    /// The state after the lowest open height.
-    fn next_state(
-        &self,
-        run: &Run,
-        updates: &[(u64, Arc<RoundUpdate>)],
-    ) -> (Arc<RunState>, Verdicts) {
-        let height = self.certified();
-        let (rules, cache) = (&run.rules, run.cache.as_ref());
-        let known = self.certified_key(height).filter(|_| cache.is_some());
-        if let (Some(cache), Some(key)) = (cache, &known)
-            && let Some(next) = cache.lock().next_state(height, key)
-        {
-            return next;
+        let (rules, before) = (&run.rules, self.chain.push(next));
+        let (state, height) = (self.chain.state(), before.certified());
+        let has_left =
+            block.controls.iter().any(|control| control.key() == ControlKey::Leave(run.me))
+                && self.origin(&run.me).is_some_and(|me| !state.voters().is_elector(me));
+        if has_left {
+            self.requests.note_left(state.certified());
         }
-        let audits = rules.manifest.subspace.audit_permille > 0;
-        let audited = height.checked_sub(AUDIT_LAG).filter(|_| audits);
-        let certified = self.heights[&height].certified.as_ref().expect("the caller has it");
-        let (next, verdicts) = self.state.next(
-            rules,
-            &run_state::Certified {
-                set: &certified.set,
-                digest: certified.digest,
-                records: self.records(height, None).expect("it is open"),
-                blobs: &self.blobs,
-                updates,
-                audited: audited.and_then(|audited| {
-                    Some((self.certified_digest(audited)?, self.records(audited, None)?))
-                }),
-            },
-        );
-        let next = (Arc::new(next), verdicts);
-        if let (Some(cache), Some(key)) = (cache, known) {
-            cache.lock().remember_state(height, key, next.clone());
-        }
-        next
+        out.extend(news(run, &before, state, block, has_left).into_iter().map(Output::Event));
+        let last = self.heights.get(height).expect("it is settled");
+        self.sync.note(rules, &self.chain, &before, last);
+        let certified = last.export(run.cache.as_ref());
+        let (view, records, digest) = (certified.view, block.len(), state.chain());
+        out.push(Output::Record(Entry::Certified(certified)));
+        out.push(Output::Event(Event::Certified { height: Height(height), view, records, digest }));
+        self.heights.forget(self.chain.oldest());
+        self.heights.follow(rules, &self.chain);
+        self.blobs.forget(rules, height + 1);
+        self.ask_to_join(run);
     }
 
     /// What determines everything that follows from a certified height: the history before it, and what was decided.
     pub(in crate::protocol) fn certified_key(&self, height: u64) -> Option<[u8; 64]> {
         let digest = self.certified_digest(height)?;
-        let chain = self.chain_after(Height(height))?;
+        let chain = self.chain.digest_after(Height(height))?;
         let mut key = [0; 64];
         key[..32].copy_from_slice(&chain.0);
         key[32..].copy_from_slice(&digest);
         Some(key)
     }
 
-    /// Reports who is excluded or suspected in the next state.
-    fn report(&self, next: &RunState, verdicts: &Verdicts, out: &mut Vec<Output>) {
-        let from = Height(self.certified() + 2);
-        let id = |origin: &Origin| next.roster().id(*origin).copied();
-        for (origin, score) in verdicts {
-            let origin = id(origin).unwrap_or(NodeId([0; 32]));
-            out.push(Output::Event(Event::Convicted { origin, from, score: *score }));
-        }
-        if self.certified() > 0 && self.state.suspected() != next.suspected() {
-            let origins = next.suspected().iter().filter_map(id).collect();
-            out.push(Output::Event(Event::Suspected { origins, from }));
-        }
-    }
-
-    /// Reports who joined, left or votes now.
-    fn report_members(
-        &mut self,
-        run: &Run,
-        before: &RunState,
-        set: &Proposal,
-        out: &mut Vec<Output>,
-    ) {
-        let me = self.origin(&run.me);
-        if me.is_some() && before.roster().origin(&run.me).is_none() {
-            let height = Height(self.certified() + 1);
-            out.push(Output::Event(Event::Joined { height }));
-        }
-        for id in self.state.voters().tickets().keys().filter(|_| !set.controls.is_empty()) {
-            if before.roster().origin(id).is_some() && self.origin(id).is_none() {
-                out.push(Output::Event(Event::Removed(*id)));
-            }
-        }
-        let has_left =
-            set.controls.iter().any(|control| control.key() == ControlKey::Leave(run.me));
-        if has_left && me.is_some_and(|me| !self.state.voters().is_elector(me)) {
-            self.wishes.note_left(self.certified());
-            out.push(Output::Event(Event::Left));
-        }
-        if !self.state.voters().are_voting(before.voters()) {
-            let voters = self.state.voting().into_iter().map(|(_, id)| id).collect();
-            out.push(Output::Event(Event::Elected { voters }));
-        }
-    }
-
-    /// The view in which a certified height was decided.
-    fn decided_in(&self, height: u64) -> View {
-        self.decision(height).and_then(Decision::decided).map_or(0, |(view, _)| view)
-    }
-
-    /// A certified height in the form that other nodes need.
-    fn export(&self, run: &Run, height: u64) -> CertifiedBlock {
-        let state = &self.heights[&height];
-        let Decided { set, digest } = state.certified.as_ref().expect("only certified heights");
-        let segments = || {
-            let segments = (0..state.ledger.roster_len() as u16).filter_map(|origin| {
-                let segment = state.ledger.segment(Origin(origin))?;
-                (!segment.bytes.is_empty()).then(|| CertifiedSegment {
-                    origin,
-                    tag: segment.tag,
-                    counts: segment.counts.clone(),
-                    bytes: segment.bytes.clone(),
-                })
-            });
-            segments.collect()
-        };
-        let decision = state.agreement.decision.as_ref().expect("a certified height was decided");
-        CertifiedBlock {
-            height,
-            segments: match &run.cache {
-                Some(cache) => cache.lock().export(height, *digest, segments),
-                None => Arc::new(segments()),
-            },
-            equivocators: set.equivocators.iter().map(|origin| origin.0).collect(),
-            controls: set.controls.clone(),
-            clock: set.clock,
-            voters: set.voters,
-            view: self.decided_in(height),
-            finals: decision.finals().map(|(origin, seal)| (origin.0, seal)).collect(),
-        }
-    }
-
-    /// Takes the records of the lowest open height from history. Returns `None` for any other height, and if blobs
-    /// are missing. Then the height is [decided](Deciding::decided) when they are here.
+    /// Takes the decision on the lowest open height from history. Returns `false` for any other height.
     ///
     /// # Errors
     /// Its voters have not signed it, or it does not follow from the heights before.
@@ -246,59 +84,86 @@ impl Deciding {
         &mut self,
         rules: &Rules,
         certified: &CertifiedBlock,
-    ) -> Result<Option<Arc<Proposal>>, Offence> {
-        let height = certified.height;
-        if !self.is_started() || height != self.certified() || !self.heights.contains_key(&height) {
-            return Ok(None);
-        }
-        let chain = self.state.chain();
+    ) -> Result<bool, Offence> {
+        let (state, height) = (self.chain.state(), certified.height);
+        let Some(lowest) = self.heights.get_mut(height).filter(|_| height == state.certified())
+        else {
+            return Ok(false);
+        };
+        let chain = state.chain();
         let question = Question { run: &rules.genesis_id, height: Height(height), chain: &chain };
-        let electorate = self.state.electorate(rules);
-        let (roster, limits) = (self.state.roster(), rules.limits());
-        let VerifiedHeight { mut ledger, set, finals } = certified
+        let electorate = state.electorate(rules);
+        let (roster, limits) = (state.roster(), rules.shape.limits);
+        let VerifiedHeight { mut ledger, proposal, finals } = certified
             .check(&question, rules.scheme, roster, &electorate, limits)
             .map_err(|error| Offence::FalseHistory(error.to_string()))?;
-        if !self.state.is_lawful(rules, &set) {
+        if !state.is_lawful(rules, &proposal) {
             let problem =
                 format!("height {height} has members or voters that the run does not admit");
             return Err(Offence::FalseHistory(problem));
         }
-        let set = Arc::new(set);
-        let mut decision = Decision::new(electorate.voters, electorate.quorum);
-        decision.decide(certified.view, set.digest(), Arc::clone(&set), finals);
-        let can_apply = self.can_apply(&self.heights[&height].settings, &ledger, &set);
-        let held: &mut HeightState = self.heights.get_mut(&height).expect("looked up above");
-        keep_signatures(&held.ledger, &mut ledger);
-        held.agreement = Agreement { decision: Some(decision), ..Agreement::default() };
-        if can_apply {
-            held.ledger = ledger;
-        } else {
-            // Its segments have no signatures, so neighbors must not get them.
-            held.agreement.backed.insert(set.digest(), ledger);
-            (held.agreement.is_adopted, held.agreement.is_mute) = (true, true);
-        }
-        Ok(can_apply.then_some(set))
+        let (mut decision, digest) =
+            (Decision::new(electorate.voters, electorate.quorum), proposal.digest());
+        decision.decide(certified.view, digest, Arc::new(proposal), finals);
+        keep_signatures(&lowest.ledger, &mut ledger);
+        lowest.agreement = Agreement::adopted(decision, digest, ledger);
+        Ok(true)
     }
 
-    /// Begins with the last heights before a snapshot.
-    pub(super) fn take_past(
+    /// Begins with a snapshot, before anything else is restored.
+    pub(in crate::protocol) fn build_on(
         &mut self,
-        rules: &Rules,
-        heights: &[CertifiedBlock],
-    ) -> Result<(), String> {
-        for certified in heights {
-            let height = certified.height;
-            let settings = self.state.settings(rules, height);
-            let settings = Arc::new(settings.ok_or("what a height follows from is missing")?);
-            let opened = certified.open(settings.roster_len, settings.limits);
-            let (ledger, set) = opened.map_err(|error| error.to_string())?;
-            let certified = Some(Decided { digest: set.digest(), set: Arc::new(set) });
-            let agreement = Agreement::default();
-            let state = HeightState { ledger, certified, agreement, ..HeightState::new(settings) };
-            self.heights.insert(height, state);
+        rules: &mut Rules,
+        snapshot: Snapshot,
+        handovers: Vec<Header>,
+    ) -> Result<(), Offence> {
+        let refused = |problem: &str| Offence::FalseHistory(format!("a snapshot: {problem}"));
+        if self.certified() > 0 {
+            return Err(refused("it is not at the beginning"));
         }
+        snapshot.check(rules).map_err(refused)?;
+        let Snapshot { state, heights } = snapshot;
+        if let Some(founding) = state.founding() {
+            rules.genesis_id = Founding::id(&rules.id, &founding.founders);
+        }
+        self.heights =
+            Heights::before(rules, &state, &heights).map_err(|problem| refused(&problem))?;
+        self.blobs.begin_after(rules, &state);
+        (self.gathering, self.chain, self.sync) =
+            (None, Chain::new(state), StateSync::after(handovers));
+        self.heights.follow(rules, &self.chain);
         Ok(())
     }
+}
+
+/// Who has lost weight, joined, left or votes after a block.
+fn news(
+    run: &Run,
+    before: &RunState,
+    state: &RunState,
+    block: &Proposal,
+    has_left: bool,
+) -> Vec<Event> {
+    let (mut news, from) = (Vec::new(), Height(state.certified() + 1));
+    if before.certified() > 0 && before.suspected() != state.suspected() {
+        let origins = state.suspected().iter().filter_map(|origin| state.roster().id(*origin));
+        news.push(Event::Suspected { origins: origins.copied().collect(), from });
+    }
+    let is_in = |state: &RunState, id| state.roster().origin(id).is_some();
+    if is_in(state, &run.me) && !is_in(before, &run.me) {
+        news.push(Event::Joined { height: from });
+    }
+    let known = state.voters().tickets().keys().filter(|_| !block.controls.is_empty());
+    news.extend(
+        known.filter(|id| is_in(before, id) && !is_in(state, id)).map(|id| Event::Removed(*id)),
+    );
+    news.extend(has_left.then_some(Event::Left));
+    if !state.voters().are_voting(before.voters()) {
+        news.push(Event::Elected {
+            voters: state.voting().into_iter().map(|(_, id)| id).collect(),
+        });
+    }
+    news
 }
 
 /// Copies origins' signatures to certified records, where this node holds the same records. So neighbors that are

@@ -1,128 +1,66 @@
 //! Deciding: which records count, and the state of the run that follows.
 //!
-//! This part has the records of the open heights and of the last certified ones. `founding` names the first members.
-//! `voting` decides on one height after another, and `history` makes each decision final. `joining` and `leaving` have this
-//! node's own requests, and `state_sync` leads a node that is far behind to the newest model. `blobs` keeps the
-//! large records.
+//! [`Deciding`] routes between parts that own their state. `chain` has the states of the run, and `heights` the records and the
+//! `agreement` of each height. `blobs` keeps the large records, `requests` has what this node asks of the voters, and `state_sync` leads
+//! a node that is far behind to the newest model.
+//!
+//! Statements enter a height through its `intake`, and `voting` casts this node's votes. `founding` names the first members, and
+//! `history` makes each decision final.
 
+mod agreement;
 mod blobs;
+mod chain;
 mod founding;
+mod heights;
 mod history;
-mod joining;
-mod leaving;
-mod records;
-mod restore;
+mod intake;
+mod requests;
 mod state_sync;
+#[cfg(test)]
+pub(super) mod tests;
 mod voting;
 
-pub(super) use history::{AUDIT_LAG, UNSIGNED};
-pub(super) use joining::STRANGERS_PASSED;
-pub(super) use records::{Statement, Taken};
-pub use state_sync::CatchUp;
+pub use chain::Chain;
+pub(super) use heights::UNSIGNED;
+pub(super) use intake::{HeardBallot, Statement, Taken};
 pub(super) use state_sync::Followed;
-pub(super) use voting::{HeardBallot, Situation};
+pub use state_sync::{CatchUp, StateSync};
+pub(super) use voting::Situation;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::run_state::{HeightSettings, OwnRecords, Records, RunState, Snapshot};
-use super::{KEPT_HEIGHTS, OPEN_HEIGHTS, Rules, SPARE_HEIGHTS, Stats};
+use super::agreed::HeightSettings;
+use super::run::Run;
+use super::run_state::RunState;
+use super::{Output, Rules, Stats};
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
-use crate::consensus::blob::{Blob, BlobId};
-use crate::consensus::block::{
-    CertifiedBlock, ChainDigest, Control, ControlKey, Proposal, SetDigest,
-};
+use crate::consensus::blob::BlobId;
+use crate::consensus::block::{Control, ControlKey, Proposal, ProposalDigest};
 use crate::consensus::genesis::Gathering;
 use crate::consensus::ledger::Ledger;
-use crate::consensus::simplex::{Broadcast, Decision, View};
+use crate::consensus::simplex::{Broadcast, Decision};
 use crate::run::manifest::Founders;
-use crate::subspace::audit::Score;
-use joining::MembershipRequests;
-use state_sync::StateSync;
+use blobs::BlobStore;
+use heights::{HeightState, Heights};
+use intake::Intake;
+use requests::Requests;
+use voting::{ViewTime, Voter};
 
 /// What was said and decided so far.
 pub struct Deciding {
     /// The nodes that are present, until the founders are known.
     gathering: Option<Gathering>,
-    /// The state of the run after all certified heights.
-    state: Arc<RunState>,
-    /// The states before it, for snapshots and for neighbors that are a little behind.
-    earlier: BTreeMap<u64, Arc<RunState>>,
-    /// The open heights, and the last certified ones.
-    heights: BTreeMap<u64, HeightState>,
-    /// The blobs of the open heights, and of those that may be taken back.
-    blobs: BTreeMap<BlobId, Blob>,
-    /// The blobs before a snapshot that may be taken back, and are not here yet.
-    past_blobs: BTreeSet<BlobId>,
-    /// Number of heights before the snapshot, if the log began with one.
-    built_on: u64,
-    /// Mean time of the views in which heights were decided, in seconds.
-    view_s: f64,
-    wishes: MembershipRequests,
-    state_sync: StateSync,
-    /// The scores of members that failed the audits, as far as this node has derived them.
-    verdicts: BTreeMap<Origin, Score>,
-    stats: Stats,
-}
-
-/// Everything about one height.
-#[derive(Clone, Debug)]
-struct HeightState {
-    settings: Arc<HeightSettings>,
-    ledger: Ledger,
-    controls: BTreeMap<ControlKey, Control>,
-    agreement: Agreement,
-    certified: Option<Decided>,
-    /// When it was complete here, as far as this node can tell. Then this node adds no more records.
-    complete_at: Option<Time>,
-}
-
-/// The decision on which records of a height count.
-#[derive(Clone, Debug, Default)]
-struct Agreement {
-    /// It begins when all heights before this one are certified.
-    decision: Option<Decision<Arc<Proposal>>>,
-    /// Number of things that were said in it and are in the log.
-    logged: usize,
-    /// When its present view began.
-    view_since: Option<(View, Time)>,
-    /// The records of the sets that this node voted for.
-    backed: BTreeMap<SetDigest, Ledger>,
-    /// A proposed set that counts other records than this node holds. So an origin has contradicted itself.
-    disputed: Option<Disputed>,
-    /// This node has signed ballots that it does not remember. So it signs no more ballots.
-    is_mute: bool,
-    /// The decision came as history, and its blobs are being fetched.
-    is_adopted: bool,
-}
-
-/// What was decided.
-#[derive(Clone, Debug)]
-struct Decided {
-    set: Arc<Proposal>,
-    digest: SetDigest,
-}
-
-/// A proposed set that counts other records than this node holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Disputed {
-    digest: SetDigest,
-    /// The version of the ledger when this was found.
-    version: usize,
-}
-
-impl HeightState {
-    fn new(settings: Arc<HeightSettings>) -> HeightState {
-        HeightState {
-            ledger: Ledger::new(settings.roster_len),
-            settings,
-            controls: BTreeMap::new(),
-            agreement: Agreement::default(),
-            certified: None,
-            complete_at: None,
-        }
-    }
+    /// The states of the run.
+    pub chain: Chain,
+    heights: Heights,
+    pub(super) blobs: BlobStore,
+    pub(super) requests: Requests,
+    /// The headers with which nodes skip ahead.
+    pub sync: StateSync,
+    view_time: ViewTime,
+    pub(super) stats: Stats,
 }
 
 impl Deciding {
@@ -133,76 +71,34 @@ impl Deciding {
                 (Some(Gathering::new(rules.id, usize::from(*minimum))), &[][..])
             }
         };
-        let mut deciding = Deciding {
+        let (chain, mut heights) =
+            (Chain::new(RunState::first(rules, founders, None)), Heights::default());
+        heights.follow(rules, &chain);
+        Deciding {
             gathering,
-            state: Arc::new(RunState::first(rules, founders, None)),
-            earlier: BTreeMap::new(),
-            heights: BTreeMap::new(),
-            blobs: BTreeMap::new(),
-            past_blobs: BTreeSet::new(),
-            built_on: 0,
-            view_s: 0.0,
-            wishes: MembershipRequests::default(),
-            state_sync: StateSync::default(),
-            verdicts: BTreeMap::new(),
+            chain,
+            heights,
+            blobs: BlobStore::default(),
+            requests: Requests::default(),
+            sync: StateSync::default(),
+            view_time: ViewTime::default(),
             stats: Stats::default(),
-        };
-        deciding.open_heights(rules);
-        deciding
-    }
-
-    /// Holds the first state of the run once for all nodes of a process.
-    pub(super) fn share_state(&mut self, cache: &super::Cache) {
-        let mut store = cache.lock();
-        let first = store.first_state.get_or_insert_with(|| Arc::clone(&self.state));
-        if *first == self.state {
-            self.state = Arc::clone(first);
         }
-    }
-
-    /// Makes the states of the heights in which records are taken, and begins the next decision.
-    fn open_heights(&mut self, rules: &Rules) {
-        for height in self.open() {
-            if self.heights.contains_key(&height) {
-                continue;
-            }
-            let Some(settings) = self.state.settings(rules, height) else { break };
-            self.heights.insert(height, HeightState::new(Arc::new(settings)));
-        }
-        let electorate = self.state.electorate(rules);
-        let lowest = self.certified();
-        if let Some(state) = self.heights.get_mut(&lowest)
-            && state.agreement.decision.is_none()
-        {
-            state.agreement.decision = Some(Decision::new(electorate.voters, electorate.quorum));
-        }
-    }
-
-    /// Drops what neither neighbors nor later heights need.
-    fn forget(&mut self) {
-        let oldest = self.oldest();
-        self.heights = self.heights.split_off(&oldest);
-        self.earlier = self.earlier.split_off(&oldest.saturating_sub(SPARE_HEIGHTS));
-    }
-
-    /// The oldest height that is kept for neighbors that are a little behind.
-    pub(super) fn oldest(&self) -> u64 {
-        self.certified().saturating_sub(KEPT_HEIGHTS)
     }
 
     /// The state of the run after all certified heights.
     pub(super) fn state(&self) -> &RunState {
-        &self.state
+        self.chain.state()
     }
 
     /// Number of certified heights. The next height is the lowest open one.
     pub(super) fn certified(&self) -> u64 {
-        self.state.certified()
+        self.chain.certified()
     }
 
-    /// The heights in which records are taken.
-    pub(super) fn open(&self) -> std::ops::Range<u64> {
-        self.certified()..self.certified() + OPEN_HEIGHTS
+    /// The position of a node among all members.
+    pub(super) fn origin(&self, id: &NodeId) -> Option<Origin> {
+        self.chain.origin(id)
     }
 
     /// Whether the founders are known.
@@ -210,100 +106,124 @@ impl Deciding {
         self.gathering.is_none()
     }
 
-    pub(super) fn stats(&self) -> &Stats {
-        &self.stats
+    /// An open height, or one of the last.
+    pub(super) fn height(&self, height: u64) -> Option<&HeightState> {
+        self.heights.get(height)
     }
 
-    /// The settings of an open height, or of one of the last.
+    fn lowest(&self) -> Option<&HeightState> {
+        self.height(self.certified())
+    }
+
     pub(super) fn settings(&self, height: u64) -> Option<&Arc<HeightSettings>> {
-        self.heights.get(&height).map(|state| &state.settings)
+        Some(&self.height(height)?.settings)
     }
 
     pub(super) fn ledger(&self, height: u64) -> Option<&Ledger> {
-        self.heights.get(&height).map(|state| &state.ledger)
-    }
-
-    /// The records of a height that count. `own` are this node's own records, if the ledger does not have all of them.
-    pub(super) fn records<'a>(
-        &'a self,
-        height: u64,
-        own: Option<OwnRecords<'a>>,
-    ) -> Option<Records<'a>> {
-        let HeightState { settings, ledger, certified, .. } = self.heights.get(&height)?;
-        let own = own.filter(|own| certified.is_none() && !own.bytes.is_empty());
-        Some(Records { state: &self.state, settings, ledger, own })
-    }
-
-    /// The digest of what was decided on a height.
-    pub(super) fn certified_digest(&self, height: u64) -> Option<SetDigest> {
-        Some(self.heights.get(&height)?.certified.as_ref()?.digest)
-    }
-
-    /// When a height was complete here, as far as this node can tell.
-    pub(super) fn is_complete(&self, height: u64) -> bool {
-        let state = self.heights.get(&height);
-        state.is_some_and(|state| state.certified.is_some() || state.complete_at.is_some())
-    }
-
-    /// Notes that this node adds no more records to a height.
-    pub(super) fn set_complete(&mut self, height: u64, now: Time) {
-        if let Some(state) = self.heights.get_mut(&height) {
-            state.complete_at = Some(now);
-        }
+        Some(&self.height(height)?.ledger)
     }
 
     pub(super) fn decision(&self, height: u64) -> Option<&Decision<Arc<Proposal>>> {
-        self.heights.get(&height)?.agreement.decision.as_ref()
+        self.height(height)?.agreement.decision()
     }
 
-    pub(super) fn controls(&self, height: u64) -> Option<&BTreeMap<ControlKey, Control>> {
-        self.heights.get(&height).map(|state| &state.controls)
+    /// The digest of what was decided on a height.
+    pub(super) fn certified_digest(&self, height: u64) -> Option<ProposalDigest> {
+        Some(self.height(height)?.certified.as_ref()?.digest)
     }
 
-    /// The position of a node among all members.
-    pub(super) fn origin(&self, id: &NodeId) -> Option<Origin> {
-        self.state.roster().origin(id)
+    /// Whether this node adds no more records to a height.
+    pub(super) fn is_complete(&self, height: u64) -> bool {
+        self.height(height).is_some_and(|own| own.certified.is_some() || own.complete_at.is_some())
     }
 
-    /// The position of a node in the roster of a height.
-    pub(super) fn origin_at(&self, id: &NodeId, settings: &HeightSettings) -> Option<Origin> {
-        self.origin(id).filter(|origin| self.state.has_member(*origin, settings))
+    /// Whether the voters have decided a height, even if its blobs are not here yet.
+    pub(super) fn is_decided(&self, height: u64) -> bool {
+        height < self.certified()
+            || self.decision(height).is_some_and(|decision| decision.decided().is_some())
     }
 
-    /// The digest chain after `certified` heights. `None` if they are not certified yet, or were certified long ago.
-    pub fn chain_after(&self, certified: Height) -> Option<ChainDigest> {
-        if certified.0 == self.certified() {
-            return Some(self.state.chain());
-        }
-        let oldest = self.oldest().saturating_sub(SPARE_HEIGHTS);
-        let known = || self.earlier.values().next().unwrap_or(&self.state);
-        let found = self.earlier.get(&certified.0).map(|state| state.chain());
-        found.or_else(|| known().chain_after(certified.0)).filter(|_| certified.0 >= oldest)
+    /// Whether the lowest open height came as history, and is not certified yet. It waits for its blobs then.
+    pub fn awaits_blobs(&self) -> bool {
+        self.lowest().is_some_and(|lowest| lowest.agreement.is_adopted)
     }
 
-    /// The snapshot after `certified` heights. `heights` must be the last [`Rules::looked_back`] of them, in order.
-    /// Returns `None` if they are not, or if `certified` is too early or too late.
-    pub fn snapshot(
-        &self,
-        rules: &Rules,
-        certified: Height,
-        heights: Vec<CertifiedBlock>,
-    ) -> Option<Snapshot> {
-        let state = match certified.0 == self.certified() {
-            true => &self.state,
-            false => self.earlier.get(&certified.0)?,
+    /// The blobs that this node needs, and does not hold.
+    pub(super) fn lacking_blobs(&self, rules: &Rules) -> BTreeSet<BlobId> {
+        self.blobs.lacking(rules, self.heights.open(&self.chain))
+    }
+
+    /// What takes statements about a height. `None` if it is not open here: the neighbor may be ahead or behind.
+    pub(super) fn intake<'a>(&'a mut self, run: &'a Run, height: u64) -> Option<Intake<'a>> {
+        let height = self.heights.get_mut(height).filter(|own| own.certified.is_none())?;
+        Some(Intake { run, state: self.chain.state(), height, stats: &mut self.stats })
+    }
+
+    /// Casts every vote that is due at the lowest open height. Returns whether there was any.
+    pub(super) fn cast_votes(
+        &mut self,
+        run: &Run,
+        situation: Situation,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        let Deciding { chain, heights, blobs, sync, view_time, stats, .. } = self;
+        let voter = Voter::new(run, chain, blobs, situation, *view_time);
+        let Some((voter, lowest)) = voter.zip(heights.get_mut(chain.certified())) else {
+            return false;
         };
-        Snapshot::new(rules, state, heights)
+        if !voter.may_vote(lowest) || sync.waits(run, chain, lowest, now) {
+            return false;
+        }
+        let votes = voter.cast_votes(lowest, sync.model_of_final(chain), now, out);
+        stats.ballots += votes;
+        votes > 0
     }
 
-    /// Number of heights before the snapshot with which the log began. It is zero without a snapshot.
-    pub fn built_on(&self) -> Height {
-        Height(self.built_on)
+    /// When time alone gives this node something to say in the decision.
+    pub(super) fn view_due(&self, run: &Run, situation: Situation) -> Option<Time> {
+        let voter = Voter::new(run, &self.chain, &self.blobs, situation, self.view_time)?;
+        let lowest = self.lowest().filter(|lowest| voter.may_vote(lowest))?;
+        self.sync.model_due(run, &self.chain, lowest).or_else(|| voter.deadline(lowest))
     }
 
-    /// The number of nodes that are present, and the number that is needed, while the run gathers its founders.
-    pub fn gathering(&self, now: Time) -> Option<(usize, usize)> {
-        self.gathering.as_ref().map(|gathering| (gathering.present(now).len(), gathering.minimum()))
+    /// Gives the leader of the present view its whole time again.
+    pub(super) fn restart_view_clock(&mut self) {
+        if let Some(lowest) = self.heights.get_mut(self.chain.certified()) {
+            lowest.agreement.restart_view_clock();
+        }
+    }
+
+    /// Asks to become a member, if this node is none.
+    pub(super) fn ask_to_join(&mut self, run: &Run) {
+        self.requests.ask_to_join(run, &self.chain, &mut self.heights);
+    }
+
+    /// Asks for this node's revocations, and to give up its vote if it `can_leave`.
+    pub(super) fn make_requests(&mut self, run: &Run, can_leave: bool) {
+        if can_leave {
+            self.requests.ask_to_leave(run, &self.chain, &mut self.heights);
+        }
+        for revocation in self.requests.revocations(&self.chain) {
+            for height in self.chain.open() {
+                self.intake(run, height)
+                    .map(|mut open| open.take_control(Control::Revoke(revocation)));
+            }
+        }
+    }
+
+    /// Whether this node or another one waits to give up its vote.
+    pub(super) fn has_leaving_voter(&self) -> bool {
+        let mut asked = self.heights.open(&self.chain).flat_map(|open| open.controls.keys());
+        self.requests.is_leaving() || asked.any(|key| matches!(key, ControlKey::Leave(_)))
+    }
+
+    /// Whether a node has asked to join, or is a member only from a later height on.
+    pub(super) fn has_newcomer(&self) -> bool {
+        let mut asked = self.heights.open(&self.chain).flat_map(|open| open.controls.keys());
+        let (roster, now) = (self.state().roster(), Some(Height(self.certified())));
+        asked.any(|key| matches!(key, ControlKey::Join(_)))
+            || roster.ids().any(|(origin, _)| roster.from(origin) > now)
     }
 
     /// Whether a member has records in the open heights, or has spoken in the decision under way.
@@ -313,65 +233,20 @@ impl Deciding {
         let speaks =
             |said: &Broadcast| matches!(said, Broadcast::Ballot(voter, _) if *voter == origin);
         let decision = self.decision(self.certified());
-        self.open().any(works)
+        self.chain.open().any(works)
             || decision.is_some_and(|decision| decision.said().iter().any(speaks))
     }
 
-    /// The audit score of every member after the last certified height. An excluded member keeps the score that
-    /// excluded it. `None` if there are too few audits.
-    pub fn audit_scores(&self) -> Vec<Option<Score>> {
-        let mut scores = self.state.audit_scores();
-        for (origin, verdict) in &self.verdicts {
-            if let Some(score) = scores.get_mut(origin.index()) {
-                *score = Some(*verdict);
-            }
-        }
-        scores
-    }
-}
-
-#[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-    use crate::base::keys::Keys;
-    use crate::protocol::Config;
-    use crate::protocol::run::Run;
-    use crate::run::manifest::Manifest;
-
-    /// The view of a node on a run with members 0 to 3, of this number of rounds. Two rounds are a height.
-    pub(in crate::protocol) fn run_of_four(number: u64, rounds: u64) -> Run {
-        let founders = Founders::Members((0..4).map(|node| Keys::simulated(node).id()).collect());
-        let manifest = Manifest { rounds, rounds_per_height: 2, founders, ..Manifest::template() };
-        Run::new(manifest, Keys::simulated(number), Config::default())
-    }
-
-    impl Deciding {
-        /// Certifies the lowest open height, without records.
-        pub(in crate::protocol) fn certify_nothing(&mut self, run: &Run) {
-            let ledger = self.ledger(self.certified()).expect("the run goes on");
-            let set = Arc::new(Proposal::new(ledger, Vec::new(), 0));
-            self.settle_on(&set);
-            self.advance(run, &[], &mut Vec::new());
-        }
-
-        /// The state after this number of heights without records.
-        pub(in crate::protocol) fn after(run: &Run, heights: u64) -> Deciding {
-            let mut deciding = Deciding::new(&run.rules);
-            (0..heights).for_each(|_| deciding.certify_nothing(run));
-            deciding
-        }
-    }
-
-    #[test]
-    fn old_chains_are_known_for_a_while() {
-        let run = run_of_four(0, 200);
-        let mut deciding = Deciding::after(&run, 10);
-        let tenth = deciding.state().chain();
-        for _ in 0..40 {
-            deciding.certify_nothing(&run);
-            let is_kept = deciding.certified() <= 10 + KEPT_HEIGHTS + SPARE_HEIGHTS;
-            assert_eq!(deciding.chain_after(Height(10)), is_kept.then_some(tenth));
-        }
-        assert_eq!(deciding.chain_after(Height(51)), None);
+    /// Why the run does not go on, in words. `closed` is the number of rounds that are closed here.
+    pub(super) fn missing(&self, closed: u64) -> String {
+        let height = self.certified();
+        let Some(decision) = self.decision(height) else { return format!("height {height}") };
+        format!(
+            "an agreement on height {height} (view {}: {} of {} voters were heard, {} are needed; rounds closed here: {closed})",
+            decision.view(),
+            decision.heard(),
+            decision.voters().len(),
+            decision.quorum(),
+        )
     }
 }

@@ -12,14 +12,13 @@ use serde::{Deserialize, Serialize};
 use super::super::run::Run;
 use super::super::run_state::RunState;
 use super::super::{Offence, Output, Rules};
-use super::Deciding;
+use super::chain::Chain;
+use super::heights::HeightState;
 use crate::base::id::{Height, NodeId};
 use crate::base::time::Time;
 use crate::consensus::block::{ChainDigest, MODEL_EVERY, ModelDigest};
 use crate::consensus::header::{Header, KnownVoters, named};
 use crate::consensus::simplex::Decision;
-use crate::run::guard;
-use crate::sparse::update::SENDERS_MAX;
 
 /// Where the model of a node that is far behind comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,21 +35,12 @@ pub enum CatchUp {
 
 crate::base::named!(CatchUp, "way to catch up");
 
-/// Seconds that a replay takes per round and parameter, with one thread (`cargo bench --bench kernels`).
-const REPLAY_S: f64 = 5.5e-10;
-
-/// Assumed speed of a link, in bytes per second: 100 Mbit/s.
-const LINK_BYTES_PER_S: f64 = 12.5e6;
-
-/// Assumed time of two round trips, in seconds.
-const ROUND_TRIPS_S: f64 = 0.05;
-
 /// Approximate maximum length of the headers in one answer, in bytes.
 const HEADERS_BYTES: usize = 1 << 20;
 
 /// What this node tells neighbors that skip ahead, and where it skips to itself.
 #[derive(Debug, Default)]
-pub(super) struct StateSync {
+pub struct StateSync {
     /// The headers of all heights since the start that changed the voters.
     handovers: Vec<Header>,
     /// The header of the newest height in which voters named a model.
@@ -58,7 +48,7 @@ pub(super) struct StateSync {
     /// The digests of the caller's models by certified heights, with the digest chain there.
     models: BTreeMap<u64, (ChainDigest, ModelDigest)>,
     /// The last height in which the wait for such a digest has ended.
-    pub(super) waited: u64,
+    waited: u64,
     /// How far headers have led beyond this node's history.
     route: Option<Route>,
     /// Whether the caller is fetching a model.
@@ -89,17 +79,15 @@ impl StateSync {
     pub(super) fn after(handovers: Vec<Header>) -> StateSync {
         StateSync { handovers, ..StateSync::default() }
     }
-}
 
-impl Deciding {
     /// Whether the caller is fetching a model with which this node begins anew.
     pub(in crate::protocol) fn is_fetching(&self) -> bool {
-        self.state_sync.is_fetching
+        self.is_fetching
     }
 
     /// Notes that the model could not be fetched.
     pub(in crate::protocol) fn end_fetching(&mut self) {
-        self.state_sync.is_fetching = false;
+        self.is_fetching = false;
     }
 
     /// Notes the [digest](crate::consensus::block::model_digest) of the model after `certified` heights with this chain. This node's
@@ -111,70 +99,88 @@ impl Deciding {
         chain: ChainDigest,
         digest: ModelDigest,
     ) {
-        let oldest = self.oldest();
-        let models = &mut self.state_sync.models;
-        models.insert(certified.0, (chain, digest));
-        *models = models.split_off(&oldest);
+        self.models.insert(certified.0, (chain, digest));
     }
 
     /// The digest of the model that this node's *final* on the lowest open height names.
-    pub(super) fn model_of_final(&self) -> Option<ModelDigest> {
-        let certified = self.certified().checked_sub(1)?;
-        let (chain, digest) = self.state_sync.models.get(&certified)?;
+    pub(super) fn model_of_final(&self, chain: &Chain) -> Option<ModelDigest> {
+        let certified = chain.certified().checked_sub(1)?;
+        let (after, digest) = self.models.get(&certified)?;
         let counts =
-            certified % MODEL_EVERY == 0 && self.chain_after(Height(certified)) == Some(*chain);
+            certified % MODEL_EVERY == 0 && chain.digest_after(Height(certified)) == Some(*after);
         counts.then_some(*digest)
     }
 
-    /// Until when a node that decides alone waits for the digest that its next *final* should name.
-    pub(super) fn model_due(&self, run: &Run) -> Option<Time> {
-        let height = self.certified();
+    /// Until when a node that decides alone waits for the digest that its *final* on the `lowest` open height should name.
+    pub(super) fn model_due(&self, run: &Run, chain: &Chain, lowest: &HeightState) -> Option<Time> {
+        let height = chain.certified();
         let is_awaited = height > MODEL_EVERY
             && height % MODEL_EVERY == 1
             && run.config.model_wait > Time::ZERO
-            && self.state.voters().voting().iter().copied().map(Some).eq([self.origin(&run.me)])
-            && self.state_sync.waited < height
-            && !self.state_sync.models.contains_key(&(height - 1));
-        let complete_at = self.heights.get(&height).filter(|_| is_awaited)?.complete_at?;
-        Some(complete_at + run.config.model_wait)
+            && chain.decides_alone(&run.me)
+            && self.waited < height
+            && !self.models.contains_key(&(height - 1));
+        Some(lowest.complete_at.filter(|_| is_awaited)? + run.config.model_wait)
+    }
+
+    /// Whether that wait goes on.
+    pub(super) fn waits(
+        &mut self,
+        run: &Run,
+        chain: &Chain,
+        lowest: &HeightState,
+        now: Time,
+    ) -> bool {
+        let due = self.model_due(run, chain, lowest);
+        if due.is_some_and(|due| due <= now) {
+            self.waited = chain.certified();
+        }
+        due.is_some_and(|due| now < due)
     }
 
     /// Keeps the header of the height that was just certified, if new nodes need it. `before` is the state before it.
-    pub(super) fn note_header(&mut self, rules: &Rules, before: &RunState) {
+    pub(super) fn note(
+        &mut self,
+        rules: &Rules,
+        chain: &Chain,
+        before: &RunState,
+        last: &HeightState,
+    ) {
+        self.models = self.models.split_off(&chain.oldest());
         let height = before.certified();
-        let state = self.heights.get(&height);
-        let Some((decision, certified)) = state.and_then(|state| {
-            Some((state.agreement.decision.as_ref()?, state.certified.as_ref()?))
-        }) else {
+        let Some((decision, certified)) = last.agreement.decision().zip(last.certified.as_ref())
+        else {
             return;
         };
-        let is_handover = !self.state.voters().are_voting(before.voters());
+        let is_handover = !chain.state().voters().are_voting(before.voters());
         let faulty = rules.manifest.faulty_of(decision.voters().len());
         let names_model = height % MODEL_EVERY == 1
-            && named(decision.finals().map(|(_, seal)| seal), faulty).is_some();
+            && named(decision.finals().map(|(_, signature)| signature), faulty).is_some();
         if !is_handover && !names_model {
             return;
         }
         let header = Header {
             height,
             chain: before.chain(),
-            body: certified.set.body(),
-            voters: self.state.voting(),
+            body: certified.block.body(),
+            voters: chain.state().voting(),
             view: decision.decided().map_or(0, |(view, _)| view),
-            finals: Decision::finals(decision).map(|(origin, seal)| (origin.0, seal)).collect(),
+            finals: Decision::finals(decision)
+                .map(|(origin, signature)| (origin.0, signature))
+                .collect(),
         };
         if names_model {
-            self.state_sync.milestone = Some(header.clone());
+            self.milestone = Some(header.clone());
         }
         if is_handover {
-            self.state_sync.handovers.push(header);
+            self.handovers.push(header);
         }
     }
 
     /// The headers of heights from this one on that changed the voters. The last header is that of the newest height in
     /// which voters named a model. There are as many headers as fit an answer, and none if no model was named since.
     pub fn headers(&self, from: Height) -> Vec<Header> {
-        let StateSync { handovers, milestone, .. } = &self.state_sync;
+        let StateSync { handovers, milestone, .. } = self;
         let Some(milestone) = milestone.as_ref().filter(|header| header.height >= from.0) else {
             return Vec::new();
         };
@@ -194,33 +200,8 @@ impl Deciding {
 
     /// The headers of all heights before this one that changed the voters, for the log that begins there.
     pub fn handovers(&self, before: Height) -> Vec<Header> {
-        let handovers = &self.state_sync.handovers;
+        let handovers = &self.handovers;
         handovers[..handovers.partition_point(|header| header.height < before.0)].to_vec()
-    }
-
-    /// Whether beginning with the model after `certified` heights takes less time than their history.
-    fn saves(&self, run: &Run, certified: u64) -> bool {
-        let heights = certified.saturating_sub(self.certified()) as f64;
-        let (manifest, parameters) = (&run.rules.manifest, run.config.parameters as f64);
-        if let Some(sparse) = &manifest.sparse {
-            let group_log2 = self
-                .state
-                .last_plan()
-                .map_or(*sparse.group_log2s(1).start(), |plan| plan.group_log2);
-            let round =
-                (self.state.roster().len().min(SENDERS_MAX) * sparse.record_len(group_log2)) as f64;
-            // Each height also takes two round trips.
-            let round = round + ROUND_TRIPS_S * LINK_BYTES_PER_S;
-            return (heights - run.rules.revocable().min(guard::REACH) as f64) * round
-                > 4.0 * parameters;
-        }
-        let rounds = f64::from(manifest.rounds_per_height);
-        let records = rounds
-            * f64::from(manifest.subspace.slots_per_round)
-            * f64::from(manifest.subspace.redundancy);
-        let history = heights * (records / LINK_BYTES_PER_S + rounds * parameters * REPLAY_S);
-        let looked_back = run.rules.looked_back() as f64;
-        history > (looked_back * records + 4.0 * parameters) / LINK_BYTES_PER_S
     }
 
     /// Follows a neighbor's headers beyond this node's history. `is_forced` says that the neighbor does not have the history
@@ -231,16 +212,16 @@ impl Deciding {
     pub(in crate::protocol) fn follow(
         &mut self,
         run: &Run,
+        chain: &Chain,
         from: NodeId,
         headers: Vec<Header>,
         is_forced: bool,
         out: &mut Vec<Output>,
     ) -> (Followed, Result<(), Offence>) {
-        let (own_height, rules) = (self.certified(), &run.rules);
-        let route =
-            self.state_sync.route.take().filter(|route| route.trust.height().0 >= own_height);
+        let (own_height, rules) = (chain.certified(), &run.rules);
+        let route = self.route.take().filter(|route| route.trust.height().0 >= own_height);
         let mut route = route.unwrap_or_else(|| {
-            let trust = KnownVoters::new(Height(own_height), self.state.voting());
+            let trust = KnownVoters::new(Height(own_height), chain.state().voting());
             Route { trust, headers: Vec::new(), model: None }
         });
         // If the last header names no model, the neighbor has more headers.
@@ -270,17 +251,22 @@ impl Deciding {
             route.headers.push(header);
         }
         let is_forced = run.config.catch_up == CatchUp::Checkpoint || is_forced;
-        let is_useful =
-            |certified: u64| certified > own_height && (is_forced || self.saves(run, certified));
+        let is_faster = |heights: u64| {
+            let parameters = run.config.parameters as f64;
+            rules.method.is_checkpoint_faster(rules, chain.state(), heights as f64, parameters)
+        };
+        let is_useful = |certified: u64| {
+            certified > own_height && (is_forced || is_faster(certified - own_height))
+        };
         let model = route.model.filter(|(certified, _)| !has_more && is_useful(*certified));
         if let Some((certified, model)) = model {
             let beyond = route.headers.iter().filter(|header| header.height < certified).cloned();
-            let handovers = self.state_sync.handovers.iter().cloned().chain(beyond).collect();
-            self.state_sync.is_fetching = true;
+            let handovers = self.handovers.iter().cloned().chain(beyond).collect();
+            self.is_fetching = true;
             out.push(Output::Skip { from, certified: Height(certified), model, handovers });
         }
         let next = route.trust.height().0;
-        self.state_sync.route = Some(route);
+        self.route = Some(route);
         let followed = match model {
             _ if has_more => Followed::More(next),
             Some(_) => Followed::Model,

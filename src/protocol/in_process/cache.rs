@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::base::id::Origin;
-use crate::consensus::block::{CertifiedSegment, SetDigest};
+use crate::consensus::block::{CertifiedSegment, ProposalDigest};
 use crate::consensus::ledger::VerifiedSegments;
-use crate::protocol::run_state::{RunState, Verdicts};
+use crate::protocol::agreed::Verdicts;
+use crate::protocol::run_state::RunState;
 use crate::subspace::round::{RoundUpdate, SlotOrder};
 
 /// Results shared by the protocols of one run and process.
@@ -48,7 +49,7 @@ pub(in crate::protocol) struct Results {
     updates: BTreeMap<u64, Keyed<Key, Arc<RoundUpdate>>>,
     /// The states after certified heights.
     states: BTreeMap<u64, Keyed<Key, (Arc<RunState>, Verdicts)>>,
-    exports: BTreeMap<u64, Keyed<SetDigest, Arc<Vec<CertifiedSegment>>>>,
+    exports: BTreeMap<u64, Keyed<ProposalDigest, Arc<Vec<CertifiedSegment>>>>,
 }
 
 impl Cache {
@@ -120,7 +121,7 @@ impl Results {
     pub(in crate::protocol) fn export(
         &mut self,
         height: u64,
-        digest: SetDigest,
+        digest: ProposalDigest,
         make: impl FnOnce() -> Vec<CertifiedSegment>,
     ) -> Arc<Vec<CertifiedSegment>> {
         let known = self.exports.entry(height).or_default();

@@ -23,7 +23,7 @@ impl Neighbors {
         let Some(link) = self.all.get_mut(&peer).filter(|_| deciding.is_started()) else { return };
         let theirs = link.certified();
         let is_ahead = theirs > own_height && link.is_ahead_for_long(own_height);
-        if !is_ahead || link.difference().is_some() || deciding.is_fetching() {
+        if !is_ahead || link.difference().is_some() || deciding.sync.is_fetching() {
             return;
         }
         let is_far = theirs > own_height + MODEL_EVERY;

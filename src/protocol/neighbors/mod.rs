@@ -149,12 +149,11 @@ impl Neighbors {
             self.hurry(run, tempo, now, HURRY_RECORDS);
         }
         if std::mem::take(&mut self.has_news) {
-            // With the sparse method, all members wait for the decision.
             self.hurry(
                 run,
                 tempo,
                 now,
-                if run.rules.manifest.sparse.is_some() { HURRY_RECORDS } else { HURRY },
+                if run.rules.shape.waits_for_decisions { HURRY_RECORDS } else { HURRY },
             );
         }
     }

@@ -1,6 +1,6 @@
 //! What a neighbor's frame says about the neighbor: what it holds, knows and wants.
 
-use super::super::deciding::{Deciding, HeardBallot, STRANGERS_PASSED};
+use super::super::deciding::{Deciding, HeardBallot};
 use super::super::{Event, Output};
 use super::Neighbors;
 use super::link::lens_of;
@@ -8,6 +8,9 @@ use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
 use crate::consensus::block::ControlKey;
 use crate::protocol::message::{Exchange, Request, Stage};
+
+/// Maximum number of strangers' requests that a neighbor can pass on in a height, besides its own.
+const STRANGERS_PASSED: usize = 2;
 
 impl Neighbors {
     pub(in crate::protocol) fn count_received(&mut self, bytes: usize) {
@@ -46,7 +49,7 @@ impl Neighbors {
         }
         self.cut_off.remove(&from);
         let own_height = deciding.certified();
-        let own_tag = deciding.chain_after(Height(exchange.common)).map(|chain| chain.tag());
+        let own_tag = deciding.chain.digest_after(Height(exchange.common)).map(|chain| chain.tag());
         let roster_len = |height: u64| deciding.ledger(height).map(|ledger| ledger.roster_len());
         let link = self.link_mut(from);
         let expected = link.frames.received.map(|last| last.wrapping_add(1));
@@ -203,7 +206,7 @@ impl Neighbors {
     }
 
     /// Notes a proposal that the neighbor knows.
-    pub(in crate::protocol) fn note_set(&mut self, from: NodeId, height: u64, place: usize) {
+    pub(in crate::protocol) fn note_proposal(&mut self, from: NodeId, height: u64, place: usize) {
         self.link_mut(from).note_said(height, place);
     }
 }

@@ -82,8 +82,8 @@ impl Neighbors {
         (greeted.peek().is_some() || run.config.is_alone)
             && greeted.all(|link| {
                 // A node that decides alone could decide a height again that the neighbor has certified.
-                let is_level =
-                    !deciding.decides_alone(run) || link.certified() <= deciding.certified();
+                let is_level = !deciding.chain.decides_alone(&run.me)
+                    || link.certified() <= deciding.certified();
                 let heard = height > deciding.certified() || link.has_told_ballots(height);
                 is_level
                     && heard
@@ -107,7 +107,7 @@ impl Neighbors {
         };
         recall.level.extend(self.all.iter().filter(is_level).map(|(id, _)| *id));
         let mut greeted = self.all.values().filter(|link| link.is_greeted()).peekable();
-        let has_begun = match deciding.decides_alone(run) {
+        let has_begun = match deciding.chain.decides_alone(&run.me) {
             true => !self.awaits_company(run, deciding),
             false => greeted.clone().any(Link::has_answered),
         };
@@ -120,7 +120,7 @@ impl Neighbors {
                 recall.answered_at.is_some_and(|answered| now >= answered + run.config.quarantine);
         }
         let is_finished = own_height == deciding.state().heights(&run.rules.manifest);
-        let open = || deciding.open().filter(|height| deciding.ledger(*height).is_some());
+        let open = || deciding.chain.open().filter(|height| deciding.ledger(*height).is_some());
         if is_finished || (level && open().all(|height| self.is_recalled(run, deciding, height))) {
             self.recall = None;
         } else if self.recall_ends().is_some_and(|end| end <= now) {
@@ -141,7 +141,7 @@ impl Neighbors {
         };
         self.recall.is_some()
             && !run.config.is_alone
-            && deciding.decides_alone(run)
+            && deciding.chain.decides_alone(&run.me)
             && (is_dropped || deciding.state().roster().len() > 1)
             && (!self.all.iter().any(has_answered)
                 || self.awaited_members(run, deciding).next().is_some())
@@ -154,7 +154,9 @@ impl Neighbors {
         deciding: &'a Deciding,
     ) -> impl Iterator<Item = NodeId> + 'a {
         let waits = |_: &&Recall| {
-            run.config.log == LogSource::Copy && !run.config.is_alone && deciding.decides_alone(run)
+            run.config.log == LogSource::Copy
+                && !run.config.is_alone
+                && deciding.chain.decides_alone(&run.me)
         };
         self.recall.as_ref().filter(waits).into_iter().flat_map(move |recall| {
             let state = deciding.state();
@@ -222,7 +224,7 @@ mod tests {
         for second in 0..30 {
             neighbors.recall(&run, &deciding, Time::from_millis(1000 * second));
             assert_eq!(neighbors.is_recalling(), second < 15, "at {second} s");
-            deciding.certify_nothing(&run);
+            deciding = Deciding::after(&run, second + 1);
         }
         neighbors.distrust_log();
         for second in 30..90 {

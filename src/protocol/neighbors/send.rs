@@ -39,7 +39,7 @@ pub(super) struct Asking {
 /// Heights of which a neighbor may still need something. Heights that are open only here are left out. The neighbor
 /// would ignore their records, and this node would believe that the neighbor holds them.
 fn window(deciding: &Deciding, neighbor_certified: u64) -> std::ops::Range<u64> {
-    neighbor_certified.max(deciding.oldest())
+    neighbor_certified.max(deciding.chain.oldest())
         ..deciding.certified().min(neighbor_certified) + OPEN_HEIGHTS
 }
 
@@ -58,7 +58,7 @@ impl Neighbors {
         let usual_s = self.round_trip_without(Some(&peer));
         let (is_recalling, is_dense) = (self.is_recalling(), self.all.len() > FEW_NEIGHBORS);
         let Some(link) = self.all.get_mut(&peer) else { return };
-        link.forget(deciding.oldest());
+        link.forget(deciding.chain.oldest());
         let mut exchange = empty_exchange(deciding, link, stage, is_recalling);
         exchange.full = link.frames.send_full && stage != Stage::Close;
         exchange.wanted = std::mem::take(&mut link.records.we_want).into_iter().collect();
@@ -94,7 +94,7 @@ impl Neighbors {
         }
         let empty = segments.is_empty()
             && exchange.ballots.is_empty()
-            && exchange.sets.is_empty()
+            && exchange.proposals.is_empty()
             && exchange.controls.is_empty()
             && exchange.evidence.is_empty()
             && exchange.wanted.is_empty()
@@ -141,7 +141,7 @@ impl Neighbors {
         link.frames.sequence = link.frames.sequence.wrapping_add(1);
         link.frames.lost_track = false;
         self.stats.agreement_bytes +=
-            (encoded_len(&exchange.ballots) + encoded_len(&exchange.sets) - 2) as u64;
+            (encoded_len(&exchange.ballots) + encoded_len(&exchange.proposals) - 2) as u64;
         if run.passes_frames {
             let frame = Passed::new(exchange, segments);
             self.stats.bytes_sent += frame.encoded_len() as u64;
@@ -158,7 +158,7 @@ fn empty_exchange(deciding: &Deciding, link: &Link, stage: Stage, is_recalling: 
     let certified = deciding.certified();
     // If this node does not remember its chain that far back, it names the present one.
     let common = link.history.certified.min(certified);
-    let known = deciding.chain_after(Height(common)).map(|chain| (common, chain));
+    let known = deciding.chain.digest_after(Height(common)).map(|chain| (common, chain));
     let (common, chain) = known.unwrap_or_else(|| (certified, deciding.state().chain()));
     Exchange {
         sequence: link.frames.sequence,
@@ -307,7 +307,7 @@ fn wish(
     VoteRequest::Rest(tally.clone())
 }
 
-/// Adds what this node itself said in the decision, and the sets that it proposed.
+/// Adds what this node itself said in the decision, and the proposals that it made.
 fn add_own_words(
     deciding: &Deciding,
     me: Option<Origin>,
@@ -339,7 +339,8 @@ fn told_decision<'a>(
 }
 
 fn add_controls(deciding: &Deciding, height: u64, link: &mut Link, exchange: &mut Exchange) {
-    let (Some(controls), Some(ledger)) = (deciding.controls(height), deciding.ledger(height))
+    let (Some(controls), Some(ledger)) =
+        (deciding.height(height).map(|held| &held.controls), deciding.ledger(height))
     else {
         return;
     };
@@ -359,12 +360,13 @@ fn add_controls(deciding: &Deciding, height: u64, link: &mut Link, exchange: &mu
     }
 }
 
-/// Hashes of this node's records, if a proposed set counts other records. A neighbor that holds the records of the
-/// set sends them. Both together prove that their origin contradicted itself.
+/// Hashes of this node's records, if a proposal counts other records. A neighbor that holds the records of the
+/// proposal sends them. Both together prove that their origin contradicted itself.
 fn sums(deciding: &Deciding) -> Option<Sums> {
     let height = deciding.certified();
-    let (set, ledger) = (deciding.disputed()?, deciding.ledger(height)?);
-    let counted = set.lens.iter().enumerate().filter(|(_, len)| **len > 0);
+    let (proposal, ledger) =
+        (deciding.height(deciding.certified())?.agreement.disputed()?, deciding.ledger(height)?);
+    let counted = proposal.lens.iter().enumerate().filter(|(_, len)| **len > 0);
     let sum = |(position, &len): (usize, &u32)| {
         let hash = ledger.held(Origin(position as u16))?.hash_of_prefix(len as usize);
         Some((position as u16, len, hash[..8].try_into().expect("eight bytes")))
@@ -381,15 +383,20 @@ fn tell(
 ) {
     match said {
         Broadcast::Value(digest) => {
-            let set = decision.value(digest).map(|set| (height, Arc::clone(set)));
-            exchange.sets.extend(set);
+            let proposal = decision.value(digest).map(|proposal| (height, Arc::clone(proposal)));
+            exchange.proposals.extend(proposal);
         }
         Broadcast::Ballot(origin, ballot) => {
-            let (view, kind, seal) = (ballot.view, ballot.kind, (origin.0, ballot.seal));
+            let (view, kind, signature) = (ballot.view, ballot.kind, (origin.0, ballot.signature));
             let same = |group: &&mut Ballots| (group.view, group.kind) == (view, kind);
             match exchange.ballots.iter_mut().find(same) {
-                Some(group) => group.seals.push(seal),
-                None => exchange.ballots.push(Ballots { height, view, kind, seals: vec![seal] }),
+                Some(group) => group.signatures.push(signature),
+                None => exchange.ballots.push(Ballots {
+                    height,
+                    view,
+                    kind,
+                    signatures: vec![signature],
+                }),
             }
         }
     }

@@ -55,21 +55,21 @@ impl RunState {
         self.roster.free_places(Height(self.certified.saturating_sub(rules.remembered() + 2)))
     }
 
-    /// The nodes that join by a set, with their places.
+    /// The nodes that join by a proposal, with their places.
     pub(super) fn newcomers<'a>(
         &self,
         rules: &Rules,
-        set: &'a Proposal,
+        proposal: &'a Proposal,
     ) -> Vec<(Origin, &'a NodeId, Option<&'a Invitation>)> {
-        let joining = set.controls.iter().filter_map(|control| match control {
+        let joining = proposal.controls.iter().filter_map(|control| match control {
             Control::Join { id, invitation, .. } if self.roster.origin(id).is_none() => {
                 Some((id, invitation.as_ref()))
             }
             _ => None,
         });
-        // A node that the same set removes gets no place.
+        // A node that the same proposal removes gets no place.
         let is_revoked =
-            |id| set.controls.iter().any(|control| control.key() == ControlKey::Revoke(id));
+            |id| proposal.controls.iter().any(|control| control.key() == ControlKey::Revoke(id));
         joining
             .filter(|(id, _)| !is_revoked(**id))
             .zip(self.free_places(rules))
@@ -90,7 +90,7 @@ impl RunState {
                 && self
                     .outcomes
                     .iter()
-                    .all(|outcome| outcome.quotas.get(origin.index()) == Some(&0))
+                    .all(|outcome| outcome.present.get(origin.index()) == Some(&false))
                 && !self.voters.is_candidate(*origin)
                 && !self.voters.is_elector(*origin)
                 && (members > KEPT_EXCLUDED || !self.is_excluded(*origin, self.certified + 1))
@@ -98,9 +98,12 @@ impl RunState {
         self.roster.ids().map(|(origin, _)| origin).filter(has_left).collect()
     }
 
-    /// The members that a set removes.
-    pub(super) fn removed<'a>(&'a self, set: &'a Proposal) -> impl Iterator<Item = Origin> + 'a {
-        set.controls.iter().filter_map(|control| match control {
+    /// The members that a proposal removes.
+    pub(super) fn removed<'a>(
+        &'a self,
+        proposal: &'a Proposal,
+    ) -> impl Iterator<Item = Origin> + 'a {
+        proposal.controls.iter().filter_map(|control| match control {
             Control::Revoke(revocation) => self.roster.origin(&revocation.key),
             _ => None,
         })
@@ -119,9 +122,8 @@ impl RunState {
             |control: &Control| matches!(control, Control::Join { invitation: None, .. });
         wishes.sort_by_key(|wish| (is_stranger(wish), wish.key()));
         let (mut tickets, mut strangers) = (self.voters.tickets().clone(), 0);
-        let workers = self
-            .last()
-            .map_or(0, |outcome| outcome.quotas.iter().filter(|quota| **quota > 0).count());
+        let workers =
+            self.last().map_or(0, |outcome| outcome.present.iter().filter(|is| **is).count());
         let strangers_max = 1 + workers / WORKERS_PER_STRANGER;
         let mut room = self.free_places(rules).count();
         // One vote changes at a time, and the last one stays. A removal comes first, or a voter could put it off with wishes of its own.
@@ -179,33 +181,34 @@ impl RunState {
         wishes
     }
 
-    /// Whether a set of the next height changes members and voters as the rules demand.
-    pub(in crate::protocol) fn is_lawful(&self, rules: &Rules, set: &Proposal) -> bool {
-        set.controls.iter().all(|control| rules.is_wish(self.certified, control))
-            && self.admissible(rules, set.controls.clone(), set.clock) == set.controls
-            && self.voters_digest_after(rules, set) == set.voters
+    /// Whether a proposal of the next height changes members and voters as the rules demand.
+    pub(in crate::protocol) fn is_lawful(&self, rules: &Rules, proposal: &Proposal) -> bool {
+        proposal.controls.iter().all(|control| rules.is_wish(self.certified, control))
+            && self.admissible(rules, proposal.controls.clone(), proposal.clock)
+                == proposal.controls
+            && self.voters_digest_after(rules, proposal) == proposal.voters
     }
 
     /// The digest of the voters after a proposal.
     pub(in crate::protocol) fn voters_digest_after(
         &self,
         rules: &Rules,
-        set: &Proposal,
+        proposal: &Proposal,
     ) -> [u8; 32] {
-        voters_digest(&self.names_of(&self.voters_after(rules, set)))
+        voters_digest(&self.names_of(&self.voters_after(rules, proposal)))
     }
 
-    /// The voters after the next height, if this set is decided.
-    pub(super) fn voters_after(&self, rules: &Rules, set: &Proposal) -> Voters {
+    /// The voters after the next height, if this proposal is decided.
+    pub(super) fn voters_after(&self, rules: &Rules, proposal: &Proposal) -> Voters {
         let mut voters = self.voters.clone();
         let (mut invited, mut left, mut handed) = (Vec::new(), Vec::new(), Vec::new());
-        for (place, _, invitation) in self.newcomers(rules, set) {
+        for (place, _, invitation) in self.newcomers(rules, proposal) {
             if let Some(invitation) = invitation {
                 voters.use_ticket(invitation.ticket.key);
                 invited.push(place);
             }
         }
-        for control in &set.controls {
+        for control in &proposal.controls {
             match control {
                 Control::Join { .. } => {}
                 Control::Revoke(revocation) => voters.revoke(revocation.key),
@@ -215,15 +218,15 @@ impl RunState {
                 }
             }
         }
-        left.extend(self.removed(set));
-        let records = set.lens.iter().enumerate().filter(|(_, len)| **len > 0);
+        left.extend(self.removed(proposal));
+        let records = proposal.lens.iter().enumerate().filter(|(_, len)| **len > 0);
         let worked: Vec<Origin> = records.map(|(index, _)| Origin(index as u16)).collect();
         let rule = rules.manifest.vote_rule();
         let failed =
             self.failed_audits.keys().filter(|origin| rule.lasts && !invited.contains(origin));
-        let convicted: Vec<Origin> = set.equivocators.iter().chain(failed).copied().collect();
+        let convicted: Vec<Origin> = proposal.equivocators.iter().chain(failed).copied().collect();
         let news = News {
-            clock: set.clock,
+            clock: proposal.clock,
             worked: &worked,
             invited: &invited,
             left: &left,
@@ -248,12 +251,7 @@ impl RunState {
     /// The voters that decide on the next height.
     pub(in crate::protocol) fn electorate(&self, rules: &Rules) -> Electorate {
         let all = self.voters.voting().iter().copied();
-        let before = self.last();
-        let worked = |origin: &Origin| {
-            before.is_none_or(|outcome| {
-                outcome.quotas.get(origin.index()).is_some_and(|&quota| quota > 0)
-            })
-        };
+        let worked = |origin: &Origin| self.was_present(*origin);
         // Absent voters lead last. So a view is lost to them only if others fail, too.
         let (mut voters, absent): (Vec<Origin>, Vec<Origin>) = all.partition(worked);
         let turn = self.certified as usize % voters.len().max(1);

@@ -6,22 +6,15 @@
 //! state(0) = the founders        state(h + 1) = state(h).next(what was certified at height h)
 //! ```
 //!
-//! A [`RunState`] never changes. Each rule has a file: `settings` says what applies at a height, `outcome` what a height
-//! means for later ones, `audits` who is excluded or suspected, and `membership` who joins and who votes. `sparse` has the rules
-//! of the sparse method.
+//! A [`RunState`] never changes. Each rule has a file: `settings` says what applies at a height, `loss` when the run rolls back or
+//! ends, and `membership` who joins and who votes. The training method concludes what a height's records mean.
 
-mod audits;
+mod loss;
 mod membership;
-mod outcome;
-mod records;
 mod settings;
 mod snapshot;
-mod sparse;
 
-pub(super) use audits::repeated;
-pub(super) use outcome::with_update;
-pub(super) use records::{OwnRecords, Records};
-pub(super) use settings::HeightSettings;
+pub(super) use loss::Watched;
 pub use snapshot::{SNAPSHOT_LEN_MAX, Snapshot};
 
 use std::collections::{BTreeMap, VecDeque};
@@ -29,18 +22,14 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
+use super::agreed::{Conclusion, HeightOutcome};
 use super::rules::Rules;
-use crate::base::digest::{ChainDigest, SetDigest};
+use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, NodeId, Origin};
-use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::block::Proposal;
 use crate::consensus::genesis::Founding;
 use crate::consensus::roster::Roster;
 use crate::consensus::voters::Voters;
-use crate::subspace::audit::Score;
-use crate::subspace::learning_rate::Lengths;
-use crate::subspace::round::RoundUpdate;
-use outcome::HeightOutcome;
 
 /// Everything that follows from the certified heights so far. It is equal at every node.
 ///
@@ -64,43 +53,6 @@ pub struct RunState {
     outcomes: VecDeque<Arc<HeightOutcome>>,
 }
 
-/// A height that was certified just now.
-pub(super) struct Certified<'a> {
-    /// What was decided, and its digest.
-    pub(super) set: &'a Proposal,
-    pub(super) digest: SetDigest,
-    /// The records that count.
-    pub(super) records: Records<'a>,
-    /// The blobs that they name, among others.
-    pub(super) blobs: &'a BTreeMap<BlobId, Blob>,
-    /// What its rounds add to the model, with the subspace method.
-    pub(super) updates: &'a [(u64, Arc<RoundUpdate>)],
-    /// The height whose records were audited meanwhile.
-    pub(super) audited: Option<(SetDigest, Records<'a>)>,
-}
-
-impl Certified<'_> {
-    /// Whether the aggregation rule has given a member any weight in this height. Older runs do not ask.
-    fn has_weight(&self, rules: &Rules, origin: Origin) -> bool {
-        let weights = self.updates.iter().map(|(_, update)| &update.weights);
-        let is_chosen =
-            |weights: &Vec<f64>| weights.get(origin.index()).is_some_and(|weight| *weight > 0.0);
-        // A member that only abstains, as all do when the time is up, has no weight either.
-        let has_values = |within| {
-            self.records
-                .part(within, origin)
-                .iter()
-                .any(|byte| *byte != crate::subspace::lb8::ABSTAIN)
-        };
-        !rules.manifest.is_hardened()
-            || weights.clone().any(is_chosen)
-            || !(0..self.updates.len()).any(has_values)
-    }
-}
-
-/// Members that fail the audits from now on, with their scores.
-pub(super) type Verdicts = Vec<(Origin, Score)>;
-
 impl RunState {
     /// The state at the start of a run.
     pub(super) fn first(
@@ -121,42 +73,27 @@ impl RunState {
         }
     }
 
-    /// The state after one more certified height.
-    pub(super) fn next(&self, rules: &Rules, certified: &Certified<'_>) -> (RunState, Verdicts) {
-        let height = self.certified;
-        let mut outcome = match &rules.manifest.sparse {
-            Some(sparse) => self.after_sparse(rules, sparse, certified),
-            None => HeightOutcome::new(self, rules, certified),
-        };
-        let mut coefficients =
-            outcome.sparse.as_ref().map_or(Vec::new(), crate::base::codec::encode);
-        for (_, update) in certified.updates {
-            update.write_digest_bytes(&mut coefficients);
-        }
-        let chain = self.chain().next(&certified.digest, &coefficients);
-        let verdicts = self.judge(rules, &mut outcome);
-        let mut next = self.clone();
-        next.certified = height + 1;
-        next.chains.push_back(chain);
-        next.failed_audits.extend(verdicts.iter().map(|(origin, _)| (*origin, height + 2)));
-        next.voters = self.voters_after(rules, certified.set);
-        for (place, id, _) in self.newcomers(rules, certified.set) {
-            Arc::make_mut(&mut next.roster).seat(*id, place, Height(height + 2));
+    /// The state after one more height, in which `block` was decided.
+    pub(super) fn next(&self, rules: &Rules, block: &Proposal, concluded: &Conclusion) -> RunState {
+        let (mut next, mut outcome) = (self.clone(), concluded.outcome.clone());
+        let effective = self.certified + 2;
+        next.certified += 1;
+        next.chains.push_back(self.chain().next(&block.digest(), &concluded.update));
+        next.failed_audits
+            .extend(concluded.verdicts.iter().map(|(origin, _)| (*origin, effective)));
+        next.voters = self.voters_after(rules, block);
+        for (place, id, _) in self.newcomers(rules, block) {
+            Arc::make_mut(&mut next.roster).seat(*id, place, Height(effective));
             next.equivocators.remove(&place);
             next.failed_audits.remove(&place);
-            outcome.subspace.reputation.forget(place.index());
-            if let Some(trust) =
-                outcome.sparse.as_mut().and_then(|sparse| sparse.trust.get_mut(place.index()))
-            {
-                *trust = None;
-            }
+            outcome.forget(place);
         }
         next.outcomes.push_back(Arc::new(outcome));
-        for origin in self.removed(certified.set).chain(next.departed(rules)) {
-            Arc::make_mut(&mut next.roster).retire(origin, Height(height + 2));
+        for origin in self.removed(block).chain(next.departed(rules)) {
+            Arc::make_mut(&mut next.roster).retire(origin, Height(effective));
         }
         next.forget(rules);
-        (next, verdicts)
+        next
     }
 
     /// The same state, in which these members contradicted themselves at the height that is being certified. Then their
@@ -212,25 +149,24 @@ impl RunState {
     }
 
     /// What a certified height means for later ones.
-    fn outcome(&self, height: u64) -> Option<&HeightOutcome> {
+    pub(super) fn outcome(&self, height: u64) -> Option<&HeightOutcome> {
         let back = usize::try_from(self.certified.checked_sub(height)?).ok()?;
         self.outcomes.get(self.outcomes.len().checked_sub(back)?).map(Arc::as_ref)
     }
 
     /// What the last certified height means for later ones.
-    fn last(&self) -> Option<&HeightOutcome> {
+    pub(super) fn last(&self) -> Option<&HeightOutcome> {
         self.outcomes.back().map(Arc::as_ref)
     }
 
-    /// The lengths of all updates up to the last certified height.
-    pub(super) fn lengths(&self) -> Lengths {
-        self.last().map_or(Lengths::default(), |outcome| outcome.subspace.lengths)
+    /// What the remembered heights mean for later ones, from the newest back.
+    pub(super) fn recent(&self) -> impl Iterator<Item = &HeightOutcome> + Clone {
+        self.outcomes.iter().rev().map(Arc::as_ref)
     }
 
-    /// The lengths of all updates in the model after this number of heights, which must be one of the last.
-    fn lengths_after(&self, heights: u64) -> Lengths {
-        let outcome = heights.checked_sub(1).and_then(|height| self.outcome(height));
-        outcome.map_or(Lengths::default(), |outcome| outcome.subspace.lengths)
+    /// Whether a member has worked in the last certified height. Before the first one, all have.
+    pub(super) fn was_present(&self, origin: Origin) -> bool {
+        self.last().is_none_or(|last| last.was_present(origin))
     }
 
     /// Whether the records of a member do not count at a height.
@@ -265,8 +201,8 @@ impl RunState {
         &self.failed_audits
     }
 
-    /// Members that are suspected after the last audits.
+    /// Members that the method's defense has left without weight in the last height.
     pub fn suspected(&self) -> &[Origin] {
-        self.last().map_or(&[], |outcome| &outcome.suspected)
+        self.last().map_or(&[], |outcome| &outcome.distrusted)
     }
 }

@@ -76,8 +76,8 @@ impl Snapshot {
         if !numbers.eq(base.saturating_sub(state.outcomes.len() as u64)..base) {
             return Err("what a height follows from is missing");
         }
-        if !state.outcomes.iter().all(|outcome| outcome.is_plausible(rules, roster_len)) {
-            return Err("a height's scale, step, audits or reputation are impossible");
+        if !state.outcomes.iter().all(|outcome| outcome.is_plausible(&rules.manifest, roster_len)) {
+            return Err("a height's numbers are impossible");
         }
         Ok(())
     }

@@ -1,14 +1,24 @@
-//! The training methods, as clients of consensus. Each implements the seam in `method`.
+//! The training methods, as clients of consensus. Each implements the seam: `method` for its work, and `rules` for its rules.
 
 mod sparse;
 mod subspace;
 
 use super::method::Method;
+use super::rules::{MethodRules, Rules};
 use super::run::Run;
 use crate::base::id::Round;
-use crate::subspace::round::RoundUpdate;
-use sparse::SparseTraining;
-use subspace::SubspaceTraining;
+use crate::base::keys::Scheme;
+use crate::run::manifest::Manifest;
+pub use sparse::Commitment;
+use sparse::{SparseRules, SparseTraining};
+use subspace::{SubspaceRules, SubspaceTraining};
+
+/// The rules of a run, with those of its method.
+pub(super) fn rules(manifest: Manifest, scheme: Scheme) -> Rules {
+    let method: &dyn MethodRules =
+        if manifest.sparse.is_some() { &SparseRules } else { &SubspaceRules };
+    Rules::new(manifest, scheme, method)
+}
 
 /// This node's work, and the rounds in which it takes part.
 pub struct Training(pub(super) Box<dyn Method + Send + Sync>);
@@ -35,11 +45,5 @@ impl Training {
     /// known.
     pub fn awaited_fits(&self) -> Option<bool> {
         self.0.view().awaited_fits
-    }
-
-    /// The update of a closed round, with the weights and the trust of its origins. `None` if the round is not closed, or was certified
-    /// long ago.
-    pub fn update_of(&self, round: Round) -> Option<&RoundUpdate> {
-        self.0.view().updates.get(&round.0).map(AsRef::as_ref)
     }
 }

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use super::released::{JSON_LEN_MAX, LOCAL_STEPS_VERSION, VERSIONS};
 use super::{
-    Admission, BUFFERS_MAX, DataMode, Founders, GROUP_MAX, HEIGHT_LEN_MAX, LOCAL_STEPS_MAX,
-    MODEL_LEN_MAX, Manifest, Method, OLDEST_VERSION, PROTOCOL_VERSION, SEGMENT_LEN_MAX, SLOTS_MAX,
-    SPARSE_PARAMETERS_MAX, Subspace, TENSORS_MAX, is_default,
+    Admission, DataMode, Founders, HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, MODEL_LEN_MAX, Manifest,
+    MethodKind, OLDEST_VERSION, PROTOCOL_VERSION, SEGMENT_LEN_MAX, SLOTS_MAX, Subspace, is_default,
 };
 use crate::consensus::roster::{FOUNDERS_MAX, ROSTER_LEN_MAX};
+use crate::sparse::settings::{
+    BUFFERS_MAX, GROUP_MAX, SPARSE_PARAMETERS_MAX, STEPS_PER_ROUND_MAX, TENSORS_MAX,
+};
 
 /// Maximum number of rows on which a member measures in a round. Their numbers take 16 MiB.
 const ROWS_MAX: u64 = 1 << 22;
@@ -65,7 +67,7 @@ impl Manifest {
             "must have rows, and finite numbers"
         );
         require!(
-            self.method != Method::Spsa || !self.has_local_steps(),
+            self.method != MethodKind::Spsa || !self.has_local_steps(),
             "method",
             "is spsa, which has one step per round: leave local_steps out"
         );
@@ -133,7 +135,7 @@ impl Manifest {
 
     fn check_sparse(&self) -> Result<(), ManifestError> {
         require!(
-            self.sparse.is_some() == (self.method == Method::Sparse),
+            self.sparse.is_some() == (self.method == MethodKind::Sparse),
             "method",
             "must be sparse if there is a table of that name, and only then: rumormill init --method writes both"
         );
@@ -156,12 +158,12 @@ impl Manifest {
             ("sparse.tensors", sparse.parameters(), 1, SPARSE_PARAMETERS_MAX),
             ("sparse.buffers", sparse.buffers.into(), 0, BUFFERS_MAX.into()),
             ("sparse.steps", sparse.steps, 1, 1 << 40),
-            ("sparse.local_steps", least, 1, LOCAL_STEPS_MAX.into()),
+            ("sparse.local_steps", least, 1, STEPS_PER_ROUND_MAX.into()),
             (
                 "sparse.local_steps_max",
                 sparse.local_steps_max.into(),
                 least,
-                LOCAL_STEPS_MAX.into(),
+                STEPS_PER_ROUND_MAX.into(),
             ),
             (
                 "batch",
@@ -180,6 +182,10 @@ impl Manifest {
             "sparse.group",
             "must be a power of two from 1 to {GROUP_MAX}"
         );
+        for (field, value, range) in sparse.fit.ranges() {
+            let (low, high) = (range.start(), range.end());
+            require!(range.contains(&value), field, "is {value}, must be between {low} and {high}");
+        }
         Ok(())
     }
 

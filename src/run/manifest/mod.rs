@@ -5,15 +5,10 @@
 
 mod check;
 mod released;
-mod sparse;
 mod subspace;
 
 pub use check::ManifestError;
 pub use released::OLDEST_VERSION;
-pub use sparse::{
-    BUFFER_VALUE_LEN, BUFFERS_MAX, ENDLESS_STEPS, GROUP_MAX, SPARSE_PARAMETERS_MAX, Sparse,
-    TENSORS_MAX,
-};
 pub use subspace::{LOCAL_STEPS_MAX, LocalSteps, PROBES, SLOTS_MAX, Subspace};
 
 use bincode::{Decode, Encode};
@@ -25,6 +20,9 @@ use crate::data::schema::Schema;
 use crate::model::objective::SCRIPT;
 use crate::run::continuation::{Continuation, Succession};
 use crate::run::failure::Baseline;
+use crate::run::{guard, stopping};
+use crate::sparse::plan::Planner;
+use crate::sparse::settings::Sparse;
 
 /// The version of protocol and manifest. In its runs, diverging updates are rolled back ([`crate::run::guard`]), aggregation rules
 /// compare members in all their slots ([`crate::subspace::round`]), and audits return to doubtful members ([`crate::subspace::audit`]).
@@ -46,7 +44,7 @@ pub enum DataMode {
 /// How members train, and what they send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "kebab-case")]
-pub enum Method {
+pub enum MethodKind {
     /// Each member projects gradients onto the shared directions, by backward passes if it can.
     #[default]
     Subspace,
@@ -56,7 +54,7 @@ pub enum Method {
     Sparse,
 }
 
-crate::base::named!(Method, "method");
+crate::base::named!(MethodKind, "method");
 
 /// Maximum number of record bytes in a segment.
 pub const SEGMENT_LEN_MAX: u64 = 1 << 17;
@@ -148,7 +146,7 @@ pub struct Manifest {
     pub continues: Option<Continuation>,
     /// The training method.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub method: Method,
+    pub method: MethodKind,
     /// Whether members report a loss in each height, and updates that make it far worse are rolled back ([`crate::run::guard`]).
     #[serde(default, skip_serializing_if = "is_default")]
     pub guard: bool,
@@ -165,6 +163,15 @@ pub struct Manifest {
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+/// How many heights can be taken back.
+#[derive(Clone, Copy, Debug)]
+pub struct Reach {
+    /// By a rollback ([`guard`]).
+    pub rollback: u64,
+    /// By the end of the run, which returns to the best model ([`stopping`]).
+    pub end: u64,
 }
 
 /// A field in which two manifests differ.
@@ -216,7 +223,7 @@ impl Manifest {
             lapse_s: 86_400,
             lab: false,
             continues: None,
-            method: Method::Subspace,
+            method: MethodKind::Subspace,
             guard: false,
             baseline: None,
             subspace: Subspace::default(),
@@ -228,6 +235,48 @@ impl Manifest {
     #[cfg(test)]
     pub(crate) fn template_with(subspace: Subspace) -> Manifest {
         Manifest { subspace, ..Manifest::template() }
+    }
+
+    /// This manifest for the sparse method. A round is a height.
+    pub fn with_sparse(self, sparse: Sparse) -> Manifest {
+        Manifest {
+            method: MethodKind::Sparse,
+            rounds: sparse.steps.div_ceil(sparse.local_steps.max(1).into()),
+            rounds_per_height: 1,
+            subspace: Subspace::unused(),
+            sparse: Some(sparse),
+            ..self
+        }
+    }
+
+    /// What plans the rounds, if the run has the sparse method.
+    pub fn planner(&self) -> Option<Planner<'_>> {
+        Some(Planner {
+            sparse: self.sparse.as_ref()?,
+            decay_from_permille: self.decay_from_permille,
+            time_limit_s: self.time_limit_s(),
+            has_own_files: self.schema.is_some(),
+        })
+    }
+
+    /// How many heights can be taken back. Large records are kept for fewer.
+    pub fn reach(&self) -> Reach {
+        let kept = self.sparse.as_ref().map_or(u64::MAX, Sparse::past_rounds);
+        Reach {
+            rollback: kept.min(guard::REACH),
+            end: kept.saturating_sub(guard::REACH).min(stopping::REACH),
+        }
+    }
+
+    /// Number of heights that this run may take back, by its guard and its validation rows.
+    pub fn revocable(&self) -> u64 {
+        let Reach { rollback, end } = self.reach();
+        rollback * u64::from(self.guard) + end * u64::from(self.validation_rows > 0)
+    }
+
+    /// The number of gradients that a member computes in a round: usually, or with the sparse method at least.
+    pub fn local_steps(&self) -> u16 {
+        self.sparse.as_ref().map_or(self.subspace.local_steps, |sparse| sparse.local_steps)
     }
 
     /// The first field in which `theirs` differs. `None` if the manifests are equal.
@@ -373,7 +422,7 @@ mod tests {
         };
         let baseline = Some(Baseline { rows: 3, loss: 0.7, score: 0.5, trial_score: Some(0.9) });
         let guarded =
-            Manifest { method: Method::Spsa, guard: true, baseline, ..Manifest::template() };
+            Manifest { method: MethodKind::Spsa, guard: true, baseline, ..Manifest::template() };
         let released = Manifest { version: LOCAL_STEPS_VERSION, ..limited.clone() };
         for manifest in [manifest, limited, released, guarded, Manifest::template()] {
             let bytes = codec::encode(&manifest);
@@ -444,6 +493,21 @@ mod tests {
             [1, 4, 1000].map(|active| manifest.assignment_len(active)),
             [1000, 128 + 218, 129]
         );
+    }
+
+    #[test]
+    fn a_fitted_number_is_a_setting_with_a_range() {
+        let manifest = |trust_rate| {
+            let fit = crate::sparse::fit::Fit { trust_rate, ..Default::default() };
+            Manifest::template().with_sparse(Sparse { fit, ..Sparse::new(vec![9], 100, false) })
+        };
+        assert!(!manifest(0.3).json().contains("fit"));
+        assert_ne!(manifest(0.3).run_id(), manifest(0.2).run_id());
+        let decoded = codec::decode::<Manifest, 4096>(&codec::encode(&manifest(0.2))).unwrap();
+        assert_eq!((decoded.check(), decoded), (Ok(()), manifest(0.2)));
+        for wrong in [0.0, 1.5, f64::NAN] {
+            assert_eq!(manifest(wrong).check().unwrap_err().field, "sparse.fit.trust_rate");
+        }
     }
 
     #[test]

@@ -129,7 +129,7 @@ impl Case {
             GradientChoice::Auto
         };
         let mut run = args.prepare(founders(0..self.nodes), self.nodes, 0, choice)?;
-        run.set_baseline(&run.evaluate_base(Split::Test));
+        run.set_baseline(&run.evaluate_base(Split::Test)?);
         Ok(run)
     }
 

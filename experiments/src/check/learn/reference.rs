@@ -11,7 +11,8 @@ use rumormill_node::config::prepared::Prepared;
 const RATES: [[f64; 2]; 2] = [[0.1, 0.01], [0.02, 0.003]];
 
 /// Adam's factors for its two moments.
-const KEPT: [f64; 2] = [0.9, 0.99];
+const BETA_1: f64 = 0.9;
+const BETA_2: f64 = 0.99;
 
 /// Number of checkpoints among which validation rows choose.
 const CHECKPOINTS: u64 = 32;
@@ -36,11 +37,11 @@ pub(super) fn score(run: &Prepared, gradient: Gradient, gradients: u64) -> Resul
             if gradient == Gradient::Probe {
                 grads = spsa_estimate(&grads, &mut rng);
             }
-            let [first, second] = KEPT.map(|kept| 1.0 - kept.powf(step as f64));
+            let [first, second] = [BETA_1, BETA_2].map(|kept| 1.0 - kept.powf(step as f64));
             let rate = rate * (1.0 - (step - 1) as f64 / gradients as f64) * second.sqrt() / first;
             for ((param, grad), [mean, square]) in params.iter_mut().zip(&grads).zip(&mut moments) {
-                *mean += (1.0 - KEPT[0]) * (grad - *mean);
-                *square += (1.0 - KEPT[1]) * (grad * grad - *square);
+                *mean += (1.0 - BETA_1) * (grad - *mean);
+                *square += (1.0 - BETA_2) * (grad * grad - *square);
                 *param -= rate * *mean / (square.sqrt() + 1e-8);
             }
             let is_checkpoint =

@@ -20,7 +20,7 @@ use rayon::prelude::*;
 use rumormill::aggregation::Rule;
 use rumormill::data::source::DIGITS;
 use rumormill::fault::Fault;
-use rumormill::run::manifest::Method;
+use rumormill::run::manifest::MethodKind;
 
 use crate::scenario::Usage;
 use crate::scenario::file::Gradients;
@@ -57,7 +57,7 @@ pub struct AttackTable {
     rounds: u64,
     /// Training method: subspace, spsa or sparse. The sparse method has the rules mean and nna.
     #[arg(long, default_value = "subspace")]
-    method: Method,
+    method: MethodKind,
     /// Rows per minibatch.
     #[arg(long, default_value_t = 256)]
     batch: u32,

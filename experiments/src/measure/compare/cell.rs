@@ -191,7 +191,8 @@ const LANGUAGE_REDUNDANCY: u16 = 4;
 const AUDITS: u16 = 50;
 
 /// Number of samples per run: for tables, and for texts. A sample of a language model takes several seconds.
-const SAMPLES: [f64; 2] = [12.0, 3.0];
+const TABLE_SAMPLES: f64 = 12.0;
+const TEXT_SAMPLES: f64 = 3.0;
 
 /// Rounds of the run that tells how long a round of rumormill takes.
 const PILOT_ROUNDS: u64 = 48;
@@ -309,7 +310,7 @@ impl Cell {
             (local_steps.unwrap_or(vector.local_steps), group.unwrap_or(vector.group));
         if self.method == Method::Sparse {
             (run.method, run.local_steps, run.group) =
-                (manifest::Method::Sparse, local_steps, group);
+                (manifest::MethodKind::Sparse, local_steps, group);
             (run.rounds, run.seconds) =
                 steps.map_or(((seconds / step_s) as u64, Some(seconds)), |steps| (steps, None));
         }
@@ -362,7 +363,8 @@ impl Cell {
         let seconds = f64::from(self.seconds);
         scenario.algorithm = self.method.algorithm();
         scenario.link = self.links.link();
-        scenario.sample_s = Some(seconds / SAMPLES[usize::from(is_language(&self.model))]);
+        scenario.sample_s =
+            Some(seconds / if is_language(&self.model) { TEXT_SAMPLES } else { TABLE_SAMPLES });
         scenario.task = TaskKeys {
             model: self.model.clone(),
             shards: Shards::Public,

@@ -55,6 +55,11 @@ impl<T: Trainer> Simulation<T> {
                     let trained = self.trainer.train(node, &job);
                     self.compute(node, 12 * u64::from(job.steps), Input::Trained(trained));
                 }
+                Output::Compare(comparison) => {
+                    let (life, result) = (self.nodes[node].life, Input::Compared(comparison.run()));
+                    let due = self.now + self.compare_time.unwrap_or_default();
+                    self.agenda.push(due, Happening::Measured { node, life, result });
+                }
                 Output::Send { to, bytes } | Output::SendPiece { to, bytes } => {
                     self.send(node, to, bytes)
                 }

@@ -12,8 +12,8 @@ use rumormill::fault::FaultKind;
 use rumormill::fault::value::Lie;
 use rumormill::model::objective::Objective;
 use rumormill::model::params::State;
-use rumormill::protocol::{Config, GradientClock};
-use rumormill::run::manifest::{Manifest, Method};
+use rumormill::protocol::{Config, Event, GradientClock};
+use rumormill::run::manifest::{Manifest, MethodKind};
 use rumormill::subspace::projected_gradient::Gradient;
 use serde_json::{Value, json};
 
@@ -67,7 +67,7 @@ impl Case {
     fn run(&self) -> Simulation<ModelTrainer> {
         let (manifest, objective) = (self.manifest(), Arc::new(Bowl::new(self.tensors)));
         let base = State::from_base(objective.tensors(), objective.base(0)).unwrap();
-        let base = if manifest.method == Method::Sparse { base.widened() } else { base };
+        let base = if manifest.method == MethodKind::Sparse { base.widened() } else { base };
         let task = LearningTask { objective, flipped: None, population: Bowl::ROWS, base };
         let spec = |node: usize| NodeSpec {
             id: Keys::simulated(node as u64).id(),
@@ -76,7 +76,7 @@ impl Case {
         };
         let specs = (0..self.nodes).map(spec).collect();
         let trainer = ModelTrainer::new(&manifest, task, specs, Auditors::Honest, 1);
-        let probes = manifest.method == Method::Spsa;
+        let probes = manifest.method == MethodKind::Spsa;
         let config = |node: usize| Config {
             clock_seed: [node as u8 + 1; 32],
             gradient: if probes { Gradient::Probe } else { Gradient::Backprop },
@@ -96,13 +96,16 @@ impl Case {
     }
 
     /// The number of heights, and the beginnings of the chain digest, of the model's hash and of the last snapshot's hash.
-    fn digests(&self) -> String {
+    /// One of the first node's events must be what the case `is_about`.
+    fn digests(&self, is_about: fn(&Event) -> bool) -> String {
         let network = self.run();
+        assert!(network.nodes[0].events.iter().any(|(_, event)| is_about(event)));
         let protocol = network.protocol(0);
         let (rules, heights) = (protocol.rules(), protocol.certified());
         let last = network.history.range(heights.saturating_sub(rules.looked_back())..);
         let last = last.map(|(_, block)| block.clone()).collect();
-        let snapshot = protocol.deciding().snapshot(rules, Height(heights), last).unwrap().encode();
+        let snapshot =
+            protocol.deciding().chain.snapshot(rules, Height(heights), last).unwrap().encode();
         let digests =
             [protocol.digest().0, network.trainer.state(0).hash(), blake3::hash(&snapshot).into()];
         format!("{heights} {}", digests.map(|digest| hex::encode(&digest[..8])).join(" "))
@@ -114,10 +117,33 @@ fn merged(mut table: Value, more: &Value) -> Value {
     table
 }
 
+/// The chain would differ anyway, because it begins with the run's identity. So this compares the models.
+#[test]
+fn a_run_follows_the_fit_in_its_manifest() {
+    let model = |fit: Value| {
+        let mut case =
+            Case { lies: &[FaultKind::SignFlip], ..Case::sparse(4, [3000, 40], 40, json!({})) };
+        case.settings["sparse"]["fit"] = fit;
+        case.run().trainer.state(0).hash()
+    };
+    let usual = model(json!({}));
+    assert_eq!(model(json!({"trust_rate": 0.3})), usual);
+    for fit in [
+        json!({"work_per_wait": 50.0}),
+        json!({"trust_margin": 10.0}),
+        json!({"block_clip": 1.0}),
+        json!({"gain_records_max": 1.0}),
+        json!({"residual_decay": 0.5}),
+    ] {
+        assert_ne!(model(fit.clone()), usual, "{fit}");
+    }
+}
+
 #[test]
 fn sparse_on_fast_links() {
     assert_eq!(
-        Case::sparse(4, [3000, 40], 120, json!({})).digests(),
+        Case::sparse(4, [3000, 40], 120, json!({}))
+            .digests(|event| matches!(event, Event::Finished { .. })),
         "49 2b01e23f5869daf7 812b4b75fee0fdfe d745f89f9c18d91c"
     );
 }
@@ -130,21 +156,28 @@ fn sparse_on_thin_links_with_two_liars_and_a_newcomer() {
         upload: 150e3,
         ..Case::sparse(8, [140_000, 300], 160, json!({}))
     };
-    assert_eq!(case.digests(), "15 d61b42e6cb3c6c3f eefe7b13ce9e2199 ecccce4a24274d20");
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Suspected { .. })),
+        "15 d61b42e6cb3c6c3f eefe7b13ce9e2199 ecccce4a24274d20"
+    );
 }
 
 #[test]
 fn sparse_with_a_time_limit_on_links_that_are_too_slow() {
     let limited = json!({"time_limit_ms": 40_000});
     let case = Case { upload: 10e3, ..Case::sparse(3, [140_000, 300], 1000, limited) };
-    assert_eq!(case.digests(), "6 4398e68c511b80b0 e9217cab1202ea18 0d7efd4329444e07");
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::TooSlow(_))),
+        "6 4398e68c511b80b0 e9217cab1202ea18 0d7efd4329444e07"
+    );
 }
 
 #[test]
 fn sparse_with_more_members_than_senders() {
     let lies = &[FaultKind::LargestOpposing, FaultKind::Alie, FaultKind::Mimic, FaultKind::Apart];
     assert_eq!(
-        Case { lies, ..Case::sparse(18, [70_000, 40], 30, json!({})) }.digests(),
+        Case { lies, ..Case::sparse(18, [70_000, 40], 30, json!({})) }
+            .digests(|event| matches!(event, Event::Suspected { .. })),
         "15 54266f12218224e7 367160c018208b20 a2ee210f340a05ee"
     );
 }
@@ -161,7 +194,8 @@ fn sparse_with_own_rows_and_a_liar() {
     });
     let case = Case::sparse(4, [3000, 40], 600, own);
     assert_eq!(
-        Case { lies: &[FaultKind::Foe], upload: 30e3, ..case }.digests(),
+        Case { lies: &[FaultKind::Foe], upload: 30e3, ..case }
+            .digests(|event| matches!(event, Event::Suspected { .. })),
         "85 488053022101bfd8 97c0fa9df9480474 3a412e66ff16d8e7"
     );
 }
@@ -170,7 +204,8 @@ fn sparse_with_own_rows_and_a_liar() {
 fn sparse_with_rollbacks() {
     let diverging = json!({"guard": true, "step_24": 1 << 23});
     assert_eq!(
-        Case::sparse(3, [3000, 40], 120, diverging).digests(),
+        Case::sparse(3, [3000, 40], 120, diverging)
+            .digests(|event| matches!(event, Event::RolledBack(_))),
         "57 b420e09412b31ff5 31a0213c88c05417 ae581ed553800af2"
     );
 }
@@ -182,7 +217,10 @@ fn subspace_with_local_steps_audits_and_a_liar() {
         "local_steps_max": 12, "audit_permille": 500, "step_auto": true, "guard": true, "validation_rows": 6,
     });
     let case = Case { lies: &[FaultKind::SignFlip], ..Case::new(6, [300, 40], settings) };
-    assert_eq!(case.digests(), "14 e364e74c444cb6aa 72adb55decbdb417 ba14160025fb2425");
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Convicted { .. })),
+        "14 e364e74c444cb6aa 72adb55decbdb417 ba14160025fb2425"
+    );
 }
 
 #[test]
@@ -192,5 +230,8 @@ fn spsa_with_a_liar_and_a_newcomer() {
         "staleness": 2,
     });
     let case = Case { founders: 4, lies: &[FaultKind::Alie], ..Case::new(5, [30, 4], settings) };
-    assert_eq!(case.digests(), "12 1d45cbd388dfc19b 1f36bc5527dd51ee ff3c2d89f0726301");
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Finished { .. })),
+        "12 1d45cbd388dfc19b 1f36bc5527dd51ee ff3c2d89f0726301"
+    );
 }

@@ -18,11 +18,11 @@ impl<T: Trainer> Simulation<T> {
         let first = certified.0.saturating_sub(protocol.rules().looked_back());
         let heights = self.history.range(first..certified.0).map(|(_, height)| height.clone());
         let Some(snapshot) =
-            protocol.deciding().snapshot(protocol.rules(), certified, heights.collect())
+            protocol.deciding().chain.snapshot(protocol.rules(), certified, heights.collect())
         else {
             return;
         };
-        let Some(chain) = protocol.deciding().chain_after(certified) else { return };
+        let Some(chain) = protocol.deciding().chain.digest_after(certified) else { return };
         let bytes = snapshot.encode();
         protocol.tell_model(certified, chain, model_digest(&bytes, &STATE_HASH));
         if let Some(first) = self.snapshots.get(&certified.0) {
@@ -84,7 +84,7 @@ impl<T: Trainer> Simulation<T> {
     pub(super) fn first_retained(&self, node: usize) -> u64 {
         let Some(protocol) = &self.nodes[node].protocol else { return 0 };
         let skipped =
-            if self.manifest.sparse.is_some() { protocol.deciding().built_on().0 } else { 0 };
+            if self.manifest.sparse.is_some() { protocol.deciding().chain.built_on().0 } else { 0 };
         self.retained
             .map_or(0, |retained| protocol.certified().saturating_sub(retained))
             .max(skipped)
@@ -108,7 +108,7 @@ impl<T: Trainer> Simulation<T> {
                 Response::Founders(self.protocol(other).state().founding().cloned())
             }
             Request::Headers { from } => {
-                Response::Headers(self.protocol(other).deciding().headers(Height(from)))
+                Response::Headers(self.protocol(other).deciding().sync.headers(Height(from)))
             }
             Request::History { from } => {
                 let certified = self.protocol(other).certified();

@@ -19,7 +19,8 @@ pub(super) mod backward;
 use self::backward::Logits;
 
 /// Maximum number of logits that are computed at a time: by all threads together, and on a device.
-const LOGITS_MAX: [usize; 2] = [1 << 22, 1 << 26];
+const CPU_LOGITS_MAX: usize = 1 << 22;
+const DEVICE_LOGITS_MAX: usize = 1 << 26;
 
 /// Factor for the cosine to a prototype.
 const PROTOTYPE_SCALE: f32 = 20.0;
@@ -154,8 +155,8 @@ impl<'a> Passes<'a> {
             return self.predict_packed(rows);
         }
         let logits = match view::by_half(&self.core.device) {
-            true => LOGITS_MAX[0] / rayon::current_num_threads(),
-            false => LOGITS_MAX[1],
+            true => CPU_LOGITS_MAX / rayon::current_num_threads(),
+            false => DEVICE_LOGITS_MAX,
         };
         let chunk = (logits / vocabulary).max(1);
         let passes = self.states(rows)?;

@@ -1,16 +1,14 @@
-//! Published models, where the shared reference files are present.
+//! Published models.
 
 use super::*;
 
 /// The published small model of llama2.c. The expected losses are those of its README.
 #[test]
+#[ignore = "needs the reference data"]
 fn stories_has_its_golden_losses() {
-    let root = "data/stories260k";
-    let (Some(model_bytes), Some(tokens)) =
-        (shared(&format!("{root}/stories260K.bin")), shared(&format!("{root}/tok512.bin")))
-    else {
-        return;
-    };
+    let root = PathBuf::from(std::env::var_os("RUMORMILL_SHARED").expect("the reference data"));
+    let [model_bytes, tokens] = ["stories260K.bin", "tok512.bin"]
+        .map(|name| std::fs::read(root.join("data/stories260k").join(name)).expect(name));
     let files: Files =
         [("s/m.bin", model_bytes), ("s/tok512.bin", tokens)].map(|(n, b)| (n.into(), b)).into();
     let folder = read(&files, "s/m.bin").unwrap();
@@ -40,11 +38,9 @@ fn stories_has_its_golden_losses() {
 /// The published sentence encoder. `RUMORMILL_MINILM` must name its folder. The expected numbers are PyTorch's
 /// (`tests/fixtures/minilm.py`).
 #[test]
+#[ignore = "needs the weights of MiniLM"]
 fn minilm_agrees_with_pytorch() {
-    let Some(path) = std::env::var_os("RUMORMILL_MINILM").map(PathBuf::from) else {
-        println!("skipped: RUMORMILL_MINILM names no folder");
-        return;
-    };
+    let path = PathBuf::from(std::env::var_os("RUMORMILL_MINILM").expect("the folder of MiniLM"));
     let golden: Value =
         serde_json::from_str(include_str!("../../../../tests/fixtures/minilm.json")).unwrap();
     let golden = golden.as_array().unwrap();
@@ -72,17 +68,4 @@ fn minilm_agrees_with_pytorch() {
         close(&hidden[..16], &numbers("first"), "first token");
         close(&hidden[hidden.len() - 384..][..16], &numbers("last"), "last token");
     }
-}
-
-/// A file of the shared reference material; `None`, with a message, where it is absent.
-fn shared(path: &str) -> Option<Vec<u8>> {
-    let root =
-        std::env::var_os("RUMORMILL_SHARED").map(std::path::PathBuf::from).unwrap_or_else(|| {
-            std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared")
-        });
-    let bytes = std::fs::read(root.join(path)).ok();
-    if bytes.is_none() {
-        println!("skipped: {} is not here", root.join(path).display());
-    }
-    bytes
 }

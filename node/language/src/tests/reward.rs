@@ -60,7 +60,7 @@ fn a_written_minibatch_can_be_repeated_and_both_ways_measure_the_same() {
     let mut grads = |seed, gradient| {
         let minibatch = model.minibatch(&state, &drawn, seed, &mut scratch);
         let (on, rows) = minibatch.or(&model, &drawn).expect("some answers are worth more");
-        let way = Directions { frames: &FRAMES, round: Round(3), slots: &slots };
+        let way = Directions { basis: &FRAMES, round: Round(3), slots: &slots };
         projected_gradients(on, &state, way, gradient, &rows, &mut scratch)
     };
     let exact = grads(5, Gradient::Backprop);
@@ -89,7 +89,7 @@ fn what_is_rewarded_becomes_more_likely() {
     for round in (0..60).map(Round) {
         let minibatch = model.minibatch(&state, &[0, 1, 2, 0, 1, 2], round.0, &mut scratch);
         let Some((on, rows)) = minibatch.or(&model, &[]) else { continue };
-        let way = Directions { frames: &FRAMES, round, slots: &slots[..] };
+        let way = Directions { basis: &FRAMES, round, slots: &slots[..] };
         let found = projected_gradients(on, &state, way, Gradient::Backprop, &rows, &mut scratch);
         let rms = (found.iter().map(|s| s * s).sum::<f64>() / found.len() as f64).sqrt();
         let to = found.iter().map(|s| coefficient(-0.5 * s / rms.max(1e-9) / found.len() as f64));

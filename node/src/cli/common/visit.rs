@@ -2,7 +2,6 @@
 
 mod download;
 mod nearby;
-mod pieces;
 
 use std::time::{Duration, Instant};
 

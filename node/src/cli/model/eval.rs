@@ -65,7 +65,7 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
     };
     let (name, evaluation, judged) = match &args.data {
         None => {
-            let held_out = judge(&*prepared.task.objective);
+            let held_out = judge(&**prepared.task.objective()?);
             (format!("held-out rows of {}", file.run.data), held_out, Arc::clone(&prepared.dataset))
         }
         Some(data) => {

@@ -65,7 +65,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<u8> {
                     hex::encode(state.hash())
                 );
             }
-        } else if kept_stand.height >= protocol.deciding().built_on().0 {
+        } else if kept_stand.height >= protocol.deciding().chain.built_on().0 {
             // The checkpoint is older than the last height. Replaying from it must lead to the same model.
             let from_it = Replayed::read(directory, false)?;
             if from_it.state != *state {
@@ -85,7 +85,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<u8> {
     let object = json!({
         "run": id.run.to_string(), "entries": entries, "certified": id.height,
         "heights": heights, "chain": id.chain.to_string(), "state_hash": hex::encode(state.hash()),
-        "from_height": protocol.deciding().built_on().0,
+        "from_height": protocol.deciding().chain.built_on().0,
         "checkpoint_height": checkpoint_height, "unfinished_bytes": unfinished,
         "members": protocol.state().roster().len(), "seconds": started.elapsed().as_secs_f64(),
     });
@@ -94,7 +94,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<u8> {
         Some(height) => format!("of height {height}, fits"),
         None => "none".into(),
     };
-    let dropped = match protocol.deciding().built_on().0 {
+    let dropped = match protocol.deciding().chain.built_on().0 {
         0 => String::new(),
         height => format!(" (the history before height {height} was dropped)"),
     };

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
-use rumormill::run::manifest::{Admission, Founders, Manifest, Sparse};
+use rumormill::run::manifest::{Admission, Founders, Manifest};
+use rumormill::sparse::settings::Sparse;
 
 use crate::cli::model::replay::Replayed;
 use crate::config::node_settings::NodeSettings;
@@ -45,7 +46,7 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     let steps = u64::from(file.run.local_steps());
     let left = match protocol.state().last_plan() {
         Some(plan) if !protocol.is_finished() => {
-            plan.decay[1].saturating_sub(plan.first_step + u64::from(plan.steps)).div_ceil(steps)
+            plan.decay.end.saturating_sub(plan.first_step + u64::from(plan.steps)).div_ceil(steps)
         }
         _ => protocol.state().rounds(&file.run) - id.round,
     };
@@ -57,10 +58,10 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     };
     let key = Identity::generate();
     let old_key = run_key::find(&args.run, &file.run)?;
-    let base_hash = crate::config::prepared::base_hash(&*prepared.task.objective, &state);
+    let base_hash = prepared.task.hash_of(&state);
     let (old, height) = (file.run.run_id(), protocol.certified());
     let continues = Continuation::new(old, height, &key.node_id(), &base_hash, old_key.as_ref());
-    let step = (protocol.step_size() * f64::from(1 << 24)).round().max(1.0);
+    let step = (protocol.learning_rate() * f64::from(1 << 24)).round().max(1.0);
     let manifest = Manifest {
         rounds,
         sparse: file

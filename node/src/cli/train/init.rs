@@ -101,7 +101,7 @@ pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
     }
     let mut prepared = run.prepare(Founders::Minimum(members(args)), 1, 1, GradientChoice::Auto)?;
     if prepared.manifest.guard {
-        prepared.set_baseline(&prepared.evaluate_base(Split::Sample));
+        prepared.set_baseline(&prepared.evaluate_base(Split::Sample)?);
     }
     // More members may come.
     if let Some(problem) = prepared

@@ -1,5 +1,7 @@
 //! Starts a node and runs it to its end, for `node`, `join` and `share`.
 
+mod folder;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,12 +9,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rumormill::base::id::NodeId;
 use rumormill::model::objective::Split;
-use rumormill::protocol::{Config, LogSource};
+use rumormill::protocol::Config;
+use rumormill::subspace::projected_gradient::Gradient;
 
 use crate::cli::admin::resume;
 use crate::cli::common::directory::{
-    check_admission, check_owner, check_run_file, checkpoints_of, directory_or_default, guest,
-    home, keep_base, keep_run_file, share_data,
+    check_admission, checkpoints_of, directory_or_default, guest, home, keep_base,
 };
 use crate::cli::common::rows;
 use crate::cli::runtime;
@@ -24,11 +26,10 @@ use crate::cli::train::progress::watch;
 use crate::cli::train::running::{AbortOnDrop, run_nodes};
 use crate::cli::train::save::{Keeper, NodeFolder, report_failure};
 use crate::config::cost::{self, Limits};
-use crate::config::data_files;
 use crate::config::fault::Lab;
-use crate::config::prepared::cores;
+use crate::config::gradient::GradientChoice;
+use crate::config::prepared::{Prepared, cores};
 use crate::config::run_file::RunFile;
-use crate::config::script::FIXED_NAME;
 use crate::config::ticket::TicketLine;
 use crate::console::{Unreachable, usage};
 use crate::daemon::Daemon;
@@ -39,11 +40,12 @@ use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::view::Measure;
 use crate::daemon::setup::{Ending, NodeEnd, Setup};
 use crate::daemon::sync::Checkpoints;
-use crate::storage::file::{make_private, newest, remove_parts, write_atomically_with};
+use crate::storage::file::{make_private, newest, remove_parts};
 use crate::storage::identity::{DirectoryLock, Identity, node_of};
-use crate::storage::log::{self, LOG_NAME, Store, StoreError};
+use crate::storage::run_key::RunKey;
 use crate::storage::running::Registration;
-use crate::storage::{checkpoint, restored, run_key};
+use crate::storage::{checkpoint, run_key};
+use folder::{OpenLog, keep_files, open_log};
 
 /// A node that is to be started.
 #[derive(Clone, Debug)]
@@ -130,21 +132,67 @@ pub(crate) fn run(
 
 /// Runs a node to its end. Returns the exit code, or `None` if it continues in another run.
 async fn start(
-    plan: Launch,
+    mut plan: Launch,
     args: &Options,
     timeout: Option<Duration>,
     on_started: Option<OnStarted>,
 ) -> Result<Option<u8>> {
-    let Launch { mut file, run_path, directory, base, ticket, shares_data } = plan;
-    let run = file.run.run_id();
+    let directory = plan.directory.clone();
     let _lock = DirectoryLock::acquire(&directory)?;
     make_private(&directory);
-    keep_base(&mut file, &directory, base)?;
+    keep_base(&mut plan.file, &directory, plan.base.take())?;
     remove_parts(&directory);
     // A key that is older than its log may have signed more than the log says.
     // The key of a local run's process is as new as its log.
-    let known = Identity::exists(&directory) && !args.with_parent;
+    let distrust_log = Identity::exists(&directory) && !args.with_parent;
     let identity = Identity::load_or_create(&directory)?;
+    let prepared = prepare(&mut plan)?;
+    let keeper = Keeper {
+        file: plan.file.clone(),
+        dataset: Arc::clone(&prepared.dataset),
+        export: args.export.clone(),
+        is_local: args.with_parent,
+    };
+    let (folder, learner) = (NodeFolder::default(), prepared.task.learner.clone());
+    let (on_model, was_written) = keeper.clone().for_node(Arc::clone(&folder), &directory);
+    let (on_model, alone) = gain::after(on_model, &prepared, !args.with_parent);
+    // The run's key stays locked while the node runs.
+    let (setup, run_key) = set_up(&plan, args, identity, prepared)?;
+    let page = args.show.listen().await?;
+    if let Some(page) = &page {
+        tracing::info!("watch it at http://{}/", page.local_addr()?);
+    }
+    let (daemon, handle) =
+        Daemon::new(Setup { on_model: Some(on_model), distrust_log, timeout, ..setup })?;
+    // Of the processes of a local run, the first one names the model.
+    folder.get_or_init(|| (args.index == 0).then(|| keeper.folder_of_node(&directory)).flatten());
+    let _controls = open_controls(&directory, args, &handle);
+    let _watcher = AbortOnDrop::spawn(watch(handle.clone(), run_key.is_some(), args.stay));
+    if let Some(on_started) = on_started {
+        on_started(handle.clone());
+    }
+    let outcomes = run_nodes(vec![daemon], vec![handle], &args.show, page).await?;
+    let mut outcome = outcomes.into_iter().next().context("one node has one outcome")?;
+    if let Some(next) = &outcome.next {
+        follow(&directory, plan.file.node, next)?;
+        tracing::info!("this node goes on in run {}", next.manifest.run_id().short());
+        return Ok(None);
+    }
+    was_written.try_iter().collect::<Result<()>>()?;
+    if let Some(failure) = learner.failure() {
+        anyhow::bail!("{failure}; the same command goes on from the last certified height");
+    }
+    if let Some(refusal) = outcome.refusal {
+        anyhow::bail!(
+            "{refusal}; to take part, ask the run's creator for a new ticket, and join with a new --data-dir"
+        );
+    }
+    outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
+    finish(args, &plan.file.run.model, &outcome).map(Some)
+}
+
+/// Loads the data and the model, and tells the user what was found in them.
+fn prepare(Launch { file, directory, .. }: &mut Launch) -> Result<Prepared> {
     #[cfg(feature = "language")]
     crate::config::scorer::check(
         &file.run,
@@ -152,88 +200,58 @@ async fn start(
     )?;
     let has_own_rows = file.run.has_own_rows();
     let mut prepared =
-        rows::prepare(&mut file, &directory).map_err(|error| rows::unfit(error, has_own_rows))?;
+        rows::prepare(file, directory).map_err(|error| rows::unfit(error, has_own_rows))?;
     prepared.works()?;
     file.node.inputs = with_whole_paths(&file.node.inputs);
-    if let Some(fixed) = prepared.script.as_ref().and_then(|session| session.fixed.as_ref()) {
-        write_atomically_with(&directory.join(FIXED_NAME), |file| {
-            Ok(std::io::copy(&mut std::fs::File::open(fixed)?, file).map(drop)?)
-        })?;
-    }
     prepared.task.threads = cores();
-    let notes = [prepared.dataset.notes(), prepared.task.objective.notes()].concat();
-    for note in notes {
+    for note in prepared.notes() {
         match note.strip_prefix("warning: ") {
             Some(warning) => tracing::warn!("{warning}"),
             None => tracing::info!("{note}"),
         }
     }
     if has_own_rows {
-        prepared.set_baseline(&prepared.evaluate_base(Split::Sample));
+        prepared.set_baseline(&prepared.evaluate_base(Split::Sample)?);
     }
-    let mut part = file.node.part.clone();
-    args.part.put_into(&mut part);
-    if file.run.sparse.is_some() && !file.run.has_scripts() {
+    Ok(prepared)
+}
+
+/// How this node computes gradients. A script makes backward passes of its own.
+fn gradient(prepared: &Prepared, choice: GradientChoice) -> Result<Gradient> {
+    let (run, choice) = (&prepared.manifest, choice.within(prepared.manifest.method)?);
+    let Ok(objective) = prepared.task.objective() else { return Ok(Gradient::Backprop) };
+    if run.sparse.is_some() {
         prepared.check_sparse(1)?;
     }
-    let (gradient, why) = part.gradient.within(file.run.method)?.decide(
-        &*prepared.task.objective,
-        file.run.batch as usize,
-        1,
-    )?;
-    why.iter().filter(|_| !file.run.has_scripts()).for_each(|why| tracing::info!("{why}"));
-    if !directory.join(LOG_NAME).exists() {
-        check_run_file(&directory, &file)?;
-    } else if args.rejoin {
-        check_run_file(&directory, &file)?;
-        let aside = restored::set_history_aside(&directory)?;
-        tracing::warn!(
-            "this node's history is in {} now; it fetches that of the other members",
-            aside.display()
-        );
-    }
-    let instance = restored::note(&directory);
-    let source = match &instance {
-        _ if args.rejoin => LogSource::Dropped,
-        Some(note) if note.is_copy => LogSource::Copy,
-        _ => LogSource::Own,
-    };
-    let (store, entries) = match Store::open(&directory, run, part.sync) {
-        Err(StoreError::Damaged { path, offset, problem }) if args.repair => {
-            let copy = log::cut_off(&path, offset)?;
-            tracing::warn!(
-                "{} was damaged at byte {offset} ({problem}): the rest is dropped and fetched from \
-                 peers; {} is a copy of the whole file",
-                path.display(),
-                copy.display()
-            );
-            Store::open(&directory, run, part.sync)?
-        }
-        opened => opened?,
-    };
-    check_owner(&directory, &entries, &file.run, &identity)?;
-    check_run_file(&directory, &file)?;
-    keep_run_file(&directory, &file)?;
-    // Only files that fit the run replace the last copy.
-    let shared = match (shares_data, has_own_rows) {
-        (true, _) => data_files::pack(&file.node.inputs)?,
-        (false, false) => data_files::pack_settings(&file.node.inputs)?,
-        (false, true) => None,
-    };
-    share_data(&directory, shared)?;
-    if file.run.schema.is_some() {
-        rows::note_own(&directory, &prepared.dataset)?;
-    }
-    let (run_key, founding) = match &run_path {
+    let (gradient, why) = choice.decide(&**objective, run.batch as usize, 1)?;
+    why.iter().for_each(|why| tracing::info!("{why}"));
+    Ok(gradient)
+}
+
+/// Opens the node's log and keys, and says what it will do. Also returns the run's key, if this node has it.
+fn set_up(
+    plan: &Launch,
+    args: &Options,
+    identity: Identity,
+    mut prepared: Prepared,
+) -> Result<(Setup, Option<RunKey>)> {
+    let Launch { file, directory, run_path, ticket, .. } = plan;
+    let (run, mut part) = (file.run.run_id(), file.node.part.clone());
+    args.part.put_into(&mut part);
+    let gradient = gradient(&prepared, part.gradient)?;
+    let OpenLog { store, entries, source, instance } =
+        open_log(directory, file, &identity, part.sync, args)?;
+    keep_files(plan, &prepared)?;
+    let (run_key, founding) = match run_path {
         None => (None, None),
         Some(path) => (run_key::take(path, &file.run)?, run_key::read_start(path)?),
     };
-    let (guest, inviter) = guest(ticket.as_ref(), &directory, &file.run)?.unzip();
+    let (guest, inviter) = guest(ticket.as_ref(), directory, &file.run)?.unzip();
     if entries.is_empty() {
         // If the manifest names no founders, the node with the run's key starts the run.
         check_admission(&file.run, &identity, guest.is_some() || run_key.is_some())?;
     }
-    let checkpoints = checkpoints_of(&directory, &entries, run, &prepared.task.base);
+    let checkpoints = checkpoints_of(directory, &entries, run, &prepared.task.base);
     let every = match part.checkpoint_s {
         0.0 => None,
         seconds => Some(Duration::try_from_secs_f64(seconds).context("node.checkpoint_s")?),
@@ -252,12 +270,8 @@ async fn start(
         && !file.run.has_scripts()
         && (entries.is_empty() || limits.written_per_day.or(limits.sent_per_month).is_some())
     {
-        prepared.time_gradient(gradient);
+        prepared.time_gradient(gradient)?;
         tracing::info!("{}", cost::statement(&prepared, limits));
-    }
-    let page = args.show.listen().await?;
-    if let Some(page) = &page {
-        tracing::info!("watch it at http://{}/", page.local_addr()?);
     }
     let mut peers = args.peer.clone();
     peers.extend(part.peers.iter().cloned());
@@ -275,18 +289,8 @@ async fn start(
         model_wait: rumormill::base::time::Time::from_millis(1_000),
         ..protocol_config(args, &part, &identity, file.run.method)?
     };
-    let network = network_config(args, Some(&file.run), &part, &peers, &directory)?;
+    let network = network_config(args, Some(&file.run), &part, &peers, directory)?;
     let neighbors = neighbors(args, &part, peers)?;
-    let objective = Arc::clone(&prepared.task.objective);
-    let keeper = Keeper {
-        file: file.clone(),
-        dataset: Arc::clone(&prepared.dataset),
-        export: args.export.clone(),
-        is_local: args.with_parent,
-    };
-    let folder = NodeFolder::default();
-    let (on_model, was_written) = keeper.clone().for_node(Arc::clone(&folder), &directory);
-    let (on_model, alone) = gain::after(on_model, &prepared, !args.with_parent);
     let peer = identity.peer_id().to_string();
     let curves = format!("{}-{}", run.short(), &peer[peer.len().saturating_sub(6)..]);
     let setup = Setup {
@@ -297,46 +301,40 @@ async fn start(
             tensorboard: args.show.curves(&curves),
         },
         directory: Some(directory.clone()),
-        start_file: run_path.filter(|_| run_key.is_some()).map(|path| run_key::start_of(&path)),
-        on_model: Some(on_model),
+        start_file: run_path.as_deref().filter(|_| run_key.is_some()).map(run_key::start_of),
         store,
-        distrust_log: known,
         instance,
         inviter: inviter.and_then(node_of),
         entries,
         going_on_from: checkpoints,
         checkpoints: Some(Checkpoints {
-            path: checkpoint::path_in(&directory),
+            path: checkpoint::path_in(directory),
             every,
             directory: directory.clone(),
         }),
         retain_heights: part.retain_heights,
-        timeout,
         stay: args.stay,
         leaves_with_script: true,
         limits,
         lab,
         ..Setup::new(prepared, identity, config, network, neighbors)
     };
-    let has_run_key = run_key.is_some();
-    let (daemon, handle) = Daemon::new(setup)?;
-    // Of the processes of a local run, the first one names the model.
-    folder.get_or_init(|| (args.index == 0).then(|| keeper.folder_of_node(&directory)).flatten());
+    Ok((setup, run_key))
+}
+
+/// Lets other commands find and control the node, until the result is dropped. The node of a local run stops with its parent.
+fn open_controls(directory: &Path, args: &Options, handle: &Handle) -> impl Sized + use<> {
     #[cfg(unix)]
-    let _socket = crate::daemon::report::control::Socket::open(&directory, handle.clone())
+    let socket = crate::daemon::report::control::Socket::open(directory, handle.clone())
         .inspect_err(|error| {
             tracing::warn!(%error, "cannot open the local interface, so `rumormill status` does \
                                     not work")
         })
         .ok();
     // Without a place for this, only `rumormill list` misses the node.
-    let _listed = home().ok().and_then(|home| Registration::new(&home, &directory).ok());
-    if !args.with_parent {
-        resume::note(&directory).unwrap_or_else(|error| {
-            tracing::warn!("`rumormill resume` will not know this command: {error:#}")
-        });
-    }
-    let _watcher = AbortOnDrop::spawn(watch(handle.clone(), has_run_key, args.stay));
+    let listed = home().ok().and_then(|home| Registration::new(&home, directory).ok());
+    #[cfg(not(unix))]
+    let socket = ();
     if args.with_parent {
         let handle = handle.clone();
         std::thread::spawn(move || {
@@ -344,28 +342,10 @@ async fn start(
             let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
             handle.stop();
         });
+    } else if let Err(error) = resume::note(directory) {
+        tracing::warn!("`rumormill resume` will not know this command: {error:#}");
     }
-    if let Some(on_started) = on_started {
-        on_started(handle.clone());
-    }
-    let outcomes = run_nodes(vec![daemon], vec![handle], &args.show, page).await?;
-    let mut outcome = outcomes.into_iter().next().context("one node has one outcome")?;
-    if let Some(next) = &outcome.next {
-        follow(&directory, file.node, next)?;
-        tracing::info!("this node goes on in run {}", next.manifest.run_id().short());
-        return Ok(None);
-    }
-    was_written.try_iter().collect::<Result<()>>()?;
-    if let Some(failure) = objective.failure() {
-        anyhow::bail!("{failure}; the same command goes on from the last certified height");
-    }
-    if let Some(refusal) = outcome.refusal {
-        anyhow::bail!(
-            "{refusal}; to take part, ask the run's creator for a new ticket, and join with a new --data-dir"
-        );
-    }
-    outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
-    finish(args, &file.run.model, &outcome).map(Some)
+    (socket, listed)
 }
 
 /// The nodes that are known to misbehave, including this one.

@@ -18,7 +18,7 @@ use rumormill::aggregation::Rule;
 use rumormill::fault::Fault;
 use rumormill::model::objective::Split;
 use rumormill::protocol::Config;
-use rumormill::run::manifest::{Founders, Method};
+use rumormill::run::manifest::{Founders, MethodKind};
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::Topology;
 
@@ -77,8 +77,8 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
         if let Some(method) = args
             .run
             .method
-            .or(args.run.group.map(|_| Method::Sparse))
-            .filter(|method| *method != Method::Subspace)
+            .or(args.run.group.map(|_| MethodKind::Sparse))
+            .filter(|method| *method != MethodKind::Subspace)
         {
             return Err(usage(format!(
                 "--method {method} is not for the vector algorithms; leave --algorithm out"
@@ -131,7 +131,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     // If a time limit has no room for all held-out rows, some suffice for the base model.
     let times = prepared.evaluation_s.zip(prepared.manifest.time_limit_s());
     let is_long = times.is_some_and(|(evaluation_s, limit_s)| evaluation_s > 0.02 * limit_s);
-    let before = prepared.evaluate_base(if is_long { Split::Sample } else { Split::Test });
+    let before = prepared.evaluate_base(if is_long { Split::Sample } else { Split::Test })?;
     prepared.set_baseline(&before);
     let only_probes = gradients.iter().all(|gradient| *gradient == Gradient::Probe);
     announce(args, &topology, &prepared, only_probes);
@@ -247,10 +247,10 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared, only_pro
             (None, steps) => format!("rounds of {steps} steps and {slots} slots"),
         },
     );
-    let notes = [prepared.dataset.notes(), prepared.task.objective.notes()].concat();
+    let notes = prepared.notes();
     notes.iter().for_each(|note| eprintln!("{note}"));
     let nodes = topology.node_count();
-    if manifest.method == Method::Spsa {
+    if manifest.method == MethodKind::Spsa {
         eprintln!(
             "SPSA: forward passes only, one byte each; Poisson clocks for gradients and edges, with DADAO's rates; aggregation by {}",
             if manifest.subspace.selection == Rule::Nna {
@@ -327,7 +327,8 @@ async fn tasks(
     let mut daemons = Vec::with_capacity(nodes);
     let mut handles = Vec::with_capacity(nodes);
     let mut addresses = Vec::with_capacity(nodes);
-    let sessions = Vec::from_iter(prepared.iter().filter_map(|prepared| prepared.script.clone()));
+    let sessions =
+        Vec::from_iter(prepared.iter().filter_map(|prepared| prepared.task.script().cloned()));
     for (index, (identity, prepared)) in identities.iter().zip(prepared).enumerate() {
         let fault = faults[index];
         let mut network = network_limits(network(args, topology, &ids, index)?);

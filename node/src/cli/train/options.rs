@@ -11,7 +11,7 @@ use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::NodeId;
 use rumormill::base::time::Time;
 use rumormill::protocol::{Config, EdgeRate, GradientClock};
-use rumormill::run::manifest::{Manifest, Method};
+use rumormill::run::manifest::{Manifest, MethodKind};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
@@ -163,7 +163,7 @@ pub(crate) fn protocol_config(
     args: &Options,
     part: &Participation,
     identity: &Identity,
-    method: Method,
+    method: MethodKind,
 ) -> Result<Config> {
     let rate = |rate: f64, name: &str| -> Result<Option<f64>> {
         if !(rate >= 0.0 && rate.is_finite()) {

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use rumormill::data::Dataset;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::failure::Failure;
-use rumormill::run::manifest::ENDLESS_STEPS;
+use rumormill::sparse::settings::ENDLESS_STEPS;
 
 use crate::cli::common::directory::home;
 use crate::cli::model::eval::describe;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use rumormill::base::keys::Keys;
 use rumormill::data::shard::Shards;
-use rumormill::run::manifest::{Admission, Manifest, Method, PROTOCOL_VERSION};
+use rumormill::run::manifest::{Admission, Manifest, MethodKind, PROTOCOL_VERSION};
 
 use crate::cli::common::directory::{check_new_folder, directory_or_default};
 use crate::cli::model::models::with_earlier_model;
@@ -137,7 +137,7 @@ fn make_run(args: &ShareArgs) -> Result<Option<(RunFile, bool)>> {
     let mut part = Participation::default();
     args.options.part.put_into(&mut part);
     let probes = part.gradient == GradientChoice::Probe;
-    let method = args.settings.method.or(probes.then_some(Method::Subspace));
+    let method = args.settings.method.or(probes.then_some(MethodKind::Subspace));
     let (key, run) = (Identity::generate(), RunArgs { method, ..args.settings.clone() });
     let mut init = InitArgs {
         out: args.run.clone(),

@@ -4,19 +4,20 @@ use std::sync::Arc;
 
 use rumormill::base::id::Round;
 use rumormill::data::shard::Shards;
-use rumormill::learner::Task;
 use rumormill::model::objective::Evaluation;
 use rumormill::model::params::State;
 use rumormill::protocol::Protocol;
 use rumormill::run::failure::{Baseline, Failure};
 use rumormill::run::manifest::Manifest;
+use rumormill::sparse::gram::{Comparison, Gram};
 use rumormill::subspace::projected_gradient::Gradient;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 
+use crate::config::task::TrainingTask;
 use crate::daemon::compute::script::ScriptEvent;
 use crate::daemon::compute::trainer::{Keep, Measured, ModelReport, Trainer};
 use crate::daemon::error::DaemonError;
-use crate::script::Session;
 use crate::script::message::Said;
 pub(crate) mod evaluation;
 pub(crate) mod script;
@@ -25,20 +26,20 @@ pub mod trainer;
 impl Compute {
     /// Starts the trainer's thread.
     pub(crate) fn start(
-        task: Task,
+        task: TrainingTask,
         manifest: &Manifest,
         gradient: Gradient,
         shards: Shards,
         labels: Arc<Vec<u16>>,
         on_model: Option<OnModel>,
-        script: Option<Arc<Session>>,
     ) -> Compute {
-        let said = ScriptLines(script.as_ref().and_then(|session| session.take_lines()));
-        let (trainer, measured) = Trainer::start(task, manifest, script);
+        let said = ScriptLines(task.script().and_then(|session| session.take_lines()));
+        let (trainer, measured) = Trainer::start(task, manifest);
         Compute {
             trainer,
             measured,
             said,
+            grams: Grams::default(),
             gradient,
             shards,
             labels,
@@ -132,6 +133,7 @@ pub(crate) struct Compute {
     pub(crate) trainer: Trainer,
     pub(crate) measured: mpsc::Receiver<Measured>,
     pub(crate) said: ScriptLines,
+    pub(crate) grams: Grams,
     /// How this node measures.
     pub(crate) gradient: Gradient,
     pub(crate) shards: Shards,
@@ -140,6 +142,21 @@ pub(crate) struct Compute {
     pub(crate) baseline: Option<Baseline>,
     /// The report on the final model, once it was asked for.
     report: Option<oneshot::Receiver<ModelReport>>,
+}
+
+/// The Gram matrices that are being computed. The trainer's thread may be busy for a whole round, so they have their own.
+#[derive(Default)]
+pub(crate) struct Grams(JoinSet<Gram>);
+
+impl Grams {
+    pub(crate) fn compare(&mut self, comparison: Comparison) {
+        self.0.spawn_blocking(move || comparison.run());
+    }
+
+    /// Waits for the next result. `None` if none is under way.
+    pub(crate) async fn next(&mut self) -> Option<Gram> {
+        Some(self.0.join_next().await?.expect("any bytes of the right size are a record"))
+    }
 }
 
 /// What the node's script says, while it has one.

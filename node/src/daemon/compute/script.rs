@@ -1,4 +1,4 @@
-//! The rounds of a member whose script takes the steps.
+//! The learner whose script takes the steps. The node holds only the agreed model and the residual.
 //!
 //! The trainer's thread never waits for the script. It hands out the weights, and goes on when the script has answered. So an
 //! evaluation of any length holds up neither updates nor checkpoints.
@@ -6,8 +6,14 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use rumormill::learner::{Learner, OpenRound, Unfit};
+use rumormill::learner::{Change, Replica};
+use rumormill::model::direction::Basis;
+use rumormill::model::objective::Evaluation;
+use rumormill::model::params::State;
+use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, LoopReport, Trained};
+use rumormill::sparse::member::{Member, OpenRound};
+use rumormill::sparse::own_loop::Unfit;
 use tracing::warn;
 
 use crate::script::Session;
@@ -34,8 +40,14 @@ enum Phase {
     Gone,
 }
 
-pub(super) struct ScriptMember {
+pub(super) struct ScriptLearner {
+    agreed: State,
+    basis: Basis,
+    threads: usize,
+    pub(super) member: Member,
     session: Arc<Session>,
+    /// The last training loss that the script has told, or NaN.
+    loss: f64,
     phase: Phase,
     open: Option<OpenRound>,
     /// A job that has come before the end of the open round. That happens when the node skips ahead.
@@ -46,37 +58,74 @@ pub(super) struct ScriptMember {
     unfit: u64,
 }
 
-impl ScriptMember {
-    pub(super) fn new(session: Arc<Session>) -> ScriptMember {
-        ScriptMember { session, phase: Phase::Training, open: None, next: None, steps: 0, unfit: 0 }
+impl Replica for ScriptLearner {
+    fn state(&self) -> &State {
+        &self.agreed
+    }
+
+    fn apply(&mut self, changes: &[Change]) {
+        Change::apply_records(changes, &self.basis, &mut self.agreed, self.threads);
+    }
+
+    fn add(&mut self, beyond: &State) {
+        self.agreed.add(beyond);
+    }
+
+    fn replace(&mut self, state: State) {
+        self.agreed = state;
+    }
+}
+
+impl ScriptLearner {
+    pub(super) fn new(
+        session: Arc<Session>,
+        base: State,
+        threads: usize,
+        manifest: &Manifest,
+    ) -> ScriptLearner {
+        let sparse = manifest.sparse.as_ref().expect("a manifest with scripts is checked for it");
+        ScriptLearner {
+            agreed: base,
+            basis: manifest.basis(),
+            threads,
+            member: Member::new(sparse, manifest.draws()),
+            session,
+            loss: f64::NAN,
+            phase: Phase::Training,
+            open: None,
+            next: None,
+            steps: 0,
+            unfit: 0,
+        }
+    }
+
+    /// What reports know of the model: the script's training loss. Released reports and metrics have its negative as the score.
+    pub(super) fn evaluation(&self) -> Evaluation {
+        Evaluation { loss: self.loss, accuracy: -self.loss, ..Evaluation::default() }
     }
 
     /// Begins a round. Returns its result if it has no steps.
-    pub(super) fn train(&mut self, learner: &mut Learner, job: Job) -> Option<Trained> {
+    pub(super) fn train(&mut self, job: Job) -> Option<Trained> {
         if self.open.is_some() {
             self.next = Some(job);
             return None;
         }
         let (steps, step, member) = (job.steps, job.plan.first_step, job.member);
-        let open = learner.open_round(job);
+        let open = self.member.open(&job);
         match self.phase {
             Phase::Training => {
-                self.hand_out(learner, Some(&open), 0, Order::Train { steps, step, member });
+                self.hand_out(Some(&open), 0, Order::Train { steps, step, member });
                 self.open = Some(open);
                 return None;
             }
-            Phase::Leaving => self.finish(learner, step),
+            Phase::Leaving => self.finish(step),
             Phase::Gone => {}
         }
         Some(open.skipped())
     }
 
     /// Returns the round that this event ends, and its result.
-    pub(super) fn handle(
-        &mut self,
-        learner: &mut Learner,
-        event: ScriptEvent,
-    ) -> Option<(Job, Trained)> {
+    pub(super) fn handle(&mut self, event: ScriptEvent) -> Option<(Job, Trained)> {
         let steps = match event {
             ScriptEvent::Left => {
                 self.phase = Phase::Gone;
@@ -84,12 +133,12 @@ impl ScriptMember {
             }
             _ if self.phase == Phase::Gone => return None,
             ScriptEvent::RunEnded(step) => {
-                self.finish(learner, step);
+                self.finish(step);
                 None
             }
             ScriptEvent::Said(Said::Agreed) => {
-                let offset = learner.state().layout().dim();
-                self.hand_out(learner, None, offset, Order::Read { offset });
+                let offset = self.agreed.layout().dim();
+                self.hand_out(None, offset, Order::Read { offset });
                 return None;
             }
             ScriptEvent::Said(Said::Trained(steps)) if self.open.is_some() => Some(steps),
@@ -102,9 +151,9 @@ impl ScriptMember {
         let open = self.open.take()?;
         if steps.is_some_and(|steps| steps.last && steps.steps == 0) {
             // Without steps, there is no round to wait for.
-            self.finish(learner, open.job.plan.first_step);
+            self.finish(open.job.plan.first_step);
         }
-        let trained = steps.and_then(|steps| self.close(learner, &open, steps));
+        let trained = steps.and_then(|steps| self.close(&open, steps));
         let trained = trained.unwrap_or_else(|| open.skipped());
         Some((open.job, trained))
     }
@@ -115,8 +164,8 @@ impl ScriptMember {
     }
 
     /// Makes the record of a round. `None` if the script takes no part in it.
-    fn close(&mut self, learner: &mut Learner, open: &OpenRound, taken: Steps) -> Option<Trained> {
-        taken.loss.into_iter().for_each(|loss| self.session.set_loss(loss));
+    fn close(&mut self, open: &OpenRound, taken: Steps) -> Option<Trained> {
+        self.loss = taken.loss.unwrap_or(self.loss);
         let steps = taken.steps.min(open.job.steps);
         if steps == 0 {
             // A round in which no member reports a step would not end.
@@ -129,7 +178,7 @@ impl ScriptMember {
         let is_behind =
             (self.steps as f64) < BEHIND * (open.job.plan.first_step + u64::from(steps)) as f64;
         let closed = self.session.file_at(0).and_then(|mut file| {
-            learner.close_round(open, steps, is_behind, |piece| {
+            self.member.read_round(&self.agreed, open, steps, is_behind, |piece| {
                 file.read_exact(bytemuck::cast_slice_mut(piece))
             })
         });
@@ -150,22 +199,18 @@ impl ScriptMember {
     }
 
     /// Gives the script its last model. In an open round, the script may write to the first half of the file at any time.
-    fn finish(&mut self, learner: &Learner, step: u64) {
-        let offset = if self.open.is_some() { learner.state().layout().dim() } else { 0 };
-        self.hand_out(learner, None, offset, Order::Finish { offset, step });
+    fn finish(&mut self, step: u64) {
+        let offset = if self.open.is_some() { self.agreed.layout().dim() } else { 0 };
+        self.hand_out(None, offset, Order::Finish { offset, step });
         self.phase = Phase::Gone;
     }
 
     /// Writes weights to the file, and tells the script.
-    fn hand_out(
-        &self,
-        learner: &Learner,
-        open: Option<&OpenRound>,
-        offset: usize,
-        order: Order<'_>,
-    ) {
+    fn hand_out(&self, open: Option<&OpenRound>, offset: usize, order: Order<'_>) {
         let written = self.session.file_at(offset).and_then(|mut file| {
-            learner.write_weights(open, |piece| file.write_all(bytemuck::cast_slice(piece)))
+            self.member.write_weights(&self.agreed, open, |piece| {
+                file.write_all(bytemuck::cast_slice(piece))
+            })
         });
         written.map_or_else(|error| self.fail(&error), |()| self.session.send(order));
     }

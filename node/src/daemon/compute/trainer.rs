@@ -8,20 +8,21 @@ use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use rumormill::learner::{Change, Learner, Task};
-use rumormill::model::objective::{Evaluation, Objective, Split};
+use rumormill::learner::{Change, Learner, Replica, Task};
+use rumormill::model::objective::{Evaluation, Split};
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, Trained};
+use rumormill::sparse::member::Member;
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
 use crate::config::prepared::EVALUATION_SHARE;
+use crate::config::task::{LearnerKind, TrainingTask};
 use crate::daemon::compute::evaluation::FinalEvaluation;
-use crate::daemon::compute::script::{ScriptEvent, ScriptMember};
-use crate::script::Session;
+use crate::daemon::compute::script::{ScriptEvent, ScriptLearner};
 
 /// Maximum number of waiting commands. One measurement is under way at a time, and a round brings one list of changes.
 const COMMANDS_MAX: usize = 1024;
@@ -74,7 +75,7 @@ pub trait Measurement: Send {
     /// See [`Learner::train`].
     fn train(&mut self, learner: &mut Learner, job: &Job) -> Trained;
     /// Changes the result of a round, after the node or its script has trained.
-    fn forge(&mut self, learner: &Learner, job: &Job, trained: &mut Trained);
+    fn forge(&mut self, member: &Member, job: &Job, trained: &mut Trained);
 }
 
 /// Gets the model of a report, and its quality on the held-out rows.
@@ -82,60 +83,46 @@ pub type Keep = Box<dyn FnOnce(&State, &Evaluation) + Send>;
 
 enum TrainerJob {
     Apply(Vec<Change>),
-    Measure(Assignment),
+    Add(Box<State>),
+    Replace(Box<State>),
+    Show(Vec<Change>, Box<dyn FnOnce(&State) + Send>),
     Train(Job),
     Script(ScriptEvent),
+    Compute(Computation),
+    MeasureWith(Option<Box<dyn Measurement>>),
+    Report(oneshot::Sender<ModelReport>, Option<Keep>),
+    Quality(oneshot::Sender<Quality>),
+}
+
+/// Work that needs an objective. Runs with scripts have none of it.
+enum Computation {
+    Measure(Assignment),
     Trail(Trail),
     Repeat(Assignment),
     Distance,
     Validate(Vec<Change>),
     Rows(Arc<Vec<u32>>),
-    MeasureWith(Option<Box<dyn Measurement>>),
-    Report(oneshot::Sender<ModelReport>, Option<Keep>),
-    Quality(oneshot::Sender<Quality>),
-    Add(Box<State>),
-    Replace(Box<State>),
-    Show(Vec<Change>, Box<dyn FnOnce(&State) + Send>),
 }
 
 /// A handle to the trainer's thread. Dropping it ends the thread.
 pub struct Trainer {
     commands: Option<SyncSender<TrainerJob>>,
     thread: Option<JoinHandle<()>>,
-    objective: Arc<dyn Objective>,
+    kind: LearnerKind,
 }
 
 impl Trainer {
     /// Starts the thread. The receiver gives the results in the order of the requests.
-    pub fn start(
-        task: Task,
-        manifest: &Manifest,
-        script: Option<Arc<Session>>,
-    ) -> (Trainer, mpsc::Receiver<Measured>) {
-        let (manifest, objective) = (manifest.clone(), Arc::clone(&task.objective));
+    pub fn start(task: TrainingTask, manifest: &Manifest) -> (Trainer, mpsc::Receiver<Measured>) {
+        let (manifest, kind, threads) = (manifest.clone(), task.learner.clone(), task.threads);
         let (commands, inbox) = sync_channel(COMMANDS_MAX);
         let (results, outbox) = mpsc::channel(RESULTS_MAX);
+        let work = move || TrainerThread::new(task, &manifest).work(&inbox, &results);
         let thread = std::thread::Builder::new()
             .name("trainer".into())
-            .spawn(move || {
-                within(task.threads, move || {
-                    let limit = manifest
-                        .time_limit_s()
-                        .map(|limit_s| Duration::from_secs_f64(EVALUATION_SHARE * limit_s));
-                    let judge = FinalEvaluation {
-                        objective: Arc::downgrade(&task.objective),
-                        limit,
-                        has_common_rows: !manifest.has_own_rows(),
-                    };
-                    let learner = Learner::new(task, &manifest);
-                    let finds_step = manifest.subspace.step_auto;
-                    let (measurement, script) = (None, script.map(ScriptMember::new));
-                    TrainerThread { learner, script, judge, measurement, finds_step }
-                        .work(&inbox, &results);
-                });
-            })
+            .spawn(move || within(threads, work))
             .expect("the system can start a thread");
-        (Trainer { commands: Some(commands), thread: Some(thread), objective }, outbox)
+        (Trainer { commands: Some(commands), thread: Some(thread), kind }, outbox)
     }
 
     /// Changes the agreed model.
@@ -145,7 +132,7 @@ impl Trainer {
 
     /// Asks for the projected gradients of an assignment.
     pub fn measure(&self, assignment: Assignment) {
-        self.send(TrainerJob::Measure(assignment));
+        self.send(TrainerJob::Compute(Computation::Measure(assignment)));
     }
 
     /// Asks for a round of the sparse method.
@@ -160,27 +147,27 @@ impl Trainer {
 
     /// Moves the trailing model.
     pub fn trail(&self, trail: Trail) {
-        self.send(TrainerJob::Trail(trail));
+        self.send(TrainerJob::Compute(Computation::Trail(trail)));
     }
 
     /// Asks for the projected gradients of an assignment at the trailing model. They are true even if the node lies.
     pub fn repeat(&self, assignment: Assignment) {
-        self.send(TrainerJob::Repeat(assignment));
+        self.send(TrainerJob::Compute(Computation::Repeat(assignment)));
     }
 
     /// Asks for the model's distance from the base model.
     pub fn distance(&self) {
-        self.send(TrainerJob::Distance);
+        self.send(TrainerJob::Compute(Computation::Distance));
     }
 
     /// Asks for the validation loss after the changes in `taken_back`.
     pub fn validate(&self, taken_back: Vec<Change>) {
-        self.send(TrainerJob::Validate(taken_back));
+        self.send(TrainerJob::Compute(Computation::Validate(taken_back)));
     }
 
     /// From now on, minibatches are drawn from these rows.
     pub fn set_rows(&self, rows: Arc<Vec<u32>>) {
-        self.send(TrainerJob::Rows(rows));
+        self.send(TrainerJob::Compute(Computation::Rows(rows)));
     }
 
     /// From now on, measures the node's own projected gradients in another way, or with `None` in the usual one.
@@ -190,8 +177,9 @@ impl Trainer {
 
     /// Tells the objective that the present model is the one that counts.
     pub fn finish(&self) {
-        let objective = Arc::clone(&self.objective);
-        self.show(Vec::new(), move |state| objective.finish(state));
+        if let LearnerKind::Objective(objective) = self.kind.clone() {
+            self.show(Vec::new(), move |state| objective.finish(state));
+        }
     }
 
     /// Asks for a report on the model, after everything that was sent so far.
@@ -225,9 +213,9 @@ impl Trainer {
         self.send(TrainerJob::Show(taken_back, Box::new(look)));
     }
 
-    /// Whether its objective can compute nothing any more. The thread still holds the model then.
+    /// Whether its learner can compute nothing any more. The thread still holds the model then.
     pub fn has_failed(&self) -> bool {
-        self.objective.failure().is_some()
+        self.kind.failure().is_some()
     }
 
     /// Why the thread has ended. It ends by itself only if it cannot compute something.
@@ -279,141 +267,186 @@ fn within(_: usize, work: impl FnOnce()) {
     work();
 }
 
+/// What holds the model, and trains it.
+enum AnyLearner {
+    Computing(Box<Learner>, FinalEvaluation),
+    Script(Box<ScriptLearner>),
+}
+
 struct TrainerThread {
-    learner: Learner,
-    script: Option<ScriptMember>,
-    judge: FinalEvaluation,
+    learner: AnyLearner,
     measurement: Option<Box<dyn Measurement>>,
     /// Whether the members find the learning rate, instead of the user.
-    finds_step: bool,
+    finds_learning_rate: bool,
 }
 
 /// The user is told once that steps are too long, and not by every node of the process.
 static SHORTENED: Once = Once::new();
 
 impl TrainerThread {
+    fn new(task: TrainingTask, manifest: &Manifest) -> TrainerThread {
+        let TrainingTask { base, learner, population, threads } = task;
+        let learner = match learner {
+            LearnerKind::Objective(objective) => {
+                let share = |limit_s| Duration::from_secs_f64(EVALUATION_SHARE * limit_s);
+                let judge = FinalEvaluation {
+                    objective: Arc::downgrade(&objective),
+                    limit: manifest.time_limit_s().map(share),
+                    has_common_rows: !manifest.has_own_rows(),
+                };
+                let task = Task { objective, rows: None, population, base, threads };
+                AnyLearner::Computing(Box::new(Learner::new(task, manifest)), judge)
+            }
+            LearnerKind::Script(session) => {
+                let session = session.expect("a node starts only with its script");
+                AnyLearner::Script(Box::new(ScriptLearner::new(session, base, threads, manifest)))
+            }
+        };
+        TrainerThread {
+            learner,
+            measurement: None,
+            finds_learning_rate: manifest.subspace.step_auto,
+        }
+    }
+
     fn work(mut self, inbox: &Receiver<TrainerJob>, results: &mpsc::Sender<Measured>) {
         let mut next = None;
-        while let Some(command) = next.take().or_else(|| inbox.recv().ok()) {
-            let learner = &mut self.learner;
-            let measured = match command {
-                TrainerJob::Apply(mut changes) => {
-                    while next.is_none() && changes.len() < CHANGES_MAX {
-                        match inbox.try_recv() {
-                            Ok(TrainerJob::Apply(more)) => changes.extend(more),
-                            Ok(other) => next = Some(other),
-                            Err(_) => break,
-                        }
-                    }
-                    learner.apply(&changes);
-                    continue;
+        while let Some(mut job) = next.take().or_else(|| inbox.recv().ok()) {
+            while let TrainerJob::Apply(changes) = &mut job
+                && next.is_none()
+                && changes.len() < CHANGES_MAX
+            {
+                match inbox.try_recv() {
+                    Ok(TrainerJob::Apply(more)) => changes.extend(more),
+                    Ok(other) => next = Some(other),
+                    Err(_) => break,
                 }
-                TrainerJob::Measure(assignment) => {
-                    let grads = match &mut self.measurement {
-                        None => learner.measure(&assignment),
-                        Some(other) => other.measure(learner, &assignment),
-                    };
-                    if learner.shortened() < 1.0 {
-                        SHORTENED.call_once(|| {
-                            match self.finds_step {
-                                true => info!("the loss rose, so local steps were shortened"),
-                                false => warn!("the loss rose, so local steps were shortened; a smaller --step avoids this"),
-                            }
-                        });
-                    }
-                    Measured::Gradients(assignment, grads)
-                }
-                TrainerJob::Train(job) => match self.train(job) {
-                    Some(trained) => Measured::Trained(trained),
-                    None => continue,
-                },
-                TrainerJob::Script(event) => {
-                    let Some(script) = &mut self.script else { continue };
-                    let Some((job, trained)) = script.handle(learner, event) else { continue };
-                    next = script.take_next().map(TrainerJob::Train);
-                    Measured::Trained(self.forged(&job, trained))
-                }
-                TrainerJob::Repeat(assignment) => {
-                    let grads = learner.repeat(&assignment);
-                    Measured::Gradients(assignment, grads)
-                }
-                TrainerJob::Distance => Measured::Distance(learner.distance()),
-                TrainerJob::Validate(taken_back) => {
-                    Measured::Validated(learner.validate(&taken_back))
-                }
-                TrainerJob::Trail(trail) => {
-                    learner.trail(&trail);
-                    continue;
-                }
-                TrainerJob::Rows(rows) => {
-                    learner.set_rows(rows);
-                    continue;
-                }
-                TrainerJob::MeasureWith(measurement) => {
-                    self.measurement = measurement;
-                    continue;
-                }
-                TrainerJob::Report(reply, keep) => {
-                    let report = self.report();
-                    if let Some(keep) = keep {
-                        keep(self.learner.state(), &report.test);
-                    }
-                    let _ = reply.send(report);
-                    continue;
-                }
-                TrainerJob::Quality(reply) => {
-                    learner.waited();
-                    let started = Instant::now();
-                    let (train_loss, test) = (learner.train_loss(), learner.quality(Split::Sample));
-                    let took = started.elapsed().saturating_sub(learner.waited());
-                    let _ = reply.send(Quality { train_loss, test, took });
-                    continue;
-                }
-                TrainerJob::Add(beyond) => {
-                    learner.add(&beyond);
-                    continue;
-                }
-                TrainerJob::Replace(state) => {
-                    learner.replace(*state);
-                    continue;
-                }
-                TrainerJob::Show(changes, look) => {
-                    learner.show(&changes, look);
-                    continue;
-                }
-            };
+            }
+            let Some(measured) = self.run(job) else { continue };
+            if let AnyLearner::Script(script) = &mut self.learner {
+                next = script.take_next().map(TrainerJob::Train);
+            }
             if results.blocking_send(measured).is_err() {
                 return;
             }
         }
     }
 
-    /// Trains a round. `None` if a script does that, and has not answered yet.
-    fn train(&mut self, job: Job) -> Option<Trained> {
-        let trained = match (&mut self.script, &mut self.measurement) {
-            (Some(script), _) => return script.train(&mut self.learner, job),
-            (None, Some(other)) => other.train(&mut self.learner, &job),
-            (None, None) => self.learner.train(&job),
-        };
-        Some(self.forged(&job, trained))
+    fn replica(&mut self) -> &mut dyn Replica {
+        match &mut self.learner {
+            AnyLearner::Computing(learner, _) => &mut **learner,
+            AnyLearner::Script(script) => &mut **script,
+        }
     }
 
-    fn forged(&mut self, job: &Job, mut trained: Trained) -> Trained {
-        self.measurement.iter_mut().for_each(|other| other.forge(&self.learner, job, &mut trained));
-        trained
+    /// Does a job, and returns its result for the protocol if it has one.
+    fn run(&mut self, job: TrainerJob) -> Option<Measured> {
+        match job {
+            TrainerJob::Apply(changes) => self.replica().apply(&changes),
+            TrainerJob::Add(beyond) => self.replica().add(&beyond),
+            TrainerJob::Replace(state) => self.replica().replace(*state),
+            TrainerJob::Show(taken_back, look) => self.replica().show(&taken_back, look),
+            TrainerJob::Train(job) => return self.train(&job).map(|own| self.forged(&job, own)),
+            TrainerJob::Script(event) => {
+                let AnyLearner::Script(script) = &mut self.learner else { return None };
+                return script.handle(event).map(|(job, trained)| self.forged(&job, trained));
+            }
+            TrainerJob::Compute(computation) => return self.compute(computation),
+            TrainerJob::MeasureWith(measurement) => self.measurement = measurement,
+            TrainerJob::Report(reply, keep) => {
+                let report = self.report();
+                keep.into_iter().for_each(|keep| keep(self.replica().state(), &report.test));
+                let _ = reply.send(report);
+            }
+            TrainerJob::Quality(reply) => _ = reply.send(self.quality()),
+        }
+        None
+    }
+
+    fn compute(&mut self, computation: Computation) -> Option<Measured> {
+        let AnyLearner::Computing(learner, _) = &mut self.learner else { return None };
+        match computation {
+            Computation::Measure(assignment) => {
+                let grads = match &mut self.measurement {
+                    None => learner.measure(&assignment),
+                    Some(other) => other.measure(learner, &assignment),
+                };
+                if learner.shortened() < 1.0 {
+                    SHORTENED.call_once(|| match self.finds_learning_rate {
+                        true => info!("the loss rose, so local steps were shortened"),
+                        false => warn!("the loss rose, so local steps were shortened; a smaller --step avoids this"),
+                    });
+                }
+                return Some(Measured::Gradients(assignment, grads));
+            }
+            Computation::Repeat(assignment) => {
+                let grads = learner.repeat(&assignment);
+                return Some(Measured::Gradients(assignment, grads));
+            }
+            Computation::Distance => return Some(Measured::Distance(learner.distance())),
+            Computation::Validate(taken_back) => {
+                return Some(Measured::Validated(learner.validate(&taken_back)));
+            }
+            Computation::Trail(trail) => learner.trail(&trail),
+            Computation::Rows(rows) => learner.set_rows(rows),
+        }
+        None
+    }
+
+    /// Trains a round. `None` if a script does that, and has not answered yet.
+    fn train(&mut self, job: &Job) -> Option<Trained> {
+        match (&mut self.learner, &mut self.measurement) {
+            (AnyLearner::Script(script), _) => script.train(job.clone()),
+            (AnyLearner::Computing(learner, _), Some(other)) => Some(other.train(learner, job)),
+            (AnyLearner::Computing(learner, _), None) => Some(learner.train(job, None)),
+        }
+    }
+
+    fn forged(&mut self, job: &Job, mut trained: Trained) -> Measured {
+        let member = match &self.learner {
+            AnyLearner::Computing(learner, _) => learner.member(),
+            AnyLearner::Script(script) => Some(&script.member),
+        };
+        if let Some((other, member)) = self.measurement.as_mut().zip(member) {
+            other.forge(member, job, &mut trained);
+        }
+        Measured::Trained(trained)
+    }
+
+    fn quality(&mut self) -> Quality {
+        match &mut self.learner {
+            AnyLearner::Computing(learner, _) => {
+                learner.waited();
+                let started = Instant::now();
+                let (train_loss, test) = (learner.train_loss(), learner.quality(Split::Sample));
+                Quality {
+                    train_loss,
+                    test,
+                    took: started.elapsed().saturating_sub(learner.waited()),
+                }
+            }
+            AnyLearner::Script(script) => {
+                let test = script.evaluation();
+                Quality { train_loss: test.loss, test, took: Duration::ZERO }
+            }
+        }
     }
 
     fn report(&mut self) -> ModelReport {
-        let state_hash = self.learner.state().hash();
-        let test = self.judge.judge(&mut self.learner, state_hash);
-        ModelReport { state_hash, test, out_of_range: self.learner.is_out_of_range() }
+        let state = self.replica().state();
+        let (state_hash, out_of_range) = (state.hash(), state.is_out_of_range());
+        let test = match &mut self.learner {
+            AnyLearner::Computing(learner, judge) => judge.judge(learner, state_hash),
+            AnyLearner::Script(script) => script.evaluation(),
+        };
+        ModelReport { state_hash, test, out_of_range }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use rumormill::base::id::{NodeId, Round, Slot};
-    use rumormill::model::objective::TableModel;
+    use rumormill::model::objective::{Objective, TableModel};
     use rumormill::subspace::projected_gradient::Gradient;
 
     use super::*;
@@ -425,8 +458,13 @@ mod tests {
         let population = 1000 * dataset.train.rows();
         let objective: Arc<dyn Objective> = Arc::new(TableModel::mlp(dataset, &[], 0.0));
         let base = State::from_base(objective.tensors(), objective.base(1)).unwrap();
-        let task = Task { objective, rows: None, population, base, threads: 1 };
-        let (mut trainer, mut results) = Trainer::start(task, &Manifest::template(), None);
+        let task = TrainingTask {
+            base,
+            learner: LearnerKind::Objective(objective),
+            population,
+            threads: 1,
+        };
+        let (mut trainer, mut results) = Trainer::start(task, &Manifest::template());
         let (gradient, slots) = (Gradient::Backprop, [Slot(3)].into());
         let owner = NodeId([2; 32]);
         let assignment =

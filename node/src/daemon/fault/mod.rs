@@ -18,6 +18,7 @@ use rumormill::learner::Learner;
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::Response;
 use rumormill::sparse::job::{Job, Trained};
+use rumormill::sparse::member::Member;
 use rumormill::subspace::job::{Assignment, SimulatedMember};
 use tracing::warn;
 
@@ -205,8 +206,8 @@ impl Measurement for ValueAttack {
         ValueAttack::train(self, learner, job)
     }
 
-    /// The node does not know the numbers of honest members, so its own stand for them.
-    fn forge(&mut self, learner: &Learner, job: &Job, trained: &mut Trained) {
-        ValueAttack::forge(self, learner, job, &[], trained);
+    /// The node does not know the residuals of honest members, so its own stands for them.
+    fn forge(&mut self, member: &Member, job: &Job, trained: &mut Trained) {
+        ValueAttack::forge(self, member, job, &[], trained);
     }
 }

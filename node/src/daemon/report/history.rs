@@ -23,7 +23,8 @@ use crate::storage::disk::Disk;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A measurement may take one part in this number of the trainer's time: at first, and once there are some points.
-const SHARE: [u32; 2] = [12, 50];
+const FIRST_SHARE: u32 = 12;
+const LATER_SHARE: u32 = 50;
 
 /// The pause also grows to one part in this number of the time since the start. So the file grows by the logarithm of the
 /// time: about 3,000 lines in the first day, and 1,700 more in a month.
@@ -131,7 +132,7 @@ impl Reports {
             Some(asked) => match asked.try_recv() {
                 Ok(quality) => {
                     history.asked = None;
-                    let share = (25 * history.points.len() as u32).clamp(SHARE[0], SHARE[1]);
+                    let share = (25 * history.points.len() as u32).clamp(FIRST_SHARE, LATER_SHARE);
                     history.due =
                         Instant::now() + PAUSE.max(share * quality.took).max(age / DENSITY);
                     self.note_quality(protocol, disk, age, quality);

@@ -134,7 +134,7 @@ impl Reports {
 
     /// Adds the weights and the trust of a closed round to the sums.
     pub(crate) fn weigh(&mut self, protocol: &Protocol, round: Round) {
-        let Some(update) = protocol.training().update_of(round) else { return };
+        let Some(update) = protocol.weights(round) else { return };
         for (sums, values) in
             [(&mut self.weights, &update.weights), (&mut self.trust, &update.trust)]
         {

@@ -109,7 +109,6 @@ impl Inspector<'_> {
         let excluded = self.protocol.state().excluded().into_iter();
         let excluded =
             excluded.map(|(origin, height)| (origin.index(), height.saturating_mul(per_height)));
-        let scores = self.protocol.deciding().audit_scores().into_iter();
         NodeSummary {
             peer_id: status.node.clone(),
             faulty: fault.is_some(),
@@ -117,11 +116,11 @@ impl Inspector<'_> {
             weights: mean(&self.reports.weights),
             trust: mean(&self.reports.trust),
             excluded: excluded.collect(),
-            audit_scores: scores.map(|score| Some(score?.correlation)).collect(),
+            audit_scores: self.protocol.audit_scores(),
             probes,
             gradient: Some(self.compute.gradient),
             passes: Some(Passes { forward, backward, audits }),
-            step: Some(self.protocol.step_size()),
+            step: Some(self.protocol.learning_rate()),
             round,
             length: Some(RunLength::of(self.protocol)),
             rollbacks: self.protocol.state().guard().map_or(0, |guard| guard.rollbacks()),

@@ -6,7 +6,7 @@ use rumormill::base::id::Origin;
 use rumormill::model::objective::SCRIPT;
 use rumormill::protocol::{Protocol, Stats};
 use rumormill::run::failure::Failure;
-use rumormill::run::manifest::ENDLESS_STEPS;
+use rumormill::sparse::settings::ENDLESS_STEPS;
 use serde::{Deserialize, Serialize};
 
 use crate::daemon::report::api::{MemberLine, Status};

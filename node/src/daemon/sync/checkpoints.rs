@@ -90,14 +90,15 @@ impl StateSync {
         heights: Vec<CertifiedBlock>,
     ) {
         let round = certified.0 * u64::from(protocol.manifest().rounds_per_height);
-        let Some(snapshot) = protocol.deciding().snapshot(protocol.rules(), certified, heights)
+        let Some(snapshot) =
+            protocol.deciding().chain.snapshot(protocol.rules(), certified, heights)
         else {
             return;
         };
         let Some(beyond) = protocol.take_back_from(Round(round)) else {
             return;
         };
-        let Some(chain) = protocol.deciding().chain_after(certified) else { return };
+        let Some(chain) = protocol.deciding().chain.digest_after(certified) else { return };
         let Some(Checkpoints { directory, .. }) = self.checkpoints.clone() else { return };
         let id = CheckpointId { run: protocol.rules().id, height: certified.0, round, chain };
         let fetched = self.downloads.models(certified.0, Instant::now());

@@ -9,21 +9,20 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use libp2p::PeerId;
 use rumormill::base::id::{Height, NodeId, RunId};
 use rumormill::consensus::block::{MODEL_EVERY, ModelDigest, model_digest};
 use rumormill::consensus::header::Header;
 use rumormill::model::params::{Layout, State};
 use rumormill::protocol::Snapshot;
-use rumormill::protocol::message::{Part, Request};
+use rumormill::protocol::message::{Part, Request, Response};
 
 use crate::config::amount::Bytes;
-use crate::daemon::sync::helpers::{HASH_LEN, Helpers, hashes_of};
+use crate::daemon::sync::pieces::{CHUNK, HELPERS_MAX, Pieces, Taken, hashes_of};
 use crate::net::RequestId;
 use crate::storage::checkpoint;
 use crate::storage::file::write_atomically;
-
-/// Maximum number of bytes of a file in one answer.
-pub const CHUNK: usize = 1 << 20;
+use crate::storage::identity::peer_of;
 
 /// Maximum length of a checkpoint without its values: names, shapes and metadata.
 const HEADER_MAX: u64 = 1 << 20;
@@ -41,17 +40,25 @@ pub struct Fetch {
     /// The digest that the voters have signed.
     model: ModelDigest,
     handovers: Vec<Header>,
-    /// The request that is not answered yet.
-    pub request: RequestId,
-    /// Maximum length of each file.
-    room: [u64; 2],
-    snapshot: Vec<u8>,
-    /// The model or the data. Helpers may have filled places beyond the bytes that are here in a row.
-    state: Vec<u8>,
-    in_a_row: usize,
+    /// Maximum size of the model.
+    model_len_max: u64,
+    /// The file that is on its way. The snapshot comes first, then the hashes of the model's pieces if there are helpers.
     part: Part,
-    total: Option<u64>,
-    helpers: Helpers,
+    pieces: Pieces,
+    helpers: Vec<PeerId>,
+    snapshot: Vec<u8>,
+    state: Vec<u8>,
+}
+
+/// How a download goes on after an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// More is to be asked for.
+    Open,
+    /// Everything is here.
+    Complete,
+    /// The neighbor does not send it.
+    Failed,
 }
 
 /// A model and its snapshot, after the node has found that the voters signed them.
@@ -79,7 +86,7 @@ pub enum FetchError {
 }
 
 impl Fetch {
-    /// Prepares a download. The last two arguments bound its size.
+    /// Prepares a download. The last two arguments bound its size. `None` if `from` is no key.
     pub fn new(
         from: NodeId,
         certified: Height,
@@ -87,126 +94,81 @@ impl Fetch {
         handovers: Vec<Header>,
         snapshot_len_max: u64,
         parameters: u64,
-    ) -> Fetch {
-        Fetch {
+    ) -> Option<Fetch> {
+        Some(Fetch {
             from,
             certified,
             model,
             handovers,
-            request: RequestId::default(),
-            room: [snapshot_len_max, 4 * parameters + HEADER_MAX],
+            model_len_max: 4 * parameters + HEADER_MAX,
+            part: Part::Snapshot,
+            pieces: Pieces::new(peer_of(from)?, snapshot_len_max),
+            helpers: Vec::new(),
             snapshot: Vec::new(),
             state: Vec::new(),
-            in_a_row: 0,
-            part: Part::Snapshot,
-            total: None,
-            helpers: Helpers::default(),
-        }
+        })
+    }
+
+    /// Prepares the download of the base model of a run that continues another one.
+    pub fn of_base(from: NodeId, parameters: u64) -> Option<Fetch> {
+        let len_max = 4 * parameters + HEADER_MAX;
+        let fetch = Fetch::new(from, Height(0), [0; 32], Vec::new(), len_max, parameters)?;
+        Some(Fetch { part: Part::Model, ..fetch })
     }
 
     /// Lets these other neighbors send pieces of the model, if it has several.
     pub fn helped_by(self, neighbors: impl Iterator<Item = NodeId>) -> Fetch {
-        let is_large = self.room[1] > HEADER_MAX + CHUNK as u64;
-        let helpers = Helpers::new(neighbors.filter(|neighbor| is_large && *neighbor != self.from));
-        Fetch { helpers, ..self }
+        let is_large = self.model_len_max > HEADER_MAX + CHUNK as u64;
+        let others = neighbors.filter(|neighbor| is_large && *neighbor != self.from);
+        Fetch { helpers: others.filter_map(peer_of).take(HELPERS_MAX).collect(), ..self }
     }
 
-    /// The bytes of the present file that are here in a row, and the most that it may have.
-    fn held(&self) -> (usize, u64) {
-        match self.part {
-            Part::Snapshot => (self.snapshot.len(), self.room[0]),
-            Part::Pieces | Part::DataPieces => {
-                (self.helpers.hashes.len(), HASH_LEN as u64 * self.room[1].div_ceil(CHUNK as u64))
-            }
-            Part::Model | Part::Data => (self.in_a_row, self.room[1]),
-        }
-    }
-
-    /// Asks the helpers that have nothing to do.
-    pub fn ask_helpers(&mut self, mut request: impl FnMut(NodeId, Request) -> Option<RequestId>) {
+    /// Sends the requests that are due.
+    pub fn ask(&mut self, mut request: impl FnMut(PeerId, Request) -> RequestId) {
         let (certified, part) = (self.certified.0, self.part);
-        if part == Part::Model {
-            self.helpers.ask(self.in_a_row / CHUNK, |helper, piece| {
-                request(
-                    helper,
-                    Request::Checkpoint { certified, part, offset: (piece * CHUNK) as u64 },
-                )
-            });
+        self.pieces
+            .ask(|peer, offset| request(peer, Request::Checkpoint { certified, part, offset }));
+    }
+
+    /// Takes the answer to a request, or its absence. `None` if the request is not of this download.
+    pub fn take(&mut self, id: RequestId, answer: Option<&Response>) -> Option<Progress> {
+        if self.pieces.take(id, answer)? == Taken::Refused {
+            return Some(Progress::Failed);
         }
-    }
-
-    /// Takes the answer of a helper. Returns `false` if no helper was asked so.
-    pub fn take_help(&mut self, id: RequestId, bytes: &[u8]) -> bool {
-        let is_awaited = self.helpers.awaits(id);
-        if let Some(offset) = self.helpers.check(id, bytes).map(|piece| piece * CHUNK) {
-            put(&mut self.state, offset, bytes);
+        let Some(file) = self.pieces.take_file() else { return Some(Progress::Open) };
+        let (host, len_max) = (peer_of(self.from)?, self.model_len_max);
+        match self.part {
+            Part::Snapshot if !self.helpers.is_empty() => {
+                let hashes = blake3::OUT_LEN as u64 * len_max.div_ceil(CHUNK as u64);
+                (self.snapshot, self.part, self.pieces) =
+                    (file, Part::Pieces, Pieces::new(host, hashes));
+            }
+            Part::Snapshot => {
+                (self.snapshot, self.part, self.pieces) =
+                    (file, Part::Model, Pieces::new(host, len_max));
+            }
+            Part::Pieces | Part::DataPieces => {
+                (self.part, self.pieces) = (Part::Model, Pieces::new(host, len_max));
+                self.pieces.hashes = file;
+                self.helpers.iter().for_each(|helper| self.pieces.add_helper(*helper));
+            }
+            Part::Model | Part::Data => {
+                self.state = file;
+                return Some(Progress::Complete);
+            }
         }
-        is_awaited
+        Some(Progress::Open)
     }
 
-    /// Prepares the download of the base model of a run that continues another one.
-    pub fn of_base(from: NodeId, parameters: u64) -> Fetch {
-        let fetch = Fetch::new(from, Height(0), [0; 32], Vec::new(), 0, parameters);
-        Fetch { part: Part::Model, ..fetch }
-    }
-
-    /// The bytes of the file that was fetched last.
+    /// The bytes of the model's file.
     pub fn into_file(self) -> Vec<u8> {
         self.state
     }
 
     /// How much of the present file is here, for people.
     pub fn progress(&self) -> String {
-        let held = self.held().0 + self.helpers.bytes();
-        self.total
-            .map(|total| format!(" ({} of {})", Bytes(held as f64), Bytes(total as f64)))
-            .unwrap_or_default()
-    }
-
-    /// The next request.
-    pub fn question(&self) -> Request {
-        Request::Checkpoint {
-            certified: self.certified.0,
-            part: self.part,
-            offset: self.held().0 as u64,
-        }
-    }
-
-    /// Adds the next piece of a file, and those of helpers that follow it. Returns whether everything is complete; `None` if a
-    /// piece does not fit.
-    pub fn take(&mut self, total: u64, bytes: &[u8]) -> Option<bool> {
-        let (held, room) = self.held();
-        // Pieces must have full length. So a neighbor cannot prolong the download with short ones.
-        let is_whole = |held: usize, len: usize| {
-            len > 0 && len as u64 == total.saturating_sub(held as u64).min(CHUNK as u64)
-        };
-        if !is_whole(held, bytes.len()) || total > room || *self.total.get_or_insert(total) != total
-        {
-            return None;
-        }
-        let (file, next) = match self.part {
-            Part::Snapshot if !self.helpers.is_empty() => (&mut self.snapshot, Some(Part::Pieces)),
-            Part::Snapshot => (&mut self.snapshot, Some(Part::Model)),
-            Part::Pieces | Part::DataPieces => (&mut self.helpers.hashes, Some(Part::Model)),
-            Part::Model | Part::Data => (&mut self.state, None),
-        };
-        put(file, held, bytes);
-        if next.is_none() {
-            self.in_a_row += bytes.len();
-            while let Some(len) = self
-                .helpers
-                .remove(self.in_a_row.div_ceil(CHUNK))
-                .filter(|len| is_whole(self.in_a_row, *len))
-            {
-                self.in_a_row += len;
-            }
-        }
-        if (self.held().0 as u64) < total {
-            return Some(false);
-        }
-        self.state.truncate(self.in_a_row);
-        (self.total, self.part) = (None, next.unwrap_or(self.part));
-        Some(next.is_none())
+        let text = |(held, total)| format!(" ({} of {})", Bytes(held as f64), Bytes(total as f64));
+        self.pieces.progress().map(text).unwrap_or_default()
     }
 
     /// Compares the files with what the voters have signed, and saves them in the data directory.
@@ -253,12 +215,6 @@ impl Fetch {
         );
         Ok((snapshot, checkpoint.state))
     }
-}
-
-/// Writes bytes into a file in memory, which grows as needed.
-fn put(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
-    file.resize(file.len().max(offset + bytes.len()), 0);
-    file[offset..][..bytes.len()].copy_from_slice(bytes);
 }
 
 /// The models that other nodes are fetching. On a slow line, that takes longer than a model is usually kept.
@@ -365,7 +321,7 @@ pub fn hash_pieces(directory: &Path, certified: Height, part: Part) -> Result<()
         Part::Snapshot | Part::Model | Part::Data => return Ok(()),
     };
     let hashes = path_of(directory, certified, part);
-    if hashes.exists() { Ok(()) } else { write_atomically(&hashes, hashes_of(&file)?) }
+    if hashes.exists() { Ok(()) } else { write_atomically(&hashes, hashes_of(File::open(file)?)?) }
 }
 
 /// Files up to this length come from one node, in bytes.
@@ -385,8 +341,7 @@ pub fn keep_data(directory: &Path, data: &[u8]) -> Result<()> {
     if data.len() <= SHORT_LEN_MAX {
         return Ok(());
     }
-    let hashes =
-        Vec::from_iter(data.chunks(CHUNK).flat_map(|piece| *blake3::hash(piece).as_bytes()));
+    let hashes = hashes_of(data)?;
     write_atomically(&path_of(directory, Height(data_key(&hashes)), Part::Data), data)
 }
 
@@ -411,80 +366,30 @@ pub fn chunk(path: &Path, offset: u64) -> std::io::Result<(u64, Vec<u8>)> {
 mod tests {
     use super::*;
 
-    fn fetch() -> Fetch {
-        Fetch::new(NodeId([1; 32]), Height(16), [0; 32], Vec::new(), 3 << 20, 10)
-    }
-
     #[test]
-    fn both_files_come_in_whole_stretches() {
-        let (first, rest) = (vec![1; CHUNK], [2, 3]);
-        let total = CHUNK as u64 + 2;
-        let mut whole = fetch();
-        let offset = |fetch: &Fetch| match fetch.question() {
-            Request::Checkpoint { part, offset, .. } => (part, offset),
-            _ => unreachable!(),
-        };
-        assert_eq!(whole.take(total, &first), Some(false));
-        assert_eq!(offset(&whole), (Part::Snapshot, CHUNK as u64));
-        assert_eq!(whole.take(total, &rest), Some(false));
-        assert_eq!(offset(&whole), (Part::Model, 0));
-        assert_eq!(whole.take(3, &[4; 3]), Some(true));
-        assert!(whole.snapshot == [&first[..], &rest].concat() && whole.state == [4; 3]);
-    }
-
-    #[test]
-    fn helpers_send_most_of_a_model_although_one_lies_and_one_never_answers() {
+    fn the_snapshot_comes_first_and_helpers_send_most_of_the_model() {
         let (folder, height) = (tempfile::tempdir().unwrap(), Height(16));
-        let model = Vec::from_iter((0..20 * CHUNK + 5).map(|index| (index / 999) as u8));
+        let model = Vec::from_iter((0..40 * CHUNK + 5).map(|index| (index / 999) as u8));
         std::fs::write(path_of(folder.path(), height, Part::Snapshot), [1]).unwrap();
         std::fs::write(path_of(folder.path(), height, Part::Model), &model).unwrap();
         hash_pieces(folder.path(), height, Part::Pieces).unwrap();
-        let answer = |request| match request {
-            Request::Checkpoint { part, offset, .. } => {
-                chunk(&path_of(folder.path(), height, part), offset).unwrap()
-            }
-            _ => unreachable!(),
-        };
-        let [source, liar, silent, ..] = [1, 2, 3].map(|number| NodeId([number; 32]));
-        let fetch = Fetch::new(source, height, [0; 32], Vec::new(), 9, 6 << 20);
-        let mut fetch = fetch.helped_by((1..7).map(|number| NodeId([number; 32])));
-        let (mut asked, mut from_source) = (Vec::new(), 0);
-        loop {
-            let ((total, bytes), first) = (answer(fetch.question()), asked.len());
-            from_source += 1;
-            if fetch.take(total, &bytes).unwrap() {
+        let nodes = [(); 5].map(|()| crate::storage::identity::Identity::generate().node_id());
+        let fetch = Fetch::new(nodes[0], height, [0; 32], Vec::new(), 9, 11 << 20).unwrap();
+        let (mut fetch, mut asked) = (fetch.helped_by(nodes.into_iter()), Vec::new());
+        for id in 0.. {
+            fetch.ask(|peer, request| {
+                asked.push((peer, request));
+                RequestId(asked.len() as u64 - 1)
+            });
+            let Request::Checkpoint { part, offset, .. } = asked[id].1 else { unreachable!() };
+            let (total, bytes) = chunk(&path_of(folder.path(), height, part), offset).unwrap();
+            let answer = Response::Checkpoint { total, bytes };
+            if fetch.take(RequestId(id as u64), Some(&answer)) == Some(Progress::Complete) {
                 break;
             }
-            fetch.ask_helpers(|helper, request| {
-                asked.push((helper, request));
-                Some(RequestId(asked.len() as u64 - 1))
-            });
-            for (id, (helper, request)) in
-                asked.iter().enumerate().skip(first).filter(|(_, asked)| asked.0 != silent)
-            {
-                let mut bytes = answer(request.clone()).1;
-                bytes[0] ^= u8::from(*helper == liar);
-                assert!(fetch.take_help(RequestId(id as u64), &bytes));
-            }
         }
-        assert!(fetch.state == model && from_source <= 2 + 7, "{from_source}");
-        assert_eq!(
-            asked.iter().filter(|(helper, _)| [source, liar, silent].contains(helper)).count(),
-            2
-        );
-    }
-
-    #[test]
-    fn stretches_are_bounded() {
-        let mut longer = fetch();
-        let total = CHUNK as u64 + 2;
-        assert_eq!(longer.take(total, &vec![1; CHUNK]), Some(false));
-        assert_eq!(longer.take(total + 1, &[2; 3]), None, "it has grown");
-        for (total, len) in
-            [(5, 0), (5, 4), (5, 6), (0, 0), ((3 << 20) + 1, CHUNK), (1 << 20, CHUNK + 1)]
-        {
-            assert_eq!(fetch().take(total, &vec![0; len]), None, "{total} {len}");
-        }
+        let from_host = asked.iter().filter(|(peer, _)| Some(*peer) == peer_of(nodes[0])).count();
+        assert!(fetch.snapshot == [1] && fetch.state == model && from_host < 20, "{from_host}");
     }
 
     #[test]

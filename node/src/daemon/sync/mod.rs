@@ -18,7 +18,7 @@ use crate::net::ResponseToken;
 use crate::storage::log::StoreError;
 pub(crate) mod checkpoints;
 pub mod download;
-mod helpers;
+pub(crate) mod pieces;
 pub(crate) mod retention;
 mod transfer;
 

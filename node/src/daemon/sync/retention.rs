@@ -47,10 +47,10 @@ impl StateSync {
         let height = Height(settled);
         let base = self.checkpoints.as_ref().filter(|_| drops);
         let base = base.and_then(|checkpoints| {
-            Some((checkpoints.directory.clone(), protocol.deciding().chain_after(height)?))
+            Some((checkpoints.directory.clone(), protocol.deciding().chain.digest_after(height)?))
         });
         let (handovers, revocable) =
-            (protocol.deciding().handovers(height), protocol.rules().revocable());
+            (protocol.deciding().sync.handovers(height), protocol.rules().revocable());
         disk.run(move |store| {
             let done = match base.filter(|_| settled > store.first() + spared) {
                 Some((directory, chain)) => {

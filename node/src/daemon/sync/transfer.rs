@@ -12,11 +12,11 @@ use rumormill::protocol::{Entry, Protocol};
 use rumormill::run::manifest::Manifest;
 use tracing::{debug, info, warn};
 
-use crate::daemon::sync::download::{self, Fetch};
+use crate::daemon::sync::download::{self, Fetch, Progress};
 use crate::daemon::sync::{Checkpoints, DiskResult, Failed, Next, StateSync};
 use crate::net::{Network, RequestId, ResponseToken};
 use crate::storage::disk::Disk;
-use crate::storage::identity::{name_of, peer_of};
+use crate::storage::identity::name_of;
 impl StateSync {
     /// Begins to download a checkpoint that the voters have signed. Returns `false` if this node has no place for it.
     pub(crate) fn download(
@@ -38,8 +38,10 @@ impl StateSync {
             .edges()
             .map(|edge| edge.peer)
             .filter(|_| protocol.manifest().is_hardened());
-        self.fetch =
-            Some(Fetch::new(from, certified, model, handovers, len_max, dim).helped_by(others));
+        let Some(fetch) = Fetch::new(from, certified, model, handovers, len_max, dim) else {
+            return false;
+        };
+        ask(self.fetch.insert(fetch.helped_by(others)), network);
         self.fetches += 1;
         if self.fetches == FETCHES_USUAL_MAX + 1 && protocol.stats().slots == 0 {
             warn!(
@@ -47,16 +49,7 @@ impl StateSync {
                  A lower --gradient-rate on the other nodes slows the run down"
             );
         }
-        self.ask_chunk(network);
         true
-    }
-
-    /// Asks for the next piece of the download with which the node begins anew.
-    fn ask_chunk(&mut self, network: &mut Network) {
-        let Some(fetch) = &mut self.fetch else { return };
-        let Some(peer) = peer_of(fetch.from) else { return };
-        fetch.request = network.request(peer, fetch.question().encode());
-        ask_helpers(fetch, network);
     }
 
     /// Handles a piece of a download, or an answer that came too late. Returns the download that has failed, if one has.
@@ -68,22 +61,13 @@ impl StateSync {
         id: RequestId,
         answer: Option<Vec<u8>>,
     ) -> Option<Failed> {
-        let piece = match answer.and_then(|bytes| Response::decode(&bytes).ok()) {
-            Some(Response::Checkpoint { total, bytes }) => Some((total, bytes)),
-            _ => None,
+        let answer = answer.and_then(|bytes| Response::decode(&bytes).ok());
+        let Some(taken) =
+            self.fetch.as_mut().and_then(|fetch| take(fetch, network, id, answer.as_ref()))
+        else {
+            return self.on_base(network, id, answer.as_ref());
         };
-        if let Some(fetch) = &mut self.fetch
-            && fetch.take_help(id, piece.as_ref().map_or(&[], |(_, bytes)| bytes))
-        {
-            ask_helpers(fetch, network);
-            return None;
-        }
-        let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.request == id) else {
-            return self.on_base(network, id, piece);
-        };
-        let taken = piece.and_then(|(total, bytes)| fetch.take(total, &bytes));
-        if taken == Some(false) {
-            self.ask_chunk(network);
+        if taken == Progress::Open {
             return None;
         }
         let (Some(fetch), Some(Checkpoints { directory, .. })) =
@@ -92,7 +76,7 @@ impl StateSync {
             return None;
         };
         let from = fetch.from;
-        if taken.is_none() {
+        if taken == Progress::Failed {
             debug!("{} has no such model", name_of(&from));
             return Some(Failed::Checkpoint(from));
         }
@@ -127,18 +111,12 @@ impl StateSync {
 
     /// Begins to download the base model of a run that continues this one, unless that is under way.
     pub(crate) fn follow(&mut self, network: &mut Network, peer: NodeId, theirs: &Manifest) {
-        if self.following.is_none() {
+        if self.following.is_none()
+            && let Some(fetch) = Fetch::of_base(peer, self.layout.dim() as u64)
+        {
             info!("{} takes part in a run that continues this one; following it", name_of(&peer));
-            let fetch = Fetch::of_base(peer, self.layout.dim() as u64);
-            self.following = Some((theirs.clone(), fetch));
-            self.ask_base(network);
+            ask(&mut self.following.insert((theirs.clone(), fetch)).1, network);
         }
-    }
-
-    fn ask_base(&mut self, network: &mut Network) {
-        let Some((_, fetch)) = &mut self.following else { return };
-        let Some(peer) = peer_of(fetch.from) else { return };
-        fetch.request = network.request(peer, fetch.question().encode());
     }
 
     /// Handles a piece of the base model of the run that this node follows.
@@ -146,25 +124,16 @@ impl StateSync {
         &mut self,
         network: &mut Network,
         id: RequestId,
-        piece: Option<(u64, Vec<u8>)>,
+        answer: Option<&Response>,
     ) -> Option<Failed> {
-        let is_asked = |(_, fetch): &mut (Manifest, Fetch)| fetch.request == id;
-        let (manifest, mut fetch) = self.following.take_if(is_asked)?;
-        match piece.and_then(|(total, bytes)| fetch.take(total, &bytes)) {
-            Some(true) => {
-                self.next = Some(Arc::new(Next { manifest, base: fetch.into_file() }));
-            }
-            Some(false) => {
-                self.following = Some((manifest, fetch));
-                self.ask_base(network);
-            }
+        let taken = take(&mut self.following.as_mut()?.1, network, id, answer)?;
+        let (manifest, fetch) = self.following.take_if(|_| taken != Progress::Open)?;
+        if taken == Progress::Failed {
             // The node asks again when it meets the peer again.
-            None => {
-                let from = fetch.from;
-                warn!("{} does not send the base model of its run", name_of(&from));
-                return Some(Failed::Base(from));
-            }
+            warn!("{} does not send the base model of its run", name_of(&fetch.from));
+            return Some(Failed::Base(fetch.from));
         }
+        self.next = Some(Arc::new(Next { manifest, base: fetch.into_file() }));
         None
     }
 
@@ -209,8 +178,22 @@ impl StateSync {
     }
 }
 
-fn ask_helpers(fetch: &mut Fetch, network: &mut Network) {
-    fetch.ask_helpers(|helper, request| Some(network.request(peer_of(helper)?, request.encode())));
+fn ask(fetch: &mut Fetch, network: &mut Network) {
+    fetch.ask(|peer, request| network.request(peer, request.encode()));
+}
+
+/// Passes an answer to a download, and asks for more.
+fn take(
+    fetch: &mut Fetch,
+    network: &mut Network,
+    id: RequestId,
+    answer: Option<&Response>,
+) -> Option<Progress> {
+    let progress = fetch.take(id, answer)?;
+    if progress == Progress::Open {
+        ask(fetch, network);
+    }
+    Some(progress)
 }
 
 /// Number of models that a late node fetches before it measures, unless its line is too slow.

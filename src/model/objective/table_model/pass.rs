@@ -12,7 +12,8 @@ use crate::data::{Dataset, Features, Table};
 use crate::model::objective::{Confusion, Evaluation, Scratch, Split, parts};
 
 /// Rows that pass through the layers together: without convolutions, and with them.
-const BLOCK_ROWS: [usize; 2] = [256, 64];
+const BLOCK_ROWS: usize = 256;
+const CONVOLVED_BLOCK_ROWS: usize = 64;
 
 /// Memory that passes reuse.
 #[derive(Clone, Debug, Default)]
@@ -175,7 +176,7 @@ impl TableModel {
     }
 
     fn block_rows(&self) -> usize {
-        BLOCK_ROWS[usize::from(self.convolutions.is_some())]
+        if self.convolutions.is_some() { CONVOLVED_BLOCK_ROWS } else { BLOCK_ROWS }
     }
 
     /// A pass over training rows.

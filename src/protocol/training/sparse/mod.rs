@@ -1,27 +1,34 @@
 //! The sparse method as a client of consensus. A round is a height, and nothing is tentative:
 //!
 //! ```text
-//! train ─► sign a commitment ─► records travel ─► enough are here ─► the voters decide ─► the model moves
-//!  `worker`                       `blobs`            `waiting`                               `model`
+//! train ─► sign a commitment ─► records travel ─► enough are here ─► the voters decide ─► MoNNA weighs ─► the model moves
+//! `worker`   `commitment`          `blobs`           `waiting`              `comparing`, `conclusion`      `model`
 //! ```
+//!
+//! `agreed` has the rules that follow from the run's state.
 
+mod agreed;
+mod commitment;
+mod comparing;
+mod conclusion;
 mod model;
 mod waiting;
 mod worker;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+pub(super) use agreed::SparseRules;
+pub use commitment::Commitment;
 
 use crate::base::id::{NodeId, Origin, Round};
 use crate::base::time::Time;
-use crate::consensus::block::Proposal;
+use crate::consensus::blob::BlobId;
 use crate::consensus::ledger::Segment;
 use crate::learner::Change;
-use crate::protocol::method::{Context, Method, Notice, Progress, View};
-use crate::protocol::{Event, Input, KEPT_HEIGHTS, Output, Tempo};
-use crate::sparse::commitment::Commitment;
+use crate::protocol::agreed::Conclusion;
+use crate::protocol::method::{Context, Method, Notice, Progress, View, Weights};
+use crate::protocol::{Event, Input, Output, Tempo};
 use crate::sparse::update::WHOLE_SHARE;
-use crate::subspace::round::RoundUpdate;
+use comparing::Comparing;
+use conclusion::Decided;
 use model::Model;
 use waiting::Waiting;
 use worker::Worker;
@@ -40,11 +47,10 @@ const WARNED_FROM: u64 = 5;
 pub(super) struct SparseTraining {
     worker: Worker,
     waiting: Waiting,
+    comparing: Comparing,
     model: Model,
     /// Number of certified rounds.
     rounds: u64,
-    /// The members' weights and trust in the last rounds, for reports.
-    weights: BTreeMap<u64, Arc<RoundUpdate>>,
     /// Whether the user was told that the links are too slow.
     has_warned: bool,
     /// Whether the user was told that another member has the same minibatches.
@@ -54,7 +60,7 @@ pub(super) struct SparseTraining {
 /// Another member that has reported the same minibatch as this node in a certified height.
 fn twin(Context { run, deciding, .. }: Context<'_>, height: u64) -> Option<NodeId> {
     let ledger = deciding.ledger(height)?;
-    let minibatch = |origin| Some(Commitment::decode(&ledger.segment(origin)?.bytes)?.minibatch);
+    let minibatch = |origin| Some(Commitment::of(ledger, origin)?.minibatch);
     let own = minibatch(deciding.origin(&run.me)?).filter(|own| *own != 0)?;
     let mut others = deciding.state().roster().ids().filter(|(_, id)| **id != run.me);
     others.find(|(origin, _)| minibatch(*origin) == Some(own)).map(|(_, id)| *id)
@@ -68,14 +74,6 @@ impl SparseTraining {
         self.model.follow(node, out);
         self.worker.commit(node, self.waiting.exchange(node, now));
         self.waiting.commit(node, now);
-        let trust: Vec<f64> =
-            state.trust().iter().map(|trust| trust.unwrap_or(0.0).into()).collect();
-        let mut weights = vec![0.0; trust.len()];
-        for (origin, _, weight) in state.counted(height) {
-            weights[origin.index()] = f64::from(weight.share) / f64::from(WHOLE_SHARE);
-        }
-        self.weights.insert(height, Arc::new(RoundUpdate { pages: Vec::new(), weights, trust }));
-        self.weights = self.weights.split_off(&height.saturating_sub(KEPT_HEIGHTS));
         out.push(Output::Event(Event::Closed { round: Round(height), impatient: false }));
         let rollback =
             state.guard().and_then(|guard| guard.last()).filter(|last| last.height == height);
@@ -96,7 +94,7 @@ impl SparseTraining {
     /// How long the steps of the present round take, in seconds.
     fn round_s(&self, node: Context<'_>) -> f64 {
         let settings = node.deciding.settings(node.deciding.certified());
-        let plan = settings.and_then(|settings| settings.sparse.as_ref()).map(|round| round.plan);
+        let plan = settings.map(|settings| settings.sparse().plan);
         let step_s = plan
             .map(|plan| f64::from(plan.timing.step_s))
             .filter(|step_s| *step_s > 0.0)
@@ -116,12 +114,13 @@ impl Method for SparseTraining {
     ) -> bool {
         match notice {
             Notice::Input(Input::Trained(trained)) => self.worker.on_trained(node, trained, now),
+            Notice::Input(Input::Compared(gram)) => self.comparing.take(gram),
             Notice::Input(Input::Validated(loss)) => self.worker.on_validated(loss),
             Notice::Input(Input::StopMeasuring) => self.worker.is_on = false,
             Notice::Started => self.waiting.begin(now),
             Notice::Lost(height) => self.worker.lose(height),
             Notice::Complete(_) => self.waiting.complete(now),
-            Notice::Committed => self.commit(node, now, out),
+            Notice::Committed(_) => self.commit(node, now, out),
             Notice::Snapshot => {
                 self.rounds = node.deciding.certified();
                 self.model.begin_after(node);
@@ -131,6 +130,7 @@ impl Method for SparseTraining {
             Notice::Input(_)
             | Notice::Clock { .. }
             | Notice::Records
+            | Notice::Decided(_)
             | Notice::Extended { .. }
             | Notice::Equivocation(_)
             | Notice::Recovered(..) => {}
@@ -151,15 +151,16 @@ impl Method for SparseTraining {
         is_lowest && self.waiting.is_over(node, round_s, self.worker.is_training(), now)
     }
 
-    /// The run's next state says which records count, so the model moves only with [`Notice::Committed`].
-    fn apply(
-        &mut self,
-        _: Context<'_>,
-        _: &Proposal,
-        _: Time,
-        _: &mut Vec<Output>,
-    ) -> Vec<(u64, Arc<RoundUpdate>)> {
-        Vec::new()
+    fn is_prepared(&mut self, node: Context<'_>, blobs: &[BlobId], out: &mut Vec<Output>) -> bool {
+        self.comparing.is_quick(node, blobs, out)
+    }
+
+    fn conclude(&self, node @ Context { run, deciding, .. }: Context<'_>) -> Conclusion {
+        let height = deciding.certified();
+        let (settings, ledger) =
+            deciding.settings(height).zip(deciding.ledger(height)).expect("it is decided");
+        let decided = Decided::new(&run.rules, deciding.state(), settings, ledger);
+        decided.conclude(&self.comparing.gram(node, &decided.ids()))
     }
 
     fn deadline(&self, _: Context<'_>, _: bool, is_recovering: bool) -> Option<Time> {
@@ -180,12 +181,21 @@ impl Method for SparseTraining {
         self.model.changes_to(node, round.0)
     }
 
+    fn weights(&self, node: Context<'_>, round: Round) -> Option<Weights> {
+        let outcome = node.deciding.state().outcome(round.0)?.sparse();
+        let trust = Vec::from_iter(outcome.trust.iter().map(|trust| trust.unwrap_or(0.0).into()));
+        let mut weights = vec![0.0; trust.len()];
+        for (origin, _, weight) in &outcome.counted {
+            *weights.get_mut(origin.index())? = f64::from(weight.share) / f64::from(WHOLE_SHARE);
+        }
+        Some(Weights { weights, trust })
+    }
+
     fn view(&self) -> View<'_> {
         View {
             round: Round(self.rounds),
             stalled: self.worker.stalled.as_deref(),
             awaited_fits: self.model.awaited_fits,
-            updates: &self.weights,
             stats: &self.worker.stats,
         }
     }

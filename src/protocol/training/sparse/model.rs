@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::agreed::Agreed;
 use crate::base::digest::ChainDigest;
 use crate::base::id::Height;
 use crate::learner::Change;
@@ -43,7 +44,7 @@ impl Model {
         if let Some((height, chain)) =
             self.awaited.take_if(|(height, _)| height.0 <= node.deciding.certified())
         {
-            self.awaited_fits = Some(node.deciding.chain_after(height) == Some(chain));
+            self.awaited_fits = Some(node.deciding.chain.digest_after(height) == Some(chain));
         }
     }
 
@@ -67,9 +68,9 @@ impl Model {
         Context { run, deciding, .. }: Context<'_>,
         heights: u64,
     ) -> Option<Vec<Change>> {
-        let updates = deciding
-            .state()
-            .changes(&run.rules, [self.heights, heights], |id| deciding.blob(id).cloned())?;
+        let agreed = Agreed::new(&run.rules.manifest, deciding.state());
+        let updates =
+            agreed.changes(self.heights, heights, |id| deciding.blobs.get(id).cloned())?;
         Some(
             updates
                 .into_iter()

@@ -1,16 +1,18 @@
 //! How long a round waits for records.
 //!
 //! It expects those of the members that were in the last round. It ends when all of them are here, or a *grace time* after two
-//! thirds. In a run of four or more, these are two thirds of all recent members, so that a fast liar cannot end rounds alone. A member that has missed a round must be on time for a while before anybody waits for it again. So one that withholds its
-//! record, or sends it slowly, delays the run once.
+//! thirds. In a run of four or more, these are two thirds of all recent members, so that a fast liar cannot end rounds alone. A member
+//! that has missed a round must be on time for a while before anybody waits for it again. So one that withholds its record, or sends it slowly, delays the run once.
 
 use std::collections::BTreeMap;
 
+use super::Commitment;
+use super::agreed::{Agreed, SparseRules};
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::protocol::method::Context;
+use crate::protocol::rules::MethodRules;
 use crate::run::manifest::Manifest;
-use crate::sparse::commitment::Commitment;
 use crate::sparse::monna::COMPARED_MIN;
 
 /// The grace time, as a part of the round's time so far. Two round trips and the shortest time of a busy machine are added.
@@ -46,38 +48,109 @@ pub(super) struct Exchange {
     pub(super) transfer_s: f64,
 }
 
-#[derive(Default)]
-pub(super) struct Waiting {
-    /// When the round began here, when a member's record was last complete, and how many were.
+/// What a node sees of a round.
+#[derive(Clone, Copy, Debug)]
+struct Arrivals {
+    /// The number of senders whose commitments are here, with their records.
+    here: usize,
+    /// The number of senders that were in the last round, and in one of the last few.
+    expected: usize,
+    recent: usize,
+    /// Whether all senders are here for which the round waits.
+    has_awaited: bool,
+    /// Whether the round has a record, or needs none.
+    has_work: bool,
+    /// Whether a node comes or leaves.
+    changes_members: bool,
+    /// Whether this node still takes its steps.
+    is_training: bool,
+    /// Whether the run knows how long a step takes.
+    is_timed: bool,
+    /// When a download last moved.
+    moved_at: Time,
+}
+
+/// The times by which a node waits.
+#[derive(Clone, Copy, Debug)]
+struct Times {
+    /// The steps of the round.
+    round_s: f64,
+    round_trip_s: f64,
+    /// What the grace time has besides its part of the round and two round trips.
+    slack_s: f64,
+    /// The shortest wait for a round that lacks records.
+    patience_min: Time,
+}
+
+/// The clock of a round.
+#[derive(Clone, Copy, Debug, Default)]
+struct Clock {
+    /// When the round began here.
     since: Time,
-    news: (Time, usize),
+    /// When a sender last arrived, and how many were here then.
+    arrived_at: Time,
+    arrived: usize,
     /// When the grace time ends, once it has begun.
     grace_due: Option<Time>,
+}
+
+impl Clock {
+    /// When the round ends, unless more arrives. `None`: time alone does not end it while this node trains.
+    fn due(&mut self, round: Arrivals, times: Times, now: Time) -> Option<Time> {
+        if round.here > self.arrived {
+            (self.arrived_at, self.arrived) = (now, round.here);
+        }
+        let all = if round.recent >= COMPARED_MIN { round.recent } else { round.expected };
+        let is_enough = round.has_work && 3 * round.here >= 2 * all;
+        if round.is_training && (!round.has_work || (!is_enough && !round.is_timed)) {
+            return None;
+        }
+        if is_enough && round.has_awaited {
+            return Some(now);
+        }
+        let Times { round_s, round_trip_s, slack_s, patience_min } = times;
+        let passed_s = now.since(self.since).as_secs_f64().min(4.0 * round_s + 1.0);
+        let grace = Time::from_secs_f64(GRACE * passed_s + 2.0 * round_trip_s + slack_s);
+        let patience =
+            patience_min.max(Time::from_secs_f64(PATIENCE * round_s + 8.0 * round_trip_s));
+        self.grace_due = is_enough.then(|| self.grace_due.unwrap_or(now + grace));
+        self.grace_due.or(Some(match round.has_work || round.changes_members {
+            true => self.arrived_at.max(round.moved_at) + patience,
+            false => self.since + EMPTY_PATIENCE.max(patience),
+        }))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Waiting {
+    clock: Clock,
     completed_at: Option<Time>,
     /// When time alone ends the round.
     pub(super) due: Option<Time>,
     /// The members that the round has waited for.
     awaited: Vec<Origin>,
-    /// For members that have missed rounds: how often, and in how many rounds they must still be on time.
-    late: BTreeMap<Origin, (u32, u32)>,
+    /// The members that have missed rounds.
+    late: BTreeMap<Origin, Late>,
+}
+
+#[derive(Default)]
+struct Late {
+    misses: u32,
+    /// The number of rounds in which it must still be on time.
+    owed: u32,
 }
 
 impl Waiting {
     pub(super) fn begin(&mut self, now: Time) {
-        *self = Waiting {
-            since: now,
-            news: (now, 0),
-            late: std::mem::take(&mut self.late),
-            ..Waiting::default()
-        };
+        let clock = Clock { since: now, arrived_at: now, ..Clock::default() };
+        *self = Waiting { clock, late: std::mem::take(&mut self.late), ..Waiting::default() };
     }
 
     pub(super) fn complete(&mut self, now: Time) {
         (self.completed_at, self.due) = (Some(now), None);
     }
 
-    /// Whether the lowest open height has waited long enough. Its steps take `round_s` seconds. While this node `is_training`,
-    /// time alone ends neither a round without any record, nor one whose time is not known yet.
+    /// Whether the lowest open height has waited long enough. Its steps take `round_s` seconds.
     pub(super) fn is_over(
         &mut self,
         node: Context<'_>,
@@ -85,82 +158,61 @@ impl Waiting {
         is_training: bool,
         now: Time,
     ) -> bool {
-        let Context { run, deciding, blobs, neighbors } = node;
-        let round_trip_s = || neighbors.round_trip_s();
+        let (config, grace_min_s) = (&node.run.config, grace_min_s(&node.run.rules.manifest));
+        let times = Times {
+            round_s,
+            round_trip_s: node.neighbors.round_trip_s(),
+            slack_s: if config.is_lockstep { config.patience.as_secs_f64() } else { grace_min_s },
+            patience_min: config.patience.max(Time::from_secs_f64(2.0 * grace_min_s)),
+        };
+        let due = self.look(node, is_training).and_then(|round| self.clock.due(round, times, now));
+        self.due = due;
+        due.is_some_and(|due| due <= now)
+    }
+
+    /// What is here of the lowest open height, unless that is complete.
+    fn look(&mut self, node: Context<'_>, is_training: bool) -> Option<Arrivals> {
+        let Context { run, deciding, blobs, .. } = node;
         let (state, height) = (deciding.state(), deciding.certified());
-        self.due = None;
-        let Some((settings, ledger)) = deciding.settings(height).zip(deciding.ledger(height))
-        else {
-            return false;
-        };
-        let Some(round) = settings.sparse.as_ref().filter(|_| !deciding.is_complete(height)) else {
-            return false;
-        };
-        let named: Vec<_> = settings.blobs(ledger).collect();
+        let settings = deciding.settings(height).filter(|_| !deciding.is_complete(height))?;
+        let (round, ledger) = (settings.sparse(), deciding.ledger(height)?);
+        let named = SparseRules.blobs(settings, ledger);
         let lacks_blob = |origin: Origin| {
-            named.iter().any(|(of, id)| *of == origin && deciding.blob(id).is_none())
+            named.iter().any(|(of, id)| *of == origin && deciding.blobs.get(id).is_none())
         };
-        let is_here = |origin: &&Origin| {
-            (ledger.len_of(**origin) > 0 && !lacks_blob(**origin))
+        let is_here = |origin: &Origin| {
+            (ledger.len_of(*origin) > 0 && !lacks_blob(*origin))
                 || ledger.evidence().contains_key(origin)
         };
-        let expected = round
-            .senders
-            .iter()
-            .filter(|origin| state.was_present(**origin) && !state.is_excluded(**origin, height));
-        self.awaited = expected
-            .clone()
-            .copied()
-            .filter(|origin| self.late.get(origin).is_none_or(|(_, owed)| *owed == 0))
-            .collect();
-        let here = round.senders.iter().filter(is_here).count();
-        if here > self.news.1 {
-            self.news = (now, here);
-        }
+        let senders = || round.senders.iter().copied();
+        let expected = senders()
+            .filter(|origin| state.was_present(*origin) && !state.is_excluded(*origin, height));
+        let is_punctual = |origin: &Origin| self.late.get(origin).is_none_or(|late| late.owed == 0);
+        self.awaited = expected.clone().filter(is_punctual).collect();
+        let here = senders().filter(is_here).count();
         // A round need not have a record after a rollback, or if a node comes or leaves that may be the only one to train.
         let changes_members = deciding.has_newcomer() || deciding.has_leaving_voter();
         let is_void = state.guard().is_some_and(|guard| guard.undoing(height).is_some())
             || round.plan.steps == 0;
         // Nor if a script has taken its steps, and they led to numbers that cannot be sent.
-        let has_tried = |origin: &Origin| {
-            let commitment =
-                ledger.segment(*origin).and_then(|segment| Commitment::decode(&segment.bytes));
-            commitment.is_some_and(|commitment| commitment.steps > 0 && commitment.root.is_none())
+        let has_tried = |origin: Origin| {
+            Commitment::of(ledger, origin).is_some_and(|own| own.steps > 0 && own.root.is_none())
         };
-        let has_work = is_void
-            || (run.rules.manifest.has_scripts() && round.senders.iter().any(has_tried))
-            || named.iter().any(|(origin, _)| !lacks_blob(*origin))
-            || (changes_members && here > 0);
-        let recent = round.senders.iter().filter(|origin| state.was_seen(**origin)).count();
-        let is_enough = has_work
-            && 3 * here >= 2 * if recent >= COMPARED_MIN { recent } else { expected.count() };
-        if is_training && (!has_work || (!is_enough && round.plan.timing.step_s == 0.0)) {
-            return false;
-        }
-        if is_enough && self.awaited.iter().all(|origin| is_here(&origin)) {
-            return true;
-        }
-        let grace_s = || {
-            GRACE * now.since(self.since).as_secs_f64().min(4.0 * round_s + 1.0)
-                + 2.0 * round_trip_s()
-                + if run.config.is_lockstep {
-                    run.config.patience.as_secs_f64()
-                } else {
-                    grace_min_s(&run.rules.manifest)
-                }
-        };
-        let patience = run.config.patience.max(Time::from_secs_f64(
-            (PATIENCE * round_s + 8.0 * round_trip_s()).max(2.0 * grace_min_s(&run.rules.manifest)),
-        ));
-        let due = match () {
-            () if is_enough => {
-                self.grace_due.unwrap_or_else(|| now + Time::from_secs_f64(grace_s()))
-            }
-            () if has_work || changes_members => self.news.0.max(blobs.moved_at()) + patience,
-            () => self.since + EMPTY_PATIENCE.max(patience),
-        };
-        (self.grace_due, self.due) = (is_enough.then_some(due), Some(due));
-        due <= now
+        let agreed = Agreed::new(&run.rules.manifest, state);
+        Some(Arrivals {
+            here,
+            expected: expected.count(),
+            recent: senders().filter(|origin| agreed.was_seen(*origin)).count(),
+            has_awaited: self.awaited.iter().all(is_here),
+            has_work: is_void
+                || (agreed.manifest.has_scripts() && senders().any(has_tried))
+                || named.iter().any(|(origin, _)| !lacks_blob(*origin))
+                || (changes_members && here > 0),
+            changes_members,
+            is_training,
+            is_timed: round.plan.timing.step_s != 0.0,
+            moved_at: blobs.moved_at(),
+        })
     }
 
     /// How long the exchange took, in the round that was certified just now. `None` if this node has not waited for it.
@@ -168,8 +220,8 @@ impl Waiting {
         let (height, round_trip_s) = (node.deciding.certified() - 1, node.neighbors.round_trip_s());
         let (settings, ledger) =
             node.deciding.settings(height).zip(node.deciding.ledger(height))?;
-        let mut took_s: Vec<f64> =
-            settings.blobs(ledger).filter_map(|(_, id)| node.blobs.took_s(&id)).collect();
+        let named = SparseRules.blobs(settings, ledger);
+        let mut took_s = Vec::from_iter(named.iter().filter_map(|(_, id)| node.blobs.took_s(id)));
         took_s.sort_by(f64::total_cmp);
         let transfer_s = took_s.get(took_s.len() * 3 / 4).copied().unwrap_or(0.0);
         // A commitment takes half a round trip, and the request for its record a whole one.
@@ -177,22 +229,90 @@ impl Waiting {
             + transfer_s.min(round_trip_s)
             + 0.5 * round_trip_s;
         let byte_s = (transfer_s - round_trip_s).max(0.0)
-            / (f64::from(settings.sparse.as_ref()?.record_len) + BYTES_BESIDES);
+            / (f64::from(settings.sparse().record_len) + BYTES_BESIDES);
         Some(Exchange { latency_s: latency_s + BYTES_BESIDES * byte_s, byte_s, transfer_s })
     }
 
     /// Notes who was on time in the round that was certified just now, and begins the next one.
     pub(super) fn commit(&mut self, node: Context<'_>, now: Time) {
         let state = node.deciding.state();
-        self.late.retain(|origin, (_, owed)| {
+        self.late.retain(|origin, Late { owed, .. }| {
             *owed = owed.saturating_sub(state.was_present(*origin).into());
             origin.index() < state.roster().len()
         });
         for origin in self.awaited.iter().filter(|origin| !state.was_present(**origin)) {
-            let (misses, owed) = self.late.entry(*origin).or_default();
+            let Late { misses, owed } = self.late.entry(*origin).or_default();
             *misses = (*misses + 1).min(MISSES_MAX);
             *owed = 4_u32.pow(*misses);
         }
         self.begin(now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMES: Times = Times {
+        round_s: 4.0,
+        round_trip_s: 0.25,
+        slack_s: 0.5,
+        patience_min: Time::from_millis(1_500),
+    };
+
+    /// Three of four members are here.
+    const ROUND: Arrivals = Arrivals {
+        here: 3,
+        expected: 4,
+        recent: 4,
+        has_awaited: false,
+        has_work: true,
+        changes_members: false,
+        is_training: false,
+        is_timed: true,
+        moved_at: Time::ZERO,
+    };
+
+    fn due_s(clock: &mut Clock, round: Arrivals, now_s: f64) -> Option<f64> {
+        clock.due(round, TIMES, Time::from_secs_f64(now_s)).map(Time::as_secs_f64)
+    }
+
+    /// The round is seen after 4 s. The grace time is then 1 + 0.5 + 0.5 s, and the patience 8 + 2 s.
+    #[test]
+    fn a_round_ends_by_what_is_here() {
+        let (few, empty) = (Arrivals { here: 2, ..ROUND }, Arrivals { has_work: false, ..ROUND });
+        let alone = Arrivals { here: 1, expected: 1, has_awaited: true, ..ROUND };
+        for (case, round, due) in [
+            ("all awaited", Arrivals { has_awaited: true, ..ROUND }, Some(4.0)),
+            ("two thirds", ROUND, Some(6.0)),
+            ("two thirds, while training", Arrivals { is_training: true, ..ROUND }, Some(6.0)),
+            ("fewer", few, Some(14.0)),
+            (
+                "fewer, and a download",
+                Arrivals { moved_at: Time::from_millis(5_000), ..few },
+                Some(15.0),
+            ),
+            ("fewer, while training", Arrivals { is_training: true, ..few }, Some(14.0)),
+            (
+                "fewer, in the first steps",
+                Arrivals { is_training: true, is_timed: false, ..few },
+                None,
+            ),
+            ("a fast member of four", alone, Some(14.0)),
+            ("the last one of three", Arrivals { recent: 3, ..alone }, Some(4.0)),
+            ("no record", empty, Some(600.0)),
+            ("no record, while training", Arrivals { is_training: true, ..empty }, None),
+            ("no record, and a newcomer", Arrivals { changes_members: true, ..empty }, Some(14.0)),
+        ] {
+            assert_eq!(due_s(&mut Clock::default(), round, 4.0), due, "{case}");
+        }
+    }
+
+    #[test]
+    fn arrivals_prolong_the_patience_but_not_the_grace_time() {
+        let (mut clock, seven) = (Clock::default(), Arrivals { expected: 7, recent: 7, ..ROUND });
+        let dues = [(1, 1.0), (1, 2.0), (2, 3.0), (5, 4.0), (6, 5.0)]
+            .map(|(here, now_s)| due_s(&mut clock, Arrivals { here, ..seven }, now_s).unwrap());
+        assert_eq!(dues, [11.0, 11.0, 13.0, 6.0, 6.0]);
     }
 }

@@ -3,15 +3,17 @@
 //! A machine that is slower than the plan takes fewer steps. So does a node whose record has missed a round, perhaps on a slow
 //! line. Both are then done when the others are.
 
+use super::Commitment;
+use super::agreed::{Agreed, SparseRules};
 use super::waiting::{Exchange, grace_min_s};
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ledger::{Segment, Tag};
 use crate::protocol::method::Context;
+use crate::protocol::rules::MethodRules;
 use crate::protocol::{Event, GradientClock, Output, Stats};
 use crate::run::stopping::Report;
-use crate::sparse::commitment::Commitment;
 use crate::sparse::job::{Fate, Job, Trained};
 use crate::sparse::plan::{Plan, Timing};
 
@@ -25,7 +27,7 @@ const PAUSE_GROWTH_MAX: f64 = 1.5;
 const AFTER_MISS: f64 = 0.75;
 const REGAINED: f64 = 0.0625;
 
-/// After this number of rounds without training, a member's rest and moments no longer fit the model.
+/// After this number of rounds without training, a member's residual and moments no longer fit the model.
 const STALE_ROUNDS: u64 = 8;
 
 /// The run's time advances by at most this multiple of a round's steps and transfers, and some seconds. The rest was an outage.
@@ -75,8 +77,8 @@ pub(super) struct Worker {
     overhead_s: f64,
     /// The part of its steps that this node leaves out, so that its record is on time.
     spared: f64,
-    /// The last known length of the others' records. It counts while they are there, even if they are too slow for any round.
-    usual_length: Option<f32>,
+    /// The last known norm of the others' records. It counts while they are there, even if they are too slow for any round.
+    usual_norm: Option<f32>,
     /// When it last reported the run's time.
     reported_at: Option<Time>,
 }
@@ -157,8 +159,8 @@ impl Worker {
         let height = deciding.certified();
         let (settings, ledger) =
             deciding.settings(height).zip(deciding.ledger(height)).ok_or(None)?;
-        let round = settings.sparse.as_ref().ok_or(None)?;
-        let Some(origin) = deciding.origin_at(&run.me, settings) else {
+        let round = settings.sparse();
+        let Some(origin) = deciding.chain.origin_at(&run.me, settings) else {
             return Err(Some(
                 "this node is no member yet: its request to join is not certified".into(),
             ));
@@ -199,8 +201,10 @@ impl Worker {
             || ((manifest.has_scripts() || manifest.schema.is_some())
                 && (is_alone || (lag_s < grace_min_s(manifest) && self.spared == 0.0)));
         let has_company = node.neighbors.greeted().any(|(peer, _)| deciding.origin(peer).is_some());
-        self.usual_length =
-            deciding.state().usual_length(origin).or(self.usual_length.filter(|_| has_company));
+        let mut recent = deciding.state().recent();
+        self.usual_norm = recent
+            .find_map(|outcome| outcome.sparse().usual_norm(origin))
+            .or(self.usual_norm.filter(|_| has_company));
         out.push(Output::Train(Job {
             rated,
             rated_group_log2,
@@ -208,10 +212,10 @@ impl Worker {
             owner: run.me,
             plan: round.plan,
             steps: if takes_all { round.plan.steps } else { self.steps(&round.plan) },
-            usual_length: self.usual_length,
+            usual_norm: self.usual_norm,
             member: origin.0,
             is_alone,
-            rate: settings.step,
+            learning_rate: settings.learning_rate,
             sends: round.senders.contains(&origin),
             last: before
                 .filter(|last| height <= last.round + STALE_ROUNDS)
@@ -315,8 +319,10 @@ impl Worker {
         height: u64,
     ) -> Option<(Origin, Segment)> {
         let (_, commitment) = self.unsigned.take_if(|(of, _)| *of == height)?;
-        let (origin, ledger) =
-            (deciding.origin_at(&run.me, deciding.settings(height)?)?, deciding.ledger(height)?);
+        let (origin, ledger) = (
+            deciding.chain.origin_at(&run.me, deciding.settings(height)?)?,
+            deciding.ledger(height)?,
+        );
         let is_free = self.lost < Some(height)
             && ledger.segment(origin).is_none()
             && !ledger.evidence().contains_key(&origin);
@@ -353,7 +359,8 @@ impl Worker {
             } else {
                 1.0 - AFTER_MISS * (1.0 - self.spared)
             };
-            if state.counted(height).iter().any(|(origin, id, _)| {
+            let counted = state.last().map_or(&[][..], |last| &last.sparse().counted);
+            if counted.iter().any(|(origin, id, _)| {
                 Some(*id) == last.record && state.roster().id(*origin) == Some(&run.me)
             }) {
                 last.fate = Fate::Counted;
@@ -374,16 +381,12 @@ fn rated(
 ) -> Option<(Vec<Option<Blob>>, u8)> {
     let (manifest, height) = (&run.rules.manifest, deciding.certified() - 1);
     let (settings, ledger) = deciding.settings(height).zip(deciding.ledger(height))?;
-    let round =
-        settings.sparse.as_ref().filter(|round| manifest.faulty_of(round.senders.len()) > 0)?;
+    let (round, named) = (settings.sparse(), SparseRules.blobs(settings, ledger));
     let record = |sender: &Origin| {
-        let (_, id) =
-            settings.blobs(ledger).find(|(origin, _)| origin == sender && *origin != me)?;
-        deciding.blob(&id).cloned()
+        let (_, id) = named.iter().find(|(origin, _)| origin == sender && *origin != me)?;
+        deciding.blobs.get(id).cloned()
     };
-    manifest
-        .sparse
-        .as_ref()?
-        .monna
+    let has_monna = Agreed::new(manifest, deciding.state()).sparse.monna;
+    (has_monna && manifest.faulty_of(round.senders.len()) > 0)
         .then(|| (round.senders.iter().map(record).collect(), round.plan.group_log2))
 }

@@ -5,13 +5,15 @@
 //! early has eight bytes on that ([`crate::run::stopping`]). Then come the seed of the audits and the bytes that they found.
 
 use super::SubspaceTraining;
+use super::records::Records;
+use super::verdicts::AUDIT_LAG;
+use super::verdicts::repeated;
 use super::worker::path_of;
-use crate::base::digest::SetDigest;
+use crate::base::digest::ProposalDigest;
 use crate::base::id::{Height, Round};
 use crate::base::keys::Signature;
-use crate::protocol::deciding::{AUDIT_LAG, Deciding};
+use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
-use crate::protocol::run_state::{Records, repeated};
 use crate::subspace::audit::{self, Auditor, Target};
 use crate::subspace::job::{Assignment, Trail};
 use crate::subspace::lb8;
@@ -40,7 +42,7 @@ struct Repetition {
 #[derive(Clone, Debug)]
 pub(super) struct AuditPlan {
     /// The digest of the audited proposal.
-    digest: SetDigest,
+    digest: ProposalDigest,
     seed: Signature,
     /// Sorted by the rounds of their models, because the trailing model only goes forward.
     repetitions: Vec<Repetition>,
@@ -60,7 +62,7 @@ impl AuditPlan {
     }
 
     /// The seed and the results, if there are any for the proposal with this digest.
-    pub(super) fn report(&self, digest: SetDigest) -> Option<Vec<u8>> {
+    pub(super) fn report(&self, digest: ProposalDigest) -> Option<Vec<u8>> {
         let counts = self.measured && self.digest == digest;
         counts.then(|| [&self.seed.0[..], &self.bytes].concat())
     }
@@ -108,15 +110,15 @@ impl SubspaceTraining {
         run: &Run,
         deciding: &Deciding,
         height: u64,
-        digest: SetDigest,
+        digest: ProposalDigest,
     ) -> Option<AuditPlan> {
         let rules = &run.rules;
-        let records: Records<'_> = deciding.records(height, None)?;
+        let records = Records::of(deciding, height, None)?;
         let settings = records.settings;
-        let me = deciding.origin_at(&run.me, settings)?;
+        let me = deciding.chain.origin_at(&run.me, settings)?;
         let seed = audit::seed(&rules.genesis_id, Height(height), &digest, &run.keys);
         let gradient = run.config.gradient;
-        let watch = &deciding.settings(height + AUDIT_LAG)?.watch;
+        let watch = &deciding.settings(height + AUDIT_LAG)?.subspace().watch;
         let auditor = Auditor { origin: me, seed: &seed, watch };
         let open = rules.manifest.subspace.staleness > 1;
         let mut bytes = 0;
@@ -190,7 +192,9 @@ impl SubspaceTraining {
         grads: &[f64],
     ) {
         let audited = run.rules.height_of(assignment.round.0);
-        let Some(exponent) = deciding.settings(audited).map(|settings| settings.exponent) else {
+        let Some(exponent) =
+            deciding.settings(audited).map(|settings| settings.subspace().exponent)
+        else {
             return;
         };
         let own = self.own.get_mut(&(audited + AUDIT_LAG));

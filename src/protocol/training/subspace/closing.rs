@@ -11,11 +11,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::SubspaceTraining;
+use super::records::Records;
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
-use crate::protocol::run_state::Records;
 use crate::protocol::{Event, Output};
 use crate::subspace::lb8;
 
@@ -145,14 +145,14 @@ impl SubspaceTraining {
         let (certified, height) = (deciding.certified(), run.rules.height_of(round));
         let own = self.own.get(&height).map(|own| &own.records);
         let own = own.and_then(|own| own.as_own(deciding, &run.me));
-        let records: Records<'_> = deciding.records(height, own)?;
+        let records = Records::of(deciding, height, own)?;
         let settings = records.settings;
         let within = (round - run.rules.first_round(height)) as usize;
         let is_current = |tally: &Holdings| (tally.round, tally.certified) == (round, certified);
         let mut tally = self.closing.tally.take().filter(is_current);
         let mut changed = Vec::new();
-        self.closing.seen.retain(|height, _| deciding.open().contains(height));
-        for open in deciding.open() {
+        self.closing.seen.retain(|height, _| deciding.chain.open().contains(height));
+        for open in deciding.chain.open() {
             let Some(ledger) = deciding.ledger(open) else { continue };
             let changes = ledger.changes();
             let seen = self.closing.seen.insert(open, changes.len()).unwrap_or(0);
@@ -183,7 +183,7 @@ impl SubspaceTraining {
                 !deciding.state().is_excluded(origin, height)
                     && !self.closing.absent.contains(&origin)
             };
-            let quotas = settings.quotas.iter().enumerate();
+            let quotas = settings.subspace().quotas.iter().enumerate();
             let quotas = quotas.map(|(origin, &quota)| if counts(origin) { quota } else { 0 });
             let quotas: Vec<u32> = quotas.collect();
             let wanted_all = quotas.iter().map(|&quota| u64::from(quota)).sum();
@@ -192,7 +192,7 @@ impl SubspaceTraining {
             Holdings { round, certified, held, quotas, wanted_all, held_all: 0 }
         });
         // This node's own records count before they are signed.
-        changed.extend(deciding.origin_at(&run.me, settings));
+        changed.extend(deciding.chain.origin_at(&run.me, settings));
         for origin in changed {
             tally.hold(origin, records.part(within, origin).len());
         }
@@ -210,7 +210,8 @@ impl SubspaceTraining {
             })
         };
         run.follows
-            && !(self.rounds.closed..run.rules.first_round(deciding.open().end)).any(is_measured)
+            && !(self.rounds.closed..run.rules.first_round(deciding.chain.open().end))
+                .any(is_measured)
             && !self.is_overdue(run)
             && !deciding.has_newcomer()
     }

@@ -23,7 +23,7 @@ impl SubspaceTraining {
         {
             return false;
         }
-        let me = deciding.origin_at(&run.me, settings);
+        let me = deciding.chain.origin_at(&run.me, settings);
         let next = deciding.ledger(height + 1);
         let beyond = |origin: &Origin| {
             Some(*origin) == me

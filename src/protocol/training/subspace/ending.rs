@@ -29,7 +29,7 @@ impl SubspaceTraining {
     ) {
         let Some(limit_s) = run.rules.manifest.time_limit_s() else { return };
         let is_running =
-            has_neighbors || !self.is_idle(run, deciding) || deciding.decides_alone(run);
+            has_neighbors || !self.is_idle(run, deciding) || deciding.chain.decides_alone(&run.me);
         let Stopwatch { elapsed_s, read_at } = &mut self.stopwatch;
         *elapsed_s += now.since(read_at.unwrap_or(now)).as_secs_f64();
         *read_at = is_running.then_some(now);

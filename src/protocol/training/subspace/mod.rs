@@ -2,33 +2,36 @@
 //!
 //! `worker` chooses the next assignment, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
 //! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the assignments of others.
-//! `ending` has this node's part in an early end.
+//! `ending` has this node's part in an early end. `agreed` and `verdicts` have what all nodes conclude from the `records` of a height.
 
+mod agreed;
 mod audits;
 mod closing;
 mod completing;
 mod ending;
 mod own;
+mod records;
 mod rounds;
+mod verdicts;
 mod worker;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::base::clock::PoissonClock;
-use crate::base::id::{Origin, Round};
+use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::time::Time;
-use crate::consensus::block::Proposal;
 use crate::consensus::ledger::Segment;
 use crate::learner::Change;
+use crate::protocol::agreed::{Conclusion, Verdicts};
 use crate::protocol::deciding::Deciding;
-use crate::protocol::method::{Context, Method, Notice, Progress, View};
+use crate::protocol::method::{Context, Method, Notice, Progress, View, Weights};
 use crate::protocol::run::Run;
-use crate::protocol::{Input, Output, Stats, Tempo};
-use crate::subspace::round::RoundUpdate;
+use crate::protocol::{Event, Input, Output, Stats, Tempo};
+pub(super) use agreed::SubspaceRules;
 use closing::Closing;
 use ending::Stopwatch;
 use own::OwnHeight;
+use records::Records;
 use rounds::Rounds;
 use worker::Worker;
 
@@ -40,6 +43,8 @@ pub(super) struct SubspaceTraining {
     stopwatch: Stopwatch,
     /// This node's part in the open heights.
     own: BTreeMap<u64, OwnHeight>,
+    /// The scores of members that failed the audits, as far as this node has derived them.
+    convicted: BTreeMap<Origin, f64>,
     stats: Stats,
 }
 
@@ -51,6 +56,7 @@ impl SubspaceTraining {
             worker: Worker::new(PoissonClock::new(&run.config.clock_seed, 0)),
             stopwatch: Stopwatch::default(),
             own: BTreeMap::new(),
+            convicted: BTreeMap::new(),
             stats: Stats::default(),
         }
     }
@@ -80,7 +86,7 @@ impl SubspaceTraining {
             // Their records of later rounds do not count either.
             self.rounds.dirty.extend(rounds.end..self.rounds.closed.max(rounds.end));
         }
-        if self.rounds.closed == run.rules.first_round(deciding.open().end) {
+        if self.rounds.closed == run.rules.first_round(deciding.chain.open().end) {
             // No member could begin the next round before this decision.
             self.closing.since = now;
         }
@@ -91,10 +97,21 @@ impl SubspaceTraining {
         self.settle(run, deciding, out);
     }
 
+    /// Reports the members that have failed the audits in the height that was certified just now.
+    fn convict(&mut self, deciding: &Deciding, verdicts: &Verdicts, out: &mut Vec<Output>) {
+        let (state, from) = (deciding.state(), Height(deciding.certified() + 1));
+        for &(origin, score) in verdicts {
+            self.convicted.insert(origin, score.correlation);
+            let origin = state.roster().id(origin).copied().unwrap_or(NodeId([0; 32]));
+            out.push(Output::Event(Event::Convicted { origin, from, score }));
+        }
+        self.convicted.retain(|origin, _| state.failed_audits().contains_key(origin));
+    }
+
     /// Forgets what neither later rounds nor audits need.
     fn forget(&mut self, run: &Run, deciding: &Deciding) {
         self.closing.impatient = 0;
-        let oldest = deciding.oldest();
+        let oldest = deciding.chain.oldest();
         self.own = self.own.split_off(&oldest);
         self.rounds.forget(&run.rules, oldest);
     }
@@ -139,7 +156,13 @@ impl Method for SubspaceTraining {
             Notice::Recovered(height, segment) => self.go_on_from(run, height, segment),
             Notice::Lost(height) => self.lose(height),
             Notice::Complete(height) => self.leave(run, height),
-            Notice::Committed => {
+            Notice::Decided(block) => {
+                let own = deciding.origin(&run.me).and_then(|me| block.lens.get(me.index()));
+                self.note_certified(deciding.certified(), own.map_or(0, |&len| len as usize));
+                self.end_height(run, deciding, !block.equivocators.is_empty(), now, out);
+            }
+            Notice::Committed(verdicts) => {
+                self.convict(deciding, verdicts, out);
                 self.roll_back(&run.rules, deciding, out);
                 self.return_to_best(&run.rules, deciding, out);
                 self.meet_model(run, deciding);
@@ -169,18 +192,14 @@ impl Method for SubspaceTraining {
         self.completes(node.run, node.deciding, height, now)
     }
 
-    fn apply(
-        &mut self,
-        node: Context<'_>,
-        block: &Proposal,
-        now: Time,
-        out: &mut Vec<Output>,
-    ) -> Vec<(u64, Arc<RoundUpdate>)> {
-        let (Context { run, deciding, .. }, height) = (node, node.deciding.certified());
-        let own = deciding.origin(&run.me).and_then(|me| block.lens.get(me.index()));
-        self.note_certified(height, own.map_or(0, |&len| len as usize));
-        self.end_height(run, deciding, !block.equivocators.is_empty(), now, out);
-        self.updates_of(&run.rules, height)
+    fn conclude(&self, Context { run, deciding, .. }: Context<'_>) -> Conclusion {
+        let (rules, height) = (&run.rules, deciding.certified());
+        let audited = height.checked_sub(verdicts::AUDIT_LAG).and_then(|audited| {
+            (rules.manifest.subspace.audit_permille > 0).then_some(())?;
+            Some((deciding.certified_digest(audited)?, Records::of(deciding, audited, None)?))
+        });
+        let records = Records::of(deciding, height, None).expect("it is decided");
+        agreed::conclude(rules, records, &self.updates_of(rules, height), audited)
     }
 
     fn deadline(&self, node: Context<'_>, is_started: bool, is_recovering: bool) -> Option<Time> {
@@ -201,12 +220,22 @@ impl Method for SubspaceTraining {
         self.take_back_from(&node.run.rules, round).map(Change::all)
     }
 
+    fn weights(&self, _: Context<'_>, round: Round) -> Option<Weights> {
+        let update = self.rounds.applied.get(&round.0)?;
+        Some(Weights { weights: update.weights.clone(), trust: update.trust.clone() })
+    }
+
+    fn audit_scores(&self, node: Context<'_>) -> Vec<Option<f64>> {
+        let scores = (0..).map(Origin).zip(verdicts::scores(node.deciding.state()));
+        let kept = |origin| self.convicted.get(&origin).copied();
+        scores.map(|(origin, score)| kept(origin).or(score.map(|own| own.correlation))).collect()
+    }
+
     fn view(&self) -> View<'_> {
         View {
             round: Round(self.rounds.closed),
             stalled: self.worker.stalled.as_deref(),
             awaited_fits: self.rounds.awaited_fits,
-            updates: &self.rounds.applied,
             stats: &self.stats,
         }
     }

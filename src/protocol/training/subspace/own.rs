@@ -2,14 +2,15 @@
 
 use super::SubspaceTraining;
 use super::audits::AuditPlan;
+use super::records::OwnRecords;
+use super::verdicts::AUDIT_LAG;
 use super::worker::Job;
 use crate::base::id::{NodeId, Origin};
 use crate::base::keys::Signature;
 use crate::base::time::Time;
 use crate::consensus::ledger::Segment;
-use crate::protocol::deciding::{AUDIT_LAG, Deciding};
+use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
-use crate::protocol::run_state::OwnRecords;
 use crate::run::stopping;
 use crate::subspace::lb8;
 use crate::subspace::projected_gradient::Gradient;
@@ -85,7 +86,7 @@ impl SubspaceTraining {
         all: bool,
     ) -> Option<(Origin, Segment)> {
         let settings = deciding.settings(height)?;
-        let origin = deciding.origin_at(&run.me, settings)?;
+        let origin = deciding.chain.origin_at(&run.me, settings)?;
         let (first, end) = (run.rules.first_round(height), run.rules.first_round(height + 1));
         let has_left = !self.worker.is_on || self.worker.round >= end;
         let closed = has_left && !self.is_measuring_before(run, end);
@@ -185,7 +186,7 @@ impl SubspaceTraining {
         let (first, end) = (rounds.start, rounds.end);
         self.rounds.dirty.extend(first..end.min(self.rounds.closed).max(first));
         // Go on after the last round that has records: its assignment may have been cut short.
-        let signed = segment.counts.len().min(run.rules.limits().rounds) as u64;
+        let signed = segment.counts.len().min(run.rules.shape.limits.rounds) as u64;
         if self.worker.round < end {
             self.worker.enter(self.worker.round.max(first + signed));
         }

@@ -8,14 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::SubspaceTraining;
+use super::records::{Records, weightless};
 use crate::aggregation::{RoundRecords, Rule};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, Origin, Round};
 use crate::learner::Change;
 use crate::model::params::scaled;
+use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
-use crate::protocol::run_state::{HeightSettings, Records};
 use crate::protocol::{Event, Output, Rules};
 use crate::run::guard::Rollback;
 use crate::subspace::job::PageChange;
@@ -154,17 +155,17 @@ fn reach(rules: &Rules) -> u64 {
 /// How long the update of a round is.
 fn outer_step(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -> OuterStep {
     let (manifest, settings) = (&rules.manifest, records.settings);
-    let step = settings.step_in(round);
+    let step = settings.learning_rate_in(round);
     if !manifest.has_local_steps() {
         return OuterStep::Length(step);
     }
-    let path = step * f64::from(settings.pace.usual);
+    let path = step * f64::from(settings.subspace().pace.usual);
     if manifest.is_hardened() {
         return OuterStep::Path(path);
     }
     // If fewer slots are expected to be filled, each record stands for several. That overshoots where the loss is curved.
     let slots = f64::from(manifest.subspace.slots_per_round);
-    let mut expected: u32 = settings.quotas.iter().sum();
+    let mut expected: u32 = settings.subspace().quotas.iter().sum();
     if expected < manifest.subspace.slots_per_round {
         // Members that missed a round may be back. Then no record stands for them.
         let bytes = records.parts(within).flat_map(|(_, part)| part);
@@ -183,7 +184,7 @@ fn clipped_updates(
     within: usize,
     mut assignments: MemberUpdates,
 ) -> MemberUpdates {
-    let pace = &records.settings.pace;
+    let pace = &records.settings.subspace().pace;
     assignments.clip_to_median();
     if rules.manifest.has_local_steps() {
         let probe_weight =
@@ -209,7 +210,7 @@ fn probe_weight(rules: &Rules, records: &Records<'_>, within: usize) -> f64 {
     let probed: usize = probes.map(|(_, part)| part.len()).sum();
     let steps =
         PROBED_STEPS * f64::from(rules.manifest.subspace.slots_per_round) / probed.max(1) as f64;
-    (steps.max(1.0) / f64::from(records.settings.pace.usual)).min(1.0)
+    (steps.max(1.0) / f64::from(records.settings.subspace().pace.usual)).min(1.0)
 }
 
 impl SubspaceTraining {
@@ -223,7 +224,7 @@ impl SubspaceTraining {
         let height = run.rules.height_of(round);
         let own = self.own.get(&height).and_then(|own| own.records.as_own(deciding, &run.me));
         let within = (round - run.rules.first_round(height)) as usize;
-        Some((deciding.records(height, own)?, within))
+        Some((Records::of(deciding, height, own)?, within))
     }
 
     /// Notes that a round has other records than before.
@@ -329,7 +330,7 @@ impl SubspaceTraining {
             alone = self.values_of(run, deciding, round, |_| true)?;
             window.push(&alone);
         }
-        let excluded = deciding.state().weightless(settings);
+        let excluded = weightless(deciding.state(), settings);
         // Among the remaining members, as many may lie as a roster of their number tolerates. Suspected members are not
         // among them. If a suspicion is wrong, there may be one Byzantine member more than that while it lasts.
         let faulty = manifest.faulty_of(settings.roster_len.saturating_sub(excluded.len()));
@@ -337,7 +338,7 @@ impl SubspaceTraining {
             origins: settings.roster_len,
             faulty,
             excluded: &excluded,
-            reputation: &settings.reputation,
+            reputation: &settings.subspace().reputation,
         };
         let Some(values) = window.last() else { return Some(RoundUpdate::default()) };
         let choice = choose(manifest, &window, candidates);
@@ -429,7 +430,8 @@ impl SubspaceTraining {
         if let Some((height, chain)) =
             self.rounds.awaited.filter(|(height, _)| *height <= deciding.certified())
         {
-            self.rounds.awaited_fits = Some(deciding.chain_after(Height(height)) == Some(chain));
+            self.rounds.awaited_fits =
+                Some(deciding.chain.digest_after(Height(height)) == Some(chain));
             self.rounds.awaited = None;
             self.go_on_growing(run, deciding, run.rules.first_round(height));
         }

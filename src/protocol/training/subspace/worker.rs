@@ -6,13 +6,14 @@
 //! those it has closed.
 
 use super::SubspaceTraining;
+use super::agreed::{lengths_after, with_update};
 use crate::base::clock::PoissonClock;
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::learner::Change;
+use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
-use crate::protocol::run_state::{HeightSettings, with_update};
 use crate::protocol::{Event, GradientClock, Output};
 use crate::run::manifest::PROBES;
 use crate::subspace::job::{Assignment, LocalPath, PageChange};
@@ -112,8 +113,8 @@ pub(super) fn path_of(
     gradient: Gradient,
 ) -> Option<LocalPath> {
     let manifest = &run.rules.manifest;
-    let steps = settings.pace.steps(origin.index());
-    let rate = settings.step_in(round);
+    let steps = settings.subspace().pace.steps(origin.index());
+    let rate = settings.learning_rate_in(round);
     let takes = manifest.has_local_steps() && gradient == Gradient::Backprop;
     takes.then_some(LocalPath { steps, rate })
 }
@@ -173,8 +174,8 @@ impl SubspaceTraining {
     /// vote does not lapse.
     fn abstain(&mut self, run: &Run, deciding: &Deciding, assignment: &Assignment) {
         let settings = deciding.settings(run.rules.height_of(assignment.round.0));
-        let quota =
-            settings.and_then(|settings| settings.quotas.get(deciding.origin(&run.me)?.index()));
+        let quota = settings
+            .and_then(|settings| settings.subspace().quotas.get(deciding.origin(&run.me)?.index()));
         let count = quota.map_or(1, |quota| (*quota as usize).max(1));
         self.add_grads(run, deciding, assignment, &vec![f64::NAN; count]);
         if self.worker.position >= count {
@@ -210,7 +211,7 @@ impl SubspaceTraining {
                     (deciding.certified(), deciding.missing(self.rounds.closed));
                 return Err(Some(format!("height {certified} is not certified: {missing}")));
             };
-            let Some(origin) = deciding.origin_at(&run.me, settings) else {
+            let Some(origin) = deciding.chain.origin_at(&run.me, settings) else {
                 let waits = "this node is no member yet: its request to join is not certified";
                 return Err(Some(waits.into()));
             };
@@ -240,9 +241,11 @@ impl SubspaceTraining {
             }
             let factor = rules.manifest.probe_factor();
             let most = match gradient {
-                Gradient::Backprop => settings.assignment_len,
-                Gradient::Probe if self.others_take_steps(run, now) => settings.assignment_len,
-                Gradient::Probe => settings.assignment_len.min(PROBES * factor),
+                Gradient::Backprop => settings.subspace().assignment_len,
+                Gradient::Probe if self.others_take_steps(run, now) => {
+                    settings.subspace().assignment_len
+                }
+                Gradient::Probe => settings.subspace().assignment_len.min(PROBES * factor),
             };
             // A closed round has changed the model. Auditors could not repeat what was measured after that.
             if self.worker.position >= most || self.worker.round < self.rounds.closed {
@@ -366,7 +369,7 @@ impl SubspaceTraining {
         if own.bytes.is_empty() {
             own.gradient = assignment.gradient;
         }
-        own.bytes.extend(grads.iter().map(|grad| lb8::encode(*grad, settings.exponent)));
+        own.bytes.extend(grads.iter().map(|grad| lb8::encode(*grad, settings.subspace().exponent)));
         if own.counts.len() <= within {
             own.counts.resize(within + 1, 0);
         }
@@ -386,13 +389,14 @@ impl SubspaceTraining {
         let Some(update) = self.rounds.applied.get(&last) else { return };
         let (slots, length) = update.length(manifest.basis().pages);
         let state = deciding.state();
-        let step_of = |round: u64| state.step_of(manifest, rules.height_of(round));
+        let step_of = |round: u64| state.learning_rate(manifest, rules.height_of(round));
         let schedule = state.stopping(manifest).schedule(manifest);
         let scheduled = |round: u64| step_of(round) * schedule.factor(Round(round));
         let open = self.rounds.applied.range(rules.first_round(deciding.certified())..);
-        let lengths = open.fold(state.lengths(), |sum, (&round, update)| {
-            with_update(sum, rules, scheduled(round), update)
-        });
+        let lengths = open
+            .fold(lengths_after(state, state.certified()), |sum, (&round, update)| {
+                with_update(sum, rules, scheduled(round), update)
+            });
         let path = match manifest.has_local_steps() {
             true => Path {
                 squares: lengths.squares * CARRIED * CARRIED,
@@ -416,7 +420,7 @@ impl SubspaceTraining {
             true => Some(multiple.unwrap_or(1.0).min(distance.shortened)),
             false => multiple,
         };
-        let relative = step_of(last) / state.step_of(manifest, height);
+        let relative = step_of(last) / state.learning_rate(manifest, height);
         let own = self.own.entry(height).or_default();
         own.survey.outer_step =
             Some(learning_rate::encode(multiple.map(|multiple| multiple * relative)));

@@ -1,29 +1,22 @@
 //! A visitor's downloads: the base model of a run, and the data that its creator shares.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use libp2p::{Multiaddr, PeerId};
 use rumormill::protocol::message::{Part, Request, Response};
 use rumormill::run::manifest::Manifest;
 
-use super::pieces::Pieces;
 use super::{ATTEMPTS_MAX, Visit};
 use crate::config::amount::Bytes;
-use crate::daemon::sync::download::{CHUNK, SHORT_LEN_MAX, data_key};
-use crate::net::{NetworkEvent, RequestId};
+use crate::daemon::sync::download::{SHORT_LEN_MAX, data_key};
+use crate::daemon::sync::pieces::{CHUNK, HELPERS_MAX, Pieces, Taken};
+use crate::net::NetworkEvent;
 use crate::storage::identity::peer_of;
 
-/// A line on which a piece takes longer gains nothing from further requests.
-const QUICK: Duration = Duration::from_secs(3);
-
-/// Maximum number of other members that send pieces.
-const HELPERS_MAX: usize = 7;
-
 /// The request for a piece. `key` is 0, except for a helper's copy of shared data.
-fn question(part: Part, key: u64, piece: usize) -> Request {
-    Request::Checkpoint { certified: key, part, offset: (piece * CHUNK) as u64 }
+fn question(part: Part, key: u64, offset: u64) -> Request {
+    Request::Checkpoint { certified: key, part, offset }
 }
 
 impl Visit {
@@ -37,15 +30,14 @@ impl Visit {
         part: Part,
         len_max: u64,
     ) -> Result<Option<Vec<u8>>> {
-        let Response::Checkpoint { total, bytes } = self.ask(&question(part, 0, 0)).await? else {
-            return Ok(None);
-        };
+        let first = self.ask(&question(part, 0, 0)).await?;
+        let Response::Checkpoint { total, .. } = first else { return Ok(None) };
         if !(1..=len_max).contains(&total) {
             return Ok(None);
         }
         let host = self.reach().await?;
-        let mut pieces = Pieces::new(host, total as usize);
-        ensure!(pieces.take(host, 0, &bytes, true), "the node does not send the files of its run");
+        let mut pieces = Pieces::new(host, len_max);
+        ensure!(pieces.put(host, 0, &first), "the node does not send the files of its run");
         if total > CHUNK as u64 {
             eprintln!("fetching {} from the run", Bytes(total as f64));
         }
@@ -85,9 +77,7 @@ impl Visit {
         mut pieces: Pieces,
         mut helpers: BTreeSet<PeerId>,
     ) -> Result<Vec<u8>> {
-        // A request without a piece shows the ticket to a helper.
-        let mut asked = BTreeMap::<RequestId, (Option<usize>, Instant)>::new();
-        let mut failures = 0;
+        let (mut greetings, mut failures) = (BTreeSet::new(), 0);
         // They have sent pieces of an earlier file, so they know the ticket.
         for helper in helpers.extract_if(.., |helper| self.network.is_connected(*helper)) {
             pieces.add_helper(helper);
@@ -99,54 +89,43 @@ impl Visit {
             }
             // Answers are lost while this waits for the host.
             if !self.host.is_some_and(|host| self.network.is_connected(host)) {
-                asked.clear();
                 pieces.forget_requests();
             }
             let host = self.reach().await?;
-            while let Some((peer, piece)) = pieces.next() {
+            pieces.ask(|peer, offset| {
                 let key = if peer == host { 0 } else { helpers_key };
-                asked.insert(
-                    self.network.request(peer, question(part, key, piece).encode()),
-                    (Some(piece), Instant::now()),
-                );
-            }
-            let Some(event) = self.next_event(true).await else { continue };
-            let (peer, (piece, since), answer) = match event {
-                NetworkEvent::Connected { peer, .. } if helpers.remove(&peer) => {
+                self.network.request(peer, question(part, key, offset).encode())
+            });
+            match self.next_event(true).await {
+                Some(NetworkEvent::Connected { peer, .. }) if helpers.remove(&peer) => {
                     let greeting = self.pass().unwrap_or(Request::Manifest);
-                    asked.insert(
-                        self.network.request(peer, greeting.encode()),
-                        (None, Instant::now()),
-                    );
-                    continue;
+                    greetings.insert(self.network.request(peer, greeting.encode()));
                 }
-                NetworkEvent::Response { id, peer, result } => match asked.remove(&id) {
-                    Some(asked) => {
-                        (peer, asked, result.ok().and_then(|bytes| Response::decode(&bytes).ok()))
+                Some(NetworkEvent::Response { id, peer, .. }) if greetings.remove(&id) => {
+                    pieces.add_helper(peer);
+                }
+                Some(NetworkEvent::Response { id, peer, result }) => {
+                    let answer = result.ok().and_then(|bytes| Response::decode(&bytes).ok());
+                    match pieces.take(id, answer.as_ref()) {
+                        Some(Taken::Piece(piece)) => {
+                            tracing::debug!(%peer, piece, "a piece has arrived");
+                            failures = 0;
+                        }
+                        Some(_) if peer == host => failures += 1,
+                        _ => {}
                     }
-                    None => continue,
-                },
-                _ => continue,
-            };
-            let Some(piece) = piece else {
-                pieces.add_helper(peer);
-                continue;
-            };
-            let bytes = if let Some(Response::Checkpoint { bytes, .. }) = &answer {
-                &bytes[..]
-            } else {
-                &[]
-            };
-            if pieces.take(peer, piece, bytes, since.elapsed() < QUICK) {
-                tracing::debug!(%peer, piece, "a piece has arrived");
-                failures = 0;
-            } else if peer == host {
-                failures += 1;
-                ensure!(failures < 4 * ATTEMPTS_MAX, "the node does not send the files of its run");
-                // The host forgets a ticket with the connection.
-                if let Some(pass) = self.pass().filter(|_| answer == Some(Response::Private)) {
-                    self.network.request(host, pass.encode());
+                    ensure!(
+                        failures < 4 * ATTEMPTS_MAX,
+                        "the node does not send the files of its run"
+                    );
+                    // The host forgets a ticket with the connection.
+                    if let Some(pass) =
+                        self.pass().filter(|_| peer == host && answer == Some(Response::Private))
+                    {
+                        self.network.request(host, pass.encode());
+                    }
                 }
+                _ => {}
             }
         }
     }

@@ -8,7 +8,7 @@ use rumormill::base::time::Time;
 use rumormill::baselines::peer::Precision;
 use rumormill::fault::Fault;
 use rumormill::protocol::{CatchUp, Config, EdgeRate, GradientClock};
-use rumormill::run::manifest::Method;
+use rumormill::run::manifest::MethodKind;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::Topology;
 use rumormill_topology::family::{Family, Parameters, generate};
@@ -304,19 +304,19 @@ fn asked(args: &LocalArgs) -> LocalGradient {
 }
 
 /// The training method that the flags name or imply. `None` if the settings of the run decide.
-pub(crate) fn method(args: &LocalArgs) -> Result<Option<Method>> {
+pub(crate) fn method(args: &LocalArgs) -> Result<Option<MethodKind>> {
     let probes =
         args.gradient == Some(LocalGradient::Mixed) || args.algorithm == AlgorithmName::Justonebyte;
     let needs_sparse = args.faulty.iter().any(|role| role.fault.kind.needs_sparse());
     refuse_if(
-        probes && args.run.method == Some(Method::Sparse),
+        probes && args.run.method == Some(MethodKind::Sparse),
         "--method sparse needs backward passes at all nodes; leave --gradient and --algorithm out",
     )?;
     Ok(args
         .run
         .method
-        .or(probes.then_some(Method::Subspace))
-        .or(needs_sparse.then_some(Method::Sparse)))
+        .or(probes.then_some(MethodKind::Subspace))
+        .or(needs_sparse.then_some(MethodKind::Sparse)))
 }
 
 /// The gradient method that all nodes must be capable of.
@@ -343,7 +343,7 @@ pub(crate) fn gradients(
         LocalGradient::All(choice) => (choice, nodes),
     };
     let batch = prepared.manifest.batch as usize;
-    let (gradient, why) = choice.decide(&*prepared.task.objective, batch, sharing)?;
+    let (gradient, why) = choice.decide(&**prepared.task.objective()?, batch, sharing)?;
     let mixed = asked == LocalGradient::Mixed && gradient == Gradient::Backprop;
     if let Some(why) = why.filter(|_| !mixed) {
         eprintln!("{why}");

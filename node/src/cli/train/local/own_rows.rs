@@ -62,7 +62,7 @@ pub(super) fn members(args: &LocalArgs, first: &Prepared, nodes: usize) -> Resul
     let mut members = vec![first.clone(); nodes];
     for (member, inputs) in members.iter_mut().zip(inputs(args)).skip(1) {
         *member = first.for_rows(&inputs)?;
-        member.set_baseline(&member.evaluate_base(Split::Sample));
+        member.set_baseline(&member.evaluate_base(Split::Sample)?);
         member
             .dataset
             .notes()

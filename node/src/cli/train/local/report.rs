@@ -120,7 +120,7 @@ pub(crate) struct Summary {
     pub pace: Option<SparsePace>,
     /// The training method.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub method: Option<rumormill::run::manifest::Method>,
+    pub method: Option<rumormill::run::manifest::MethodKind>,
     /// Shared directions per round.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots_per_round: Option<u32>,

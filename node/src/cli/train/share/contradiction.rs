@@ -110,7 +110,7 @@ fn in_base(args: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
         Some(_) => weights::read(path)?.1,
         None => warm::parameters(&Exported::read(path)?, &dataset, task.base.layout())?,
     };
-    let asked = State::from_base(task.objective.tensors(), parameters);
+    let asked = State::from_base(task.objective()?.tensors(), parameters);
     let asked = asked.map(|asked| if file.run.sparse.is_some() { asked.widened() } else { asked });
     let is_same = asked.is_ok_and(|asked| asked.hash() == task.base.hash());
     Ok(differs("from", (!is_same).then(|| path.display()), "another base model"))

@@ -90,8 +90,9 @@ fn without_a_bias_the_weights_are_all() {
 
 /// The optimum and the smoothness are reference values from outside this crate.
 #[test]
+#[ignore = "needs the reference data"]
 fn accelerated_descent_reaches_the_optimum_of_a9a() {
-    let Some(packed) = crate::shared("data/libsvm/a9a.gz") else { return };
+    let packed = crate::shared("data/libsvm/a9a.gz");
     let mut text = Vec::new();
     flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut text).unwrap();
     let raw = libsvm::parse(&text).unwrap();

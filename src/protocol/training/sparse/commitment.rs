@@ -1,9 +1,11 @@
 //! What a member signs in a round: the hash of its record, and what it has measured.
 
-use super::monna::Ratings;
-use super::plan::Timing;
-use super::update::SENDERS_MAX;
+use crate::base::id::Origin;
+use crate::consensus::ledger::Ledger;
 use crate::run::stopping::Report;
+use crate::sparse::monna::Ratings;
+use crate::sparse::plan::Timing;
+use crate::sparse::update::SENDERS_MAX;
 
 /// A member's segment of a height.
 #[derive(Clone, Copy, Debug)]
@@ -16,7 +18,7 @@ pub struct Commitment {
     pub timing: Timing,
     /// The loss of the model before the last round, and how long the run has lasted.
     pub report: Report,
-    /// See [`LoopReport::minibatch`](super::job::LoopReport::minibatch).
+    /// See [`LoopReport::minibatch`](crate::sparse::job::LoopReport::minibatch).
     pub minibatch: u32,
     /// How it rates the records of the last round.
     pub ratings: Ratings,
@@ -25,6 +27,11 @@ pub struct Commitment {
 impl Commitment {
     /// The number of its bytes.
     pub const LEN: usize = 32 + 2 + 12 + Report::LEN + 4 + SENDERS_MAX;
+
+    /// The commitment of a member, if the ledger has a whole one.
+    pub(super) fn of(ledger: &Ledger, origin: Origin) -> Option<Commitment> {
+        Commitment::decode(&ledger.segment(origin)?.bytes)
+    }
 
     /// Its bytes. Numbers are little endian, and a root of zeros stands for none.
     pub fn encode(&self) -> Vec<u8> {
@@ -40,7 +47,7 @@ impl Commitment {
             .collect()
     }
 
-    /// `None` if the bytes have another length.
+    /// `None` if the bytes have another size.
     pub fn decode(bytes: &[u8]) -> Option<Commitment> {
         let (root, rest) =
             <&[u8; Commitment::LEN]>::try_from(bytes).ok()?.split_first_chunk::<32>()?;

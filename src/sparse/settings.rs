@@ -4,8 +4,12 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use super::{LOCAL_STEPS_MAX, Manifest, Method, Subspace};
-use crate::run::{guard, stopping};
+use super::codec::record_len;
+use super::fit::Fit;
+use super::{buffers, update::SENDERS_MAX};
+
+/// Maximum number of steps in a round.
+pub const STEPS_PER_ROUND_MAX: u16 = 1024;
 
 /// Maximum number of parameters. A record has less than 4 GiB even with a byte for each.
 pub const SPARSE_PARAMETERS_MAX: u64 = 4_000_000_000;
@@ -16,20 +20,20 @@ pub const TENSORS_MAX: usize = 16_384;
 /// Maximum number of values in buffers.
 pub const BUFFERS_MAX: u32 = 1 << 22;
 
-/// The bytes that a record has for each of them.
-pub const BUFFER_VALUE_LEN: usize = 4;
-
 /// The [`Sparse::steps`] of a run that lasts as long as its members train.
 pub const ENDLESS_STEPS: u64 = 1 << 32;
 
 /// The largest number of parameters per byte.
 pub const GROUP_MAX: u8 = 128;
 
-/// The default of [`Sparse::local_steps`], without and with validation rows, unless a run would have fewer than this number of rounds.
-const FEWEST_STEPS: [u64; 2] = [5, 20];
+/// The default of [`Sparse::local_steps`], without and with validation rows.
+const FEWEST_STEPS: u64 = 5;
+const VALIDATED_FEWEST_STEPS: u64 = 20;
+
+/// The default is lower if a run would have fewer than this number of rounds.
 const ROUNDS_MIN: u64 = 24;
 
-/// A record of this length costs nothing on any link. Longer ones have at least four parameters per byte, which teach as much as one.
+/// A record of this size costs nothing on any link. Larger ones have at least four parameters per byte, which teach as much as one.
 const SMALL_RECORD: u64 = 16 << 10;
 
 /// Groups do not grow so large that a record is shorter. The votes of a round have more bytes anyway.
@@ -51,7 +55,7 @@ pub struct Sparse {
     /// The number of parameters in each tensor.
     pub tensors: Vec<u64>,
     /// The number of values in all buffers. They travel whole.
-    #[serde(default, skip_serializing_if = "super::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub buffers: u32,
     /// The length of the run, in steps of a member.
     pub steps: u64,
@@ -64,22 +68,30 @@ pub struct Sparse {
     pub group: Option<u8>,
     /// Whether MoNNA weighs the records. Otherwise all count.
     pub monna: bool,
+    /// The fitted numbers.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fit: Fit,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Sparse {
     /// A run of `steps` steps, whose rounds and groups follow from the links. The wait for a lower validation loss is counted in
     /// rounds. So those of a run that `is_validated` are not very short.
     pub fn new(tensors: Vec<u64>, steps: u64, is_validated: bool) -> Sparse {
-        let local_steps =
-            (steps / ROUNDS_MIN).clamp(1, FEWEST_STEPS[usize::from(is_validated)]) as u16;
+        let fewest = if is_validated { VALIDATED_FEWEST_STEPS } else { FEWEST_STEPS };
+        let local_steps = (steps / ROUNDS_MIN).clamp(1, fewest) as u16;
         Sparse {
             tensors,
             buffers: 0,
             steps,
             local_steps,
-            local_steps_max: LOCAL_STEPS_MAX,
+            local_steps_max: STEPS_PER_ROUND_MAX,
             group: None,
             monna: true,
+            fit: Fit::default(),
         }
     }
 
@@ -93,6 +105,11 @@ impl Sparse {
     /// The number of parameters.
     pub fn parameters(&self) -> u64 {
         self.tensors.iter().fold(0, |sum, len| sum.saturating_add(*len))
+    }
+
+    /// The size of a record with groups of `2^group_log2` parameters and with its buffers, in bytes.
+    pub fn record_len(&self, group_log2: u8) -> usize {
+        record_len(&self.tensors, group_log2) + buffers::LEN * self.buffers as usize
     }
 
     /// The binary logarithms of the group sizes that a round of this many records may have.
@@ -112,34 +129,13 @@ impl Sparse {
     pub fn round_bytes(&self, senders: usize) -> u64 {
         let bytes = |senders: usize| {
             let groups = self.parameters() >> self.group_log2s(senders).start();
-            senders as u64 * (groups + BUFFER_VALUE_LEN as u64 * u64::from(self.buffers))
+            senders as u64 * (groups + buffers::LEN as u64 * u64::from(self.buffers))
         };
         (1..=senders).map(bytes).max().unwrap_or(0)
     }
-}
 
-impl Manifest {
-    /// This manifest for the sparse method. A round is a height.
-    pub fn with_sparse(self, sparse: Sparse) -> Manifest {
-        Manifest {
-            method: Method::Sparse,
-            rounds: sparse.steps.div_ceil(sparse.local_steps.max(1).into()),
-            rounds_per_height: 1,
-            subspace: Subspace::unused(),
-            sparse: Some(sparse),
-            ..self
-        }
-    }
-
-    /// How many heights a rollback may take back, and how many the end of the run. Large records are not kept that long.
-    pub fn reach(&self) -> [u64; 2] {
-        let Some(sparse) = &self.sparse else { return [guard::REACH, stopping::REACH] };
-        let rounds = (PAST_BYTES / sparse.round_bytes(16).max(1)).max(PAST_ROUNDS_MIN);
-        [rounds.min(guard::REACH), rounds.saturating_sub(guard::REACH).min(stopping::REACH)]
-    }
-
-    /// The number of gradients that a member computes in a round: usually, or with the sparse method at least.
-    pub fn local_steps(&self) -> u16 {
-        self.sparse.as_ref().map_or(self.subspace.local_steps, |sparse| sparse.local_steps)
+    /// The number of past rounds whose records are kept, so that their updates can be taken back.
+    pub fn past_rounds(&self) -> u64 {
+        (PAST_BYTES / self.round_bytes(SENDERS_MAX).max(1)).max(PAST_ROUNDS_MIN)
     }
 }

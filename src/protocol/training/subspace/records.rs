@@ -1,9 +1,11 @@
 //! The records of a height, as far as they count.
 
-use super::super::rules::Rules;
-use super::{HeightSettings, RunState};
 use crate::base::id::{Height, Origin};
 use crate::consensus::ledger::Ledger;
+use crate::protocol::agreed::HeightSettings;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::rules::Rules;
+use crate::protocol::run_state::RunState;
 use crate::subspace::audit::{self, Auditor, Target};
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::round::MemberUpdates;
@@ -11,45 +13,62 @@ use crate::subspace::{lb8, pace};
 
 /// The records that a node holds of a height, with what says which of them count.
 #[derive(Clone, Copy)]
-pub(in crate::protocol) struct Records<'a> {
-    pub(in crate::protocol) state: &'a RunState,
-    pub(in crate::protocol) settings: &'a HeightSettings,
-    pub(in crate::protocol) ledger: &'a Ledger,
+pub(super) struct Records<'a> {
+    pub(super) state: &'a RunState,
+    pub(super) settings: &'a HeightSettings,
+    pub(super) ledger: &'a Ledger,
     /// This node's own records, where they are newer than those in the ledger.
-    pub(in crate::protocol) own: Option<OwnRecords<'a>>,
+    pub(super) own: Option<OwnRecords<'a>>,
 }
 
 /// A node's own records of a height, signed or not.
 #[derive(Clone, Copy)]
-pub(in crate::protocol) struct OwnRecords<'a> {
-    pub(in crate::protocol) origin: Origin,
-    pub(in crate::protocol) gradient: Gradient,
-    pub(in crate::protocol) counts: &'a [u16],
-    pub(in crate::protocol) bytes: &'a [u8],
+pub(super) struct OwnRecords<'a> {
+    pub(super) origin: Origin,
+    pub(super) gradient: Gradient,
+    pub(super) counts: &'a [u16],
+    pub(super) bytes: &'a [u8],
+}
+
+/// Origins whose records of a height have no weight, in order.
+pub(super) fn weightless(state: &RunState, settings: &HeightSettings) -> Vec<Origin> {
+    let counts_not = |origin: &Origin| {
+        state.is_excluded(*origin, settings.height) || settings.subspace().is_suspected(*origin)
+    };
+    (0..settings.roster_len as u16).map(Origin).filter(counts_not).collect()
 }
 
 impl<'a> Records<'a> {
+    /// The records of a height. `own` are this node's own records, if the ledger does not have all of them.
+    pub(super) fn of(
+        deciding: &'a Deciding,
+        height: u64,
+        own: Option<OwnRecords<'a>>,
+    ) -> Option<Records<'a>> {
+        let (settings, ledger) = deciding.settings(height).zip(deciding.ledger(height))?;
+        let is_open = || deciding.certified_digest(height).is_none();
+        let own = own.filter(|own| !own.bytes.is_empty() && is_open());
+        Some(Records { state: deciding.state(), settings, ledger, own })
+    }
+
     /// The bytes of one member in a round of the height, at most an assignment's length.
     #[inline]
-    pub(in crate::protocol) fn part(&self, within: usize, origin: Origin) -> &'a [u8] {
+    pub(super) fn part(&self, within: usize, origin: Origin) -> &'a [u8] {
         let own = self.own.filter(|own| own.origin == origin).map(|own| (own.counts, own.bytes));
         let held = || self.ledger.segment(origin).map(|held| (&held.counts[..], &held.bytes[..]));
         let part =
             own.or_else(held).map_or(&[][..], |(counts, bytes)| round_part(counts, bytes, within));
-        &part[..part.len().min(self.settings.assignment_len)]
+        &part[..part.len().min(self.settings.subspace().assignment_len)]
     }
 
     /// How a member has measured, if it has any records here.
-    pub(in crate::protocol) fn gradient(&self, origin: Origin) -> Option<Gradient> {
+    pub(super) fn gradient(&self, origin: Origin) -> Option<Gradient> {
         let own = self.own.filter(|own| own.origin == origin).map(|own| own.gradient);
         own.or_else(|| Some(self.ledger.segment(origin)?.tag.into()))
     }
 
     /// The bytes of a round by member, without the excluded ones.
-    pub(in crate::protocol) fn parts(
-        self,
-        within: usize,
-    ) -> impl Iterator<Item = (Origin, &'a [u8])> {
+    pub(super) fn parts(self, within: usize) -> impl Iterator<Item = (Origin, &'a [u8])> {
         let origins = (0..self.settings.roster_len as u16).map(Origin);
         let counted =
             origins.filter(move |&origin| !self.state.is_excluded(origin, self.settings.height));
@@ -59,7 +78,7 @@ impl<'a> Records<'a> {
     /// What follows the records of each member that has sent something, is neither excluded nor suspected, and is accepted by
     /// `counts`. It may be empty.
     pub(super) fn reports(self, counts: impl Fn(Origin) -> bool) -> impl Iterator<Item = &'a [u8]> {
-        let weightless = self.state.weightless(self.settings);
+        let weightless = weightless(self.state, self.settings);
         let origins =
             (0..self.settings.roster_len as u16).map(Origin).filter(move |origin| counts(*origin));
         origins.filter(move |origin| weightless.binary_search(origin).is_err()).filter_map(
@@ -73,16 +92,18 @@ impl<'a> Records<'a> {
     }
 
     /// The decoded records of a round, without those that have no weight.
-    pub(in crate::protocol) fn assignments(&self, within: usize) -> MemberUpdates {
-        let exponent = self.settings.exponent;
+    pub(super) fn assignments(&self, within: usize) -> MemberUpdates {
+        let exponent = self.settings.subspace().exponent;
         let decoded: Vec<Option<f64>> =
             (0..=u8::MAX).map(|byte| lb8::decode(byte, exponent).map(f64::from)).collect();
         // A suspected member has no weight, and other members are not compared with it.
-        let counted = self
-            .parts(within)
-            .filter(|(origin, part)| !part.is_empty() && !self.settings.is_suspected(*origin));
-        let mut assignments =
-            MemberUpdates::with_capacity(self.settings.active.len(), self.settings.assignment_len);
+        let counted = self.parts(within).filter(|(origin, part)| {
+            !part.is_empty() && !self.settings.subspace().is_suspected(*origin)
+        });
+        let mut assignments = MemberUpdates::with_capacity(
+            self.settings.active.len(),
+            self.settings.subspace().assignment_len,
+        );
         for (origin, part) in counted {
             assignments.push(origin, part.iter().map(|&byte| decoded[usize::from(byte)]));
         }
@@ -90,7 +111,7 @@ impl<'a> Records<'a> {
     }
 
     /// The records of a member at these positions of its assignment.
-    pub(in crate::protocol) fn select(
+    pub(super) fn select(
         &self,
         origin: Origin,
         within: usize,
@@ -103,14 +124,14 @@ impl<'a> Records<'a> {
 
     /// Whether an auditor that measures in this way can repeat a member's assignments. Probes see only the start of a path, and its
     /// projected gradients say little about the mean along a long one.
-    pub(in crate::protocol) fn is_repeatable(&self, origin: Origin, gradient: Gradient) -> bool {
+    pub(super) fn is_repeatable(&self, origin: Origin, gradient: Gradient) -> bool {
         gradient == Gradient::Backprop
             || self.gradient(origin) != Some(Gradient::Backprop)
-            || self.settings.pace.steps(origin.index()) <= pace::FIRST
+            || self.settings.subspace().pace.steps(origin.index()) <= pace::FIRST
     }
 
     /// The assignments of this certified height that an auditor repeats.
-    pub(in crate::protocol) fn targets(
+    pub(super) fn targets(
         &self,
         rules: &Rules,
         auditor: &Auditor<'_>,

@@ -1,0 +1,133 @@
+//! What all nodes agree on about one height. Each value has a common part, and a part of the run's method.
+//!
+//! Consensus reads only the common parts. `released` has the bytes of an outcome.
+
+mod released;
+
+use crate::base::id::{Origin, Round};
+use crate::consensus::ledger::SegmentLimits;
+use crate::run::guard::Guard;
+use crate::run::manifest::Manifest;
+use crate::run::stopping::Stopping;
+use crate::sparse::outcome::{SparseOutcome, SparseSettings};
+use crate::subspace::audit::Score;
+use crate::subspace::outcome::{SubspaceOutcome, SubspaceSettings};
+
+/// The range of the learning rate, as in the manifest.
+pub(super) const LEARNING_RATE_MIN: f64 = 1.0 / (1 << 24) as f64;
+pub(super) const LEARNING_RATE_MAX: f64 = 256.0;
+
+/// The settings of a height. They follow from the height before last.
+#[derive(Clone, Debug)]
+pub(super) struct HeightSettings {
+    pub(super) height: u64,
+    pub(super) roster_len: usize,
+    /// The members that are expected to work, in order.
+    pub(super) active: Vec<Origin>,
+    /// The learning rate, before the schedule.
+    pub(super) learning_rate: f64,
+    pub(super) limits: SegmentLimits,
+    pub(super) method: MethodSettings,
+}
+
+/// A method's part of [`HeightSettings`].
+#[derive(Clone, Debug)]
+pub(super) enum MethodSettings {
+    Subspace(SubspaceSettings),
+    Sparse(SparseSettings),
+}
+
+/// Why a method can rely on finding its own part.
+const ONE_METHOD: &str = "a run has one method, and snapshots are checked for it";
+
+impl HeightSettings {
+    pub(super) fn subspace(&self) -> &SubspaceSettings {
+        let MethodSettings::Subspace(own) = &self.method else { unreachable!("{ONE_METHOD}") };
+        own
+    }
+
+    pub(super) fn sparse(&self) -> &SparseSettings {
+        let MethodSettings::Sparse(own) = &self.method else { unreachable!("{ONE_METHOD}") };
+        own
+    }
+
+    /// The learning rate of one of its rounds, with the subspace method.
+    pub(super) fn learning_rate_in(&self, round: u64) -> f64 {
+        self.learning_rate * self.subspace().schedule.factor(Round(round))
+    }
+}
+
+/// What later heights need to know of a certified one.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct HeightOutcome {
+    pub(super) height: u64,
+    /// Whether each origin has worked in it.
+    pub(super) present: Vec<bool>,
+    /// The learning rate of the height after next.
+    pub(super) learning_rate_next: f64,
+    /// When the run ends, if that can be early.
+    pub(super) stopping: Option<Stopping>,
+    /// What is known about divergence, if the run watches for it.
+    pub(super) guard: Option<Guard>,
+    /// The members that the method's defense has left without weight, in order.
+    pub(super) distrusted: Vec<Origin>,
+    pub(super) method: MethodOutcome,
+}
+
+/// A method's part of a [`HeightOutcome`].
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum MethodOutcome {
+    Subspace(SubspaceOutcome),
+    Sparse(SparseOutcome),
+}
+
+impl HeightOutcome {
+    pub(super) fn subspace(&self) -> &SubspaceOutcome {
+        let MethodOutcome::Subspace(own) = &self.method else { unreachable!("{ONE_METHOD}") };
+        own
+    }
+
+    pub(super) fn sparse(&self) -> &SparseOutcome {
+        let MethodOutcome::Sparse(own) = &self.method else { unreachable!("{ONE_METHOD}") };
+        own
+    }
+
+    /// Whether a member has worked in this height.
+    pub(super) fn was_present(&self, origin: Origin) -> bool {
+        self.present.get(origin.index()) == Some(&true)
+    }
+
+    /// Forgets the trust of a place's last member, because a new one takes it.
+    pub(super) fn forget(&mut self, place: Origin) {
+        match &mut self.method {
+            MethodOutcome::Subspace(own) => own.reputation.forget(place.index()),
+            MethodOutcome::Sparse(own) => _ = own.trust.get_mut(place.index()).map(Option::take),
+        }
+    }
+
+    /// Whether these numbers are possible in a run with this number of members.
+    pub(super) fn is_plausible(&self, manifest: &Manifest, roster_len: usize) -> bool {
+        self.stopping.is_none_or(|stopping| stopping.is_plausible(manifest, self.height))
+            && self.guard.as_ref().is_none_or(|guard| guard.is_plausible(self.height))
+            && self.distrusted.windows(2).all(|pair| pair[0] < pair[1])
+            && self.distrusted.last().is_none_or(|last| last.index() < roster_len)
+            && (0.0..=LEARNING_RATE_MAX).contains(&self.learning_rate_next)
+            && self.present.len() <= roster_len
+            && match (&self.method, &manifest.sparse) {
+                (MethodOutcome::Subspace(own), None) => own.is_plausible(roster_len),
+                (MethodOutcome::Sparse(own), Some(sparse)) => own.is_plausible(sparse, roster_len),
+                _ => false,
+            }
+    }
+}
+
+/// Members that are excluded from now on, with their audit scores.
+pub(super) type Verdicts = Vec<(Origin, Score)>;
+
+/// What a method concludes from a decided height.
+pub(super) struct Conclusion {
+    pub(super) outcome: HeightOutcome,
+    /// The bytes that stand for the height's update in the chain digest.
+    pub(super) update: Vec<u8>,
+    pub(super) verdicts: Verdicts,
+}

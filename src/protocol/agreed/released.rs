@@ -1,0 +1,151 @@
+//! The bytes of an outcome, which voters sign in snapshots.
+//!
+//! The layout is that of protocol 15. Later protocols have put *sections* before its sum of squares. Each begins with a negative number,
+//! which no such sum is. Nothing outside this file knows that.
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode, impl_borrow_decode};
+
+use super::{HeightOutcome, MethodOutcome};
+use crate::subspace::audit::Watch;
+use crate::subspace::outcome::SubspaceOutcome;
+use crate::subspace::pace::Pace;
+
+/// The section of runs with local steps.
+const LOCAL_STEPS: f64 = -1.0;
+
+/// The section of runs that can end early.
+const STOPPING: f64 = -2.0;
+
+/// The section of runs with a guard, or with additional audits.
+const HARDENED: f64 = -3.0;
+
+/// The section of the sparse method. The fields of protocol 15 are blank then, except for a quota of 1 for each member that was present.
+const SPARSE: f64 = -4.0;
+
+fn blank(present: &[bool]) -> SubspaceOutcome {
+    SubspaceOutcome {
+        quotas: present.iter().map(|is| u32::from(*is)).collect(),
+        ..Default::default()
+    }
+}
+
+impl Encode for HeightOutcome {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let (first, sparse) = match &self.method {
+            MethodOutcome::Subspace(own) => (own, None),
+            MethodOutcome::Sparse(own) => (&blank(&self.present), Some(own)),
+        };
+        (self.height, &first.quotas, first.exponent_next, self.learning_rate_next)
+            .encode(encoder)?;
+        if first.pace != Pace::default() {
+            (LOCAL_STEPS, &first.pace, first.lengths.unscaled).encode(encoder)?;
+        }
+        if let Some(stopping) = &self.stopping {
+            (STOPPING, stopping).encode(encoder)?;
+        }
+        if self.guard.is_some() || first.watch != Watch::default() {
+            (HARDENED, &self.guard, &first.watch).encode(encoder)?;
+        }
+        if let Some(sparse) = sparse {
+            (SPARSE, sparse).encode(encoder)?;
+        }
+        (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for HeightOutcome {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (mut first, mut stopping, mut guard, mut sparse) =
+            (SubspaceOutcome::default(), None, None, None);
+        let (height, learning_rate_next, distrusted);
+        let mut next: f64;
+        (height, first.quotas, first.exponent_next, learning_rate_next, next) =
+            Decode::decode(decoder)?;
+        if next == LOCAL_STEPS {
+            (first.pace, first.lengths.unscaled, next) = Decode::decode(decoder)?;
+        }
+        if next == STOPPING {
+            (stopping, next) = (Some(Decode::decode(decoder)?), Decode::decode(decoder)?);
+        }
+        if next == HARDENED {
+            (guard, first.watch, next) = Decode::decode(decoder)?;
+        }
+        if next == SPARSE {
+            (sparse, next) = (Some(Decode::decode(decoder)?), Decode::decode(decoder)?);
+        }
+        first.lengths.squares = next;
+        (first.audits, distrusted, first.reputation) = Decode::decode(decoder)?;
+        let present = Vec::from_iter(first.quotas.iter().map(|quota| *quota > 0));
+        let method = match sparse {
+            None => MethodOutcome::Subspace(first),
+            Some(sparse) if first == blank(&present) => MethodOutcome::Sparse(sparse),
+            Some(_) => return Err(DecodeError::Other("an outcome has parts of two methods")),
+        };
+        Ok(HeightOutcome {
+            height,
+            present,
+            learning_rate_next,
+            stopping,
+            guard,
+            distrusted,
+            method,
+        })
+    }
+}
+
+impl_borrow_decode!(HeightOutcome);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::codec;
+    use crate::base::id::Origin;
+    use crate::run::guard::Guard;
+    use crate::run::manifest::{Manifest, Subspace};
+    use crate::subspace::learning_rate::Lengths;
+
+    fn outcome(lengths: Lengths, pace: Pace) -> HeightOutcome {
+        let quotas = vec![5, 0];
+        let own =
+            SubspaceOutcome { quotas, exponent_next: -2, lengths, pace, ..Default::default() };
+        HeightOutcome {
+            height: 3,
+            present: vec![true, false],
+            learning_rate_next: 0.5,
+            stopping: None,
+            guard: None,
+            distrusted: vec![Origin(1)],
+            method: MethodOutcome::Subspace(own),
+        }
+    }
+
+    /// Voters of runs without local steps have signed these bytes.
+    #[test]
+    fn an_outcome_without_local_steps_is_its_fields_in_order() {
+        let old = outcome(Lengths { squares: 2.5, unscaled: 0.0 }, Pace::default());
+        let expected =
+            [&[3, 2, 5, 0, 3][..], &0.5f64.to_le_bytes(), &2.5f64.to_le_bytes(), &[0, 1, 1, 0]];
+        assert_eq!(codec::encode(&old), expected.concat());
+        assert_eq!(codec::decode::<HeightOutcome, 256>(&codec::encode(&old)), Ok(old));
+    }
+
+    #[test]
+    fn an_outcome_with_local_steps_comes_back_whole() {
+        let lengths = Lengths { squares: 2.5, unscaled: 0.25 };
+        let new = outcome(
+            lengths,
+            Pace::first(&Manifest {
+                subspace: Subspace { local_steps: 20, ..Subspace::default() },
+                ..Manifest::template()
+            }),
+        );
+        let guarded =
+            HeightOutcome { guard: Some(Guard::default().next(3, 0.5, 1.0, 1.0)), ..new.clone() };
+        for new in [new, guarded] {
+            assert_eq!(codec::decode::<HeightOutcome, 512>(&codec::encode(&new)), Ok(new));
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The states of the run after its certified heights.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::super::agreed::HeightSettings;
+use super::super::run::Run;
+use super::super::run_state::{RunState, Snapshot};
+use super::super::{Cache, KEPT_HEIGHTS, OPEN_HEIGHTS, Rules, SPARE_HEIGHTS};
+use crate::base::id::{Height, NodeId, Origin};
+use crate::consensus::block::{CertifiedBlock, ChainDigest};
+
+/// The state of the run, and those before it.
+pub struct Chain {
+    /// The state after all certified heights.
+    state: Arc<RunState>,
+    /// The states before it, for snapshots and for neighbors that are a little behind.
+    earlier: BTreeMap<u64, Arc<RunState>>,
+    /// Number of heights in the first state.
+    built_on: u64,
+}
+
+impl Chain {
+    /// A chain that begins with this state: that of the founders, or of a snapshot.
+    pub(super) fn new(state: RunState) -> Chain {
+        Chain { built_on: state.certified(), state: Arc::new(state), earlier: BTreeMap::new() }
+    }
+
+    /// Holds the first state of the run once for all nodes of a process.
+    pub(in crate::protocol) fn share(&mut self, cache: &Cache) {
+        let mut store = cache.lock();
+        let first = store.first_state.get_or_insert_with(|| Arc::clone(&self.state));
+        if *first == self.state {
+            self.state = Arc::clone(first);
+        }
+    }
+
+    /// Excludes members that have contradicted themselves in the height that is being certified.
+    pub(super) fn exclude(&mut self, equivocators: &[Origin]) {
+        let without = Arc::new(self.state.without(equivocators));
+        self.earlier.insert(self.certified(), std::mem::replace(&mut self.state, without));
+    }
+
+    /// Adds the state after one more height. Returns the state before it.
+    pub(super) fn push(&mut self, next: Arc<RunState>) -> Arc<RunState> {
+        let before = std::mem::replace(&mut self.state, next);
+        let before = Arc::clone(self.earlier.entry(before.certified()).or_insert(before));
+        self.earlier = self.earlier.split_off(&self.oldest().saturating_sub(SPARE_HEIGHTS));
+        before
+    }
+
+    /// The oldest height that is kept for neighbors that are a little behind.
+    pub(in crate::protocol) fn oldest(&self) -> u64 {
+        self.certified().saturating_sub(KEPT_HEIGHTS)
+    }
+
+    /// The state of the run after all certified heights.
+    pub(in crate::protocol) fn state(&self) -> &RunState {
+        &self.state
+    }
+
+    /// Number of certified heights. The next height is the lowest open one.
+    pub(in crate::protocol) fn certified(&self) -> u64 {
+        self.state.certified()
+    }
+
+    /// The heights in which records are taken.
+    pub(in crate::protocol) fn open(&self) -> std::ops::Range<u64> {
+        self.certified()..self.certified() + OPEN_HEIGHTS
+    }
+
+    /// The position of a node among all members.
+    pub(in crate::protocol) fn origin(&self, id: &NodeId) -> Option<Origin> {
+        self.state.roster().origin(id)
+    }
+
+    /// The position of a node in the roster of a height.
+    pub(in crate::protocol) fn origin_at(
+        &self,
+        id: &NodeId,
+        settings: &HeightSettings,
+    ) -> Option<Origin> {
+        self.origin(id).filter(|origin| self.state.has_member(*origin, settings))
+    }
+
+    /// Whether a node has a vote, or gets one when more senior voters leave.
+    pub(super) fn is_elector(&self, id: &NodeId) -> bool {
+        self.origin(id).is_some_and(|origin| self.state.voters().is_elector(origin))
+    }
+
+    /// Whether this node has a vote that it can give up, and one of these neighbors could take over.
+    pub(in crate::protocol) fn can_leave<'a>(
+        &self,
+        run: &Run,
+        mut neighbors: impl Iterator<Item = &'a NodeId>,
+    ) -> bool {
+        let (rule, voters) = (run.rules.manifest.vote_rule(), self.state.voters());
+        let takes_over = |id: &NodeId| match rule.lasts {
+            true => self.origin(id).is_some(),
+            false => self.is_elector(id),
+        };
+        self.origin(&run.me).is_some_and(|me| voters.may_leave(me, rule))
+            && neighbors.any(takes_over)
+    }
+
+    /// Whether a node is the only voter.
+    pub(in crate::protocol) fn decides_alone(&self, id: &NodeId) -> bool {
+        self.origin(id).is_some_and(|origin| self.state.voters().voting() == [origin])
+    }
+
+    /// The digest chain after `certified` heights. `None` if they are not certified yet, or were certified long ago.
+    pub fn digest_after(&self, certified: Height) -> Option<ChainDigest> {
+        if certified.0 == self.certified() {
+            return Some(self.state.chain());
+        }
+        let oldest = self.oldest().saturating_sub(SPARE_HEIGHTS);
+        let known = || self.earlier.values().next().unwrap_or(&self.state);
+        let found = self.earlier.get(&certified.0).map(|state| state.chain());
+        found.or_else(|| known().chain_after(certified.0)).filter(|_| certified.0 >= oldest)
+    }
+
+    /// The snapshot after `certified` heights. `heights` must be the last [`Rules::looked_back`] of them, in order.
+    /// Returns `None` if they are not, or if `certified` is too early or too late.
+    pub fn snapshot(
+        &self,
+        rules: &Rules,
+        certified: Height,
+        heights: Vec<CertifiedBlock>,
+    ) -> Option<Snapshot> {
+        let state = match certified.0 == self.certified() {
+            true => &self.state,
+            false => self.earlier.get(&certified.0)?,
+        };
+        Snapshot::new(rules, state, heights)
+    }
+
+    /// Number of heights before the snapshot with which the log began. It is zero without a snapshot.
+    pub fn built_on(&self) -> Height {
+        Height(self.built_on)
+    }
+}

@@ -1,0 +1,168 @@
+//! The sparse method's rules: the plans, who sends, and which updates are in the agreed model.
+//!
+//! The agreed model is the base model plus the updates of all heights that no rollback has undone.
+
+use super::Commitment;
+use crate::base::id::{Height, Origin, Round};
+use crate::base::sample::KeyedRng;
+use crate::consensus::blob::{Blob, BlobId};
+use crate::consensus::ledger::{Ledger, SegmentLimits};
+use crate::protocol::agreed::{HeightSettings, MethodOutcome, MethodSettings};
+use crate::protocol::rules::{LINK_BYTES_PER_S, MethodRules, Rules, Shape};
+use crate::protocol::run_state::RunState;
+use crate::run::guard;
+use crate::run::manifest::Manifest;
+use crate::sparse::monna::COMPARED_MIN;
+use crate::sparse::outcome::SparseSettings;
+use crate::sparse::plan::{Plan, Planner};
+use crate::sparse::settings::Sparse;
+use crate::sparse::update::{SENDERS_MAX, Update};
+
+/// Assumed time of two round trips, in seconds.
+const ROUND_TRIPS_S: f64 = 0.05;
+
+#[derive(Debug)]
+pub(in crate::protocol) struct SparseRules;
+
+impl MethodRules for SparseRules {
+    fn shape(&self, _: &Manifest) -> Shape {
+        Shape {
+            limits: SegmentLimits { rounds: 1, bytes_per_round: Commitment::LEN, report: 0 },
+            height_bytes: (SENDERS_MAX * Commitment::LEN) as u64,
+            // The state names the records that can be taken back.
+            looked_back: 2,
+            abstention: None,
+            has_blobs: true,
+            has_long_rounds: true,
+            waits_for_decisions: true,
+        }
+    }
+
+    /// If there are too many members, a seeded draw chooses the senders. Active members come first.
+    fn settings(
+        &self,
+        manifest: &Manifest,
+        state: &RunState,
+        height: u64,
+        active: &[Origin],
+    ) -> MethodSettings {
+        let agreed = Agreed::new(manifest, state);
+        let plan = agreed.plan(height);
+        let members = state.roster().len_at(Height(height)) as u16;
+        let mut senders: Vec<Origin> = (0..members).map(Origin).collect();
+        KeyedRng::new("rumormill v20 senders", &manifest.draws(), &[&height.to_le_bytes()])
+            .shuffle(&mut senders);
+        senders.sort_by_key(|origin| active.binary_search(origin).is_err());
+        senders.truncate(SENDERS_MAX);
+        senders.sort_unstable();
+        let record_len = agreed.sparse.record_len(plan.group_log2) as u32;
+        MethodSettings::Sparse(SparseSettings { plan, senders, record_len })
+    }
+
+    fn is_checkpoint_faster(
+        &self,
+        rules: &Rules,
+        state: &RunState,
+        heights: f64,
+        parameters: f64,
+    ) -> bool {
+        let sparse = Agreed::new(&rules.manifest, state).sparse;
+        let group_log2 =
+            state.last_plan().map_or(*sparse.group_log2s(1).start(), |plan| plan.group_log2);
+        let records = state.roster().len().min(SENDERS_MAX) * sparse.record_len(group_log2);
+        let round = records as f64 + ROUND_TRIPS_S * LINK_BYTES_PER_S;
+        (heights - rules.revocable().min(guard::REACH) as f64) * round > 4.0 * parameters
+    }
+
+    fn blobs(&self, settings: &HeightSettings, ledger: &Ledger) -> Vec<(Origin, BlobId)> {
+        let (height, round) = (settings.height, settings.sparse());
+        let named = |&origin: &Origin| {
+            let root = Commitment::of(ledger, origin)?.root?;
+            Some((origin, BlobId { height, len: round.record_len, root }))
+        };
+        round.senders.iter().filter_map(named).collect()
+    }
+
+    /// With too few members to outvote one, a leader has no accomplices.
+    fn expected_blobs(
+        &self,
+        manifest: &Manifest,
+        state: &RunState,
+        settings: &HeightSettings,
+    ) -> usize {
+        let (agreed, senders) = (Agreed::new(manifest, state), &settings.sparse().senders);
+        let seen = senders.iter().filter(|origin| agreed.was_seen(**origin)).count();
+        if seen < COMPARED_MIN { 0 } else { seen }
+    }
+
+    fn applied_blobs(&self, state: &RunState, height: u64) -> Vec<BlobId> {
+        let counted = state.outcome(height).into_iter().flat_map(|own| &own.sparse().counted);
+        counted.map(|(_, id, _)| *id).collect()
+    }
+}
+
+impl RunState {
+    /// The plan of the last certified round, if the run has the sparse method.
+    pub fn last_plan(&self) -> Option<Plan> {
+        let MethodOutcome::Sparse(last) = &self.last()?.method else { return None };
+        Some(last.plan)
+    }
+}
+
+/// The state of a run, as this method reads it.
+#[derive(Clone, Copy)]
+pub(super) struct Agreed<'a> {
+    pub(super) manifest: &'a Manifest,
+    pub(super) sparse: &'a Sparse,
+    pub(super) planner: Planner<'a>,
+    pub(super) state: &'a RunState,
+}
+
+impl<'a> Agreed<'a> {
+    pub(super) fn new(manifest: &'a Manifest, state: &'a RunState) -> Agreed<'a> {
+        let planner = manifest.planner().expect("the run has this method");
+        Agreed { manifest, sparse: planner.sparse, planner, state }
+    }
+
+    /// The plan of an open height, or of one of the last.
+    pub(super) fn plan(&self, height: u64) -> Plan {
+        let founders = self.state.roster().len_at(Height(0)).min(SENDERS_MAX);
+        let first = || self.planner.first(height.min(1), founders);
+        self.state.before_last(height).map_or_else(first, |outcome| outcome.sparse().next)
+    }
+
+    /// Whether a member has sent a commitment in one of the last heights, and is not excluded.
+    pub(super) fn was_seen(&self, origin: Origin) -> bool {
+        let mut recent = self.state.recent().take(self.sparse.fit.seen_heights.into());
+        (self.state.certified() < 2 || recent.any(|outcome| outcome.was_present(origin)))
+            && !self.state.is_excluded(origin, self.state.certified())
+    }
+
+    /// The updates that lead from the model after `from` heights to that after `to`, each with whether it is undone. `None` if one of
+    /// them is forgotten, or `blob` lacks its records.
+    pub(super) fn changes(
+        &self,
+        from: u64,
+        to: u64,
+        blob: impl Fn(&BlobId) -> Option<Blob>,
+    ) -> Option<Vec<(Update, bool)>> {
+        let rollbacks = self.state.rollbacks();
+        let is_in = |height: u64, heights: u64| {
+            let mut done = rollbacks.iter().filter(|rollback| rollback.height < heights);
+            height < heights
+                && !done.any(|rollback| (rollback.to.heights..rollback.resumes()).contains(&height))
+        };
+        let first =
+            rollbacks.iter().map(|rollback| rollback.to.heights).fold(from.min(to), u64::min);
+        let update = |height: u64| {
+            let outcome = self.state.outcome(height)?.sparse();
+            let update =
+                outcome.update(self.sparse, self.manifest.draws(), Round(height), &blob)?;
+            Some((update, is_in(height, from)))
+        };
+        (first..from.max(to))
+            .filter(|height| is_in(*height, from) != is_in(*height, to))
+            .map(update)
+            .collect()
+    }
+}

@@ -1,0 +1,296 @@
+//! The subspace method's rules: the settings of a height, and what its records mean for later ones.
+
+use std::sync::Arc;
+
+use super::records::{Records, weightless};
+use super::verdicts::{self, Audited};
+use crate::aggregation::Reputation;
+use crate::base::id::{Height, Origin};
+use crate::consensus::ledger::{Ledger, SegmentLimits};
+use crate::protocol::agreed::{
+    Conclusion, HeightOutcome, HeightSettings, LEARNING_RATE_MAX, LEARNING_RATE_MIN, MethodOutcome,
+    MethodSettings,
+};
+use crate::protocol::rules::{LINK_BYTES_PER_S, MethodRules, REMEMBERED_MIN, Rules, Shape};
+use crate::protocol::run_state::{RunState, Watched};
+use crate::run::guard;
+use crate::run::manifest::{Manifest, PROBES};
+use crate::run::stopping::{Report, Stopping};
+use crate::subspace::audit::{self, Watch};
+use crate::subspace::lb8;
+use crate::subspace::learning_rate::{self, Lengths};
+use crate::subspace::outcome::{SubspaceOutcome, SubspaceSettings};
+use crate::subspace::outer_momentum::MOMENTUM_ROUNDS;
+use crate::subspace::pace::{self, Pace};
+use crate::subspace::round::RoundUpdate;
+
+/// Minimum length of an assignment in runs with local steps. Rounds are long, so these bytes cost nothing, and the sizes of short
+/// assignments could not be compared.
+const ASSIGNMENT_MIN: usize = 256;
+
+/// Other runs have that minimum, too, while all assignments together have at most this number of bytes. So all members measure all
+/// slots of a tiny model.
+const FREE_BYTES: usize = 2048;
+
+/// Seconds that a replay takes per round and parameter, with one thread (`cargo bench --bench kernels`).
+const REPLAY_S: f64 = 5.5e-10;
+
+const _: () = assert!(audit::WINDOW <= REMEMBERED_MIN, "verdicts follow from remembered audits");
+
+/// Number of bytes in a member's report before its [`Report`]: on the learning rate, and with local steps on the pace.
+fn before_loss(manifest: &Manifest) -> usize {
+    if manifest.has_local_steps() { 1 + pace::REPORT_LEN } else { 1 }
+}
+
+/// Number of bytes in a member's report before its audits.
+pub(super) fn before_audits(manifest: &Manifest) -> usize {
+    before_loss(manifest) + if manifest.has_loss_reports() { Report::LEN } else { 0 }
+}
+
+#[derive(Debug)]
+pub(in crate::protocol) struct SubspaceRules;
+
+impl MethodRules for SubspaceRules {
+    fn shape(&self, manifest: &Manifest) -> Shape {
+        let own = &manifest.subspace;
+        let (window, rounds) = (u64::from(own.window), u64::from(manifest.rounds_per_height));
+        let by_updates = match manifest.has_local_steps() {
+            // The updates of the last rounds still grow. They follow from a window and from the heights before last.
+            true => (window + MOMENTUM_ROUNDS + 1).div_ceil(rounds) + 2,
+            false => window.div_ceil(rounds).max(2),
+        };
+        Shape {
+            limits: SegmentLimits {
+                rounds: rounds as usize,
+                bytes_per_round: own.slots_per_round as usize,
+                report: before_audits(manifest) + audit::len_max(manifest),
+            },
+            height_bytes: u64::from(own.slots_per_round) * rounds * u64::from(own.redundancy),
+            looked_back: by_updates + manifest.revocable(),
+            abstention: Some(lb8::ABSTAIN),
+            has_blobs: false,
+            has_long_rounds: manifest.has_local_steps(),
+            waits_for_decisions: false,
+        }
+    }
+
+    fn settings(
+        &self,
+        manifest: &Manifest,
+        state: &RunState,
+        height: u64,
+        active: &[Origin],
+    ) -> MethodSettings {
+        let common = state.before_last(height);
+        let before = common.map(HeightOutcome::subspace);
+        let suspected = common.map(|outcome| outcome.distrusted.clone()).unwrap_or_default();
+        let mut pace = match before {
+            _ if !manifest.has_local_steps() => Pace::default(),
+            Some(before) => before.pace.clone(),
+            None => Pace::first(manifest),
+        };
+        if manifest.is_hardened() && manifest.has_local_steps() {
+            // Their records have no weight anyway, and even probes can repeat a single step.
+            suspected.iter().for_each(|origin| pace.take_one_step(origin.index()));
+        }
+        let assignment_len =
+            manifest.assignment_len(active.len()) * usize::from(pace.copies.max(1));
+        let least = match () {
+            () if manifest.has_local_steps() => ASSIGNMENT_MIN,
+            () if manifest.is_hardened() => ASSIGNMENT_MIN.min(FREE_BYTES / active.len().max(1)),
+            () => 0,
+        };
+        let assignment_len =
+            assignment_len.max(least).min(manifest.subspace.slots_per_round as usize);
+        let mut quotas = vec![0; state.roster().len_at(Height(height))];
+        for origin in active {
+            // A round does not wait for a member that has not worked yet.
+            let known = before.filter(|outcome| outcome.quotas.iter().any(|quota| *quota > 0));
+            let known =
+                known.map(|outcome| outcome.quotas.get(origin.index()).copied().unwrap_or(0));
+            let most = assignment_len
+                .min(known.map_or(PROBES * manifest.probe_factor(), |quota| quota as usize));
+            quotas[origin.index()] = most as u32;
+        }
+        let stopping = common.and_then(|outcome| outcome.stopping);
+        MethodSettings::Subspace(SubspaceSettings {
+            exponent: before.map_or(manifest.subspace.scale_exponent, |own| own.exponent_next),
+            quotas,
+            schedule: stopping.unwrap_or(Stopping::first(manifest)).schedule(manifest),
+            pace,
+            assignment_len,
+            suspected,
+            watch: before.map(|own| own.watch.clone()).unwrap_or_default(),
+            reputation: before.map(|own| own.reputation.values()).unwrap_or_default(),
+        })
+    }
+
+    fn is_checkpoint_faster(
+        &self,
+        rules: &Rules,
+        _: &RunState,
+        heights: f64,
+        parameters: f64,
+    ) -> bool {
+        let (rounds, records) =
+            (f64::from(rules.manifest.rounds_per_height), rules.shape.height_bytes as f64);
+        let history_s = heights * (records / LINK_BYTES_PER_S + rounds * parameters * REPLAY_S);
+        history_s > (rules.looked_back() as f64 * records + 4.0 * parameters) / LINK_BYTES_PER_S
+    }
+}
+
+/// What follows from the records of a decided height, whose rounds add `updates` to the model. The scale follows the median rule, and
+/// changes by at most two octaves.
+pub(super) fn conclude(
+    rules: &Rules,
+    records: Records<'_>,
+    updates: &[(u64, Arc<RoundUpdate>)],
+    audited: Option<Audited<'_>>,
+) -> Conclusion {
+    let (manifest, state, settings) = (&rules.manifest, records.state, records.settings);
+    let SubspaceSettings { exponent, ref pace, .. } = *settings.subspace();
+    let mut counts: Vec<Vec<u32>> = vec![Vec::new(); settings.roster_len];
+    let mut magnitudes = Vec::new();
+    let has_weight = |origin: Origin| has_weight(manifest, records, updates, origin);
+    for within in 0..rules.manifest.rounds_per_height as usize {
+        let mut assignments = records.assignments(within);
+        assignments.retain(has_weight);
+        magnitudes.extend(assignments.values());
+        for (origin, part) in records.parts(within) {
+            let records = part.iter().filter(|&&byte| byte != lb8::ABSTAIN).count();
+            counts[origin.index()].push(records as u32);
+        }
+    }
+    let scale = lb8::scale_exponent(&mut magnitudes).unwrap_or(exponent);
+    let add = |sum, (round, update): &(u64, Arc<RoundUpdate>)| {
+        with_update(sum, rules, settings.learning_rate_in(*round), update)
+    };
+    let pace_next = next_pace(rules, records.ledger);
+    let reports: Vec<&[u8]> = records.reports(has_weight).collect();
+    let adjusts = manifest.subspace.step_auto && manifest.has_local_steps();
+    let Watched { stopping, guard, rollback, learning_rate_max } = state.watch_loss(
+        manifest,
+        median_report(state, manifest, &reports),
+        (pace.usual, pace_next.usual),
+        guard::least_step(state.learning_rate(manifest, 0), adjusts),
+    );
+    let mut own = SubspaceOutcome {
+        quotas: counts.into_iter().map(quota).collect(),
+        exponent_next: scale.clamp(exponent - 2, exponent + 2).clamp(-60, 60),
+        lengths: match rollback {
+            Some(rollback) => lengths_after(state, rollback.to.heights),
+            None => updates.iter().fold(lengths_after(state, state.certified()), add),
+        },
+        pace: pace_next,
+        audits: audited.map_or(Vec::new(), |audited| verdicts::samples(rules, records, audited)),
+        watch: Watch::default(),
+        reputation: reputation(records, updates),
+    };
+    let (verdicts, distrusted) = verdicts::judge(manifest, state, &mut own);
+    let mut update = Vec::new();
+    updates.iter().for_each(|(_, round)| round.write_digest_bytes(&mut update));
+    let outcome = HeightOutcome {
+        height: settings.height,
+        present: own.quotas.iter().map(|quota| *quota > 0).collect(),
+        learning_rate_next: match rollback {
+            Some(_) => learning_rate_max,
+            None => next_learning_rate(state, manifest, settings, &reports).min(learning_rate_max),
+        },
+        stopping: manifest.may_stop_early().then_some(stopping),
+        guard,
+        distrusted,
+        method: MethodOutcome::Subspace(own),
+    };
+    Conclusion { outcome, update, verdicts }
+}
+
+/// Whether the aggregation rule has given a member any weight in a height. Older runs do not ask.
+fn has_weight(
+    manifest: &Manifest,
+    records: Records<'_>,
+    updates: &[(u64, Arc<RoundUpdate>)],
+    origin: Origin,
+) -> bool {
+    let mut weights = updates.iter().filter_map(|(_, update)| update.weights.get(origin.index()));
+    // A member that only abstains, as all do when the time is up, has no weight either.
+    let has_values = |within| records.part(within, origin).iter().any(|byte| *byte != lb8::ABSTAIN);
+    !manifest.is_hardened()
+        || weights.any(|weight| *weight > 0.0)
+        || !(0..updates.len()).any(has_values)
+}
+
+/// The norms of all updates in the model after this number of heights, which must be one of the last.
+pub(super) fn lengths_after(state: &RunState, heights: u64) -> Lengths {
+    let outcome = heights.checked_sub(1).and_then(|height| state.outcome(height));
+    outcome.map_or(Lengths::default(), |outcome| outcome.subspace().lengths)
+}
+
+/// The median of a member's records in the rounds of a height. A member that worked in less than half of the rounds gets
+/// a quota of 1. So it stays active, but a round hardly waits for it.
+fn quota(mut counts: Vec<u32>) -> u32 {
+    counts.sort_unstable();
+    let median = counts.get(counts.len().saturating_sub(1) / 2).copied().unwrap_or(0);
+    median.max(counts.last().map_or(0, |&most| most.min(1)))
+}
+
+/// Adds the length of a round's update. `step` is the learning rate of this round.
+pub(super) fn with_update(sum: Lengths, rules: &Rules, step: f64, update: &RoundUpdate) -> Lengths {
+    let manifest = &rules.manifest;
+    let scheduled = if manifest.has_local_steps() { step } else { 0.0 };
+    sum.with(update.length(manifest.basis().pages).1, scheduled)
+}
+
+/// The numbers of local steps that follow from the times that members have reported.
+fn next_pace(rules: &Rules, ledger: &Ledger) -> Pace {
+    if !rules.manifest.has_local_steps() {
+        return Pace::default();
+    }
+    let limits = rules.shape.limits;
+    let report = |origin: u16| {
+        let segment = ledger.segment(Origin(origin))?;
+        let times = segment.bytes.get(segment.records(limits) + 1..)?.first_chunk()?;
+        Some(pace::PaceReport { gradient: segment.tag.into(), times: *times })
+    };
+    let reports: Vec<_> = (0..ledger.roster_len() as u16).map(report).collect();
+    Pace::next(&rules.manifest, &reports)
+}
+
+/// The learning rate of the height after next.
+fn next_learning_rate(
+    state: &RunState,
+    manifest: &Manifest,
+    settings: &HeightSettings,
+    reports: &[&[u8]],
+) -> f64 {
+    let after = state.learning_rate(manifest, settings.height + 1);
+    let most = match (manifest.subspace.step_auto, manifest.has_local_steps()) {
+        (true, true) => learning_rate::longest(&manifest.model, state.learning_rate(manifest, 0))
+            .min(LEARNING_RATE_MAX),
+        (true, false) => LEARNING_RATE_MAX,
+        // A given size only falls, if it raises the loss.
+        (false, true) => after,
+        (false, false) => return after,
+    };
+    let strides = reports.iter().filter_map(|report| report.first().copied());
+    learning_rate::next(settings.learning_rate, after, strides)
+        .clamp(LEARNING_RATE_MIN.min(most), most)
+}
+
+/// The medians of the losses and times that members have reported.
+fn median_report(state: &RunState, manifest: &Manifest, reports: &[&[u8]]) -> Report {
+    let decode = |report: &&[u8]| Report::decode(report.get(before_loss(manifest)..)?);
+    let known: Vec<_> = reports.iter().filter_map(decode).collect();
+    state.agreed_report(manifest, &known, manifest.faulty_of(reports.len()))
+}
+
+/// How members agreed with each other in all rounds up to this height.
+fn reputation(records: Records<'_>, updates: &[(u64, Arc<RoundUpdate>)]) -> Reputation {
+    let before = records.state.last().map(HeightOutcome::subspace);
+    let mut reputation = before.map(|own| own.reputation.clone()).unwrap_or_default();
+    let weightless = weightless(records.state, records.settings);
+    let counts = |index: usize| weightless.binary_search(&Origin(index as u16)).is_err();
+    for (_, update) in updates.iter().filter(|(_, update)| !update.trust.is_empty()) {
+        reputation.add(&update.trust, counts);
+    }
+    reputation
+}

@@ -1,0 +1,146 @@
+//! Who is excluded or suspected after the audits ([`crate::subspace::audit`]).
+
+use super::agreed::before_audits;
+use super::records::Records;
+use crate::base::digest::ProposalDigest;
+use crate::base::id::{Height, Origin};
+use crate::base::keys::Signature;
+use crate::protocol::agreed::Verdicts;
+use crate::protocol::rules::Rules;
+use crate::protocol::run_state::RunState;
+use crate::run::manifest::Manifest;
+use crate::subspace::audit::{
+    self, AuditScores, Auditor, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW,
+};
+use crate::subspace::outcome::SubspaceOutcome;
+use crate::subspace::projected_gradient::Gradient;
+
+/// Number of heights between records and their audit. At height `h`, height `h − 2` is certified at every node.
+pub(super) const AUDIT_LAG: u64 = 2;
+
+/// The records that were audited in a height, and the digest of their block.
+pub(super) type Audited<'a> = (ProposalDigest, Records<'a>);
+
+/// Number of records of an assignment that a member repeats, by how it measures.
+pub(super) fn repeated(gradient: Gradient) -> usize {
+    match gradient {
+        Gradient::Backprop => REPEATED,
+        Gradient::Probe => PROBED,
+    }
+}
+
+/// What the audits found that the `records` of a decided height report.
+pub(super) fn samples(
+    rules: &Rules,
+    records: Records<'_>,
+    (digest, audited): Audited<'_>,
+) -> Vec<Sample> {
+    let (state, settings, audited_height) =
+        (records.state, records.settings, audited.settings.height);
+    // Nobody can repeat an assignment on a model that diverges.
+    if state
+        .rollbacks()
+        .iter()
+        .any(|rollback| (rollback.to.heights..rollback.resumes()).contains(&audited_height))
+    {
+        return Vec::new();
+    }
+    let mut samples: Vec<Sample> = Vec::new();
+    for auditor in (0..audited.settings.roster_len as u16).map(Origin) {
+        let Some(segment) = records.ledger.segment(auditor) else { continue };
+        let report = &segment.bytes[segment.records(settings.limits)..];
+        let Some(found) = report.get(before_audits(&rules.manifest)..) else { continue };
+        let Some((seed, mut bytes)) = found.split_first_chunk::<SEED_LEN>() else { continue };
+        let seed = Signature(*seed);
+        let Some(id) = state.roster().id(auditor) else { continue };
+        if state.is_excluded(auditor, settings.height)
+            || !audit::is_seed_of(
+                id,
+                &seed,
+                &rules.genesis_id,
+                Height(audited_height),
+                &digest,
+                rules.scheme,
+            )
+        {
+            continue;
+        }
+        let plan = Auditor { origin: auditor, seed: &seed, watch: &settings.subspace().watch };
+        for Target { origin, within, positions } in
+            audited.targets(rules, &plan, segment.tag.into())
+        {
+            let count = positions.len().min(repeated(segment.tag.into()));
+            let (own, rest) = bytes.split_at(count.min(bytes.len()));
+            bytes = rest;
+            let Some(records) = audited.select(origin, within, &positions[..count]) else {
+                continue;
+            };
+            let mut sample = Sample::new(auditor, origin);
+            sample.add(&records, own);
+            samples.push(sample);
+        }
+    }
+    // [`AuditScores`] needs the samples of each origin together.
+    samples.sort_by_key(|sample| (sample.origin, sample.auditor));
+    samples
+}
+
+/// Finds the members that fail the audits up to the height of `outcome`, and those that are suspected. Sets the additional audits.
+pub(super) fn judge(
+    manifest: &Manifest,
+    state: &RunState,
+    outcome: &mut SubspaceOutcome,
+) -> (Verdicts, Vec<Origin>) {
+    if manifest.subspace.audit_permille == 0 {
+        return (Vec::new(), Vec::new());
+    }
+    let height = state.certified();
+    let roster_len = state.roster().len_at(Height(height));
+    let found = scores_with(state, height, Some(&outcome.audits[..]));
+    let (scores, mut suspected) = (found.scores(roster_len), found.suspected(roster_len));
+    let is_hardened = manifest.is_hardened();
+    let is_verdict = |score: &Score| score.fails && (!is_hardened || score.is_beyond_doubt());
+    let failed = (0..).map(Origin).zip(scores);
+    let failed: Verdicts = failed
+        .filter_map(|(origin, score)| Some((origin, score.filter(is_verdict)?)))
+        .filter(|(origin, _)| !state.failed_audits().contains_key(origin))
+        .collect();
+    let has_failed = |origin: &Origin| {
+        state.failed_audits().contains_key(origin)
+            || failed.iter().any(|(member, _)| member == origin)
+    };
+    suspected.retain(|origin| !has_failed(origin));
+    if is_hardened {
+        let works = |origin: &Origin| {
+            outcome.quotas.get(origin.index()).is_some_and(|quota| *quota > 0)
+                && !has_failed(origin)
+                && !state.is_excluded(*origin, height)
+        };
+        let working: Vec<Origin> = (0..roster_len as u16).map(Origin).filter(works).collect();
+        outcome.watch = found.watch(&working, &suspected);
+    }
+    (failed, suspected)
+}
+
+/// The audit score of every member after the last certified height. `None` if there are too few audits.
+pub(super) fn scores(state: &RunState) -> Vec<Option<Score>> {
+    let members = state.roster().len();
+    match state.certified().checked_sub(1) {
+        Some(height) => scores_with(state, height, None).scores(members),
+        None => vec![None; members],
+    }
+}
+
+/// What the audits up to a height found. `newest` are those of that height, if it is not in the state yet.
+fn scores_with<'a>(
+    state: &'a RunState,
+    height: u64,
+    newest: Option<&'a [Sample]>,
+) -> AuditScores<'a> {
+    let failed = state.failed_audits();
+    let left = state.roster().len_at(Height(height)).saturating_sub(failed.len());
+    let earlier = state.recent().map(|outcome| &outcome.subspace().audits[..]);
+    let samples = newest.into_iter().chain(earlier).take(WINDOW as usize);
+    let counts = |auditor: Origin| !failed.contains_key(&auditor);
+    AuditScores::new(Height(height), samples, audit::faulty_auditors(left), counts)
+}

@@ -1,0 +1,110 @@
+//! The numbers of the sparse method that were fitted to measurements.
+//!
+//! Plans and weights follow from them, and are hashed into the chain. So they are settings of a run, and a better fit is no new
+//! protocol. The defaults never change: they are what a manifest means that leaves a number out. New runs name the numbers that differ.
+
+use std::ops::RangeInclusive;
+
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
+
+/// Declares [`Fit`]. Each field has its default and its range.
+macro_rules! fit {
+    ($($(#[$doc:meta])* $name:ident: $type:ty = $default:expr, $range:expr;)*) => {
+        /// The fitted numbers of a run. In `run.toml`, they are the table `sparse.fit`. The defaults are those of protocol 20.
+        #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        pub struct Fit {
+            $($(#[$doc])* pub $name: $type,)*
+        }
+
+        impl Default for Fit {
+            fn default() -> Fit {
+                Fit { $($name: $default,)* }
+            }
+        }
+
+        /// Numbers that have their defaults are left out, so a new one changes no run's identity.
+        impl Serialize for Fit {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                let mut table = serializer.serialize_map(None)?;
+                $(if self.$name != $default {
+                    table.serialize_entry(stringify!($name), &self.$name)?;
+                })*
+                table.end()
+            }
+        }
+
+        impl Fit {
+            /// Each number with its key in the manifest, and its range.
+            pub fn ranges(&self) -> Vec<(&'static str, f64, RangeInclusive<f64>)> {
+                vec![$((concat!("sparse.fit.", stringify!($name)), self.$name.into(), $range),)*]
+            }
+        }
+    };
+}
+
+fit! {
+    /// Members compute this many times as long as they exchange. They also wait a little for slower ones.
+    work_per_wait: f64 = 5.0, 0.1..=1000.0;
+    /// Groups of this size double the staleness of a round. Fitted to a small GPT.
+    doubling_group: f64 = 48.0, 1.0..=4096.0;
+    /// Members need this root of the staleness times as many steps for the same loss. Fitted to the same GPT.
+    staleness_root: u8 = 7, 1.0..=32.0;
+    /// Joining does not pay if a run has fewer steps than this multiple of the staleness. Fitted to the same GPT.
+    paying_stalenesses: f64 = 6.0, 0.0..=1000.0;
+    /// Rounds do not grow so long that a run has fewer.
+    rounds_min: u16 = 12, 1.0..=65535.0;
+    /// The fewest rounds if members have own files. Such members drift apart sooner.
+    own_files_rounds_min: u16 = 100, 1.0..=65535.0;
+    /// Binary logarithm of the group size until times are known. With more than eight senders, groups are twice as large.
+    first_group_log2: u8 = 5, 0.0..=7.0;
+    /// Steps in which the learning rate of a built-in model rises at the start, unless that is more than a tenth of the run.
+    warmup_steps: u16 = 20, 0.0..=65535.0;
+    /// The exponent `p` of the outer step is zero up to two to the power of this number of steps per byte.
+    power_from_log2: u8 = 4, 0.0..=32.0;
+    /// It would reach 1 after this number of further doublings.
+    power_doublings: u8 = 5, 1.0..=64.0;
+    /// The largest `p`, in eighths.
+    power_8_max: u8 = 6, 0.0..=8.0;
+    /// Binary logarithm of the largest *dense* groups. With these, most numbers have several senders, and the update is nearly their mean.
+    dense_group_log2: u8 = 2, 0.0..=7.0;
+    /// The largest `p` with dense groups, in eighths. These have a gain of their own.
+    dense_power_8_max: u8 = 3, 0.0..=8.0;
+    /// The gain of a dense update grows up to this number of independent records. With 10, training on MNIST is unstable.
+    gain_records_max: f64 = 4.0, 1.0..=16.0;
+    /// In each block, a robust update clips a record to this multiple of the median norm. Otherwise, an attacker could spend its whole
+    /// norm on one sensitive tensor.
+    block_clip: f64 = 3.0, 1.0..=1000.0;
+    /// The part of a new score in a member's trust.
+    trust_rate: f64 = 0.3, 0.001..=1.0;
+    /// A member is left out if its trust is lower than the median by this part of the median.
+    trust_margin: f64 = 0.5, 0.0..=10.0;
+    /// A record with less than this part of the median norm stands for less than a whole member. So it does not dilute the others.
+    whole_norm: f64 = 0.5, 0.001..=1.0;
+    /// For this number of heights, MoNNA still counts on a member whose records are missing. So late records do not switch it off.
+    seen_heights: u8 = 8, 1.0..=32.0;
+    /// The part of the residual that outlasts a round. The agreed model moves on, so old parts of it no longer fit.
+    residual_decay: f64 = 0.97, 0.0..=1.0;
+    /// The part of the residual that a built-in model keeps in its weights. With none, it would learn the same again in each round.
+    own_part: f64 = 0.6, 0.0..=1.0;
+    /// The part of the residual that a script keeps in its weights. What it lacks, it learns again, which lengthens its steps. A
+    /// script's learning rate may leave no room for that: with 0.6, an LSTM learns less than alone.
+    script_own_part: f64 = 0.8, 0.0..=1.0;
+    /// A script that is behind sends records of at most this multiple of the others' norm.
+    behind_norm: f64 = 1.25, 0.1..=1000.0;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_numbers_that_differ_from_their_defaults_are_written() {
+        let fit = Fit { trust_rate: 0.1, staleness_root: 5, ..Fit::default() };
+        let json = serde_json::to_string(&fit).unwrap();
+        assert_eq!(json, r#"{"staleness_root":5,"trust_rate":0.1}"#);
+        assert_eq!(serde_json::from_str::<Fit>(&json).unwrap(), fit);
+        assert!(Fit::default().ranges().iter().all(|(_, value, range)| range.contains(value)));
+    }
+}

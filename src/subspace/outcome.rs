@@ -1,0 +1,66 @@
+//! What all nodes agree on about a height: before it, and after it.
+
+use super::audit::{Sample, Watch};
+use super::learning_rate::Lengths;
+use super::pace::Pace;
+use crate::aggregation::Reputation;
+use crate::base::id::Origin;
+use crate::run::stopping::Schedule;
+
+/// The settings of a height.
+#[derive(Clone, Debug)]
+pub struct SubspaceSettings {
+    /// The scale of its bytes ([`super::lb8`]).
+    pub exponent: i32,
+    /// Records that are expected of each origin in a round.
+    pub quotas: Vec<u32>,
+    /// The part of the learning rate that applies in each round.
+    pub schedule: Schedule,
+    /// The numbers of local steps.
+    pub pace: Pace,
+    /// Maximum number of a member's records in a round that count. The wire format allows more.
+    pub assignment_len: usize,
+    /// Members whose records have no weight after the last audits, in order.
+    pub suspected: Vec<Origin>,
+    /// The additional audits that are made in this height.
+    pub watch: Watch,
+    /// How much each member agreed with the others in earlier rounds, if the aggregation rule compares them.
+    pub reputation: Vec<Option<f64>>,
+}
+
+impl SubspaceSettings {
+    /// Whether the last audits have taken a member's weight.
+    pub fn is_suspected(&self, origin: Origin) -> bool {
+        self.suspected.binary_search(&origin).is_ok()
+    }
+}
+
+/// What later heights need to know of a certified one.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SubspaceOutcome {
+    /// The usual number of records of each origin in a round. It is zero for an origin without records in the whole height.
+    pub quotas: Vec<u32>,
+    /// The scale of the bytes in the height after next.
+    pub exponent_next: i32,
+    /// The norms of all updates up to this height. They tell how far the updates would lead by chance.
+    pub lengths: Lengths,
+    /// The numbers of local steps in the height after next.
+    pub pace: Pace,
+    /// What the audits in this height found.
+    pub audits: Vec<Sample>,
+    /// The additional audits of the height after next.
+    pub watch: Watch,
+    /// How members agreed with each other in all rounds up to this height, if the aggregation rule compares them.
+    pub reputation: Reputation,
+}
+
+impl SubspaceOutcome {
+    /// Whether these numbers are possible in a run with this number of members.
+    pub fn is_plausible(&self, roster_len: usize) -> bool {
+        self.watch.is_plausible(roster_len)
+            && (-60..=60).contains(&self.exponent_next)
+            && self.lengths.is_plausible()
+            && self.audits.iter().all(Sample::is_plausible)
+            && self.reputation.is_plausible(roster_len)
+    }
+}
