@@ -145,7 +145,7 @@ fn news(
     has_left: bool,
 ) -> Vec<Event> {
     let (mut news, from) = (Vec::new(), Height(state.certified() + 1));
-    if before.certified() > 0 && before.suspected() != state.suspected() {
+    if before.suspected() != state.suspected() {
         let origins = state.suspected().iter().filter_map(|origin| state.roster().id(*origin));
         news.push(Event::Suspected { origins: origins.copied().collect(), from });
     }
