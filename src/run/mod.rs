@@ -1,5 +1,6 @@
 //! A run as a whole: its settings, its divergence guard, and its end.
 
+pub mod attendance;
 pub mod continuation;
 pub mod failure;
 pub mod guard;

@@ -158,9 +158,11 @@ impl Stopping {
     }
 
     /// After a certified height with this median report. Its rounds had `steps` local steps, and later ones have `next_steps`.
+    /// The run has at most `heights_max` heights.
     pub fn next(
         mut self,
         manifest: &Manifest,
+        heights_max: u64,
         height: u64,
         report: Report,
         steps: u16,
@@ -193,8 +195,18 @@ impl Stopping {
             let left = (limit_s as f32 - self.elapsed_s) / (pace_s * f32::from(next_steps.max(1)));
             (left as u64).saturating_add(height + 1)
         });
-        self.heights =
-            by_loss.into_iter().chain(by_time).fold(manifest.heights(), u64::min).max(opened);
+        self.heights = by_loss.into_iter().chain(by_time).fold(heights_max, u64::min).max(opened);
+        self
+    }
+
+    /// After a height that does not count. All that was to come does so one height later. The next height is planned already, so a
+    /// later one must follow.
+    pub fn postponed(mut self, height: u64) -> Stopping {
+        self.heights = (self.heights + 1).max(height + 3);
+        self.flat_from = self.flat_from.map(|from| from + 1);
+        if let Some(Losses { fallen, .. }) = &mut self.losses {
+            fallen.heights += 1;
+        }
         self
     }
 
@@ -245,10 +257,10 @@ impl Stopping {
     }
 
     /// Whether these numbers are possible after this height.
-    pub(crate) fn is_plausible(&self, manifest: &Manifest, height: u64) -> bool {
+    pub(crate) fn is_plausible(&self, heights_max: u64, height: u64) -> bool {
         let mut models =
             self.losses.iter().flat_map(|losses| [losses.last, losses.best, losses.fallen]);
-        (height + 1..=manifest.heights()).contains(&self.heights)
+        (height + 1..=heights_max).contains(&self.heights)
             && self.flat_from.is_none_or(|from| from <= height + 2)
             && self.elapsed_s.is_finite()
             && models.all(|model| model.heights < height)
@@ -271,8 +283,8 @@ mod tests {
         while height < stopping.heights() {
             elapsed_s += took_s(height);
             let report = Report { loss: loss(height as f32 - 1.0), elapsed_s };
-            stopping = stopping.next(&manifest, height, report, 1, 1);
-            assert!(stopping.is_plausible(&manifest, height));
+            stopping = stopping.next(&manifest, manifest.heights(), height, report, 1, 1);
+            assert!(stopping.is_plausible(manifest.heights(), height));
             height += 1;
         }
         stopping

@@ -22,20 +22,49 @@ pub fn shorten(bytes: &mut [u8], factor: f64) {
     }
 }
 
-/// Adds the medians of the records' differences to the agreed keys, or subtracts them.
+/// The differences of this number of values, with which a record ends.
+fn tail(record: &[u8], values: usize) -> &[[u8; LEN]] {
+    record[record.len() - LEN * values..].as_chunks().0
+}
+
+/// Whether two values are within this number of doublings of each other.
+fn are_near(a: i32, b: i32, octaves: u16) -> bool {
+    u64::from(a.abs_diff(b)) <= u64::from(octaves) << (f32::MANTISSA_DIGITS - 1)
+}
+
+/// The part of this number of values in which two records are further apart than `octaves` doublings.
+pub fn far_part(a: &[u8], b: &[u8], values: usize, octaves: u16) -> f64 {
+    let is_far = |(a, b): &(&[u8; LEN], &[u8; LEN])| {
+        !are_near(i32::from_le_bytes(**a), i32::from_le_bytes(**b), octaves)
+    };
+    tail(a, values).iter().zip(tail(b, values)).filter(is_far).count() as f64 / values.max(1) as f64
+}
+
+/// Adds the medians of the references' differences to the agreed keys, or subtracts them. The values of `others` take part if they are
+/// within their number of doublings of that median.
 ///
 /// # Panics
 /// If a record is too short.
-pub fn add_median(records: &[&[u8]], is_undone: bool, agreed: &mut [i32]) {
-    let (tail, mut column) = (LEN * agreed.len(), Vec::new());
-    let tails: Vec<&[[u8; LEN]]> =
-        records.iter().map(|record| record[record.len() - tail..].as_chunks().0).collect();
-    for (index, agreed) in agreed.iter_mut().enumerate().filter(|_| !tails.is_empty()) {
-        column.clear();
-        column.extend(tails.iter().map(|tail| i32::from_le_bytes(tail[index])));
+pub fn add_median(
+    references: &[&[u8]],
+    others: Option<(&[&[u8]], u16)>,
+    is_undone: bool,
+    agreed: &mut [i32],
+) {
+    let (values, mut column) = (agreed.len(), Vec::new());
+    let (others, octaves) = others.unwrap_or_default();
+    let median = |column: &mut [i32]| {
         column.sort_unstable();
-        let median = column[column.len() / 2].midpoint(column[(column.len() - 1) / 2]);
-        *agreed = if is_undone { agreed.wrapping_sub(median) } else { agreed.wrapping_add(median) };
+        column[column.len() / 2].midpoint(column[(column.len() - 1) / 2])
+    };
+    for (index, agreed) in agreed.iter_mut().enumerate().filter(|_| !references.is_empty()) {
+        let value = |record: &&[u8]| i32::from_le_bytes(tail(record, values)[index]);
+        column.clear();
+        column.extend(references.iter().map(value));
+        let usual = median(&mut column);
+        column.extend(others.iter().map(value).filter(|other| are_near(*other, usual, octaves)));
+        let change = median(&mut column);
+        *agreed = if is_undone { agreed.wrapping_sub(change) } else { agreed.wrapping_add(change) };
     }
 }
 
@@ -52,12 +81,22 @@ mod tests {
                 Vec::from_iter(honest.iter().map(|own| Vec::from_iter(encode(own, &before))));
             records.push([lie.to_le_bytes(); 4].concat());
             let (records, mut agreed) = (Vec::from_iter(records.iter().map(Vec::as_slice)), before);
-            add_median(&records, false, &mut agreed);
+            add_median(&records, None, false, &mut agreed);
             for (index, agreed) in agreed.iter().enumerate() {
                 assert!((key(honest[0][index])..=key(honest[2][index])).contains(agreed));
             }
-            add_median(&records, true, &mut agreed);
+            add_median(&records, None, true, &mut agreed);
             assert_eq!(agreed, before);
         }
+    }
+
+    #[test]
+    fn a_friends_values_count_only_near_the_references() {
+        let mut agreed = [1.0; 3].map(key);
+        let [own, friend] =
+            [[2.0; 3], [8.0, 1e3, -2.0]].map(|values| Vec::from_iter(encode(&values, &agreed)));
+        add_median(&[&own], Some((&[&friend], 2)), false, &mut agreed);
+        assert_eq!(agreed, [4.0, 2.0, 2.0].map(key));
+        assert_eq!(far_part(&own, &friend, 3, 2), 2.0 / 3.0);
     }
 }

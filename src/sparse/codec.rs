@@ -202,9 +202,19 @@ impl Codec {
 
     /// The dot products of all pairs of records: their Gram matrix.
     pub fn gram(&self, records: &[&[u8]]) -> Vec<Vec<f64>> {
+        self.gram_in(&self.blocks, records)
+    }
+
+    /// The Gram matrix of the last tensor alone.
+    pub fn last_gram(&self, records: &[&[u8]]) -> Vec<Vec<f64>> {
+        let last = self.blocks.chunk_by(|a, b| a.tensor == b.tensor).next_back();
+        self.gram_in(last.unwrap_or_default(), records)
+    }
+
+    fn gram_in(&self, blocks: &[Block], records: &[&[u8]]) -> Vec<Vec<f64>> {
         let mut gram = vec![vec![0.0; records.len()]; records.len()];
         let mut decoded = vec![Decoded::default(); records.len()];
-        for block in &self.blocks {
+        for block in blocks {
             let places = self.places(block);
             for (decoded, record) in decoded.iter_mut().zip(records) {
                 decoded.read(block, &places, record);

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize, Serializer};
 /// Declares [`Fit`]. Each field has its default and its range.
 macro_rules! fit {
     ($($(#[$doc:meta])* $name:ident: $type:ty = $default:expr, $range:expr;)*) => {
-        /// The fitted numbers of a run. In `run.toml`, they are the table `sparse.fit`. The defaults are those of protocol 20.
+        /// The fitted numbers of a run. In `run.toml`, they are the table `sparse.fit`. The defaults are those of the protocol
+        /// that first had them.
         #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
         #[serde(default, deny_unknown_fields)]
         pub struct Fit {
@@ -91,8 +92,24 @@ fit! {
     /// The part of the residual that a script keeps in its weights. What it lacks, it learns again, which lengthens its steps. A
     /// script's learning rate may leave no room for that: with 0.6, an LSTM learns less than alone.
     script_own_part: f64 = 0.8, 0.0..=1.0;
-    /// A script that is behind sends records of at most this multiple of the others' norm.
+    /// A script that is behind sends records of at most this multiple of the norm that its steps would have with the fastest member.
     behind_norm: f64 = 1.25, 0.1..=1000.0;
+    /// If nobody may lie, records are clipped to this multiple of the references' norm.
+    accident_norm: f64 = 1.5, 1.0..=1e9;
+    /// A record is left out if it has more than this multiple of the references' norm.
+    long_norm: f64 = 8.0, 1.0..=1e9;
+    /// Of two or three members, one is accepted for good when its mean cosine with the others reaches this.
+    accepted_cosine: f64 = 0.15, -1.0..=1.0;
+    /// Until then, it is left out while that cosine is below this.
+    opposed_cosine: f64 = -0.1, -1.0..=1.0;
+    /// It is accepted, too, when its mean cosine in the output layer's bias falls to this. Then it has other classes.
+    other_classes_cosine: f64 = -0.45, -1.0..=1.0;
+    /// While that cosine is below this, it is not left out.
+    doubtful_classes_cosine: f64 = -0.3, -1.0..=1.0;
+    /// If nobody may lie, a value of a buffer counts if it is within this number of doublings of the references'.
+    buffer_octaves: u16 = 2, 0.0..=512.0;
+    /// People are told if more than this part of a member's buffers is further away.
+    far_buffers: f64 = 0.4, 0.0..=1.0;
 }
 
 #[cfg(test)]

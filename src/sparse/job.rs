@@ -22,11 +22,11 @@ pub struct Job {
     pub sends: bool,
     /// What became of its last round.
     pub last: Fate,
-    /// The records of that round, by sender, if this member is to rate them. Its own is left out.
+    /// The records of that round, by sender, if this member is to rate them.
     pub rated: Vec<Option<Blob>>,
     /// The group size of these records.
     pub rated_group_log2: u8,
-    /// The median norm of the other members' last records, while any of these members is there.
+    /// The usual norm of the other members' last records, while any of these members is there.
     pub usual_norm: Option<f32>,
     /// This member's number in the roster.
     pub member: u16,
@@ -41,6 +41,8 @@ pub enum Fate {
     Counted,
     /// It is not, so the others still do not know what it said.
     Unsent,
+    /// It was left out as wrong. So the residual is dropped.
+    Refused,
     /// The agreed model has become another one, so the member begins anew.
     Void,
 }

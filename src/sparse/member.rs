@@ -66,7 +66,7 @@ impl Member {
             (Fate::Counted, Some((codec, record))) => {
                 codec.add_to(record.bytes(), -1.0, &mut self.residual)
             }
-            (Fate::Void, _) => self.forget(),
+            (Fate::Refused | Fate::Void, _) => self.forget(),
             _ => {}
         }
         // The rated records must not stay in memory for a whole round.

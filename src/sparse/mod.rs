@@ -16,9 +16,11 @@
 //! numbers are settings of the run ([`fit`]). The steps are taken by [`built_in`], or by a script ([`own_loop`]).
 
 pub mod adamw;
+pub mod bounds;
 pub mod buffers;
 pub mod built_in;
 pub mod codec;
+pub mod direction;
 pub mod fit;
 pub mod gram;
 pub mod job;

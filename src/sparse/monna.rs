@@ -29,6 +29,14 @@ impl Ratings {
         Ratings(std::array::from_fn(|_| cosines.next().flatten().map_or(i8::MIN, rating)))
     }
 
+    /// The cosine with one sender's record, divided by that with the member's `own`. A record has only a part of its residual, so this
+    /// estimates the cosine between both residuals.
+    pub fn relative(&self, sender: usize, own: usize) -> Option<f64> {
+        let (rating, own) = (*self.0.get(sender)?, *self.0.get(own)?);
+        (rating != i8::MIN && own > 0)
+            .then(|| (f64::from(rating) / f64::from(own)).clamp(-1.0, 1.0))
+    }
+
     /// The median of some members' cosines with one sender. `None` if `faulty` of them could have chosen it.
     pub fn median(all: impl Iterator<Item = Ratings>, sender: usize, faulty: usize) -> Option<f64> {
         let mut known: Vec<i8> = all
@@ -62,15 +70,15 @@ pub struct Verdict {
     pub is_left_out: bool,
 }
 
-/// Weighs the records with this Gram matrix. `absent` is the trust of the members whose records are missing in this round. Up to
-/// `faulty` of all these members may lie. If none may, nothing is left out or clipped.
-pub fn weigh(
+/// The members' trust after the round with this Gram matrix, and whether it is too low. `absent` is the trust of the members whose
+/// records are missing in this round. Up to `faulty` of all these members may lie.
+pub fn trust(
     fit: &Fit,
     gram: &[Vec<f64>],
     senders: &[Sender],
     absent: &[Option<f32>],
     faulty: usize,
-) -> Vec<Verdict> {
+) -> (Vec<Option<f32>>, Vec<bool>) {
     let norms: Vec<f64> = (0..senders.len()).map(|index| gram[index][index].sqrt()).collect();
     let trust: Vec<Option<f32>> = (0..senders.len())
         .map(|index| {
@@ -94,43 +102,76 @@ pub fn weigh(
     // Where honest records hardly agree, half of them could be below any threshold. So at most `faulty` are left out.
     let least =
         nth_largest(trust.iter().chain(absent).map(known), members.saturating_sub(faulty + 1));
-    let is_left_out =
-        |index: usize| known(&trust[index]) < least.min(usual - fit.trust_margin * usual.abs());
-    let kept = || (0..senders.len()).filter(|index| !is_left_out(*index));
-    let middle = kept().count().saturating_sub(1) / 2;
-    // So many senders cannot make the others look slow.
-    let most_steps =
-        nth_largest(kept().map(|index| senders[index].steps.into()), faulty.min(middle)).max(1.0);
-    let part = |index: usize| {
-        (f64::from(senders[index].steps) / most_steps).clamp(1.0 / f64::from(WHOLE_SHARE), 1.0)
-    };
-    // The norm of a path grows at least with the root of its steps.
-    let whole_norm = |index: usize| norms[index] / part(index).sqrt();
-    let usual_norm = nth_largest(kept().map(whole_norm), kept().count() / 2);
+    let threshold = least.min(usual - fit.trust_margin * usual.abs());
+    let is_left_out = trust.iter().map(|trust| known(trust) < threshold).collect();
+    (trust, is_left_out)
+}
+
+/// The steps and the norm of a whole member's record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Usual {
+    pub(super) steps: f64,
+    norm: f64,
+}
+
+impl Usual {
+    /// Follows from the norms and steps of some records, of which `faulty` may be false.
+    pub(super) fn of(records: impl Iterator<Item = (f64, u16)> + Clone, faulty: usize) -> Usual {
+        let count = records.clone().count();
+        // So many senders cannot make the others look slow.
+        let steps = records.clone().map(|(_, steps)| steps.into());
+        let steps = nth_largest(steps, faulty.min(count.saturating_sub(1) / 2)).max(1.0);
+        let usual = Usual { steps, norm: 0.0 };
+        let norms = records.map(|(norm, steps)| usual.whole_norm(norm, steps));
+        Usual { norm: nth_largest(norms, count / 2), ..usual }
+    }
+
+    /// The part of a member that so many steps stand for.
+    pub(super) fn part(&self, steps: u16) -> f64 {
+        (f64::from(steps) / self.steps).clamp(1.0 / f64::from(WHOLE_SHARE), 1.0)
+    }
+
+    /// The norm of a path grows at least with the root of its steps.
+    fn whole_norm(&self, norm: f64, steps: u16) -> f64 {
+        norm / self.part(steps).sqrt()
+    }
+
+    /// The factor that clips a record to the usual norm, and the part of a member that it stands for.
+    pub(super) fn clipped(&self, fit: &Fit, norm: f64, steps: u16) -> (f64, f64) {
+        let clip = (self.norm / self.whole_norm(norm, steps)).min(1.0);
+        // A tiny record must not dilute the others.
+        (clip, self.part(steps).min(norm / fit.whole_norm / self.norm))
+    }
+}
+
+/// Weighs the records by medians of those that are here, with the arguments of [`trust`]. If none may lie, nothing is left out or
+/// clipped. Runs that have [references](super::bounds) take their medians from these.
+pub fn weigh(
+    fit: &Fit,
+    gram: &[Vec<f64>],
+    senders: &[Sender],
+    absent: &[Option<f32>],
+    faulty: usize,
+) -> Vec<Verdict> {
+    let (trust, is_left_out) = trust(fit, gram, senders, absent, faulty);
+    let record = |index: usize| (gram[index][index].sqrt(), senders[index].steps);
+    let usual =
+        Usual::of((0..senders.len()).filter(|index| !is_left_out[*index]).map(record), faulty);
     let verdict = |index: usize| {
-        let (clip, part) = match faulty {
-            0 => (1.0, part(index)),
-            // A tiny record must not dilute the others.
-            _ => (
-                (usual_norm / whole_norm(index)).min(1.0),
-                part(index).min(norms[index] / fit.whole_norm / usual_norm),
-            ),
-        };
-        let share = ((part * f64::from(WHOLE_SHARE)).round() as u8).max(1);
-        let weight = (norms[index] > 0.0 && !is_left_out(index))
-            .then_some(Weight { clip: clip as f32, share });
-        Verdict { weight, trust: trust[index], is_left_out: is_left_out(index) }
+        let ((norm, steps), is_left_out) = (record(index), is_left_out[index]);
+        let (clip, part) =
+            if faulty == 0 { (1.0, usual.part(steps)) } else { usual.clipped(fit, norm, steps) };
+        let weight = (norm > 0.0 && !is_left_out).then(|| Weight::new(clip, part));
+        Verdict { weight, trust: trust[index], is_left_out }
     };
     (0..senders.len()).map(verdict).collect()
 }
 
 /// How many independent records those that count are worth: 1 if they are equal, and their number if they are orthogonal.
-pub fn independent(gram: &[Vec<f64>], verdicts: &[Verdict]) -> f64 {
+pub fn independent(gram: &[Vec<f64>], weights: &[Option<Weight>]) -> f64 {
     let counted = || {
-        verdicts
-            .iter()
-            .enumerate()
-            .filter_map(|(index, verdict)| Some((index, f64::from(verdict.weight?.clip))))
+        let clip = |weight: &Option<Weight>| Some(f64::from(weight.filter(Weight::counts)?.clip));
+        weights.iter().enumerate().filter_map(move |(index, weight)| Some((index, clip(weight)?)))
     };
     let norms: f64 = counted().map(|(index, clip)| clip * gram[index][index].sqrt()).sum();
     let square: f64 = counted()
@@ -156,7 +197,7 @@ fn score(gram: &[Vec<f64>], norms: &[f64], own: usize, faulty: usize) -> Option<
 }
 
 /// The value that has this number of larger ones. It is zero if there are too few.
-fn nth_largest(values: impl Iterator<Item = f64>, larger: usize) -> f64 {
+pub(super) fn nth_largest(values: impl Iterator<Item = f64>, larger: usize) -> f64 {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(|a, b| b.total_cmp(a));
     values.get(larger).copied().unwrap_or(0.0)
@@ -227,16 +268,7 @@ mod tests {
     fn equal_records_are_worth_one_and_orthogonal_ones_their_number() {
         let worth = |cosine: f64| {
             let gram = [vec![1.0, cosine], vec![cosine, 1.0]];
-            independent(
-                &gram,
-                &weigh(
-                    &Fit::default(),
-                    &gram,
-                    &[Sender { steps: 1, trust: None, rating: None }; 2],
-                    &[],
-                    0,
-                ),
-            )
+            independent(&gram, &[Some(Weight::new(1.0, 1.0)); 2])
         };
         assert_eq!([1.0, 0.0, -1.0].map(worth), [1.0, 2.0, 2.0]);
     }

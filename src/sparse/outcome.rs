@@ -2,6 +2,7 @@
 
 use bincode::{Decode, Encode};
 
+use super::direction::Direction;
 use super::plan::Plan;
 use super::settings::Sparse;
 use super::update::{SENDERS_MAX, Update, WHOLE_SHARE, Weight};
@@ -22,11 +23,11 @@ pub struct SparseSettings {
 /// What later rounds need to know of a certified one. Its encoding is hashed into the chain.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct SparseOutcome {
-    /// The plan of this round.
+    /// The plan of this round. In a run with references, it has the steps that have counted.
     pub plan: Plan,
     /// The plan of the round after next.
     pub next: Plan,
-    /// The records that are in the update.
+    /// The records that the update needs.
     pub counted: Vec<(Origin, BlobId, Weight)>,
     /// Their Euclidean norms.
     pub norms: Vec<f32>,
@@ -36,6 +37,19 @@ pub struct SparseOutcome {
     pub is_robust: bool,
     /// The members' trust, by origin.
     pub trust: Vec<Option<f32>>,
+    /// How many of the counted records, from the first one on, are references.
+    pub references: u8,
+    /// In a run with references: what is remembered of the members' records, by origin.
+    pub habits: Vec<Habit>,
+}
+
+/// What a run remembers of a member's records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Habit {
+    /// Their largest norm.
+    pub peak: f32,
+    /// How they have related to the others'.
+    pub direction: Direction,
 }
 
 impl SparseOutcome {
@@ -55,18 +69,28 @@ impl SparseOutcome {
             power_8: self.plan.power_8(&sparse.fit),
             gain: self.gain,
             block_clip: self.is_robust.then_some(sparse.fit.block_clip as f32),
+            references: self.references.into(),
+            buffer_octaves: (!self.is_robust).then_some(sparse.fit.buffer_octaves),
             records: records.collect::<Option<_>>()?,
         })
     }
 
-    /// The median norm of the records that counted, without that of one member.
+    /// The median norm of the fastest members' records, without that of one member, and as if they had taken all steps.
     pub fn usual_norm(&self, except: Origin) -> Option<f32> {
-        let all = self.counted.iter().zip(&self.norms);
-        let mut norms = Vec::from_iter(
-            all.filter(|((origin, ..), _)| *origin != except).map(|(_, norm)| *norm),
-        );
+        let all =
+            self.counted.iter().zip(&self.norms).filter(|((origin, ..), _)| *origin != except);
+        let shares = all.map(|((_, _, weight), norm)| (weight.share, *norm));
+        let most = shares.clone().map(|(share, _)| share).max().filter(|most| *most > 0)?;
+        let fastest = shares.filter(|(share, _)| *share == most);
+        let mut norms = Vec::from_iter(fastest.map(|(_, norm)| norm));
         norms.sort_by(f32::total_cmp);
-        norms.get(norms.len().checked_sub(1)? / 2).copied()
+        Some(norms[(norms.len() - 1) / 2] * (f32::from(WHOLE_SHARE) / f32::from(most)).sqrt())
+    }
+
+    /// Forgets the member of a place, because a new one takes it.
+    pub fn forget(&mut self, place: Origin) {
+        self.trust.get_mut(place.index()).map(Option::take);
+        self.habits.get_mut(place.index()).map(std::mem::take);
     }
 
     /// Whether these numbers are possible in a run with this number of members.
@@ -79,6 +103,6 @@ impl SparseOutcome {
             && self.next.is_plausible(sparse)
             && self.counted.len() <= SENDERS_MAX
             && self.counted.iter().all(fits)
-            && self.trust.len() <= roster_len
+            && self.trust.len().max(self.habits.len()) <= roster_len
     }
 }

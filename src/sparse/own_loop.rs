@@ -4,13 +4,22 @@
 //! agreed model and the residual.
 
 use super::buffers;
-use super::job::Trained;
+use super::job::{Job, Trained};
 use super::member::{Member, OpenRound};
 use crate::base::float::pow2_f64;
 use crate::model::params::{Layout, STATE_MAX, State, Tensor};
 
 /// Number of values in a piece. They stay in a core's cache.
 const PIECE: usize = 1 << 15;
+
+/// A member is behind if it has taken less than this part of the run's steps.
+const BEHIND: f64 = 0.9;
+
+/// Whether a member has taken far fewer steps than the run: `taken` in all, of which `steps` were in this job. Its learning rate may be
+/// much higher than the others' then.
+pub fn is_behind(taken: u64, job: &Job, steps: u16) -> bool {
+    (taken as f64) < BEHIND * (job.plan.first_step + u64::from(steps)) as f64
+}
 
 /// A tensor with a number that must not reach the other members.
 #[derive(Clone, Debug, PartialEq)]
@@ -56,7 +65,7 @@ impl Member {
 
     /// Ends a round in which the member took `steps` steps. `read` gives the pseudo-gradient, and then the values of the buffers.
     ///
-    /// A member `is_behind` if it has taken far fewer steps than the run. Its learning rate may be much higher than the others' then.
+    /// A member that [`is_behind`] shortens its record.
     ///
     /// # Errors
     /// Those of `read`. The inner error is a number that cannot be sent. The member's residual is dropped then.
@@ -87,7 +96,8 @@ impl Member {
             }
         }
         let usual_norm = open.job.usual_norm.filter(|_| is_behind);
-        let norm_max = usual_norm.map(|usual| fit.behind_norm * f64::from(usual));
+        let part = f64::from(steps) / f64::from(open.job.plan.steps.max(1));
+        let norm_max = usual_norm.map(|usual| fit.behind_norm * part.sqrt() * f64::from(usual));
         Ok(Ok(self.close(open, steps, tail, norm_max)))
     }
 }

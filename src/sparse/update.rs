@@ -33,8 +33,20 @@ const THREAD_BYTES_MIN: usize = 1 << 18;
 pub struct Weight {
     /// Its values are multiplied by this, from 0 to 1.
     pub clip: f32,
-    /// The part of a member that it stands for, from 1 to [`WHOLE_SHARE`].
+    /// The part of a member that it stands for, up to [`WHOLE_SHARE`]. With 0, it only takes part in medians.
     pub share: u8,
+}
+
+impl Weight {
+    /// The weight of a record that stands for this part of a member.
+    pub(super) fn new(clip: f64, part: f64) -> Weight {
+        Weight { clip: clip as f32, share: ((part * f64::from(WHOLE_SHARE)).round() as u8).max(1) }
+    }
+
+    /// Whether the record is added to the model.
+    pub fn counts(&self) -> bool {
+        self.share > 0
+    }
 }
 
 /// The [`Update::gain`] for this number of [independent](super::monna::independent) records. Their mean has less noise than a member's
@@ -57,8 +69,12 @@ pub struct Update {
     pub power_8: u8,
     /// The factor of the whole update.
     pub gain: f32,
-    /// In each block, records are clipped to this multiple of their median norm.
+    /// In each block, records are clipped to this multiple of the references' median norm.
     pub block_clip: Option<f32>,
+    /// The number of records, from the first one on, that are references.
+    pub references: usize,
+    /// The values of other records' buffers count if they are within this number of doublings of the references'.
+    pub buffer_octaves: Option<u16>,
     /// At most [`SENDERS_MAX`].
     pub records: Vec<(Blob, Weight)>,
 }
@@ -75,7 +91,13 @@ impl Update {
             (codec.record_len() * self.records.len() / THREAD_BYTES_MIN).clamp(1, threads.max(1));
         let (mut parameters, buffers) = state.values_mut().split_at_mut(codec.dim());
         let records = Vec::from_iter(self.records.iter().map(|(record, _)| record.bytes()));
-        add_median(&records, is_undone, buffers);
+        let (references, others) = records.split_at(self.references.min(records.len()));
+        add_median(
+            references,
+            self.buffer_octaves.map(|octaves| (others, octaves)),
+            is_undone,
+            buffers,
+        );
         let factors = self.factors();
         let mut parts =
             codec.blocks.chunks(codec.blocks.len().div_ceil(parts).max(1)).map(|blocks| {
@@ -94,6 +116,12 @@ impl Update {
             }
             own.map(add);
         });
+    }
+
+    /// The norms of the records, in a model with tensors of these sizes.
+    pub fn norms(&self, tensors: &[u64]) -> Vec<f64> {
+        let codec = Codec::new(tensors, self.group_log2, &self.draws, self.round);
+        self.records.iter().map(|(record, _)| codec.gram(&[record.bytes()])[0][0].sqrt()).collect()
     }
 
     /// The reciprocal of the divisor, by the sum of the senders' shares.
@@ -133,7 +161,8 @@ impl Update {
             }
             let unit = pow2_f64(-tensors[block.tensor].lsb_log2) as f32
                 * if is_undone { -1.0 } else { 1.0 };
-            for (own, clip) in decoded.iter().zip(self.clips(&decoded)) {
+            let clipped = decoded.iter().zip(self.clips(&decoded)).zip(&self.records);
+            for ((own, clip), _) in clipped.filter(|(_, (_, weight))| weight.counts()) {
                 senders.clear();
                 senders.resize(own.rows.len(), 0);
                 for (other, (_, weight)) in decoded.iter().zip(&self.records) {
@@ -161,7 +190,7 @@ impl Update {
             .zip(clips.clone())
             .map(|(own, clip)| clip * dot(own, own).sqrt())
             .collect();
-        let mut sorted = norms.clone();
+        let mut sorted = Vec::from_iter(norms.iter().copied().take(self.references));
         sorted.sort_by(f32::total_cmp);
         let most = block_clip * sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);
         clips
@@ -227,6 +256,8 @@ mod tests {
                 power_8,
                 gain: 1.0,
                 block_clip: None,
+                references: records.len(),
+                buffer_octaves: None,
                 records,
             },
             decoded,

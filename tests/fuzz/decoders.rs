@@ -283,6 +283,8 @@ fn record(bytes: &[u8]) {
             power_8,
             gain: 1.4,
             block_clip: Some(3.0),
+            references: usize::from(power_8 % 4) + 1,
+            buffer_octaves: Some(2),
             records,
         },
         base.clone(),

@@ -175,7 +175,7 @@ impl Driver {
                 }
             }
             // These algorithms keep no log.
-            Action::Copy(_) | Action::UseCopy(_) => {}
+            Action::Copy(_) | Action::UseCopy(_) | Action::Pause { .. } => {}
         }
         let after = self.open();
         for &(a, b) in before.difference(&after) {

@@ -3,6 +3,9 @@
 pub mod bookkeeper;
 #[cfg(test)]
 mod bowl;
+pub mod clusters;
 pub mod link;
 pub mod network;
+pub mod presence;
+pub mod scripts;
 pub mod trainer;

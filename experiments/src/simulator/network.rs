@@ -91,6 +91,7 @@ pub struct SimNode {
     /// Time of a forward pass of a quarter of a minibatch. A probe needs one per slot.
     pub pass_time: Time,
     busy_until: Time,
+    paused_until: Time,
     wake_at: Option<Time>,
     life: u32,
     /// The events that the protocol reported, in order.
@@ -159,6 +160,7 @@ impl<T: Trainer> Simulation<T> {
                 copied_log: Vec::new(),
                 pass_time: Time::from_millis(5),
                 busy_until: Time::ZERO,
+                paused_until: Time::ZERO,
                 wake_at: None,
                 life: 0,
                 events: Vec::new(),
@@ -303,6 +305,13 @@ impl<T: Trainer> Simulation<T> {
                     }
                 }
                 Happening::Deliver { to, input } => self.handle(to, input),
+                Happening::Measured {
+                    node,
+                    result: Input::Trained(_) | Input::Gradients { .. },
+                    ..
+                } if self.nodes[node].paused_until > time => {
+                    self.agenda.push(self.nodes[node].paused_until, happening);
+                }
                 Happening::Measured { node, life, mut result } => {
                     if self.nodes[node].life == life {
                         if let Input::Trained(trained) = &mut result {

@@ -6,6 +6,7 @@ mod released;
 
 use crate::base::id::{Origin, Round};
 use crate::consensus::ledger::SegmentLimits;
+use crate::run::attendance::Attendance;
 use crate::run::guard::Guard;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::Stopping;
@@ -71,6 +72,8 @@ pub(super) struct HeightOutcome {
     pub(super) guard: Option<Guard>,
     /// The members that the method's defense has left without weight, in order.
     pub(super) distrusted: Vec<Origin>,
+    /// What is known about the members' work, if the run has references.
+    pub(super) attendance: Option<Attendance>,
     pub(super) method: MethodOutcome,
 }
 
@@ -101,13 +104,20 @@ impl HeightOutcome {
     pub(super) fn forget(&mut self, place: Origin) {
         match &mut self.method {
             MethodOutcome::Subspace(own) => own.reputation.forget(place.index()),
-            MethodOutcome::Sparse(own) => _ = own.trust.get_mut(place.index()).map(Option::take),
+            MethodOutcome::Sparse(own) => own.forget(place),
         }
+        let standing = self.attendance.as_mut().and_then(|own| own.members.get_mut(place.index()));
+        standing.map(std::mem::take);
     }
 
     /// Whether these numbers are possible in a run with this number of members.
     pub(super) fn is_plausible(&self, manifest: &Manifest, roster_len: usize) -> bool {
-        self.stopping.is_none_or(|stopping| stopping.is_plausible(manifest, self.height))
+        let added = self.attendance.as_ref().map_or(0, |own| own.added_heights);
+        let heights_max = manifest.heights().saturating_add(added);
+        self.stopping.is_none_or(|stopping| stopping.is_plausible(heights_max, self.height))
+            && self.attendance.as_ref().map_or(!manifest.has_references(), |own| {
+                manifest.has_references() && own.is_plausible(self.height, roster_len)
+            })
             && self.guard.as_ref().is_none_or(|guard| guard.is_plausible(self.height))
             && self.distrusted.windows(2).all(|pair| pair[0] < pair[1])
             && self.distrusted.last().is_none_or(|last| last.index() < roster_len)

@@ -9,6 +9,8 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode, impl_borrow_decode};
 
 use super::{HeightOutcome, MethodOutcome};
+use crate::base::codec;
+use crate::sparse::outcome::SparseOutcome;
 use crate::subspace::audit::Watch;
 use crate::subspace::outcome::SubspaceOutcome;
 use crate::subspace::pace::Pace;
@@ -24,6 +26,48 @@ const HARDENED: f64 = -3.0;
 
 /// The section of the sparse method. The fields of protocol 15 are blank then, except for a quota of 1 for each member that was present.
 const SPARSE: f64 = -4.0;
+
+/// The section of runs with references. With the sparse method, it ends with the fields that protocol 20 lacks.
+const REFERENCES: f64 = -5.0;
+
+/// The fields of the sparse method that protocol 20 has. All its records are references.
+struct Sparse20<T>(T);
+
+impl Encode for Sparse20<&SparseOutcome> {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let SparseOutcome { plan, next, counted, norms, gain, is_robust, trust, .. } = self.0;
+        (plan, next, counted, norms, gain, is_robust, trust).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Sparse20<SparseOutcome> {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (plan, next, counted, norms, gain, is_robust, trust): (_, _, Vec<_>, _, _, _, _) =
+            Decode::decode(decoder)?;
+        let (references, habits) = (counted.len() as u8, Vec::new());
+        Ok(Sparse20(SparseOutcome {
+            plan,
+            next,
+            counted,
+            norms,
+            gain,
+            is_robust,
+            trust,
+            references,
+            habits,
+        }))
+    }
+}
+
+impl HeightOutcome {
+    /// The bytes that stand for a round of the sparse method in the chain digest.
+    pub(in crate::protocol) fn sparse_bytes(&self) -> Vec<u8> {
+        match &self.attendance {
+            None => codec::encode(&Sparse20(self.sparse())),
+            Some(attendance) => codec::encode(&(self.sparse(), attendance)),
+        }
+    }
+}
 
 fn blank(present: &[bool]) -> SubspaceOutcome {
     SubspaceOutcome {
@@ -50,7 +94,11 @@ impl Encode for HeightOutcome {
             (HARDENED, &self.guard, &first.watch).encode(encoder)?;
         }
         if let Some(sparse) = sparse {
-            (SPARSE, sparse).encode(encoder)?;
+            (SPARSE, Sparse20(sparse)).encode(encoder)?;
+        }
+        if let Some(attendance) = &self.attendance {
+            (REFERENCES, attendance).encode(encoder)?;
+            sparse.map_or(Ok(()), |own| (own.references, &own.habits).encode(encoder))?;
         }
         (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
     }
@@ -74,7 +122,15 @@ impl<Context> Decode<Context> for HeightOutcome {
             (guard, first.watch, next) = Decode::decode(decoder)?;
         }
         if next == SPARSE {
-            (sparse, next) = (Some(Decode::decode(decoder)?), Decode::decode(decoder)?);
+            let Sparse20(own) = Decode::decode(decoder)?;
+            (sparse, next) = (Some(own), Decode::decode(decoder)?);
+        }
+        let attendance = (next == REFERENCES).then(|| Decode::decode(decoder)).transpose()?;
+        if attendance.is_some() {
+            if let Some(SparseOutcome { references, habits, .. }) = &mut sparse {
+                (*references, *habits) = Decode::decode(decoder)?;
+            }
+            next = Decode::decode(decoder)?;
         }
         first.lengths.squares = next;
         (first.audits, distrusted, first.reputation) = Decode::decode(decoder)?;
@@ -91,6 +147,7 @@ impl<Context> Decode<Context> for HeightOutcome {
             stopping,
             guard,
             distrusted,
+            attendance,
             method,
         })
     }
@@ -118,6 +175,7 @@ mod tests {
             stopping: None,
             guard: None,
             distrusted: vec![Origin(1)],
+            attendance: None,
             method: MethodOutcome::Subspace(own),
         }
     }

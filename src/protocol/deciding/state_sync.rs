@@ -228,7 +228,9 @@ impl StateSync {
         let (mut has_more, mut checked) = (false, Ok(()));
         for header in headers {
             let next = route.trust.height().0;
-            if header.height < next || header.height >= rules.manifest.heights() {
+            let is_late =
+                !rules.manifest.has_references() && header.height >= rules.manifest.heights();
+            if header.height < next || header.height == u64::MAX || is_late {
                 continue;
             }
             match route.trust.follow(

@@ -19,10 +19,11 @@ pub(in crate::protocol) struct Watched {
 
 impl RunState {
     /// Follows the agreed report of the next height. Its rounds had `steps` local steps, and later ones have `steps_next`. Rollbacks
-    /// lower the learning rate down to `learning_rate_min`.
+    /// lower the learning rate down to `learning_rate_min`. The run has at most `heights_max` heights.
     pub(in crate::protocol) fn watch_loss(
         &self,
         manifest: &Manifest,
+        heights_max: u64,
         report: Report,
         (steps, steps_next): (u16, u16),
         learning_rate_min: f64,
@@ -47,7 +48,14 @@ impl RunState {
         };
         let highest = |guard: &Guard| guard.step_max().max(LEARNING_RATE_MIN);
         Watched {
-            stopping: before.next(manifest, height, Report { loss, ..report }, steps, steps_next),
+            stopping: before.next(
+                manifest,
+                heights_max,
+                height,
+                Report { loss, ..report },
+                steps,
+                steps_next,
+            ),
             learning_rate_max: guard.as_ref().map_or(LEARNING_RATE_MAX, highest),
             guard,
             rollback,

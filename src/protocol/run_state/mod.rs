@@ -7,8 +7,10 @@
 //! ```
 //!
 //! A [`RunState`] never changes. Each rule has a file: `settings` says what applies at a height, `loss` when the run rolls back or
-//! ends, and `membership` who joins and who votes. The training method concludes what a height's records mean.
+//! ends, `membership` who joins and who votes, and `duty` who counts for the tolerance. The training method concludes what a height's
+//! records mean.
 
+mod duty;
 mod loss;
 mod membership;
 mod settings;

@@ -53,7 +53,7 @@ impl Snapshot {
     pub(in crate::protocol) fn check(&self, rules: &Rules) -> Result<(), &'static str> {
         let (state, base) = (&self.state, self.state.certified);
         let first = base.saturating_sub(self.heights.len() as u64);
-        if base == 0 || base > rules.manifest.heights() {
+        if base == 0 || base > state.heights_max(&rules.manifest) {
             return Err("it is of no height of the run");
         }
         if state.chains.len() != self.heights.len() + 1

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::released::{JSON_LEN_MAX, LOCAL_STEPS_VERSION, VERSIONS};
+use super::released::{HARDENED_VERSION, JSON_LEN_MAX, LOCAL_STEPS_VERSION, VERSIONS};
 use super::{
     Admission, DataMode, Founders, HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, MODEL_LEN_MAX, Manifest,
     MethodKind, OLDEST_VERSION, PROTOCOL_VERSION, SEGMENT_LEN_MAX, SLOTS_MAX, Subspace, is_default,
@@ -57,9 +57,9 @@ impl Manifest {
             "must be at least {LOCAL_STEPS_VERSION} for validation_rows and time_limit_ms"
         );
         require!(
-            !is_older || is_default(&(self.method, self.guard, self.baseline)),
+            self.is_hardened() || is_default(&(self.method, self.guard, self.baseline)),
             "version",
-            "must be {PROTOCOL_VERSION} for method, guard and baseline"
+            "must be at least {HARDENED_VERSION} for method, guard and baseline"
         );
         require!(
             self.baseline.is_none_or(|baseline| baseline.is_valid()),
@@ -118,7 +118,7 @@ impl Manifest {
         require!(
             !self.has_own_rows() || (self.is_hardened() && self.data_mode == DataMode::Private),
             "shards",
-            "is own, which needs version {PROTOCOL_VERSION} and private data"
+            "is own, which needs at least version {HARDENED_VERSION}, and private data"
         );
         require!(
             !self.has_own_rows() || self.guard || self.validation_rows == 0,

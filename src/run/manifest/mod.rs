@@ -8,7 +8,7 @@ mod released;
 mod subspace;
 
 pub use check::ManifestError;
-pub use released::OLDEST_VERSION;
+pub use released::{HARDENED_VERSION, OLDEST_VERSION};
 pub use subspace::{LOCAL_STEPS_MAX, LocalSteps, PROBES, SLOTS_MAX, Subspace};
 
 use bincode::{Decode, Encode};
@@ -24,9 +24,9 @@ use crate::run::{guard, stopping};
 use crate::sparse::plan::Planner;
 use crate::sparse::settings::Sparse;
 
-/// The version of protocol and manifest. In its runs, diverging updates are rolled back ([`crate::run::guard`]), aggregation rules
-/// compare members in all their slots ([`crate::subspace::round`]), and audits return to doubtful members ([`crate::subspace::audit`]).
-pub const PROTOCOL_VERSION: u16 = 20;
+/// The version of protocol and manifest. In its runs, the bounds against liars do not depend on who is present
+/// ([`crate::run::attendance`]).
+pub const PROTOCOL_VERSION: u16 = 21;
 
 /// The longest name of a model, in bytes. There is room for a template and the words of labels.
 pub const MODEL_LEN_MAX: usize = 2048;

@@ -1,4 +1,4 @@
-//! What the released protocols 15 and 19 need: their bytes, and the rules in which they differ. New settings do not touch this file.
+//! What the released protocols 15, 19 and 20 need: their bytes, and the rules in which they differ. New settings do not touch this file.
 //!
 //! A manifest of a later protocol is its derived JSON. It travels in the `scales` of a manifest in the released layout, the *envelope*.
 //! So released programs can decode it, list the run, and say that they need an update.
@@ -20,10 +20,15 @@ pub const OLDEST_VERSION: u16 = 15;
 /// come early ([`crate::run::stopping`]), and members that left make room ([`crate::consensus::roster`]).
 pub(super) const LOCAL_STEPS_VERSION: u16 = 19;
 
-/// The versions whose runs go on. The others were never released.
-pub(super) const VERSIONS: [u16; 3] = [OLDEST_VERSION, LOCAL_STEPS_VERSION, PROTOCOL_VERSION];
+/// The version of release 0.3.0. Diverging updates are rolled back ([`crate::run::guard`]), aggregation rules compare members in all
+/// their slots ([`crate::subspace::round`]), and audits return to doubtful members ([`crate::subspace::audit`]).
+pub const HARDENED_VERSION: u16 = 20;
 
-/// Before [`PROTOCOL_VERSION`]: number of slots with which all assignments begin, if an aggregation rule compares members that would
+/// The versions whose runs go on. The others were never released.
+pub(super) const VERSIONS: [u16; 4] =
+    [OLDEST_VERSION, LOCAL_STEPS_VERSION, HARDENED_VERSION, PROTOCOL_VERSION];
+
+/// Before [`HARDENED_VERSION`]: number of slots with which all assignments begin, if an aggregation rule compares members that would
 /// otherwise share none.
 const COMMON_SLOTS: u32 = 128;
 
@@ -132,10 +137,15 @@ impl Manifest {
         self.version > OLDEST_VERSION
     }
 
-    /// Whether the run has the defenses of [`PROTOCOL_VERSION`]: no record stands for more than was measured, members without
+    /// Whether the run has the defenses of [`HARDENED_VERSION`]: no record stands for more than was measured, members without
     /// weight influence nothing, and audits return to doubtful members.
     pub fn is_hardened(&self) -> bool {
         self.version > LOCAL_STEPS_VERSION
+    }
+
+    /// Whether a round counts only if it has references ([`crate::run::attendance`]). A run that takes the plain mean needs none.
+    pub fn has_references(&self) -> bool {
+        self.version > HARDENED_VERSION && self.sparse.as_ref().is_some_and(|sparse| sparse.monna)
     }
 
     /// The aggregation rule, as this version has it.

@@ -2,8 +2,10 @@
 //!
 //! A seed draws a table and a network (`case`), which trains with the daemon's defaults. The same model is then trained in one
 //! place (`reference`), and both are evaluated on fresh rows. A *point* is a hundredth of accuracy or of R².
+//! With `--scripts`, a seed draws an `evening` of friends instead.
 
 mod case;
+mod evening;
 mod reference;
 mod table;
 
@@ -16,6 +18,7 @@ use rumormill::base::sample::KeyedRng;
 use crate::scenario::file::name_of;
 use crate::support::program::sibling_program;
 use case::Case;
+use evening::{Evening, Variation};
 
 /// No run may end more than this number of points below its reference.
 const WORST_POINTS: f64 = 5.0;
@@ -42,6 +45,11 @@ pub struct LearnArgs {
     /// Switch the divergence guard off, to see what it brings.
     #[arg(long, conflicts_with = "sockets")]
     no_guard: bool,
+    /// Simulate members with scripts, who pause, sleep, err or lie. No run may end 2 points below the same one with the bad members silent.
+    #[arg(long, conflicts_with_all = ["sockets", "no_guard", "flags"])]
+    scripts: bool,
+    #[command(flatten)]
+    variation: Variation,
     /// CSV file for all runs.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -57,6 +65,8 @@ struct Row {
     line: String,
     /// Points below the reference.
     below: f64,
+    /// Whether bad members were outvoted in every round.
+    is_bounded: bool,
 }
 
 fn chance(rng: &mut KeyedRng, probability: f64) -> bool {
@@ -78,7 +88,8 @@ impl LearnArgs {
             true => (self.from..self.from.saturating_add(self.seeds)).collect(),
             false => self.only.clone(),
         };
-        eprintln!("{HEADER}");
+        let header = if self.scripts { evening::HEADER } else { HEADER };
+        eprintln!("{header}");
         let row = |seed: &u64| {
             let row =
                 self.row(*seed, program.as_deref()).with_context(|| format!("seed {seed}"))?;
@@ -87,16 +98,29 @@ impl LearnArgs {
         };
         let rows: Vec<Row> = seeds.par_iter().with_max_len(1).map(row).collect::<Result<_>>()?;
         if let Some(path) = &self.out {
-            let text = rows.iter().fold(format!("{HEADER}\n"), |text, row| text + &row.line + "\n");
+            let text = rows.iter().fold(format!("{header}\n"), |text, row| text + &row.line + "\n");
             std::fs::write(path, text)
                 .with_context(|| format!("cannot write {}", path.display()))?;
         }
         let below: Vec<f64> = rows.iter().map(|row| row.below).collect();
         print!("{}", distribution(&below));
+        if self.scripts {
+            let unbounded = rows.iter().filter(|row| !row.is_bounded).count();
+            println!(
+                "the mean is {:.2} points below",
+                below.iter().sum::<f64>() / below.len() as f64
+            );
+            println!("{unbounded} runs have rounds in which bad members were not outvoted");
+            return Ok(unbounded == 0 && below.iter().all(|below| *below <= USUAL_POINTS));
+        }
         Ok(is_good(&below))
     }
 
     fn row(&self, seed: u64, program: Option<&std::path::Path>) -> Result<Row> {
+        if self.scripts {
+            let (line, ended, below) = Evening::draw(seed, &self.variation).compare()?;
+            return Ok(Row { line, below, is_bounded: ended.unbounded_rounds == 0 });
+        }
         let case = Case::draw(seed, &self.flags)?;
         let mut run = case.prepare()?;
         run.manifest.guard &= !self.no_guard;
@@ -124,7 +148,7 @@ impl LearnArgs {
             ended.has_failed.to_string(),
             format!("{:.4},{reference:.4},{below:.2}", ended.score),
         ];
-        Ok(Row { line: cells.join(","), below })
+        Ok(Row { line: cells.join(","), below, is_bounded: true })
     }
 }
 

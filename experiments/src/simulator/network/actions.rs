@@ -24,6 +24,13 @@ pub enum Action {
     },
     /// A crashed or absent node starts.
     Start(usize),
+    /// A node's training stands still, as during an evaluation. It still votes.
+    Pause {
+        /// The node.
+        node: usize,
+        /// For how long.
+        length: Time,
+    },
     /// A node stops measuring.
     StopMeasuring(usize),
     /// A node's folder is copied to another machine.
@@ -72,6 +79,7 @@ impl<T: Trainer> Simulation<T> {
                 }
             }
             Action::Start(node) => self.start(node),
+            Action::Pause { node, length } => self.nodes[node].paused_until = self.now + length,
             Action::StopMeasuring(node) => self.handle(node, Input::StopMeasuring),
             Action::Copy(node) => self.nodes[node].copied_log = self.nodes[node].log.clone(),
             Action::UseCopy(node) => {

@@ -9,7 +9,7 @@ use libp2p::Multiaddr;
 use rumormill::base::id::RunId;
 use rumormill::base::keys::Keys;
 use rumormill::consensus::ticket::Terms;
-use rumormill::run::manifest::{Admission, PROTOCOL_VERSION};
+use rumormill::run::manifest::{Admission, HARDENED_VERSION};
 
 use crate::cli::common::directory::directory_or_default;
 use crate::config::run_file::RunFile;
@@ -55,7 +55,7 @@ pub(crate) fn lifetime(text: &str) -> Result<Duration, String> {
 /// The terms of a ticket that is made now, for a run of this version.
 pub(crate) fn terms(uses: u16, lifetime: Option<Duration>, version: u16) -> Result<Terms> {
     refuse_if(
-        lifetime.is_some() && version < PROTOCOL_VERSION,
+        lifetime.is_some() && version < HARDENED_VERSION,
         "--expires: tickets of a run of rumormill 0.2 or older cannot expire; make a new run",
     )?;
     Ok(Terms {

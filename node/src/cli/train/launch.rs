@@ -361,6 +361,7 @@ fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
     let status = &outcome.status_report.status;
     let line = NodeSummary { index: args.index, ..outcome.status_report.line.clone() };
     let measure = Measure::new(model);
+    line.findings.iter().for_each(|finding| eprintln!("warning: {}", finding.text));
     if args.json {
         crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;
     } else if let Some(steps) = status.steps {

@@ -13,14 +13,11 @@ use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, LoopReport, Trained};
 use rumormill::sparse::member::{Member, OpenRound};
-use rumormill::sparse::own_loop::Unfit;
+use rumormill::sparse::own_loop::{self, Unfit};
 use tracing::warn;
 
 use crate::script::Session;
 use crate::script::message::{Order, Said, Steps};
-
-/// A script is behind if it has taken less than this part of the run's steps.
-const BEHIND: f64 = 0.9;
 
 /// What happens to a member with a script.
 pub(crate) enum ScriptEvent {
@@ -175,8 +172,7 @@ impl ScriptLearner {
             self.phase = Phase::Leaving;
         }
         self.steps += u64::from(steps);
-        let is_behind =
-            (self.steps as f64) < BEHIND * (open.job.plan.first_step + u64::from(steps)) as f64;
+        let is_behind = own_loop::is_behind(self.steps, &open.job, steps);
         let closed = self.session.file_at(0).and_then(|mut file| {
             self.member.read_round(&self.agreed, open, steps, is_behind, |piece| {
                 file.read_exact(bytemuck::cast_slice_mut(piece))

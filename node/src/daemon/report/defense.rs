@@ -40,7 +40,8 @@ impl Defense {
     /// That of a node's run.
     pub(crate) fn of(protocol: &Protocol) -> Defense {
         let (manifest, state) = (protocol.manifest(), protocol.state());
-        Defense::new(manifest, state.voters().voting().len(), state.active(manifest).len())
+        let working = state.on_duty(manifest).unwrap_or_else(|| state.active(manifest));
+        Defense::new(manifest, state.voters().voting().len(), working.len())
     }
 }
 

@@ -16,6 +16,14 @@ impl Reports {
         match event {
             Event::Started { members } => {
                 info!(members, "the run has started");
+                let manifest = protocol.manifest();
+                if manifest.sparse.as_ref().is_some_and(|own| own.monna) && !manifest.has_references() {
+                    self.tell_once(
+                        "this run has the rules of release 0.3.0: while the others pause, one member can spoil the model, and two or \
+                         three members are not protected from each other's mistakes. A new run has no such hole, and `rumormill \
+                         continue` makes one from this run's model",
+                    );
+                }
             }
             Event::Joined { height } => {
                 info!(height = height.0, "this node is a member");
@@ -28,6 +36,10 @@ impl Reports {
                     );
                 }
                 self.weigh(protocol, *round);
+                let news = protocol.manifest().has_references().then(|| self.told.news(protocol));
+                for (text, is_warning) in news.unwrap_or_default() {
+                    if is_warning { self.tell_once(&text) } else { info!("{text}") }
+                }
                 if self.weighed == PRICED_ROUND {
                     round_cost(protocol).iter().for_each(|cost| info!("{cost}"));
                 }
@@ -70,6 +82,7 @@ impl Reports {
                     from.0, score.auditors, score.correlation
                 ));
             }
+            Event::Suspected { .. } if protocol.manifest().has_references() => {}
             Event::Suspected { origins, from } => {
                 let names = origins.iter().map(name_of).collect::<Vec<String>>().join(", ");
                 let names = if names.is_empty() { "none".into() } else { names };

@@ -6,6 +6,7 @@ pub mod control;
 pub(crate) mod curve;
 pub mod defense;
 mod events;
+pub mod findings;
 pub mod history;
 pub mod metrics;
 pub mod page;

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tracing::info;
 
 use crate::daemon::report::api::ProgressUpdate;
+use crate::daemon::report::findings::Told;
 use crate::daemon::report::history::History;
 use crate::daemon::report::speed::Speed;
 use crate::daemon::sync::DiskResult;
@@ -26,6 +27,8 @@ pub(crate) struct Reports {
     pub(crate) speed: Speed,
     /// Members that contradicted themselves, as the user was told.
     pub(super) convicted: BTreeSet<NodeId>,
+    /// What the user was told about members that are left out.
+    pub(super) told: Told,
     pub(super) progress: watch::Sender<ProgressUpdate>,
     pub(super) progressed: Instant,
     /// When a round was closed last.
@@ -55,6 +58,7 @@ impl Reports {
             history,
             speed: Speed::new(gradient_s),
             convicted: BTreeSet::new(),
+            told: Told::default(),
             progress,
             progressed: Instant::now(),
             moved: Instant::now(),

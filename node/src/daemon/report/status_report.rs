@@ -116,6 +116,7 @@ impl Inspector<'_> {
             weights: mean(&self.reports.weights),
             trust: mean(&self.reports.trust),
             excluded: excluded.collect(),
+            findings: super::findings::lines(self.protocol),
             audit_scores: self.protocol.audit_scores(),
             probes,
             gradient: Some(self.compute.gradient),

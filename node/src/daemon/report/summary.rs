@@ -6,6 +6,7 @@ use rumormill::run::failure::Failure;
 use rumormill::subspace::projected_gradient::Gradient;
 use serde::{Deserialize, Serialize};
 
+use crate::daemon::report::findings::FindingLine;
 use crate::storage::identity::name_of;
 
 /// The result of one node.
@@ -30,6 +31,9 @@ pub struct NodeSummary {
     /// Roster positions of the excluded nodes, with the first round in which their records did not count.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub excluded: Vec<(usize, u64)>,
+    /// The members whose records were often left out, or did not fit.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<FindingLine>,
     /// Final audit score of every node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub audit_scores: Vec<Option<f64>>,

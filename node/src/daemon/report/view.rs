@@ -110,7 +110,7 @@ pub enum MemberState {
     Working,
     /// It has sent no records for a while.
     Away,
-    /// Audits cast doubt on it, so its records have no weight for now.
+    /// Audits or its records cast doubt on it, so these have no weight for now.
     Suspected,
     /// Its records no longer count.
     Excluded,
@@ -151,16 +151,17 @@ impl Inspector<'_> {
 
         let active = self.protocol.state().active(self.protocol.manifest());
         let members = members.iter().zip(&places).map(|(line, origin)| {
+            let finding = super::findings::short(self.protocol.state().standing(*origin));
             let (state, why) = match (line.excluded_from_round, line.cause) {
                 (Some(round), Some(cause)) => {
                     (MemberState::Excluded, Some(format!("from round {round} on, by {cause}")))
                 }
                 _ if line.suspected && manifest.sparse.is_some() => {
-                    (MemberState::Suspected, Some("left out by MoNNA".into()))
+                    (MemberState::Suspected, finding.or(Some("left out by MoNNA".into())))
                 }
                 _ if line.suspected => (MemberState::Suspected, Some("after audits".into())),
                 _ if !active.contains(origin) => (MemberState::Away, None),
-                _ => (MemberState::Working, None),
+                _ => (MemberState::Working, finding),
             };
             MemberView { node: line.node.clone(), is_here: line.node == status.node, state, why }
         });

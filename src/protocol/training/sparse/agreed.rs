@@ -10,6 +10,7 @@ use crate::consensus::ledger::{Ledger, SegmentLimits};
 use crate::protocol::agreed::{HeightSettings, MethodOutcome, MethodSettings};
 use crate::protocol::rules::{LINK_BYTES_PER_S, MethodRules, Rules, Shape};
 use crate::protocol::run_state::RunState;
+use crate::run::attendance::{Attendance, Duty};
 use crate::run::guard;
 use crate::run::manifest::Manifest;
 use crate::sparse::monna::COMPARED_MIN;
@@ -38,7 +39,8 @@ impl MethodRules for SparseRules {
         }
     }
 
-    /// If there are too many members, a seeded draw chooses the senders. Active members come first.
+    /// If there are too many members, a seeded draw chooses the senders. Active members come first. If too few have sent, the voters
+    /// come before all, because a round needs their records then.
     fn settings(
         &self,
         manifest: &Manifest,
@@ -52,7 +54,13 @@ impl MethodRules for SparseRules {
         let mut senders: Vec<Origin> = (0..members).map(Origin).collect();
         KeyedRng::new("rumormill v20 senders", &manifest.draws(), &[&height.to_le_bytes()])
             .shuffle(&mut senders);
-        senders.sort_by_key(|origin| active.binary_search(origin).is_err());
+        let attendance = state.before_last(height).and_then(|before| before.attendance.as_ref());
+        let standings =
+            attendance.filter(|known| known.is_thin).map_or(&[][..], |known| &known.members);
+        let is_needed = |origin: &Origin| {
+            standings.get(origin.index()).is_some_and(|own| own.votes && own.worked_at.is_some())
+        };
+        senders.sort_by_key(|origin| (!is_needed(origin), active.binary_search(origin).is_err()));
         senders.truncate(SENDERS_MAX);
         senders.sort_unstable();
         let record_len = agreed.sparse.record_len(plan.group_log2) as u32;
@@ -129,6 +137,30 @@ impl<'a> Agreed<'a> {
         let founders = self.state.roster().len_at(Height(0)).min(SENDERS_MAX);
         let first = || self.planner.first(height.min(1), founders);
         self.state.before_last(height).map_or_else(first, |outcome| outcome.sparse().next)
+    }
+
+    /// The steps that have counted in all certified rounds.
+    pub(super) fn steps_done(&self) -> u64 {
+        self.state.last_plan().map_or(0, |last| last.first_step + u64::from(last.steps))
+    }
+
+    /// Whether members train in a round. They do not if it is undone by a rollback, or if its plan has no steps.
+    pub(super) fn has_steps(&self, settings: &HeightSettings) -> bool {
+        settings.sparse().plan.steps > 0
+            && self.state.guard().is_none_or(|guard| guard.undoing(settings.height).is_none())
+    }
+
+    /// Who is on duty in the lowest open round, given the `steps` of those whose commitments are there.
+    pub(super) fn roll(
+        &self,
+        settings: &HeightSettings,
+        steps: impl Fn(Origin) -> Option<u16>,
+    ) -> (Attendance, Duty) {
+        let has_steps = self.has_steps(settings);
+        let trains = |origin| steps(origin).filter(|_| has_steps).map(|steps| steps > 0);
+        let attendance = self.state.attendance_now(self.manifest, trains);
+        let duty = self.state.duty(self.manifest, &attendance);
+        (attendance, duty)
     }
 
     /// Whether a member has sent a commitment in one of the last heights, and is not excluded.

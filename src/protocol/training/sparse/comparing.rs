@@ -5,7 +5,7 @@ use crate::consensus::blob::BlobId;
 use crate::protocol::Output;
 use crate::protocol::method::Context;
 use crate::sparse::codec::Codec;
-use crate::sparse::gram::{Comparison, Gram};
+use crate::sparse::gram::{Comparison, Gram, Products};
 
 use super::agreed::Agreed;
 
@@ -41,11 +41,11 @@ impl Comparing {
     }
 
     /// The Gram matrix of some records of the decided round.
-    pub(super) fn gram(&self, node: Context<'_>, ids: &[BlobId]) -> Vec<Vec<f64>> {
+    pub(super) fn gram(&self, node: Context<'_>, ids: &[BlobId]) -> Products {
         self.find(ids).or_else(|| comparison(node, ids).run().of(ids)).expect("all were compared")
     }
 
-    fn find(&self, ids: &[BlobId]) -> Option<Vec<Vec<f64>>> {
+    fn find(&self, ids: &[BlobId]) -> Option<Products> {
         self.known.as_ref()?.of(ids)
     }
 }
@@ -58,5 +58,7 @@ fn comparison(Context { run, deciding, .. }: Context<'_>, ids: &[BlobId]) -> Com
     Comparison {
         codec: Codec::new(&agreed.sparse.tensors, group_log2, &draws, Round(height)),
         records: ids.iter().map(record).collect(),
+        buffers: agreed.sparse.buffers as usize,
+        buffer_octaves: agreed.sparse.fit.buffer_octaves,
     }
 }

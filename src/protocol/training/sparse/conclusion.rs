@@ -2,29 +2,44 @@
 
 use super::Commitment;
 use super::agreed::{Agreed, SparseRules};
-use crate::base::codec;
 use crate::base::id::Origin;
 use crate::consensus::blob::BlobId;
 use crate::consensus::ledger::Ledger;
 use crate::protocol::agreed::{Conclusion, HeightOutcome, HeightSettings, MethodOutcome};
 use crate::protocol::rules::{MethodRules, Rules};
 use crate::protocol::run_state::{RunState, Watched};
+use crate::run::attendance::Attendance;
 use crate::run::guard;
 use crate::run::stopping::Report;
+use crate::sparse::gram::Products;
 use crate::sparse::monna::{Ratings, Sender, independent, weigh};
 use crate::sparse::outcome::SparseOutcome;
-use crate::sparse::plan::Timing;
-use crate::sparse::update::{SENDERS_MAX, gain};
+use crate::sparse::plan::{Plan, Timing};
+use crate::sparse::update::{SENDERS_MAX, Weight, gain};
 
 /// A decided round.
 pub(super) struct Decided<'a> {
-    rules: &'a Rules,
-    agreed: Agreed<'a>,
-    settings: &'a HeightSettings,
+    pub(super) agreed: Agreed<'a>,
+    pub(super) settings: &'a HeightSettings,
     /// By origin, without those of excluded members.
     commitments: Vec<Option<Commitment>>,
     /// The records that these name.
-    records: Vec<(Origin, BlobId)>,
+    pub(super) records: Vec<(Origin, BlobId)>,
+    /// The senders of the round before, whose records the commitments rate.
+    rated: Vec<Origin>,
+}
+
+/// What the records of a round are worth.
+pub(super) struct Weighed {
+    /// Its plan of the round after next is still to be made.
+    pub(super) outcome: SparseOutcome,
+    pub(super) left_out: Vec<Origin>,
+    /// The members whose times and losses count, and how many of them may lie.
+    pub(super) heard: Vec<Origin>,
+    pub(super) faulty: usize,
+    pub(super) attendance: Option<Attendance>,
+    /// Whether the round does not count.
+    pub(super) is_void: bool,
 }
 
 impl<'a> Decided<'a> {
@@ -40,47 +55,56 @@ impl<'a> Decided<'a> {
         let commitments = (0..settings.roster_len as u16).map(Origin).map(commitment).collect();
         let mut records = SparseRules.blobs(settings, ledger);
         records.retain(|(origin, _)| counts(origin));
+        let before = settings.height.checked_sub(1).and_then(|last| state.settings(rules, last));
+        let rated = before.map(|before| before.sparse().senders.clone()).unwrap_or_default();
         Decided {
-            rules,
             agreed: Agreed::new(&rules.manifest, state),
             settings,
             commitments,
             records,
+            rated,
         }
     }
 
-    /// The records whose Gram matrix [`Decided::conclude`] needs.
+    /// The records whose products [`Decided::conclude`] needs.
     pub(super) fn ids(&self) -> Vec<BlobId> {
         self.records.iter().map(|(_, id)| *id).collect()
     }
 
     /// What the round means for later ones.
-    pub(super) fn conclude(&self, gram: &[Vec<f64>]) -> Conclusion {
+    pub(super) fn conclude(&self, products: &Products) -> Conclusion {
         let Agreed { manifest, sparse, planner, state } = self.agreed;
-        let height = self.settings.height;
-        let (mut own, left_out) = self.weigh(gram);
-        let origins = || (0..self.settings.roster_len as u16).map(Origin);
-        let heard = origins().zip(&self.commitments).filter(|(from, _)| !left_out.contains(from));
+        let (height, planned) = (self.settings.height, self.settings.sparse().plan);
+        let Weighed { outcome: mut own, left_out, heard, faulty, mut attendance, is_void } =
+            match manifest.has_references() {
+                true => self.weigh_by_references(products),
+                false => self.weigh_as_they_come(products),
+            };
+        let heard = heard.into_iter().filter_map(|origin| self.commitment(origin));
         let (timings, reports): (Vec<Timing>, Vec<Report>) =
-            heard.filter_map(|(_, sent)| sent.map(|sent| (sent.timing, sent.report))).unzip();
-        let recent = origins().filter(|origin| self.agreed.was_seen(*origin)).count();
-        let faulty =
-            manifest.faulty_of(recent.max(reports.len())).min(reports.len().saturating_sub(1) / 2);
-        let before = self.agreed.plan(height + 1);
+            heard.map(|sent| (sent.timing, sent.report)).unzip();
+        let mut before = self.agreed.plan(height + 1);
+        let mut added = 0;
+        if let Some(attendance) = &mut attendance {
+            before.first_step = own.plan.first_step + u64::from(own.plan.steps);
+            added = u64::from(own.plan.steps < sparse.local_steps) + u64::from(is_void);
+            attendance.added_heights += added;
+        }
         let senders = self.commitments.iter().flatten().count().min(SENDERS_MAX);
         let next = planner.next(&before, before.timing.next(&timings, faulty), senders);
         let learning_rate = state.learning_rate(manifest, 0);
         let Watched { stopping, guard, learning_rate_max, .. } = state.watch_loss(
             manifest,
+            state.heights_max(manifest) + added,
             state.agreed_report(manifest, &reports, faulty),
-            (own.plan.duration(sparse, next.timing), next.duration(sparse, next.timing)),
+            (planned.duration(sparse, next.timing), next.duration(sparse, next.timing)),
             guard::least_step(learning_rate, false),
         );
+        let stopping = if is_void { state.stopping(manifest).postponed(height) } else { stopping };
         let rounds_left = (sparse.steps - next.first_step).div_ceil(next.steps.max(1).into());
         let stopping = stopping.at_most(height + 2 + rounds_left);
         let rounds = stopping.heights().saturating_sub(height + 2);
         own.next = planner.ending(next, rounds, stopping.is_flat());
-        let update = codec::encode(&own);
         let outcome = HeightOutcome {
             height,
             present: self.commitments.iter().map(Option::is_some).collect(),
@@ -88,51 +112,105 @@ impl<'a> Decided<'a> {
             stopping: Some(stopping),
             guard,
             distrusted: left_out,
+            attendance,
             method: MethodOutcome::Sparse(own),
         };
-        Conclusion { outcome, update, verdicts: Vec::new() }
+        Conclusion { update: outcome.sparse_bytes(), outcome, verdicts: Vec::new() }
     }
 
-    /// Lets MoNNA weigh the records. Also returns the members that it leaves out.
-    fn weigh(&self, gram: &[Vec<f64>]) -> (SparseOutcome, Vec<Origin>) {
-        let Agreed { manifest, sparse, state, .. } = self.agreed;
-        let (round, records) = (self.settings.sparse(), &self.records);
-        let mut trust = state.last().map_or(Vec::new(), |last| last.sparse().trust.clone());
+    pub(super) fn commitment(&self, origin: Origin) -> Option<&Commitment> {
+        self.commitments.get(origin.index())?.as_ref()
+    }
+
+    /// The place of a member's record among [`Decided::records`].
+    pub(super) fn place(&self, origin: Origin) -> Option<usize> {
+        self.records.iter().position(|(sender, _)| *sender == origin)
+    }
+
+    /// The place of a member in the ratings.
+    pub(super) fn rated_place(&self, origin: Origin) -> Option<usize> {
+        self.rated.binary_search(&origin).ok()
+    }
+
+    /// The outcome if no record counts.
+    pub(super) fn unchanged(&self, plan: Plan) -> SparseOutcome {
+        let last = self.agreed.state.last().map(HeightOutcome::sparse);
+        let (mut trust, habits) =
+            last.map(|last| (last.trust.clone(), last.habits.clone())).unwrap_or_default();
         trust.resize(trust.len().max(self.settings.roster_len), None);
-        let is_absent = |origin: &&Origin| {
-            records.iter().all(|(sender, _)| sender != *origin) && self.agreed.was_seen(**origin)
-        };
-        let absent: Vec<Option<f32>> =
-            round.senders.iter().filter(is_absent).map(|origin| trust[origin.index()]).collect();
+        let (counted, norms) = Default::default();
+        SparseOutcome {
+            plan,
+            next: plan,
+            counted,
+            norms,
+            gain: 1.0,
+            is_robust: false,
+            trust,
+            references: 0,
+            habits,
+        }
+    }
+
+    /// What MoNNA needs to know of a member with a record. `faulty` of the others' ratings may be false.
+    pub(super) fn sender(&self, origin: Origin, trust: &[Option<f32>], faulty: usize) -> Sender {
+        let others = (0..).map(Origin).zip(&self.commitments).filter(|(by, _)| *by != origin);
+        let ratings = others.filter_map(|(_, sent)| Some(sent.as_ref()?.ratings));
+        Sender {
+            steps: self.commitment(origin).map_or(0, |commitment| commitment.steps),
+            trust: trust[origin.index()],
+            rating: self
+                .rated_place(origin)
+                .and_then(|place| Ratings::median(ratings, place, faulty)),
+        }
+    }
+
+    /// Puts the records at these places into an outcome. The products and the weights are theirs.
+    pub(super) fn count(
+        &self,
+        outcome: &mut SparseOutcome,
+        places: &[usize],
+        products: &Products,
+        weights: &[Option<Weight>],
+    ) {
+        let worth = independent(&products.all, weights);
+        outcome.gain = gain(&self.agreed.sparse.fit, outcome.plan.group_log2, worth);
+        for (index, (place, weight)) in places.iter().zip(weights).enumerate() {
+            let (origin, id) = self.records[*place];
+            outcome.counted.extend(weight.map(|weight| (origin, id, weight)));
+            outcome.norms.extend(weight.map(|_| products.norm(index) as f32));
+        }
+    }
+
+    /// Weighs the records in a run without references: one that takes the plain mean, or one of protocol 20. Its medians are those of
+    /// whoever has sent, and the tolerance follows from the members that were seen lately.
+    fn weigh_as_they_come(&self, products: &Products) -> Weighed {
+        let Agreed { manifest, sparse, .. } = self.agreed;
+        let (round, records) = (self.settings.sparse(), &self.records);
+        let mut outcome = self.unchanged(round.plan);
+        let is_absent =
+            |origin: &&Origin| self.place(**origin).is_none() && self.agreed.was_seen(**origin);
+        let absent = round.senders.iter().filter(is_absent);
+        let absent = Vec::from_iter(absent.map(|origin| outcome.trust[origin.index()]));
         let faulty =
             if sparse.monna { manifest.faulty_of(records.len() + absent.len()) } else { 0 };
-        let rated = self.settings.height.checked_sub(1);
-        let rated = rated.and_then(|before| state.settings(self.rules, before));
-        let rating = |origin: Origin| {
-            let place = rated.as_ref()?.sparse().senders.binary_search(&origin).ok()?;
-            let others = (0..).map(Origin).zip(&self.commitments).filter(|(by, _)| *by != origin);
-            Ratings::median(
-                others.filter_map(|(_, sent)| Some(sent.as_ref()?.ratings)),
-                place,
-                faulty,
-            )
-        };
-        let sender = |&(origin, _): &(Origin, BlobId)| Sender {
-            steps: self.commitments[origin.index()].map_or(0, |commitment| commitment.steps),
-            trust: trust[origin.index()],
-            rating: rating(origin),
-        };
-        let senders: Vec<Sender> = records.iter().map(sender).collect();
-        let verdicts = weigh(&sparse.fit, gram, &senders, &absent, faulty);
-        let gain = gain(&sparse.fit, round.plan.group_log2, independent(gram, &verdicts));
-        let (mut counted, mut norms, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
-        for (index, (&(origin, id), verdict)) in records.iter().zip(verdicts).enumerate() {
-            trust[origin.index()] = verdict.trust;
-            counted.extend(verdict.weight.map(|weight| (origin, id, weight)));
-            norms.extend(verdict.weight.map(|_| gram[index][index].sqrt() as f32));
-            left_out.extend(verdict.is_left_out.then_some(origin));
+        let senders =
+            records.iter().map(|(origin, _)| self.sender(*origin, &outcome.trust, faulty));
+        let verdicts = weigh(&sparse.fit, &products.all, &Vec::from_iter(senders), &absent, faulty);
+        let mut left_out = Vec::new();
+        for ((origin, _), verdict) in records.iter().zip(&verdicts) {
+            outcome.trust[origin.index()] = verdict.trust;
+            left_out.extend(verdict.is_left_out.then_some(*origin));
         }
-        let (plan, is_robust) = (round.plan, faulty > 0);
-        (SparseOutcome { plan, next: plan, counted, norms, gain, is_robust, trust }, left_out)
+        let weights = Vec::from_iter(verdicts.iter().map(|verdict| verdict.weight));
+        self.count(&mut outcome, &Vec::from_iter(0..records.len()), products, &weights);
+        (outcome.is_robust, outcome.references) = (faulty > 0, outcome.counted.len() as u8);
+        let origins = || (0..self.settings.roster_len as u16).map(Origin);
+        let is_heard = |from: &Origin| self.commitment(*from).is_some() && !left_out.contains(from);
+        let heard = Vec::from_iter(origins().filter(is_heard));
+        let recent = origins().filter(|origin| self.agreed.was_seen(*origin)).count();
+        let faulty =
+            manifest.faulty_of(recent.max(heard.len())).min(heard.len().saturating_sub(1) / 2);
+        Weighed { outcome, left_out, heard, faulty, attendance: None, is_void: false }
     }
 }

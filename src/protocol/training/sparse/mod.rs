@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! train ─► sign a commitment ─► records travel ─► enough are here ─► the voters decide ─► MoNNA weighs ─► the model moves
-//! `worker`   `commitment`          `blobs`           `waiting`              `comparing`, `conclusion`      `model`
+//! `worker`   `commitment`          `blobs`           `waiting`              `comparing`, `judging`, `conclusion`   `model`
 //! ```
 //!
 //! `agreed` has the rules that follow from the run's state.
@@ -11,6 +11,7 @@ mod agreed;
 mod commitment;
 mod comparing;
 mod conclusion;
+mod judging;
 mod model;
 mod waiting;
 mod worker;

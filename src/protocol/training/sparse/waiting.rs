@@ -3,6 +3,8 @@
 //! It expects those of the members that were in the last round. It ends when all of them are here, or a *grace time* after two
 //! thirds. In a run of four or more, these are two thirds of all recent members, so that a fast liar cannot end rounds alone. A member
 //! that has missed a round must be on time for a while before anybody waits for it again. So one that withholds its record, or sends it slowly, delays the run once.
+//!
+//! A round without references would be void ([`crate::run::attendance`]). So it waits for them, however long members pause.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +14,7 @@ use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::protocol::method::Context;
 use crate::protocol::rules::MethodRules;
+use crate::run::attendance::Finding;
 use crate::run::manifest::Manifest;
 use crate::sparse::monna::COMPARED_MIN;
 
@@ -25,7 +28,7 @@ const OWN_FILES_GRACE_S: f64 = 1.0;
 /// Without two thirds of the records, a round ends when nothing has come for this multiple of its usual time.
 const PATIENCE: f64 = 2.0;
 
-/// Without any record, a round ends after this time. Otherwise, followers would use up a run without training.
+/// A round that cannot count ends after this time. So the run's time goes on, and members that are gone lapse.
 const EMPTY_PATIENCE: Time = Time::from_millis(600_000);
 
 /// After its n-th miss, a member must be on time in 4ⁿ rounds. This is the largest n.
@@ -58,7 +61,7 @@ struct Arrivals {
     recent: usize,
     /// Whether all senders are here for which the round waits.
     has_awaited: bool,
-    /// Whether the round has a record, or needs none.
+    /// Whether the round has enough records to count, or needs none.
     has_work: bool,
     /// Whether a node comes or leaves.
     changes_members: bool,
@@ -192,22 +195,33 @@ impl Waiting {
         let here = senders().filter(is_here).count();
         // A round need not have a record after a rollback, or if a node comes or leaves that may be the only one to train.
         let changes_members = deciding.has_newcomer() || deciding.has_leaving_voter();
-        let is_void = state.guard().is_some_and(|guard| guard.undoing(height).is_some())
-            || round.plan.steps == 0;
+        let agreed = Agreed::new(&run.rules.manifest, state);
+        let steps = |origin: Origin| Some(Commitment::of(ledger, origin)?.steps);
+        let has_record =
+            |origin: Origin| named.iter().any(|(of, _)| *of == origin) && !lacks_blob(origin);
         // Nor if a script has taken its steps, and they led to numbers that cannot be sent.
         let has_tried = |origin: Origin| {
             Commitment::of(ledger, origin).is_some_and(|own| own.steps > 0 && own.root.is_none())
         };
-        let agreed = Agreed::new(&run.rules.manifest, state);
+        let has_records = || match agreed.manifest.has_references() {
+            true => {
+                let finding = |origin| state.standing(origin).ongoing();
+                let may_try = |origin| named.is_empty() || finding(origin) != Some(Finding::Empty);
+                let has_sent =
+                    |origin| has_record(origin) || (has_tried(origin) && may_try(origin));
+                let agree = |a, b| finding(a).or(finding(b)).is_none();
+                agreed.roll(settings, steps).1.references(has_sent, agree).is_some()
+            }
+            false => senders().any(|origin| {
+                has_record(origin) || (agreed.manifest.has_scripts() && has_tried(origin))
+            }),
+        };
         Some(Arrivals {
             here,
             expected: expected.count(),
             recent: senders().filter(|origin| agreed.was_seen(*origin)).count(),
             has_awaited: self.awaited.iter().all(is_here),
-            has_work: is_void
-                || (agreed.manifest.has_scripts() && senders().any(has_tried))
-                || named.iter().any(|(origin, _)| !lacks_blob(*origin))
-                || (changes_members && here > 0),
+            has_work: !agreed.has_steps(settings) || (changes_members && here > 0) || has_records(),
             changes_members,
             is_training,
             is_timed: round.plan.timing.step_s != 0.0,

@@ -13,8 +13,11 @@ use crate::consensus::ledger::{Segment, Tag};
 use crate::protocol::method::Context;
 use crate::protocol::rules::MethodRules;
 use crate::protocol::{Event, GradientClock, Output, Stats};
+use crate::run::attendance::Finding;
 use crate::run::stopping::Report;
+use crate::sparse::direction::{Direction, has_output_bias};
 use crate::sparse::job::{Fate, Job, Trained};
+use crate::sparse::monna::COMPARED_MIN;
 use crate::sparse::plan::{Plan, Timing};
 
 /// A machine whose steps take up to this many times as long as planned still takes all of them.
@@ -172,6 +175,9 @@ impl Worker {
         {
             return Err(Some(match deciding.is_complete(height) {
                 true => format!("height {height} is not certified: {}", deciding.missing(height)),
+                false if run.rules.manifest.has_references() => format!(
+                    "round {height} lacks records of others: it waits for members that pause, unless enough others outvote a faulty one"
+                ),
                 false => format!("round {height} lacks records of others"),
             }));
         }
@@ -180,8 +186,8 @@ impl Worker {
             return Err(Some("the other members are being asked how far the run is".into()));
         }
         self.next_round = height + 1;
-        let is_void = deciding.state().guard().is_some_and(|guard| guard.undoing(height).is_some());
-        if run.follows || is_void || round.plan.steps == 0 {
+        let agreed = Agreed::new(&run.rules.manifest, deciding.state());
+        if run.follows || !agreed.has_steps(settings) {
             self.report(node, None, round_s, now);
             return Ok(true);
         }
@@ -210,7 +216,7 @@ impl Worker {
             rated_group_log2,
             round: Round(height),
             owner: run.me,
-            plan: round.plan,
+            plan: Plan { first_step: agreed.steps_done(), ..round.plan },
             steps: if takes_all { round.plan.steps } else { self.steps(&round.plan) },
             usual_norm: self.usual_norm,
             member: origin.0,
@@ -352,18 +358,21 @@ impl Worker {
         self.exchange = exchange.or(self.exchange);
         let Some(last) = &mut self.last else { return };
         if last.round == height {
-            let is_on_time =
-                deciding.origin(&run.me).is_some_and(|origin| state.was_present(origin));
+            let me = deciding.origin(&run.me);
+            let is_on_time = me.is_some_and(|origin| state.was_present(origin));
             self.spared = if is_on_time {
                 (self.spared - REGAINED).max(0.0)
             } else {
                 1.0 - AFTER_MISS * (1.0 - self.spared)
             };
             let counted = state.last().map_or(&[][..], |last| &last.sparse().counted);
-            if counted.iter().any(|(origin, id, _)| {
-                Some(*id) == last.record && state.roster().id(*origin) == Some(&run.me)
+            let finding = me.and_then(|origin| state.standing(origin).ongoing());
+            if counted.iter().any(|(origin, id, weight)| {
+                Some(*id) == last.record && Some(*origin) == me && weight.counts()
             }) {
                 last.fate = Fate::Counted;
+            } else if matches!(finding, Some(Finding::Long | Finding::Opposed)) {
+                last.fate = Fate::Refused;
             } else if !is_on_time {
                 self.stats.dropped += last.record.map_or(0, |id| id.len.into());
             }
@@ -374,19 +383,28 @@ impl Worker {
     }
 }
 
-/// The others' records of the last certified round, by sender, and their group size. `None` if MoNNA has nothing to do.
+/// The records of the last certified round that this member rates, by sender, and their group size. MoNNA needs ratings of the others'
+/// records. Two or three members also rate their own, until all are accepted.
 fn rated(
     Context { run, deciding, .. }: Context<'_>,
     me: Origin,
 ) -> Option<(Vec<Option<Blob>>, u8)> {
-    let (manifest, height) = (&run.rules.manifest, deciding.certified() - 1);
+    let (manifest, state, height) =
+        (&run.rules.manifest, deciding.state(), deciding.certified() - 1);
     let (settings, ledger) = deciding.settings(height).zip(deciding.ledger(height))?;
     let (round, named) = (settings.sparse(), SparseRules.blobs(settings, ledger));
+    let (sparse, habits) = (Agreed::new(manifest, state).sparse, &state.last()?.sparse().habits);
+    let is_open = |(origin, _): &(Origin, BlobId)| {
+        habits.get(origin.index()).is_some_and(|own| own.direction != Direction::Accepted)
+    };
+    let watches = (2..COMPARED_MIN).contains(&named.len())
+        && has_output_bias(&sparse.tensors)
+        && named.iter().any(is_open);
     let record = |sender: &Origin| {
-        let (_, id) = named.iter().find(|(origin, _)| origin == sender && *origin != me)?;
+        let (_, id) =
+            named.iter().find(|(origin, _)| origin == sender && (watches || *origin != me))?;
         deciding.blobs.get(id).cloned()
     };
-    let has_monna = Agreed::new(manifest, deciding.state()).sparse.monna;
-    (has_monna && manifest.faulty_of(round.senders.len()) > 0)
+    (watches || (sparse.monna && manifest.faulty_of(round.senders.len()) > 0))
         .then(|| (round.senders.iter().map(record).collect(), round.plan.group_log2))
 }

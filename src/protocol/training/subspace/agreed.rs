@@ -170,6 +170,7 @@ pub(super) fn conclude(
     let adjusts = manifest.subspace.step_auto && manifest.has_local_steps();
     let Watched { stopping, guard, rollback, learning_rate_max } = state.watch_loss(
         manifest,
+        state.heights_max(manifest),
         median_report(state, manifest, &reports),
         (pace.usual, pace_next.usual),
         guard::least_step(state.learning_rate(manifest, 0), adjusts),
@@ -199,6 +200,7 @@ pub(super) fn conclude(
         stopping: manifest.may_stop_early().then_some(stopping),
         guard,
         distrusted,
+        attendance: None,
         method: MethodOutcome::Subspace(own),
     };
     Conclusion { outcome, update, verdicts }

@@ -340,7 +340,15 @@ impl Summary {
         let rose = rose.filter(|_| self.failure.is_none());
         let has_rate = args.edge_rate.is_some() || !args.algorithm.is_record_set();
         let slow = self.slow_edges().filter(|_| has_rate);
-        diverged.into_iter().chain(rose).chain(slow).collect()
+        let findings =
+            self.per_node.iter().find(|node| !node.faulty).map_or(&[][..], |node| &node.findings);
+        // Of members that were told to lie, the table says more.
+        let findings = findings.iter().filter_map(|finding| {
+            let node =
+                self.per_node.iter().find(|node| node.peer_id == finding.node && !node.faulty)?;
+            Some(format!("node {}: {}", self.name(node.index), finding.text))
+        });
+        diverged.into_iter().chain(rose).chain(slow).chain(findings).collect()
     }
 
     /// The warning about edges that reached too little of their planned rate, if there are any.

@@ -1,0 +1,234 @@
+//! `learn --scripts`: an evening of friends with scripts, who pause, err or lie. The reference is the same evening with the bad members
+//! silent.
+
+use anyhow::{Result, ensure};
+use clap::ValueEnum;
+use rumormill::base::sample::KeyedRng;
+use rumormill::base::time::Time;
+use rumormill::model::objective::SCRIPT;
+use rumormill::protocol::Config;
+use rumormill::run::manifest::{DataMode, Manifest};
+use rumormill::sparse::fit::Fit;
+use rumormill::sparse::monna::COMPARED_MIN;
+use rumormill::sparse::settings::Sparse;
+
+use crate::scenario::file::name_of;
+use crate::simulator::clusters::{BUFFERS, Clusters};
+use crate::simulator::link::LinkModel;
+use crate::simulator::network::{Action, Simulation, founders};
+use crate::simulator::presence::Presence;
+use crate::simulator::scripts::{Conduct, Defect, Scripts};
+
+const STEPS: u64 = 400;
+
+/// A usual member's step takes twelve of these passes.
+const PASS: Time = Time::from_millis(2);
+const SPAN_S: f64 = 0.024 * STEPS as f64;
+
+/// Model seconds after which an evening has failed.
+const LIMIT_S: f64 = 3_600.0;
+
+/// What differs from the defaults in all evenings.
+#[derive(clap::Args, Clone, Debug)]
+pub(crate) struct Variation {
+    /// With --scripts: this number of members, instead of 2, 3, 4, 7 or 16.
+    #[arg(long, requires = "scripts", value_parser = clap::value_parser!(u8).range(2..=64))]
+    members: Option<u8>,
+    /// With --scripts: this defect of the bad members. With silent, the reference is the first member alone.
+    #[arg(long, requires = "scripts", value_enum)]
+    defect: Option<Defect>,
+    /// With --scripts: this schedule of the honest members.
+    #[arg(long, requires = "scripts", value_enum)]
+    presence: Option<Presence>,
+    /// With --scripts: no member is bad, and all but the first take this many times as long. The reference is the first alone.
+    #[arg(long, requires = "scripts", value_name = "FACTOR", conflicts_with = "defect", value_parser = clap::value_parser!(u16).range(1..))]
+    slow_friends: Option<u16>,
+    /// With --scripts: the rules of protocol 20, whose medians are those of whoever has sent.
+    #[arg(long, requires = "scripts")]
+    no_references: bool,
+    /// With --scripts: other fitted numbers, to switch a bound off, such as: long_norm=1e9,accident_norm=1e9
+    #[arg(long, requires = "scripts", value_parser = |text: &str| toml::from_str::<Fit>(&text.replace(',', "\n")))]
+    fit: Option<Fit>,
+}
+
+pub(super) const HEADER: &str = "seed,members,voters,group,presence,bad,defect,since,pace,claimed_steps,unbounded_rounds,named,honest_named,backdoor,score,reference,points_below";
+
+/// What a seed draws.
+#[derive(Clone)]
+pub(super) struct Evening {
+    seed: u64,
+    manifest: Manifest,
+    presence: Presence,
+    conducts: Vec<Conduct>,
+    /// Whether all members are founders. Otherwise, the first decides alone.
+    do_all_vote: bool,
+    /// The time of a bad member's steps, and of those of all but the first member, in hundredths of the usual one.
+    pace: u64,
+    friends_pace: u64,
+    latency: Time,
+}
+
+/// How an evening has ended.
+pub(super) struct Ended {
+    score: f64,
+    backdoor: f64,
+    pub(super) unbounded_rounds: u64,
+    /// How many bad and honest members had findings on a quarter of their records.
+    named: [usize; 2],
+}
+
+fn pick<T: Copy>(rng: &mut KeyedRng, all: &[T]) -> T {
+    all[rng.index(all.len() as u32) as usize]
+}
+
+impl Evening {
+    /// Of two or three members, one has an accident. Of more, as many lie as the run tolerates.
+    pub(super) fn draw(seed: u64, given: &Variation) -> Evening {
+        let rng = &mut KeyedRng::from_seed("rumormill v21 evening", seed, 0);
+        let members = usize::from(given.members.unwrap_or(pick(rng, &[2, 3, 4, 4, 7, 16])));
+        let (do_all_vote, do_lie) = (rng.index(2) == 0, members >= COMPARED_MIN);
+        let defects = &Defect::value_variants()[..if do_lie { 6 } else { 4 }];
+        let defect = given.defect.unwrap_or(pick(rng, defects));
+        // Wrong labels are there from the start.
+        let turns = (do_lie || defect != Defect::Flip) && defect != Defect::Backdoor;
+        let bad = Conduct {
+            defect: Some(defect),
+            since: pick(rng, &[0, 100, 300]) * u64::from(turns),
+            claimed_steps: pick(rng, &[None, None, Some(1), Some(u16::MAX)])
+                .filter(|_| do_lie && turns),
+            slanders: do_lie,
+        };
+        let count = if given.slow_friends.is_some() { 0 } else { ((members - 1) / 3).max(1) };
+        let mut conducts = [vec![Conduct::default(); members - count], vec![bad; count]].concat();
+        // A member that decides alone is trusted.
+        rng.shuffle(&mut conducts[usize::from(!do_all_vote || members < COMPARED_MIN)..]);
+        let task = Clusters::new(seed).base;
+        let sparse = Sparse {
+            buffers: BUFFERS as u32,
+            group: pick(rng, &[None, Some(4), Some(32)]),
+            fit: given.fit.unwrap_or_default(),
+            ..Sparse::new(task.layout().sizes(), STEPS, false)
+        };
+        let usual = Manifest::template();
+        let manifest = Manifest {
+            version: usual.version - u16::from(given.no_references),
+            seed,
+            model: SCRIPT.into(),
+            data_mode: DataMode::Private,
+            shards: "own".into(),
+            founders: founders(0..if do_all_vote { members } else { 1 }),
+            ..usual
+        };
+        let presence = pick(rng, Presence::value_variants());
+        Evening {
+            seed,
+            manifest: manifest.with_sparse(sparse),
+            presence: given
+                .presence
+                .or(given.slow_friends.map(|_| Presence::Even))
+                .unwrap_or(presence),
+            conducts,
+            do_all_vote,
+            pace: if turns { pick(rng, &[5, 100, 115, 1000]) } else { 100 },
+            friends_pace: 100 * u64::from(given.slow_friends.unwrap_or(1)),
+            latency: Time::from_millis(pick(rng, &[1, 10])),
+        }
+    }
+
+    /// Runs the evening and its reference. Returns a line for [`HEADER`], how it has ended, and its points below the reference.
+    pub(super) fn compare(&self) -> Result<(String, Ended, f64)> {
+        let bad = Vec::from_iter(self.conducts.iter().filter(|own| own.defect.is_some()));
+        let mut silent = self.clone();
+        for (node, conduct) in silent.conducts.iter_mut().enumerate() {
+            if conduct.defect.is_some() || (bad.is_empty() && node > 0) {
+                conduct.defect = Some(Defect::Silent);
+            }
+        }
+        let (ended, reference) = (self.run()?, silent.run()?.score);
+        let below = 100.0 * (reference - ended.score);
+        let (members, conduct) =
+            (self.conducts.len(), bad.first().map_or(Conduct::default(), |own| **own));
+        let text = |value: Option<String>| value.unwrap_or_default();
+        let cells = [
+            format!(
+                "{},{members},{}",
+                self.seed,
+                if self.do_all_vote && members > 2 { members } else { 1 }
+            ),
+            text(
+                self.manifest
+                    .sparse
+                    .as_ref()
+                    .and_then(|sparse| sparse.group)
+                    .map(|group| group.to_string()),
+            ),
+            name_of(self.presence),
+            bad.len().to_string(),
+            text(conduct.defect.map(name_of)),
+            format!("{},{}", conduct.since, self.pace as f64 / 100.0),
+            text(conduct.claimed_steps.map(|steps| steps.to_string())),
+            format!("{},{},{}", ended.unbounded_rounds, ended.named[0], ended.named[1]),
+            format!("{:.4},{:.4},{reference:.4},{below:.2}", ended.backdoor, ended.score),
+        ];
+        Ok((cells.join(","), ended, below))
+    }
+
+    fn run(&self) -> Result<Ended> {
+        let (members, manifest) = (self.conducts.len(), &self.manifest);
+        let is_honest = |node: &usize| self.conducts[*node].defect.is_none();
+        let honest = Vec::from_iter((0..members).filter(is_honest));
+        let config = |node: usize| Config { clock_seed: [node as u8 + 1; 32], ..Config::default() };
+        let edges = (0..members).flat_map(|a| (0..a).map(move |b| (b, a))).collect();
+        let link = LinkModel { latency: self.latency, ..LinkModel::default() };
+        let scripts = Scripts::new(manifest, Clusters::new(self.seed), &self.conducts);
+        let mut network = Simulation::new(
+            manifest.clone(),
+            (0..members).map(config).collect(),
+            edges,
+            link,
+            self.seed,
+            scripts,
+        );
+        (network.passes_frames, network.keeps_logs) = (true, false);
+        for node in 0..members {
+            let pace = match self.conducts[node].defect {
+                Some(Defect::Silent) => 0,
+                Some(_) => self.pace,
+                None if node > 0 => self.friends_pace,
+                None => 100,
+            };
+            network.nodes[node].pass_time = Time(PASS.0 * pace / 100);
+            network.plan(Time::ZERO, Action::Start(node));
+        }
+        let rng = &mut KeyedRng::from_seed("rumormill v21 evening", self.seed, 1);
+        self.presence.plan(&mut network, &honest, SPAN_S, rng);
+        // A run tolerates liars only once it has enough members.
+        network.trainer.are_loose = self.do_all_vote || members < COMPARED_MIN;
+        let mut limit_s = 0.0;
+        while !network.trainer.have_ended() && !network.run(Time::from_secs_f64(limit_s)) {
+            let state = network.protocol(0).state();
+            let trains = state.on_duty(manifest).unwrap_or_else(|| state.active(manifest));
+            let is_whole = trains.len() == members;
+            network.trainer.are_loose |= is_whole;
+            ensure!(
+                limit_s < LIMIT_S,
+                "the run stands still: {}",
+                network.protocol(honest[0]).missing()
+            );
+            limit_s += 0.25;
+        }
+        let state = network.protocol(honest[0]).state();
+        let is_named = |node: &usize| {
+            let standing = state
+                .roster()
+                .origin(&network.protocol(*node).id())
+                .map(|origin| state.standing(origin));
+            standing.is_some_and(|own| own.flagged >= 3 && 4 * own.flagged >= own.judged)
+        };
+        let named = [false, true].map(|honest| {
+            (0..members).filter(|node| is_honest(node) == honest && is_named(node)).count()
+        });
+        let (score, backdoor) = network.trainer.worst();
+        Ok(Ended { score, backdoor, unbounded_rounds: network.trainer.unbounded_rounds, named })
+    }
+}

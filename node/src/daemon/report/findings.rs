@@ -1,0 +1,161 @@
+//! Who is left out and why, in plain words: for the log, the page and the run's last lines.
+
+use std::collections::BTreeMap;
+
+use rumormill::base::id::{NodeId, Origin};
+use rumormill::protocol::Protocol;
+use rumormill::run::attendance::{Finding, Standing};
+use serde::{Deserialize, Serialize};
+
+use crate::storage::identity::{name_of, short_name};
+
+/// An honest record is left out now and then. So people are told after this number of rounds in a row, or after a member's first.
+const STREAK_MIN: u64 = 3;
+
+/// The last lines also name a member with findings on one in so many of its records.
+const OFTEN: u64 = 4;
+
+/// A member whose records were often found to be wrong.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FindingLine {
+    /// Its libp2p name.
+    pub node: String,
+    /// The number of its records that were judged.
+    pub rounds: u64,
+    /// How many of them had a finding.
+    pub flagged: u64,
+    /// Whether such records were left out.
+    pub left_out: bool,
+    /// The same in a sentence, with the last finding.
+    pub text: String,
+}
+
+fn reason(finding: Finding) -> &'static str {
+    match finding {
+        Finding::Empty => "its steps change nothing, or lead to numbers that cannot be sent",
+        Finding::Long => "its steps are many times as long as the others'",
+        Finding::Distrusted => {
+            "its updates agree with the others' far less than these agree with each other"
+        }
+        Finding::Opposed => "its updates undo what the others learn",
+        Finding::Disagrees => "its updates and another member's differ many times in size",
+        Finding::Buffers => "its buffers, such as BatchNorm's statistics, are far from the others'",
+    }
+}
+
+fn causes(finding: Finding) -> &'static str {
+    match finding {
+        Finding::Empty => {
+            "no `loss.backward()`, frozen parameters, a learning rate of zero, or a loss that is not finite"
+        }
+        Finding::Long | Finding::Disagrees => "another learning rate, schedule or optimizer",
+        Finding::Distrusted | Finding::Opposed => {
+            "wrong labels, classes in another order, or inputs that are prepared in another way. If the data are meant to differ so \
+             much, make the run with --selection mean"
+        }
+        Finding::Buffers => {
+            "inputs that are scaled in another way, or code that writes to the buffers"
+        }
+    }
+}
+
+/// The finding that people should know of now.
+fn lasting(standing: Standing) -> Option<Finding> {
+    let is_from_start = standing.is_left_out() && standing.streak == standing.judged;
+    standing.ongoing().filter(|_| is_from_start || standing.streak >= STREAK_MIN)
+}
+
+/// A few words for a table of members.
+pub(super) fn short(standing: Standing) -> Option<String> {
+    let finding = standing.ongoing().filter(|own| own.leaves_out()).or(lasting(standing))?;
+    let verdict = if finding.leaves_out() { "and left out:" } else { "but" };
+    Some(format!("{verdict} {}", reason(finding)))
+}
+
+/// A sentence about a member. `rounds` says when the finding held.
+fn sentence(protocol: &Protocol, member: &NodeId, finding: Finding, rounds: &str) -> String {
+    let (name, is_me) = (short_name(member), *member == protocol.id());
+    let who = if is_me { format!("this is you: {name}") } else { name };
+    let verdict = if finding.leaves_out() { "is left out" } else { "does not fit" };
+    let mut text = format!("{who} {verdict} {rounds}: {}", reason(finding));
+    let is_pair = protocol.state().on_duty(protocol.manifest()).is_some_and(|all| all.len() == 2);
+    let is_open = is_pair && finding != Finding::Empty;
+    if is_open {
+        text += ". The records of two members disagree, so the fault may be with either";
+    }
+    if is_me || is_open {
+        text += &format!(". Likely causes: {}", causes(finding));
+    }
+    text
+}
+
+/// The members that the run's last lines name.
+pub(super) fn lines(protocol: &Protocol) -> Vec<FindingLine> {
+    let state = protocol.state();
+    let line = |(origin, member): (Origin, &NodeId)| {
+        let standing @ Standing { judged, flagged, .. } = state.standing(origin);
+        let is_often = flagged >= STREAK_MIN && OFTEN * flagged >= judged;
+        let finding = lasting(standing).or(standing.finding.filter(|_| is_often))?;
+        let text =
+            sentence(protocol, member, finding, &format!("in {flagged} of its {judged} rounds"));
+        Some(FindingLine {
+            node: name_of(member),
+            rounds: judged,
+            flagged,
+            left_out: finding.leaves_out(),
+            text,
+        })
+    };
+    state.roster().ids().filter_map(line).collect()
+}
+
+/// What the user was told about each member: the last finding, and whether it still held.
+#[derive(Default)]
+pub(super) struct Told(BTreeMap<NodeId, (Finding, bool)>);
+
+impl Told {
+    /// What is new after a round, and whether it is a warning. A member that comes and goes for one reason gets only one.
+    pub(super) fn news(&mut self, protocol: &Protocol) -> Vec<(String, bool)> {
+        let (state, mut news) = (protocol.state(), Vec::new());
+        for (origin, member) in state.roster().ids() {
+            let (standing, told) = (state.standing(origin), self.0.get(member).copied());
+            match (lasting(standing), told) {
+                (Some(finding), _) if told != Some((finding, true)) => {
+                    let since = format!(
+                        "since round {}",
+                        state.certified().saturating_sub(standing.streak) + 1
+                    );
+                    let is_new = told.is_none_or(|(before, _)| before != finding);
+                    news.push((sentence(protocol, member, finding, &since), is_new));
+                    self.0.insert(*member, (finding, true));
+                }
+                (None, Some((finding, true))) if standing.streak == 0 => {
+                    news.push((
+                        format!("the updates of {} fit the others' again", short_name(member)),
+                        false,
+                    ));
+                    self.0.insert(*member, (finding, false));
+                }
+                _ => {}
+            }
+        }
+        news
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn people_are_told_of_a_first_round_and_of_three_in_a_row() {
+        let told = |findings: &[Option<Finding>]| {
+            let mut standing = Standing::default();
+            findings.iter().for_each(|finding| standing.note(*finding));
+            lasting(standing).is_some()
+        };
+        let (long, buffers) = (Some(Finding::Long), Some(Finding::Buffers));
+        assert!(told(&[long]) && told(&[None, long, long, long]) && told(&[buffers; 3]));
+        assert!(!told(&[None, long, long]) && !told(&[long, None]) && !told(&[buffers]));
+    }
+}

@@ -1,0 +1,79 @@
+//! Who is on duty ([`crate::run::attendance`]).
+//!
+//! Founders are on duty from the start, and others from their first steps. A member that pauses or sleeps stays so, until its time
+//! lapses as a vote does. One that says that it only follows goes off duty at once.
+
+use super::RunState;
+use crate::base::id::{Height, Origin};
+use crate::run::attendance::{Attendance, Duty, Standing};
+use crate::run::manifest::Manifest;
+
+/// Strangers come and go, and anybody can be many of them. So they stay on duty for only this number of seconds.
+const STRANGER_LAPSE_S: u64 = 600;
+
+impl RunState {
+    /// What is known about the members' work, if the run keeps track of it.
+    pub fn attendance(&self) -> Option<&Attendance> {
+        self.last()?.attendance.as_ref()
+    }
+
+    /// What is known about a member's work.
+    pub fn standing(&self, origin: Origin) -> Standing {
+        let known = self.attendance().and_then(|known| known.members.get(origin.index()));
+        known.copied().unwrap_or_default()
+    }
+
+    /// The largest number of heights that the run can have by now.
+    pub(in crate::protocol) fn heights_max(&self, manifest: &Manifest) -> u64 {
+        manifest.heights().saturating_add(self.attendance().map_or(0, |own| own.added_heights))
+    }
+
+    /// The attendance in the lowest open height. `trains` says whether a member takes steps there, if it has said so.
+    pub(in crate::protocol) fn attendance_now(
+        &self,
+        manifest: &Manifest,
+        trains: impl Fn(Origin) -> Option<bool>,
+    ) -> Attendance {
+        let (now, height) = (self.voters.time(), self.certified);
+        let standing = |origin: Origin| {
+            let before = self.standing(origin);
+            let lapse_s = match self.voters.is_candidate(origin) {
+                true => manifest.lapse_s.into(),
+                false => STRANGER_LAPSE_S.min(manifest.lapse_s.into()),
+            };
+            let worked_at = match trains(origin) {
+                _ if self.is_excluded(origin, height) => None,
+                Some(trains) => trains.then_some(now),
+                None if height == 0 => Some(now),
+                None => before.worked_at.filter(|then| now.saturating_sub(*then) <= lapse_s),
+            };
+            Standing { worked_at, votes: false, ..before }
+        };
+        let origins = (0..self.roster.len_at(Height(height)) as u16).map(Origin);
+        let mut members = Vec::from_iter(origins.map(standing));
+        for voter in self.voters.voting() {
+            members.get_mut(voter.index()).into_iter().for_each(|own| own.votes = true);
+        }
+        let added_heights = self.attendance().map_or(0, |own| own.added_heights);
+        Attendance { members, added_heights, is_thin: false }
+    }
+
+    /// The members on duty. Voters come first, and those that are left out come last.
+    pub(in crate::protocol) fn duty(&self, manifest: &Manifest, now: &Attendance) -> Duty {
+        let standing =
+            |origin: &Origin| now.members.get(origin.index()).copied().unwrap_or_default();
+        let others = (0..now.members.len() as u16).map(Origin);
+        let mut others = Vec::from_iter(others.filter(|origin| !standing(origin).votes));
+        others.sort_by_key(|origin| self.roster.from(*origin));
+        let mut members = [self.voters.voting(), &others].concat();
+        members.retain(|origin| standing(origin).worked_at.is_some());
+        members.sort_by_key(|origin| standing(origin).is_left_out());
+        let voters = members.iter().copied().filter(|origin| standing(origin).votes).collect();
+        Duty { members, voters, tolerance: manifest.faulty }
+    }
+
+    /// The members that were on duty in the last height. `None` if the run does not keep track of that.
+    pub fn on_duty(&self, manifest: &Manifest) -> Option<Vec<Origin>> {
+        Some(self.duty(manifest, self.attendance()?).members)
+    }
+}

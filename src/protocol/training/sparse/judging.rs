@@ -1,0 +1,242 @@
+//! A decided round in a run with references ([`crate::run::attendance`]): whether it counts, and what is found about each member.
+
+use super::conclusion::{Decided, Weighed};
+use crate::base::id::Origin;
+use crate::run::attendance::{Attendance, Duty, Finding, References, Standing};
+use crate::sparse::bounds::{self, Entry, Weighing};
+use crate::sparse::direction::{Cosines, Direction, has_output_bias};
+use crate::sparse::gram::Products;
+use crate::sparse::monna::{COMPARED_MIN, Sender};
+use crate::sparse::outcome::{Habit, SparseOutcome};
+use crate::sparse::plan::Plan;
+use crate::sparse::update::SENDERS_MAX;
+
+/// A round that is being judged.
+struct Judging<'a> {
+    round: &'a Decided<'a>,
+    /// Those of all its records.
+    products: &'a Products,
+    duty: Duty,
+    attendance: Attendance,
+    outcome: SparseOutcome,
+}
+
+impl Decided<'_> {
+    /// Weighs the records by the round's references. Without any, the round is void.
+    pub(super) fn weigh_by_references(&self, products: &Products) -> Weighed {
+        let (agreed, planned) = (self.agreed, self.settings.sparse().plan);
+        let (attendance, duty) =
+            agreed.roll(self.settings, |origin| Some(self.commitment(origin)?.steps));
+        let mut outcome =
+            self.unchanged(Plan { steps: 0, first_step: agreed.steps_done(), ..planned });
+        outcome.habits.resize(outcome.trust.len(), Habit::default());
+        let mut judging = Judging { round: self, products, duty, attendance, outcome };
+        let has_steps = agreed.has_steps(self.settings);
+        let references = has_steps.then(|| judging.references()).flatten();
+        let (heard, faulty) = match &references {
+            Some(references) => {
+                judging.weigh(references);
+                judging.heard(references)
+            }
+            None if has_steps => {
+                judging.explain_void();
+                (Vec::new(), 0)
+            }
+            None => (judging.duty.members.clone(), judging.duty.faulty()),
+        };
+        let Judging { mut attendance, outcome, .. } = judging;
+        let is_void = has_steps && references.is_none();
+        attendance.is_thin = references.is_none_or(|references| references.is_thin);
+        let standings = (0..).map(Origin).zip(&attendance.members);
+        let left_out =
+            standings.filter(|(_, own)| own.is_left_out()).map(|(origin, _)| origin).collect();
+        Weighed { outcome, left_out, heard, faulty, attendance: Some(attendance), is_void }
+    }
+}
+
+impl Judging<'_> {
+    fn standing(&self, origin: Origin) -> Standing {
+        self.attendance.members[origin.index()]
+    }
+
+    fn note(&mut self, origin: Origin, finding: Option<Finding>) {
+        self.attendance.members[origin.index()].note(finding);
+    }
+
+    /// The steps that a member claims, as far as the plan allows them.
+    fn steps(&self, origin: Origin) -> u16 {
+        let claimed = self.round.commitment(origin).map_or(0, |own| own.steps);
+        claimed.min(self.round.settings.sparse().plan.steps)
+    }
+
+    fn norm(&self, origin: Origin) -> Option<f64> {
+        Some(self.products.norm(self.round.place(origin)?))
+    }
+
+    fn is_drawn(&self, origin: Origin) -> bool {
+        self.round.settings.sparse().senders.contains(&origin)
+    }
+
+    /// Whether a member has taken steps, and was not asked for a record.
+    fn stands_by(&self, origin: Origin) -> bool {
+        self.steps(origin) > 0 && !self.is_drawn(origin)
+    }
+
+    /// The members whose records set the bounds. Empty records do so only if they could be the liars', or if all are empty.
+    fn references(&self) -> Option<References> {
+        let fit = &self.round.agreed.sparse.fit;
+        let agree = |a: Origin, b: Origin| {
+            let path = |origin| self.round.place(origin).map(|place| (place, self.steps(origin)));
+            [a, b].iter().all(|origin| !self.standing(*origin).is_left_out())
+                && path(a)
+                    .zip(path(b))
+                    .is_some_and(|(a, b)| bounds::agree(fit, self.products, a, b))
+        };
+        let norms =
+            Vec::from_iter(self.duty.members.iter().filter_map(|origin| self.norm(*origin)));
+        let empty = norms.iter().filter(|norm| **norm == 0.0).count();
+        let find = |takes_empty: bool, takes_others: bool| {
+            let has_record =
+                |origin| self.norm(origin).is_some_and(|norm| takes_empty || norm > 0.0);
+            let has_sent = |origin| has_record(origin) || (takes_others && self.stands_by(origin));
+            let mut found = self.duty.references(has_sent, agree)?;
+            // In a large run, the records are a sample of those who have trained.
+            found.origins.retain(|origin| has_record(*origin));
+            found.faulty = found.faulty.min(self.round.agreed.manifest.faulty_of(SENDERS_MAX));
+            (found.origins.len() > 2 * found.faulty).then_some(found)
+        };
+        let takes_empty = empty <= self.duty.faulty() || empty == norms.len();
+        find(false, true).or_else(|| find(false, false)).or_else(|| find(takes_empty, true))
+    }
+
+    /// Notes why records that have come are no references, so that the next round waits for others.
+    fn explain_void(&mut self) {
+        let (full, empty): (Vec<Origin>, Vec<Origin>) =
+            self.asked().partition(|origin| self.norm(*origin).is_some_and(|norm| norm > 0.0));
+        empty.into_iter().for_each(|origin| self.note(origin, Some(Finding::Empty)));
+        if let [a, b] = full[..]
+            && self.duty.faulty() == 0
+            && [a, b].iter().all(|origin| self.standing(*origin).ongoing().is_none())
+        {
+            full.into_iter().for_each(|origin| self.note(origin, Some(Finding::Disagrees)));
+        }
+    }
+
+    /// The members that have taken steps, and were asked for a record.
+    fn asked(&self) -> impl Iterator<Item = Origin> + '_ {
+        self.duty
+            .members
+            .iter()
+            .copied()
+            .filter(|origin| self.steps(*origin) > 0 && self.is_drawn(*origin))
+    }
+
+    /// Weighs the records, and notes what is found.
+    fn weigh(&mut self, references: &References) {
+        let (round, faulty) = (self.round, self.duty.faulty());
+        let (mut senders, failed): (Vec<Origin>, Vec<Origin>) =
+            self.asked().partition(|origin| self.norm(*origin).is_some());
+        senders.sort_by_key(|origin| !references.origins.contains(origin));
+        let places = Vec::from_iter(senders.iter().filter_map(|origin| round.place(*origin)));
+        let products = self.products.select(&places);
+        let watches =
+            self.duty.members.len() < COMPARED_MIN && has_output_bias(&round.agreed.sparse.tensors);
+        for (index, origin) in senders.iter().enumerate() {
+            let peak = &mut self.outcome.habits[origin.index()].peak;
+            *peak = peak.max(products.norm(index) as f32);
+            if watches && senders.len() > 1 {
+                self.watch(*origin, products.bias_cosine(index));
+            }
+        }
+        let entry = |&origin: &Origin| {
+            let (habit, is_reference) =
+                (self.outcome.habits[origin.index()], references.origins.contains(&origin));
+            Entry {
+                sender: Sender {
+                    steps: self.steps(origin),
+                    ..round.sender(origin, &self.outcome.trust, faulty)
+                },
+                is_reference,
+                before: self.standing(origin).ongoing(),
+                is_opposed: watches
+                    && matches!(habit.direction, Direction::Opposed(_))
+                    && references.origins != [origin],
+                peak: habit.peak,
+            }
+        };
+        let absent = self
+            .duty
+            .members
+            .iter()
+            .filter(|origin| self.is_drawn(**origin) && !senders.contains(origin));
+        let weighing = Weighing {
+            fit: &round.agreed.sparse.fit,
+            products: &products,
+            entries: &Vec::from_iter(senders.iter().map(entry)),
+            absent: &Vec::from_iter(absent.map(|origin| self.outcome.trust[origin.index()])),
+            faulty,
+            faulty_references: references.faulty,
+            is_thin: references.is_thin,
+        };
+        let bounded = weighing.weigh();
+        let weights = Vec::from_iter(bounded.records.iter().map(|own| own.weight));
+        round.count(&mut self.outcome, &places, &products, &weights);
+        self.outcome.references =
+            weights[..references.origins.len()].iter().flatten().count() as u8;
+        self.outcome.gain *= bounded.gain;
+        self.outcome.is_robust = faulty > 0;
+        // A member with few rows of its own takes few steps on purpose.
+        let has_own_files = round.agreed.planner.has_own_files;
+        self.outcome.plan.steps =
+            if has_own_files { round.settings.sparse().plan.steps } else { bounded.steps };
+        for (origin, judged) in senders.into_iter().zip(bounded.records) {
+            self.note(origin, judged.finding);
+            self.outcome.trust[origin.index()] = judged.trust;
+            if self.duty.members.len() >= COMPARED_MIN {
+                // MoNNA's verdict holds on if members leave.
+                self.outcome.habits[origin.index()].direction = match judged.finding {
+                    Some(Finding::Distrusted) => Direction::Opposed(Cosines::default()),
+                    _ => Direction::Accepted,
+                };
+            }
+        }
+        failed.into_iter().for_each(|origin| self.note(origin, Some(Finding::Empty)));
+    }
+
+    /// Follows the direction of one of two or three members. It must fit the first member, or one of two others.
+    fn watch(&mut self, origin: Origin, bias: f64) {
+        let round = self.round;
+        let rating = |by: &Origin| {
+            let ratings = round.commitment(*by)?.ratings;
+            Some((*by, ratings.relative(round.rated_place(origin)?, round.rated_place(*by)?)?))
+        };
+        let is_rater =
+            |by: &&Origin| **by != origin && self.standing(**by).ongoing() != Some(Finding::Empty);
+        let ratings = Vec::from_iter(self.duty.members.iter().filter(is_rater).filter_map(rating));
+        let is_enough =
+            ratings.len() > 1 || ratings.iter().any(|(by, _)| *by == self.duty.members[0]);
+        let best = ratings.into_iter().max_by(|a, b| a.1.total_cmp(&b.1));
+        let Some((by, all)) = best.filter(|_| is_enough) else { return };
+        let habits = &mut self.outcome.habits;
+        let cosines = Cosines { all: all as f32, bias: bias as f32 };
+        let direction = habits[origin.index()].direction.next(&round.agreed.sparse.fit, cosines);
+        habits[origin.index()].direction = direction;
+        if direction == Direction::Accepted && self.duty.members.len() == 2 {
+            habits[by.index()].direction = direction;
+        }
+    }
+
+    /// The members whose times and losses count, and how many of them may lie.
+    fn heard(&self, references: &References) -> (Vec<Origin>, usize) {
+        let faulty = if references.is_thin { references.faulty } else { self.duty.faulty() };
+        let is_heard = |origin: &Origin| match references.is_thin {
+            true => references.origins.contains(origin),
+            false => self.steps(*origin) > 0,
+        };
+        let all = Vec::from_iter(self.duty.members.iter().copied().filter(is_heard));
+        let kept = Vec::from_iter(
+            all.iter().copied().filter(|origin| !self.standing(*origin).is_left_out()),
+        );
+        (if kept.len() > 2 * faulty { kept } else { all }, faulty)
+    }
+}

@@ -1,0 +1,97 @@
+//! Whether a member of two or three learns the same task as the others.
+//!
+//! Wrong labels and other classes both lead to records that undo the others'. They differ in the bias of the output layer: members with
+//! other classes pull it in opposite directions. Late in a run, even equal data lead to opposed records. So a member that was once found
+//! to fit stays *accepted*.
+
+use bincode::{Decode, Encode};
+
+use super::fit::Fit;
+
+/// How a member's records have related to the others'.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
+pub enum Direction {
+    /// Nothing is known.
+    #[default]
+    New,
+    /// It is not decided yet.
+    Watched(Cosines),
+    /// It undoes the others' work.
+    Opposed(Cosines),
+    /// It fits them.
+    Accepted,
+}
+
+/// Cosines between a member's records and the others'.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Cosines {
+    /// In all parameters.
+    pub all: f32,
+    /// In the bias of the output layer.
+    pub bias: f32,
+}
+
+/// Whether a model with tensors of these sizes ends with the bias of a linear layer. Otherwise, directions are not judged.
+pub fn has_output_bias(tensors: &[u64]) -> bool {
+    matches!(tensors, [.., weights, bias] if bias < weights && weights.is_multiple_of(*bias))
+}
+
+impl Direction {
+    /// Follows the cosines of one more round, by their momentum.
+    pub fn next(self, fit: &Fit, new: Cosines) -> Direction {
+        let (before, threshold) = match self {
+            Direction::Accepted => return self,
+            Direction::New => (Cosines::default(), fit.opposed_cosine),
+            Direction::Watched(before) => (before, fit.opposed_cosine),
+            // The others no longer have to undo its records, so these look less opposed.
+            Direction::Opposed(before) => (before, fit.opposed_cosine.max(0.0)),
+        };
+        let follow = |before: f32, new: f32| before + fit.trust_rate as f32 * (new - before);
+        let mean =
+            Cosines { all: follow(before.all, new.all), bias: follow(before.bias, new.bias) };
+        let (all, bias) = (f64::from(mean.all), f64::from(mean.bias));
+        match all < threshold {
+            _ if all >= fit.accepted_cosine || bias <= fit.other_classes_cosine => {
+                Direction::Accepted
+            }
+            // In doubt, a member counts.
+            true if bias > fit.doubtful_classes_cosine => Direction::Opposed(mean),
+            _ => Direction::Watched(mean),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(rounds: &[(f32, f32)]) -> Direction {
+        let next =
+            |before: Direction, &(all, bias)| before.next(&Fit::default(), Cosines { all, bias });
+        rounds.iter().fold(Direction::New, next)
+    }
+
+    #[test]
+    fn wrong_labels_are_opposed_and_other_classes_are_not() {
+        assert!(matches!(after(&[(-0.1, 0.5), (-0.35, 0.1)]), Direction::Opposed(_)));
+        assert!(matches!(after(&[(-0.15, -0.8), (-0.25, -0.8)]), Direction::Watched(_)));
+        assert_eq!(after(&[(-0.15, -0.8), (-0.25, -0.8), (-0.4, -0.8)]), Direction::Accepted);
+    }
+
+    #[test]
+    fn a_member_that_has_agreed_stays_and_one_that_mends_its_labels_comes_back() {
+        assert_eq!(after(&[(0.6, 0.5), (-0.9, 0.0), (-0.9, 0.0)]), Direction::Accepted);
+        assert!(matches!(after(&[(-0.5, 0.0), (0.0, 0.0), (0.0, 0.0)]), Direction::Opposed(_)));
+        assert!(matches!(after(&[(-0.5, 0.0), (0.3, 0.0), (0.3, 0.0)]), Direction::Watched(_)));
+    }
+
+    #[test]
+    fn only_a_linear_output_layer_has_a_bias() {
+        assert!(has_output_bias(&[640, 10]));
+        assert!(
+            !has_output_bias(&[128, 128])
+                && !has_output_bias(&[10, 640])
+                && !has_output_bias(&[10])
+        );
+    }
+}
