@@ -66,10 +66,10 @@ pub struct Weighing<'a> {
 }
 
 /// The least and the most norm that `steps` steps are expected to have, if `of` steps have this `norm`. Noise grows with the root of the
-/// steps, and progress with their number.
+/// steps. Progress grows with their number, but a bound that allowed for it would let a fast member's noise ruin the model.
 fn expected(norm: f64, of: u16, steps: u16) -> [f64; 2] {
     let ratio = f64::from(steps) / f64::from(of);
-    [ratio.min(ratio.sqrt()), ratio.max(ratio.sqrt())].map(|factor| factor * norm)
+    [ratio.min(ratio.sqrt()), ratio.sqrt()].map(|factor| factor * norm)
 }
 
 /// Whether two records, given by their index and steps, could both be right.

@@ -26,7 +26,7 @@ pub struct Job {
     pub rated: Vec<Option<Blob>>,
     /// The group size of these records.
     pub rated_group_log2: u8,
-    /// The usual norm of the other members' last records, while any of these members is there.
+    /// The norm that the other members' last records lead to expect of this one, while any of these members is there.
     pub usual_norm: Option<f32>,
     /// This member's number in the roster.
     pub member: u16,

@@ -75,16 +75,22 @@ impl SparseOutcome {
         })
     }
 
-    /// The median norm of the fastest members' records, without that of one member, and as if they had taken all steps.
-    pub fn usual_norm(&self, except: Origin) -> Option<f32> {
+    /// The norm that a member's record of so many steps would have, by the median of the fastest other members' records.
+    pub fn usual_norm(&self, member: Origin, steps: u16) -> Option<f32> {
         let all =
-            self.counted.iter().zip(&self.norms).filter(|((origin, ..), _)| *origin != except);
-        let shares = all.map(|((_, _, weight), norm)| (weight.share, *norm));
-        let most = shares.clone().map(|(share, _)| share).max().filter(|most| *most > 0)?;
-        let fastest = shares.filter(|(share, _)| *share == most);
-        let mut norms = Vec::from_iter(fastest.map(|(_, norm)| norm));
+            self.counted.iter().zip(&self.norms).filter(|((_, _, weight), _)| weight.counts());
+        let shares =
+            all.map(|((origin, _, weight), norm)| (*origin, f32::from(weight.share), *norm));
+        let (own, others): (Vec<_>, Vec<_>) = shares.partition(|(origin, ..)| *origin == member);
+        let most = others.iter().map(|(_, share, _)| *share).reduce(f32::max)?;
+        let fastest = others.iter().filter(|(_, share, _)| *share == most);
+        let mut norms = Vec::from_iter(fastest.map(|(.., norm)| *norm));
         norms.sort_by(f32::total_cmp);
-        Some(norms[(norms.len() - 1) / 2] * (f32::from(WHOLE_SHARE) / f32::from(most)).sqrt())
+        // If all members take fewer steps than before, they must not shorten each other's records.
+        let by_steps =
+            f32::from(WHOLE_SHARE) * (f32::from(steps) / f32::from(self.plan.steps)).min(1.0);
+        let share = own.first().map_or(by_steps, |(_, share, _)| *share);
+        Some(norms[(norms.len() - 1) / 2] * (share / most).sqrt())
     }
 
     /// Forgets the member of a place, because a new one takes it.

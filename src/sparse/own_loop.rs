@@ -78,6 +78,7 @@ impl Member {
         mut read: impl FnMut(&mut [f32]) -> Result<(), E>,
     ) -> Result<Result<Trained, Unfit>, E> {
         let (mut piece, mut tail, fit) = (vec![0.0; PIECE], Vec::new(), self.fit);
+        let mut has_moved = false;
         for (_, tensor, first, len) in pieces(agreed.layout()) {
             let (piece, offset) = (&mut piece[..len], tensor.offset + first);
             read(piece)?;
@@ -87,6 +88,7 @@ impl Member {
                 tail.extend(buffers::encode(piece, agreed));
                 None
             } else {
+                has_moved = has_moved || piece.iter().any(|value| *value != 0.0);
                 exceeded(self.accumulate(offset, fit.residual_decay as f32, piece), agreed, tensor)
             };
             if !is_finite || exceeded.is_some() {
@@ -95,9 +97,12 @@ impl Member {
                 return Ok(Err(Unfit { tensor: tensor.name.clone(), limit }));
             }
         }
+        if !has_moved {
+            // Old parts of the residual would pass for work.
+            self.forget();
+        }
         let usual_norm = open.job.usual_norm.filter(|_| is_behind);
-        let part = f64::from(steps) / f64::from(open.job.plan.steps.max(1));
-        let norm_max = usual_norm.map(|usual| fit.behind_norm * part.sqrt() * f64::from(usual));
+        let norm_max = usual_norm.map(|usual| fit.behind_norm * f64::from(usual));
         Ok(Ok(self.close(open, steps, tail, norm_max)))
     }
 }

@@ -23,6 +23,7 @@ use smart_default::SmartDefault;
 
 use super::Usage;
 use crate::simulator::link::LinkModel;
+use crate::simulator::presence::Presence;
 use crate::simulator::trainer::Auditors;
 
 /// A scenario as written in its file.
@@ -225,6 +226,8 @@ pub struct Compute {
     /// Ratio of the fastest node's speed to the slowest node's. Speeds are drawn log-uniformly within it.
     #[default(1.0)]
     pub spread: f64,
+    /// How the honest nodes come and go: even, together, in-turn, late, sleep or uneven. The seed draws the times.
+    pub presence: Option<Presence>,
 }
 
 /// A node whose speed differs from the drawn one.

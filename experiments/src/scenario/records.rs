@@ -172,6 +172,12 @@ pub(crate) fn network_of(
         network.nodes[node].pass_time = pass_time;
     }
     plan.actions().into_iter().for_each(|(time, action)| network.plan(time, action));
+    if let Some(presence) = scenario.compute.presence {
+        let gradients = manifest.rounds_total() * u64::from(manifest.local_steps());
+        let span_s = gradients as f64 * 12.0 * scenario.compute.pass_ms / 1000.0;
+        let rng = &mut KeyedRng::from_seed("rumormill v21 presence", seed, 0);
+        presence.plan(&mut network, &Vec::from_iter(plan.honest()), span_s, rng);
+    }
     Ok(network)
 }
 

@@ -21,6 +21,9 @@ use crate::simulator::scripts::{Conduct, Defect, Scripts};
 
 const STEPS: u64 = 400;
 
+/// The numbers of members that are drawn. Large runs take long to simulate.
+const MEMBERS: [u8; 16] = [2, 2, 2, 3, 3, 3, 4, 4, 4, 4, 4, 4, 7, 7, 7, 16];
+
 /// A usual member's step takes twelve of these passes.
 const PASS: Time = Time::from_millis(2);
 const SPAN_S: f64 = 0.024 * STEPS as f64;
@@ -29,33 +32,36 @@ const SPAN_S: f64 = 0.024 * STEPS as f64;
 const LIMIT_S: f64 = 3_600.0;
 
 /// What differs from the defaults in all evenings.
-#[derive(clap::Args, Clone, Debug)]
+#[derive(clap::Args, Clone, Debug, Default)]
 pub(crate) struct Variation {
     /// With --scripts: this number of members, instead of 2, 3, 4, 7 or 16.
     #[arg(long, requires = "scripts", value_parser = clap::value_parser!(u8).range(2..=64))]
-    members: Option<u8>,
-    /// With --scripts: this defect of the bad members. With silent, the reference is the first member alone.
+    pub(crate) members: Option<u8>,
+    /// With --scripts: this defect of the bad members.
     #[arg(long, requires = "scripts", value_enum)]
-    defect: Option<Defect>,
+    pub(crate) defect: Option<Defect>,
+    /// The number of bad members, instead of as many as the run tolerates.
+    #[arg(skip)]
+    pub(crate) bad: Option<usize>,
     /// With --scripts: this schedule of the honest members.
     #[arg(long, requires = "scripts", value_enum)]
-    presence: Option<Presence>,
+    pub(crate) presence: Option<Presence>,
     /// With --scripts: no member is bad, and all but the first take this many times as long. The reference is the first alone.
-    #[arg(long, requires = "scripts", value_name = "FACTOR", conflicts_with = "defect", value_parser = clap::value_parser!(u16).range(1..))]
-    slow_friends: Option<u16>,
+    #[arg(long, requires = "scripts", value_name = "FACTOR", conflicts_with = "defect", value_parser = clap::value_parser!(u16).range(2..))]
+    pub(crate) slow_friends: Option<u16>,
     /// With --scripts: the rules of protocol 20, whose medians are those of whoever has sent.
     #[arg(long, requires = "scripts")]
-    no_references: bool,
+    pub(crate) no_references: bool,
     /// With --scripts: other fitted numbers, to switch a bound off, such as: long_norm=1e9,accident_norm=1e9
     #[arg(long, requires = "scripts", value_parser = |text: &str| toml::from_str::<Fit>(&text.replace(',', "\n")))]
-    fit: Option<Fit>,
+    pub(crate) fit: Option<Fit>,
 }
 
 pub(super) const HEADER: &str = "seed,members,voters,group,presence,bad,defect,since,pace,claimed_steps,unbounded_rounds,named,honest_named,backdoor,score,reference,points_below";
 
 /// What a seed draws.
 #[derive(Clone)]
-pub(super) struct Evening {
+pub(crate) struct Evening {
     seed: u64,
     manifest: Manifest,
     presence: Presence,
@@ -69,12 +75,21 @@ pub(super) struct Evening {
 }
 
 /// How an evening has ended.
-pub(super) struct Ended {
-    score: f64,
-    backdoor: f64,
+pub(crate) struct Ended {
+    pub(crate) score: f64,
+    pub(crate) backdoor: f64,
     pub(super) unbounded_rounds: u64,
     /// How many bad and honest members had findings on a quarter of their records.
     named: [usize; 2],
+}
+
+/// An evening beside its reference.
+pub(crate) struct Compared {
+    /// The cells under [`HEADER`].
+    pub(super) line: String,
+    pub(crate) ended: Ended,
+    /// Points below the reference.
+    pub(crate) below: f64,
 }
 
 fn pick<T: Copy>(rng: &mut KeyedRng, all: &[T]) -> T {
@@ -83,9 +98,9 @@ fn pick<T: Copy>(rng: &mut KeyedRng, all: &[T]) -> T {
 
 impl Evening {
     /// Of two or three members, one has an accident. Of more, as many lie as the run tolerates.
-    pub(super) fn draw(seed: u64, given: &Variation) -> Evening {
+    pub(crate) fn draw(seed: u64, given: &Variation) -> Evening {
         let rng = &mut KeyedRng::from_seed("rumormill v21 evening", seed, 0);
-        let members = usize::from(given.members.unwrap_or(pick(rng, &[2, 3, 4, 4, 7, 16])));
+        let members = usize::from(given.members.unwrap_or(pick(rng, &MEMBERS)));
         let (do_all_vote, do_lie) = (rng.index(2) == 0, members >= COMPARED_MIN);
         let defects = &Defect::value_variants()[..if do_lie { 6 } else { 4 }];
         let defect = given.defect.unwrap_or(pick(rng, defects));
@@ -99,6 +114,7 @@ impl Evening {
             slanders: do_lie,
         };
         let count = if given.slow_friends.is_some() { 0 } else { ((members - 1) / 3).max(1) };
+        let count = given.bad.unwrap_or(count).min(members - 1);
         let mut conducts = [vec![Conduct::default(); members - count], vec![bad; count]].concat();
         // A member that decides alone is trusted.
         rng.shuffle(&mut conducts[usize::from(!do_all_vote || members < COMPARED_MIN)..]);
@@ -115,7 +131,7 @@ impl Evening {
             seed,
             model: SCRIPT.into(),
             data_mode: DataMode::Private,
-            shards: "own".into(),
+            shards: "public".into(),
             founders: founders(0..if do_all_vote { members } else { 1 }),
             ..usual
         };
@@ -135,12 +151,12 @@ impl Evening {
         }
     }
 
-    /// Runs the evening and its reference. Returns a line for [`HEADER`], how it has ended, and its points below the reference.
-    pub(super) fn compare(&self) -> Result<(String, Ended, f64)> {
+    /// Runs the evening and its reference.
+    pub(crate) fn compare(&self) -> Result<Compared> {
         let bad = Vec::from_iter(self.conducts.iter().filter(|own| own.defect.is_some()));
         let mut silent = self.clone();
         for (node, conduct) in silent.conducts.iter_mut().enumerate() {
-            if conduct.defect.is_some() || (bad.is_empty() && node > 0) {
+            if conduct.defect.is_some() || (self.friends_pace > 100 && node > 0) {
                 conduct.defect = Some(Defect::Silent);
             }
         }
@@ -170,7 +186,7 @@ impl Evening {
             format!("{},{},{}", ended.unbounded_rounds, ended.named[0], ended.named[1]),
             format!("{:.4},{:.4},{reference:.4},{below:.2}", ended.backdoor, ended.score),
         ];
-        Ok((cells.join(","), ended, below))
+        Ok(Compared { line: cells.join(","), ended, below })
     }
 
     fn run(&self) -> Result<Ended> {

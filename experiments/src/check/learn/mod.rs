@@ -5,7 +5,7 @@
 //! With `--scripts`, a seed draws an `evening` of friends instead.
 
 mod case;
-mod evening;
+pub(crate) mod evening;
 mod reference;
 mod table;
 
@@ -18,7 +18,7 @@ use rumormill::base::sample::KeyedRng;
 use crate::scenario::file::name_of;
 use crate::support::program::sibling_program;
 use case::Case;
-use evening::{Evening, Variation};
+use evening::{Compared, Evening, Variation};
 
 /// No run may end more than this number of points below its reference.
 const WORST_POINTS: f64 = 5.0;
@@ -118,7 +118,7 @@ impl LearnArgs {
 
     fn row(&self, seed: u64, program: Option<&std::path::Path>) -> Result<Row> {
         if self.scripts {
-            let (line, ended, below) = Evening::draw(seed, &self.variation).compare()?;
+            let Compared { line, ended, below } = Evening::draw(seed, &self.variation).compare()?;
             return Ok(Row { line, below, is_bounded: ended.unbounded_rounds == 0 });
         }
         let case = Case::draw(seed, &self.flags)?;
@@ -196,6 +196,29 @@ mod tests {
         let [with, without] =
             ["", "--no-guard"].map(|flag| below(&format!("{flag} -- --step 50 --rounds 800"), 9));
         assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
+    }
+
+    #[test]
+    fn a_liar_spoils_the_model_while_the_others_pause_unless_rounds_need_references() {
+        let flags = "--scripts --members 4 --defect noise --presence together";
+        let [with, without] =
+            ["", "--no-references"].map(|flag| below(&format!("{flag} {flags}"), 7));
+        assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
+    }
+
+    #[test]
+    fn a_friends_accident_costs_only_without_its_bound() {
+        let bounds = [
+            ("rate", "long_norm=1e9,accident_norm=1e9"),
+            ("buffers", "buffer_octaves=512"),
+            ("flip", "opposed_cosine=-1.0"),
+        ];
+        for (defect, off) in bounds {
+            let flags = format!("--scripts --members 2 --presence even --defect {defect}");
+            let [with, without] =
+                [flags.clone(), format!("{flags} --fit {off}")].map(|flags| below(&flags, 9));
+            assert!(with < USUAL_POINTS && without > WORST_POINTS, "{defect}: {with} {without}");
+        }
     }
 
     #[test]

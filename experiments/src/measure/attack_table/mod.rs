@@ -8,6 +8,7 @@
 
 mod attack;
 mod placement;
+mod scripts;
 mod simulated;
 mod sockets;
 mod table;
@@ -24,6 +25,7 @@ use rumormill::run::manifest::MethodKind;
 
 use crate::scenario::Usage;
 use crate::scenario::file::Gradients;
+use crate::simulator::presence::Presence;
 use crate::simulator::trainer::Auditors;
 use attack::NamedAttack;
 use sockets::Sockets;
@@ -98,6 +100,12 @@ pub struct AttackTable {
     /// connection between the honest nodes most without cutting it.
     #[arg(long, default_value = "complete")]
     family: String,
+    /// How the honest nodes come and go.
+    #[arg(long, value_enum, conflicts_with = "sockets")]
+    presence: Option<Presence>,
+    /// Simulate members with scripts, on a task of their own. Their attacks are rate, buffers, idle, flip, noise, reverse and backdoor.
+    #[arg(long, requires = "attacks", conflicts_with_all = ["sockets", "out", "rules", "rounds", "method", "data", "model", "shards", "family", "group"])]
+    scripts: bool,
     /// Run real nodes over sockets instead of the simulator. Starts the `rumormill` program in this program's folder.
     #[arg(long)]
     sockets: bool,
@@ -135,10 +143,15 @@ trait Field: Sync {
 }
 
 impl AttackTable {
+    /// The number of faulty nodes that a share in percent stands for.
+    fn faulty(&self, fraction: f64) -> usize {
+        (fraction / 100.0 * self.nodes as f64).round() as usize
+    }
+
     fn cells<'a>(&'a self, attacks: &'a [NamedAttack]) -> Vec<AttackCell<'a>> {
         let mut cells = Vec::new();
         for &fraction in &self.fractions {
-            let faulty = (fraction / 100.0 * self.nodes as f64).round() as usize;
+            let faulty = self.faulty(fraction);
             // Without faulty nodes all attacks are the same.
             let attacks: Vec<_> =
                 if faulty == 0 { vec![None] } else { attacks.iter().map(Some).collect() };
@@ -175,6 +188,9 @@ impl AttackTable {
         if let Some(fraction) = self.fractions.iter().find(|part| !(0.0..50.0).contains(*part)) {
             let problem = format!("--fractions: {fraction} is not between 0 and 50 percent");
             return Err(Usage(problem).into());
+        }
+        if self.scripts {
+            return self.run_scripts();
         }
         let attacks: Vec<NamedAttack> = self
             .attacks

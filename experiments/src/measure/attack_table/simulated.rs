@@ -51,7 +51,8 @@ fn plan(cell: &AttackCell<'_>, nodes: usize, fault: &str) -> Result<Plan> {
         text += fault;
     }
     let wrong = |error: toml::de::Error| Usage(format!("attack-table: {}", error.message()));
-    let scenario: Scenario = toml::from_str(&text).map_err(wrong)?;
+    let mut scenario: Scenario = toml::from_str(&text).map_err(wrong)?;
+    scenario.compute.presence = table.presence;
     Ok(Plan::new(scenario, Path::new("attack-table"))?)
 }
 

@@ -38,7 +38,7 @@ fn reason(finding: Finding) -> &'static str {
             "its updates agree with the others' far less than these agree with each other"
         }
         Finding::Opposed => "its updates undo what the others learn",
-        Finding::Disagrees => "its updates and another member's differ many times in size",
+        Finding::Disagrees => "its updates and another member's differ widely in size or direction",
         Finding::Buffers => "its buffers, such as BatchNorm's statistics, are far from the others'",
     }
 }
@@ -48,7 +48,8 @@ fn causes(finding: Finding) -> &'static str {
         Finding::Empty => {
             "no `loss.backward()`, frozen parameters, a learning rate of zero, or a loss that is not finite"
         }
-        Finding::Long | Finding::Disagrees => "another learning rate, schedule or optimizer",
+        Finding::Long => "another learning rate, schedule or optimizer",
+        Finding::Disagrees => "another learning rate, schedule or optimizer, or wrong labels",
         Finding::Distrusted | Finding::Opposed => {
             "wrong labels, classes in another order, or inputs that are prepared in another way. If the data are meant to differ so \
              much, make the run with --selection mean"

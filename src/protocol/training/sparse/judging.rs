@@ -88,6 +88,7 @@ impl Judging<'_> {
         let agree = |a: Origin, b: Origin| {
             let path = |origin| self.round.place(origin).map(|place| (place, self.steps(origin)));
             [a, b].iter().all(|origin| !self.standing(*origin).is_left_out())
+                && !self.are_opposed(a, b)
                 && path(a)
                     .zip(path(b))
                     .is_some_and(|(a, b)| bounds::agree(fit, self.products, a, b))
@@ -107,6 +108,25 @@ impl Judging<'_> {
         };
         let takes_empty = empty <= self.duty.faulty() || empty == norms.len();
         find(false, true).or_else(|| find(false, false)).or_else(|| find(takes_empty, true))
+    }
+
+    /// Whether the members' directions are judged without MoNNA.
+    fn watches(&self) -> bool {
+        self.duty.members.len() < COMPARED_MIN && has_output_bias(&self.round.agreed.sparse.tensors)
+    }
+
+    /// The cosine between the last residuals of two members, as one has rated it.
+    fn rating(&self, of: Origin, by: Origin) -> Option<f64> {
+        let round = self.round;
+        round.commitment(by)?.ratings.relative(round.rated_place(of)?, round.rated_place(by)?)
+    }
+
+    /// Whether two members undo each other's work, and one of them is not accepted yet.
+    fn are_opposed(&self, a: Origin, b: Origin) -> bool {
+        let is_open =
+            |origin: Origin| self.outcome.habits[origin.index()].direction != Direction::Accepted;
+        let is_opposed = |cosine: f64| cosine < self.round.agreed.sparse.fit.opposed_cosine;
+        self.watches() && (is_open(a) || is_open(b)) && self.rating(a, b).is_some_and(is_opposed)
     }
 
     /// Notes why records that have come are no references, so that the next round waits for others.
@@ -139,8 +159,7 @@ impl Judging<'_> {
         senders.sort_by_key(|origin| !references.origins.contains(origin));
         let places = Vec::from_iter(senders.iter().filter_map(|origin| round.place(*origin)));
         let products = self.products.select(&places);
-        let watches =
-            self.duty.members.len() < COMPARED_MIN && has_output_bias(&round.agreed.sparse.tensors);
+        let watches = self.watches();
         for (index, origin) in senders.iter().enumerate() {
             let peak = &mut self.outcome.habits[origin.index()].peak;
             *peak = peak.max(products.norm(index) as f32);
@@ -206,10 +225,7 @@ impl Judging<'_> {
     /// Follows the direction of one of two or three members. It must fit the first member, or one of two others.
     fn watch(&mut self, origin: Origin, bias: f64) {
         let round = self.round;
-        let rating = |by: &Origin| {
-            let ratings = round.commitment(*by)?.ratings;
-            Some((*by, ratings.relative(round.rated_place(origin)?, round.rated_place(*by)?)?))
-        };
+        let rating = |by: &Origin| Some((*by, self.rating(origin, *by)?));
         let is_rater =
             |by: &&Origin| **by != origin && self.standing(**by).ongoing() != Some(Finding::Empty);
         let ratings = Vec::from_iter(self.duty.members.iter().filter(is_rater).filter_map(rating));

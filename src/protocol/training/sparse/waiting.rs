@@ -203,25 +203,28 @@ impl Waiting {
         let has_tried = |origin: Origin| {
             Commitment::of(ledger, origin).is_some_and(|own| own.steps > 0 && own.root.is_none())
         };
-        let has_records = || match agreed.manifest.has_references() {
-            true => {
-                let finding = |origin| state.standing(origin).ongoing();
-                let may_try = |origin| named.is_empty() || finding(origin) != Some(Finding::Empty);
-                let has_sent =
-                    |origin| has_record(origin) || (has_tried(origin) && may_try(origin));
-                let agree = |a, b| finding(a).or(finding(b)).is_none();
-                agreed.roll(settings, steps).1.references(has_sent, agree).is_some()
+        let is_for_members = changes_members && here > 0;
+        let has_records = || {
+            if !agreed.manifest.has_references() {
+                let has_sent = |origin| {
+                    has_record(origin) || (agreed.manifest.has_scripts() && has_tried(origin))
+                };
+                return is_for_members || senders().any(has_sent);
             }
-            false => senders().any(|origin| {
-                has_record(origin) || (agreed.manifest.has_scripts() && has_tried(origin))
-            }),
+            let (duty, finding) =
+                (agreed.roll(settings, steps).1, |origin| state.standing(origin).ongoing());
+            let may_try = |origin| named.is_empty() || finding(origin) != Some(Finding::Empty);
+            let has_sent = |origin| has_record(origin) || (has_tried(origin) && may_try(origin));
+            let agree = |a, b| finding(a).or(finding(b)).is_none();
+            (is_for_members && duty.members.is_empty())
+                || duty.references(has_sent, agree).is_some()
         };
         Some(Arrivals {
             here,
             expected: expected.count(),
             recent: senders().filter(|origin| agreed.was_seen(*origin)).count(),
             has_awaited: self.awaited.iter().all(is_here),
-            has_work: !agreed.has_steps(settings) || (changes_members && here > 0) || has_records(),
+            has_work: !agreed.has_steps(settings) || has_records(),
             changes_members,
             is_training,
             is_timed: round.plan.timing.step_s != 0.0,

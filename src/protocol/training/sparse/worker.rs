@@ -207,9 +207,10 @@ impl Worker {
             || ((manifest.has_scripts() || manifest.schema.is_some())
                 && (is_alone || (lag_s < grace_min_s(manifest) && self.spared == 0.0)));
         let has_company = node.neighbors.greeted().any(|(peer, _)| deciding.origin(peer).is_some());
+        let steps = if takes_all { round.plan.steps } else { self.steps(&round.plan) };
         let mut recent = deciding.state().recent();
         self.usual_norm = recent
-            .find_map(|outcome| outcome.sparse().usual_norm(origin))
+            .find_map(|outcome| outcome.sparse().usual_norm(origin, steps))
             .or(self.usual_norm.filter(|_| has_company));
         out.push(Output::Train(Job {
             rated,
@@ -217,7 +218,7 @@ impl Worker {
             round: Round(height),
             owner: run.me,
             plan: Plan { first_step: agreed.steps_done(), ..round.plan },
-            steps: if takes_all { round.plan.steps } else { self.steps(&round.plan) },
+            steps,
             usual_norm: self.usual_norm,
             member: origin.0,
             is_alone,
