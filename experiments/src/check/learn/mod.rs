@@ -202,7 +202,7 @@ mod tests {
     fn a_liar_spoils_the_model_while_the_others_pause_unless_rounds_need_references() {
         let flags = "--scripts --members 4 --defect noise --presence together";
         let [with, without] =
-            ["", "--no-references"].map(|flag| below(&format!("{flag} {flags}"), 7));
+            ["", "--no-references"].map(|flag| below(&format!("{flag} {flags}"), 5));
         assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
     }
 
