@@ -147,6 +147,8 @@ fn records(dim: usize) {
         power_8: 6,
         gain: 1.0,
         block_clip: Some(3.0),
+        references: records.len(),
+        buffer_octaves: None,
         records,
     };
     let bytes: Vec<&[u8]> = update.records.iter().map(|(record, _)| record.bytes()).collect();

@@ -68,7 +68,7 @@ pub enum Output {
     Train(Job),
     /// Compute the Gram matrix of a decided round, and answer with [`Input::Compared`](super::Input::Compared). It needs no model,
     /// and should not wait for the trainer.
-    Compare(Comparison),
+    Compare(Box<Comparison>),
     /// Measure projected gradients, with all changes before this output.
     Measure(Assignment),
     /// Move the *trailing model*: a second model that is two heights behind.

@@ -35,7 +35,7 @@ def network() -> nn.Module:
 
 
 def clipped(updates: Tensor) -> Tensor:
-    norms = updates.norm(dim=1, keepdim=True)
+    norms: Tensor = updates.norm(dim=1, keepdim=True)
     return updates * (norms.median() / norms.clamp(min=1e-12)).clamp(max=1)
 
 

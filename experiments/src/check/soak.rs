@@ -403,7 +403,7 @@ fn network(
     let mut network = Simulation::new(manifest, configs, edges, link, seed, trainer);
     // Half of the seeds pass frames as values, as large simulations do. The result must be the same.
     network.passes_frames = seed % 2 == 1;
-    network.compare_time = (seed % 3 > 0).then(|| Time::from_millis(seed % 400));
+    network.compare_time = (!seed.is_multiple_of(3)).then(|| Time::from_millis(seed % 400));
     for node in &mut network.nodes {
         node.pass_time = Time::from_millis(1 + u64::from(rng.index(14)));
     }

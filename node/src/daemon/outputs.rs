@@ -68,7 +68,7 @@ impl Daemon {
                 }
             }
             Output::Train(job) => self.compute.trainer.train(job),
-            Output::Compare(comparison) => self.compute.grams.compare(comparison),
+            Output::Compare(comparison) => self.compute.grams.compare(*comparison),
             Output::Pass { .. } => unreachable!("this protocol was not told to pass frames"),
             Output::Send { to, bytes } => {
                 if !self.peers.afford(&self.protocol, &mut self.network, to, bytes.len()) {

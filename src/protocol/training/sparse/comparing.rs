@@ -28,7 +28,7 @@ impl Comparing {
         let is_quick = bytes <= node.run.config.compared_bytes_max || self.find(ids).is_some();
         if !is_quick && self.asked != ids {
             self.asked = ids.to_vec();
-            out.push(Output::Compare(comparison(node, ids)));
+            out.push(Output::Compare(Box::new(comparison(node, ids))));
         }
         is_quick
     }
