@@ -97,7 +97,8 @@ def test_a_member_that_is_behind_moves_the_model_little_more_than_the_others(ste
     source = (EXAMPLES / "own_loop.py").read_text().replace("[slope - first[0], height - first[1]]", pseudo_gradient)
     source = source.replace('steps=order["steps"]', f'steps={steps} if order["member"] else order["steps"]')
     Path("hot.py").write_text(source)
-    out, _ = end(start("local --no-page --max-steps 200 --local-steps 10", sys.executable, "hot.py"))
+    # With the plain mean, only the member itself shortens its record.
+    out, _ = end(start("local --no-page --max-steps 200 --local-steps 10 --selection mean", sys.executable, "hot.py"))
     assert ("y = 0.0 x + 0.0" in out) == is_behind
 
 
@@ -133,7 +134,9 @@ def test_a_friend_with_another_model_is_refused_and_a_killed_one_comes_back():
         Path("wide.py").write_text(Path(LOOP[1]).read_text().replace("64, 2", "64, 3"))
         _, err = end(start(join, sys.executable, "wide.py", "b.pt"), 1)
         assert '"5.weight" of shape [3, 64] in your script, but "5.weight" of shape [2, 64] in the run' in err
-        end(start(join, *LOOP, "b.pt", "if step == 30: os.kill(os.getpid(), 9)", SEED="2"), 128 + 9)
+        # The friend waits while the maker pauses, so it may never take 30 steps of its own.
+        die = "import rumormill\nif rumormill.member() and rumormill.member().step >= 30: os.kill(os.getpid(), 9)"
+        end(start(join, *LOOP, "b.pt", die, SEED="2"), 128 + 9)
         ask = "if step == 0: import rumormill; print(rumormill.member().step); open('back', 'w')"
         out, _ = end(start(join, *LOOP, "b.pt", ask, SEED="2", STEPS="2000"))
         end(maker)

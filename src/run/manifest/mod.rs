@@ -524,9 +524,9 @@ mod tests {
     }
 
     #[test]
-    fn only_released_versions_are_accepted() {
+    fn only_released_versions_and_the_present_one_are_accepted() {
         let accepts =
             |version: &u16| Manifest { version: *version, ..Manifest::template() }.check().is_ok();
-        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20]);
+        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20, 21]);
     }
 }
