@@ -44,6 +44,11 @@ impl Finding {
 pub struct Standing {
     /// When it last trained, in the run's time. `None` if it has not begun, only follows, or was away for too long.
     pub worked_at: Option<u64>,
+    /// Whether its script has ended close to the end of the run. It stays on duty then, so the last rounds tolerate as many liars as
+    /// the others.
+    pub has_finished: bool,
+    /// About how many steps it has spent, whether they counted or not.
+    pub steps: u64,
     /// Whether it votes.
     pub votes: bool,
     /// The last finding, however long ago.
@@ -83,11 +88,18 @@ pub struct Attendance {
     pub members: Vec<Standing>,
     /// The heights that the run has beyond those of its manifest, because others did not count in full.
     pub added_heights: u64,
+    /// The void rounds for which no height has been added yet, if a height has several.
+    pub void_rounds: u32,
     /// Whether too few members have sent in this height to outvote the tolerated liars.
     pub is_thin: bool,
 }
 
 impl Attendance {
+    /// Whether the run is in its last rounds: a member has finished. It does not come back, so a void round ends the run.
+    pub fn is_ending(&self) -> bool {
+        self.members.iter().any(|own| own.has_finished)
+    }
+
     /// Whether these numbers are possible after this height, with this number of members.
     pub fn is_plausible(&self, height: u64, roster_len: usize) -> bool {
         let fits = |own: &Standing| {
@@ -95,6 +107,7 @@ impl Attendance {
         };
         self.members.len() <= roster_len
             && self.members.iter().all(fits)
+            && u64::from(self.void_rounds) <= u16::MAX.into()
             && self.added_heights / 2 <= height.saturating_add(1)
     }
 }

@@ -18,9 +18,11 @@ pub struct Entry {
     pub is_reference: bool,
     /// The finding on the member's last record.
     pub before: Option<Finding>,
+    /// How many of its last records had a finding, in a row.
+    pub streak: u64,
     /// Whether the member's [direction](super::direction) is opposed.
     pub is_opposed: bool,
-    /// The largest norm of the member's records, with this one.
+    /// The largest norm of the member's earlier records that were not too long. Zero if it has none.
     pub peak: f32,
 }
 
@@ -161,11 +163,19 @@ impl Weighing<'_> {
         let [least, most] = self.expected(index);
         let is_still = |finding: Finding| own.before == Some(finding);
         // At the end of a schedule, a small lag makes norms differ by any factor. Then both are far below their peaks.
-        let is_long = norm > fit.long_norm * most
-            && (is_still(Finding::Long) || norm > self.median(|by| self.entries[by].peak.into()));
+        let peak = |of: usize| self.norm(of).max(self.entries[of].peak.into());
+        let is_far = norm > fit.long_norm * most && norm > self.median(peak);
+        let growth = |of: usize| match self.entries[of].peak {
+            0.0 => 1.0,
+            before => peak(of) / f64::from(before),
+        };
+        let has_jumped = growth(index) > fit.long_norm / 2.0 * self.median(growth);
+        // A script that has diverged has small gradients, so its records shrink again. They are no better for that.
+        let has_diverged = is_still(Finding::Long) && own.streak > 1;
+        let is_long = is_far || (norm > fit.accident_norm * most && (has_jumped || has_diverged));
         let is_short = fit.long_norm * norm < least
             && self.references().count() == 1
-            && (is_still(Finding::Disagrees) || least > own.peak.into());
+            && (is_still(Finding::Disagrees) || least > peak(index));
         let has_far_buffers =
             self.median(|by| self.products.far_buffers[index][by]) > fit.far_buffers;
         let findings = [
@@ -212,6 +222,7 @@ mod tests {
             sender: Sender { steps, trust: trust.get(index).copied(), rating: None },
             is_reference: index < references,
             before: None,
+            streak: 0,
             is_opposed: false,
             peak: norm as f32,
         };

@@ -43,8 +43,7 @@ impl Direction {
             Direction::Accepted => return self,
             Direction::New => (Cosines::default(), fit.opposed_cosine),
             Direction::Watched(before) => (before, fit.opposed_cosine),
-            // The others no longer have to undo its records, so these look less opposed.
-            Direction::Opposed(before) => (before, fit.opposed_cosine.max(0.0)),
+            Direction::Opposed(before) => (before, fit.returning_cosine),
         };
         let follow = |before: f32, new: f32| before + fit.trust_rate as f32 * (new - before);
         let mean =
@@ -82,7 +81,7 @@ mod tests {
     fn a_member_that_has_agreed_stays_and_one_that_mends_its_labels_comes_back() {
         assert_eq!(after(&[(0.6, 0.5), (-0.9, 0.0), (-0.9, 0.0)]), Direction::Accepted);
         assert!(matches!(after(&[(-0.5, 0.0), (0.0, 0.0), (0.0, 0.0)]), Direction::Opposed(_)));
-        assert!(matches!(after(&[(-0.5, 0.0), (0.3, 0.0), (0.3, 0.0)]), Direction::Watched(_)));
+        assert!(matches!(after(&[(-0.5, 0.0), (0.4, 0.0), (0.4, 0.0)]), Direction::Watched(_)));
     }
 
     #[test]

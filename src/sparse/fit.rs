@@ -94,14 +94,19 @@ fit! {
     script_own_part: f64 = 0.8, 0.0..=1.0;
     /// A script that is behind sends records of at most this multiple of the norm that its steps would have with the fastest member.
     behind_norm: f64 = 1.25, 0.1..=1000.0;
+    /// A member has finished if its script ends after this part of the run's steps. It still counts for the run's tolerance then.
+    finished_part: f64 = 0.9, 0.0..=1e9;
     /// If nobody may lie, records are clipped to this multiple of the references' norm.
     accident_norm: f64 = 1.5, 1.0..=1e9;
-    /// A record is left out if it has more than this multiple of the references' norm.
+    /// A record is left out if it has more than this multiple of the references' norm. So is one that needs a clip, if it follows
+    /// two such records, or has grown half as many times more than the references.
     long_norm: f64 = 8.0, 1.0..=1e9;
     /// Of two or three members, one is accepted for good when its mean cosine with the others reaches this.
     accepted_cosine: f64 = 0.15, -1.0..=1.0;
     /// Until then, it is left out while that cosine is below this.
     opposed_cosine: f64 = -0.1, -1.0..=1.0;
+    /// It counts again when that cosine has risen to this. The others no longer have to undo its records, so these look less opposed.
+    returning_cosine: f64 = 0.1, -1.0..=1.0;
     /// It is accepted, too, when its mean cosine in the output layer's bias falls to this. Then it has other classes.
     other_classes_cosine: f64 = -0.45, -1.0..=1.0;
     /// While that cosine is below this, it is not left out.

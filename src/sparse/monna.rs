@@ -197,7 +197,7 @@ fn score(gram: &[Vec<f64>], norms: &[f64], own: usize, faulty: usize) -> Option<
 }
 
 /// The value that has this number of larger ones. It is zero if there are too few.
-pub(super) fn nth_largest(values: impl Iterator<Item = f64>, larger: usize) -> f64 {
+pub(crate) fn nth_largest(values: impl Iterator<Item = f64>, larger: usize) -> f64 {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(|a, b| b.total_cmp(a));
     values.get(larger).copied().unwrap_or(0.0)

@@ -23,7 +23,7 @@ pub struct SparseSettings {
 /// What later rounds need to know of a certified one. Its encoding is hashed into the chain.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct SparseOutcome {
-    /// The plan of this round. In a run with references, it has the steps that have counted.
+    /// The plan of this round. In a run with references, it has the steps of the update, and ends at the run's present step.
     pub plan: Plan,
     /// The plan of the round after next.
     pub next: Plan,
@@ -46,8 +46,10 @@ pub struct SparseOutcome {
 /// What a run remembers of a member's records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Habit {
-    /// Their largest norm.
+    /// Their largest norm, without those that were too long.
     pub peak: f32,
+    /// How many fewer steps they had than the run has counted in their rounds.
+    pub lag: u32,
     /// How they have related to the others'.
     pub direction: Direction,
 }

@@ -5,6 +5,7 @@ use super::learning_rate::Lengths;
 use super::pace::Pace;
 use crate::aggregation::Reputation;
 use crate::base::id::Origin;
+use crate::run::attendance::Duty;
 use crate::run::stopping::Schedule;
 
 /// The settings of a height.
@@ -22,6 +23,8 @@ pub struct SubspaceSettings {
     pub assignment_len: usize,
     /// Members whose records have no weight after the last audits, in order.
     pub suspected: Vec<Origin>,
+    /// The members on duty, if its rounds need references.
+    pub duty: Option<Duty>,
     /// The additional audits that are made in this height.
     pub watch: Watch,
     /// How much each member agreed with the others in earlier rounds, if the aggregation rule compares them.

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from urllib.request import urlopen
 
-NODES, FIRST_ROUND, LAST_ROUND = 16, 2, 8
+NODES, FIRST_ROUND, LAST_ROUND = 16, 2, 4
 millions, group = sys.argv[1:]
 script = ["--", sys.executable, str(Path(__file__).with_name("made_up.py")), millions, "2"]
 settings = [f"--members={NODES}", "--max-steps=1000", "--local-steps=5", f"--group={group}"]

@@ -12,7 +12,7 @@ use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, LoopReport, Trained};
 use rumormill::sparse::member::Member;
-use rumormill::sparse::monna::Ratings;
+use rumormill::sparse::monna::{COMPARED_MIN, Ratings};
 use rumormill::sparse::own_loop;
 use rumormill::sparse::update::Update;
 use rumormill::subspace::job::Assignment;
@@ -80,7 +80,7 @@ pub struct Scripts {
     pub are_loose: bool,
     /// The records of scripts with a defect.
     false_records: BTreeSet<[u8; 32]>,
-    /// The number of rounds in which such records were not outvoted, while all honest scripts ran.
+    /// The number of rounds in which such records were not outvoted, while an honest script ran.
     pub unbounded_rounds: u64,
 }
 
@@ -123,18 +123,20 @@ impl Scripts {
         scores.fold((1.0, 0.0), |worst, own| (own.0.min(worst.0), own.1.max(worst.1)))
     }
 
-    /// Whether false records are no minority of an update's references, or one is longer than every honest one.
+    /// Whether a false record is far longer than every honest one, or liars are no minority of an update's references.
     fn is_unbounded(&self, update: &Update) -> bool {
         let is_false = |id: BlobId| self.false_records.contains(&id.root);
         let norms = update.norms(&self.task.base.layout().sizes());
         let records = update.records.iter().zip(norms);
         let (lies, truths): (Vec<_>, Vec<_>) =
             records.partition(|((record, _), _)| is_false(record.id()));
-        // A slow member's record stands for a longer one.
-        let longest = truths.iter().map(|(_, norm)| 4.0 * norm).fold(0.0, f64::max);
+        // A slow member's record stands for a longer one. Accidents have more leeway than lies.
+        let are_accidents = self.scripts.len() < COMPARED_MIN;
+        let leeway = if are_accidents { 9.0 } else { 4.0 };
+        let longest = truths.iter().map(|(_, norm)| leeway * norm).fold(0.0, f64::max);
         let references = update.records.iter().take(update.references);
         let false_references = references.filter(|(record, _)| is_false(record.id())).count();
-        (false_references > 0 && 2 * false_references >= update.references)
+        (!are_accidents && false_references > 0 && 2 * false_references >= update.references)
             || lies.iter().any(|((_, weight), norm)| {
                 weight.counts() && f64::from(weight.clip) * norm > longest
             })
@@ -179,7 +181,7 @@ impl Trainer for Scripts {
     fn apply(&mut self, node: usize, changes: &[Change]) {
         let is_watched = self.scripts.iter().position(|own| own.conduct.defect.is_none())
             == Some(node)
-            && self.honest().all(|script| script.last_model.is_none());
+            && !self.have_ended();
         for change in changes {
             if let Change::Sparse { update, is_undone } = change {
                 self.unbounded_rounds += u64::from(is_watched && self.is_unbounded(update));

@@ -126,6 +126,28 @@ def test_a_wrong_command_gets_one_sentence(flags, script, code, says):
     assert says in end(start(f"local --no-page {flags}", *script), code)[1].splitlines()[-1]
 
 
+def test_a_friend_with_a_wrong_learning_rate_is_left_out_and_both_are_told():
+    flags = "--no-mdns --listen 127.0.0.1:0 --max-steps 120"
+    page = "import re, urllib.request as web; url = re.findall(r'watch it at (\\S+)', open('a.log').read())[0]"
+    look = f"if step == 100: {page}; open('view.json', 'wb').write(web.urlopen(url + '/view.json').read())"
+    command = [binary(), "share", "--members=2", "--data-dir=a", "--page=127.0.0.1:0", *flags.split(), "--"]
+    with open("a.log", "w") as log:
+        script = [*LOOP, "a.pt", look, "time.sleep(0.01)"]
+        maker = subprocess.Popen([*command, *script], stdout=subprocess.PIPE, stderr=log, text=True)
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {flags} --no-page --data-dir b"
+        _, friend = end(start(join, *LOOP, "b.pt", "optimizer.param_groups[0]['lr'] = 1.0", SEED="2"))
+        out, _ = end(maker)
+    finally:
+        maker.kill()
+    reason = "its steps are many times as long as the others'"
+    told = Path("a.log").read_text()
+    assert f"is left out since round 1: {reason}" in told and "this is you" not in told
+    assert "this is you" in friend and "Likely causes: another learning rate" in friend
+    assert all("is left out in" in "".join(lines.splitlines()[-6:]) for lines in (told + out, friend))
+    assert reason in Path("view.json").read_text() and float(out.split()[0]) > 0.85
+
+
 def test_a_friend_with_another_model_is_refused_and_a_killed_one_comes_back():
     pause = "while step == 60 and not os.path.exists('back'): time.sleep(0.05)"
     maker = start(f"share {NODE} --data-dir a --max-steps 400", *LOOP, "a.pt", pause, "time.sleep(0.01)", STEPS="400")

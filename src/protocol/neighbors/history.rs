@@ -47,6 +47,11 @@ impl Neighbors {
         out.push(Output::Request { to: peer, request });
     }
 
+    /// Whether a neighbor needs history to reach this number of certified heights.
+    pub(in crate::protocol) fn is_one_behind(&self, certified: u64) -> bool {
+        self.greeted().any(|(_, theirs)| theirs.saturating_add(2) < certified)
+    }
+
     /// Notes that the neighbor has answered a request, or will not.
     pub(in crate::protocol) fn note_response(&mut self, from: &NodeId) {
         if let Some(link) = self.all.get_mut(from) {

@@ -1,7 +1,7 @@
 //! Who is on duty ([`crate::run::attendance`]).
 //!
 //! Founders are on duty from the start, and others from their first steps. A member that pauses or sleeps stays so, until its time
-//! lapses as a vote does. One that says that it only follows goes off duty at once.
+//! lapses as a vote does. One that says that it only follows goes off duty at once, unless it has finished.
 
 use super::RunState;
 use crate::base::id::{Height, Origin};
@@ -29,10 +29,12 @@ impl RunState {
     }
 
     /// The attendance in the lowest open height. `trains` says whether a member takes steps there, if it has said so.
+    /// `is_through` says whether one that stops now has finished.
     pub(in crate::protocol) fn attendance_now(
         &self,
         manifest: &Manifest,
         trains: impl Fn(Origin) -> Option<bool>,
+        is_through: impl Fn(&Standing) -> bool,
     ) -> Attendance {
         let (now, height) = (self.voters.time(), self.certified);
         let standing = |origin: Origin| {
@@ -41,21 +43,26 @@ impl RunState {
                 true => manifest.lapse_s.into(),
                 false => STRANGER_LAPSE_S.min(manifest.lapse_s.into()),
             };
+            let has_finished = trains(origin).map_or(before.has_finished, |trains| {
+                !trains && before.worked_at.is_some() && is_through(&before)
+            });
             let worked_at = match trains(origin) {
                 _ if self.is_excluded(origin, height) => None,
-                Some(trains) => trains.then_some(now),
+                Some(trains) => (trains || has_finished).then_some(now),
                 None if height == 0 => Some(now),
                 None => before.worked_at.filter(|then| now.saturating_sub(*then) <= lapse_s),
             };
-            Standing { worked_at, votes: false, ..before }
+            let has_finished = has_finished && worked_at.is_some();
+            Standing { worked_at, has_finished, votes: false, ..before }
         };
         let origins = (0..self.roster.len_at(Height(height)) as u16).map(Origin);
         let mut members = Vec::from_iter(origins.map(standing));
         for voter in self.voters.voting() {
             members.get_mut(voter.index()).into_iter().for_each(|own| own.votes = true);
         }
-        let added_heights = self.attendance().map_or(0, |own| own.added_heights);
-        Attendance { members, added_heights, is_thin: false }
+        let (added_heights, void_rounds) =
+            self.attendance().map_or((0, 0), |own| (own.added_heights, own.void_rounds));
+        Attendance { members, added_heights, void_rounds, is_thin: false }
     }
 
     /// The members on duty. Voters come first, and those that are left out come last.

@@ -143,9 +143,14 @@ impl Manifest {
         self.version > LOCAL_STEPS_VERSION
     }
 
-    /// Whether a round counts only if it has references ([`crate::run::attendance`]). A run that takes the plain mean needs none.
+    /// Whether a round counts only if it has references ([`crate::run::attendance`]).
     pub fn has_references(&self) -> bool {
-        self.version > HARDENED_VERSION && self.sparse.as_ref().is_some_and(|sparse| sparse.monna)
+        self.version > HARDENED_VERSION && self.compares_members()
+    }
+
+    /// Whether the run judges members by their records over several rounds, as MoNNA does.
+    pub fn compares_members(&self) -> bool {
+        self.sparse.as_ref().map_or_else(|| self.rule().uses_window(), |sparse| sparse.monna)
     }
 
     /// The aggregation rule, as this version has it.

@@ -209,23 +209,34 @@ impl Evening {
         for node in 0..members {
             let pace = match self.conducts[node].defect {
                 Some(Defect::Silent) => 0,
-                Some(_) => self.pace,
                 None if node > 0 => self.friends_pace,
-                None => 100,
+                _ => 100,
             };
             network.nodes[node].pass_time = Time(PASS.0 * pace / 100);
             network.plan(Time::ZERO, Action::Start(node));
         }
         let rng = &mut KeyedRng::from_seed("rumormill v21 evening", self.seed, 1);
         self.presence.plan(&mut network, &honest, SPAN_S, rng);
-        // A run tolerates liars only once it has enough members.
-        network.trainer.are_loose = self.do_all_vote || members < COMPARED_MIN;
+        // A run tolerates liars only once it has enough members. Until then, they neither lie nor hurry.
+        network.trainer.are_loose = false;
+        let set_loose = |network: &mut Simulation<Scripts>| {
+            network.trainer.are_loose = true;
+            for (host, conduct) in network.nodes.iter_mut().zip(&self.conducts) {
+                if conduct.defect.is_some_and(|defect| defect != Defect::Silent) {
+                    host.pass_time = Time(PASS.0 * self.pace / 100);
+                }
+            }
+        };
+        if self.do_all_vote || members < COMPARED_MIN {
+            set_loose(&mut network);
+        }
         let mut limit_s = 0.0;
         while !network.trainer.have_ended() && !network.run(Time::from_secs_f64(limit_s)) {
             let state = network.protocol(0).state();
             let trains = state.on_duty(manifest).unwrap_or_else(|| state.active(manifest));
-            let is_whole = trains.len() == members;
-            network.trainer.are_loose |= is_whole;
+            if trains.len() == members {
+                set_loose(&mut network);
+            }
             ensure!(
                 limit_s < LIMIT_S,
                 "the run stands still: {}",

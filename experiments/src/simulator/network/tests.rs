@@ -108,6 +108,53 @@ fn nodes_on_a_ring_end_identical() {
     }
 }
 
+/// Seven members with MoNNA and local steps, of which the first `voters` vote. Those from `first_paused` to the fifth pause for a while.
+/// Returns the weight that the last two have had meanwhile, and the number of heights of the run.
+fn two_work_on(version: u16, voters: usize, first_paused: usize) -> (f64, u64) {
+    let mut manifest = Manifest { version, ..manifest(voters, 400) };
+    manifest.subspace = Subspace {
+        selection: Rule::Nna,
+        redundancy: 3,
+        staleness: 1,
+        local_steps: 5,
+        local_steps_max: 5,
+        ..manifest.subspace
+    };
+    let mut network = network(7, manifest, LinkModel::default(), 1);
+    network.nodes.iter_mut().for_each(|node| node.config.gradient = Gradient::Backprop);
+    network.start_all();
+    while network.protocol(0).certified() < 30 {
+        network.run(network.now + Time::from_millis(50));
+    }
+    let (length, first) =
+        (Time::from_millis(120_000), network.protocol(6).training().round().0 + 2);
+    (first_paused..5).for_each(|node| network.plan(network.now, Action::Pause { node, length }));
+    let (end, mut weight) = (network.now + length, 0.0);
+    for time in (network.now.0..end.0).step_by(Time::from_millis(100).0 as usize) {
+        network.run(Time(time));
+        let round = network.protocol(6).training().round().0 - 1;
+        let weights = network.protocol(6).weights(Round(round)).filter(|_| round >= first);
+        let me = network.protocol(6).state().roster().origin(&network.protocol(6).id()).unwrap();
+        weight += weights.and_then(|own| own.weights.get(me.index()).copied()).unwrap_or(0.0);
+    }
+    assert_ends_identical(&mut network, 3_600_000, 1);
+    (weight, network.protocol(0).certified())
+}
+
+#[test]
+fn two_of_seven_have_no_weight_beside_the_only_voter() {
+    assert_eq!(two_work_on(21, 1, 1), (0.0, 100));
+    assert!(two_work_on(20, 1, 1).0 > 0.0);
+}
+
+#[test]
+fn the_rounds_of_two_of_seven_voters_neither_count_nor_use_up_the_run() {
+    let (weight, heights) = two_work_on(21, 7, 0);
+    assert!(weight == 0.0 && heights > 100, "{weight} {heights}");
+    let (weight, heights) = two_work_on(20, 7, 0);
+    assert!(weight > 0.0 && heights == 100, "{weight} {heights}");
+}
+
 #[test]
 fn a_rising_validation_loss_ends_a_run_with_its_best_model() {
     for network in runs_with_a_rising_loss(Manifest { validation_rows: 1, ..manifest(4, 4000) }) {

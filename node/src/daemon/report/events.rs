@@ -17,11 +17,10 @@ impl Reports {
             Event::Started { members } => {
                 info!(members, "the run has started");
                 let manifest = protocol.manifest();
-                if manifest.sparse.as_ref().is_some_and(|own| own.monna) && !manifest.has_references() {
+                if manifest.compares_members() && !manifest.has_references() {
                     self.tell_once(
-                        "this run has the rules of release 0.3.0: while the others pause, one member can spoil the model, and two or \
-                         three members are not protected from each other's mistakes. A new run has no such hole, and `rumormill \
-                         continue` makes one from this run's model",
+                        "this run has the rules of release 0.3.0 or older: while the others pause, one member can spoil the model. A new \
+                         run has no such hole, and `rumormill continue` makes one from this run's model",
                     );
                 }
             }
@@ -82,7 +81,7 @@ impl Reports {
                     from.0, score.auditors, score.correlation
                 ));
             }
-            Event::Suspected { .. } if protocol.manifest().has_references() => {}
+            Event::Suspected { .. } if protocol.manifest().sparse.is_some() && protocol.manifest().has_references() => {}
             Event::Suspected { origins, from } => {
                 let names = origins.iter().map(name_of).collect::<Vec<String>>().join(", ");
                 let names = if names.is_empty() { "none".into() } else { names };

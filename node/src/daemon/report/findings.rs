@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rumormill::base::id::{NodeId, Origin};
-use rumormill::protocol::Protocol;
+use rumormill::protocol::{Protocol, RunState};
 use rumormill::run::attendance::{Finding, Standing};
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +73,11 @@ pub(super) fn short(standing: Standing) -> Option<String> {
     Some(format!("{verdict} {}", reason(finding)))
 }
 
+/// Members are judged once in a height, and people count rounds.
+fn rounds(protocol: &Protocol, heights: u64) -> u64 {
+    heights.saturating_mul(protocol.manifest().rounds_per_height.into())
+}
+
 /// A sentence about a member. `rounds` says when the finding held.
 fn sentence(protocol: &Protocol, member: &NodeId, finding: Finding, rounds: &str) -> String {
     let (name, is_me) = (short_name(member), *member == protocol.id());
@@ -97,6 +102,7 @@ pub(super) fn lines(protocol: &Protocol) -> Vec<FindingLine> {
         let standing @ Standing { judged, flagged, .. } = state.standing(origin);
         let is_often = flagged >= STREAK_MIN && OFTEN * flagged >= judged;
         let finding = lasting(standing).or(standing.finding.filter(|_| is_often))?;
+        let [judged, flagged] = [judged, flagged].map(|heights| rounds(protocol, heights));
         let text =
             sentence(protocol, member, finding, &format!("in {flagged} of its {judged} rounds"));
         Some(FindingLine {
@@ -110,37 +116,67 @@ pub(super) fn lines(protocol: &Protocol) -> Vec<FindingLine> {
     state.roster().ids().filter_map(line).collect()
 }
 
-/// What the user was told about each member: the last finding, and whether it still held.
+/// What the user was told.
 #[derive(Default)]
-pub(super) struct Told(BTreeMap<NodeId, (Finding, bool)>);
+pub(super) struct Told {
+    /// About each member: the last finding, and whether it still held.
+    members: BTreeMap<NodeId, (Finding, bool)>,
+    /// The run's step, and the number of rounds with an update that have not changed it.
+    held: (u64, u64),
+    /// The last height whose rounds had references beyond the voters, and whether the user knows that later ones had none.
+    thin: (u64, bool),
+}
 
 impl Told {
     /// What is new after a round, and whether it is a warning. A member that comes and goes for one reason gets only one.
     pub(super) fn news(&mut self, protocol: &Protocol) -> Vec<(String, bool)> {
         let (state, mut news) = (protocol.state(), Vec::new());
         for (origin, member) in state.roster().ids() {
-            let (standing, told) = (state.standing(origin), self.0.get(member).copied());
+            let (standing, told) = (state.standing(origin), self.members.get(member).copied());
             match (lasting(standing), told) {
                 (Some(finding), _) if told != Some((finding, true)) => {
-                    let since = format!(
-                        "since round {}",
-                        state.certified().saturating_sub(standing.streak) + 1
-                    );
+                    let before = state.certified().saturating_sub(standing.streak);
+                    let since = format!("since round {}", rounds(protocol, before) + 1);
                     let is_new = told.is_none_or(|(before, _)| before != finding);
                     news.push((sentence(protocol, member, finding, &since), is_new));
-                    self.0.insert(*member, (finding, true));
+                    self.members.insert(*member, (finding, true));
                 }
                 (None, Some((finding, true))) if standing.streak == 0 => {
                     news.push((
                         format!("the updates of {} fit the others' again", short_name(member)),
                         false,
                     ));
-                    self.0.insert(*member, (finding, false));
+                    self.members.insert(*member, (finding, false));
                 }
                 _ => {}
             }
         }
+        let of_the_run = [self.of_a_hold(state), self.of_thin_rounds(state)];
+        news.extend(of_the_run.into_iter().flatten().map(|text| (text, false)));
         news
+    }
+
+    fn of_a_hold(&mut self, state: &RunState) -> Option<String> {
+        let plan = state.last_plan().filter(|plan| plan.steps > 0)?;
+        let step = plan.first_step + u64::from(plan.steps);
+        self.held = (step, if step == self.held.0 { self.held.1 + 1 } else { 0 });
+        (self.held.1 == STREAK_MIN).then(|| {
+            format!("the run stays at step {step} while the slower scripts catch up with it; their rounds count as always")
+        })
+    }
+
+    fn of_thin_rounds(&mut self, state: &RunState) -> Option<String> {
+        let has_counted = state.last_plan().is_none_or(|plan| plan.steps > 0);
+        if !(has_counted && state.attendance().is_some_and(|own| own.is_thin)) {
+            self.thin = (state.certified(), false);
+        }
+        let is_news = !self.thin.1 && state.certified() > self.thin.0 + STREAK_MIN;
+        self.thin.1 |= is_news;
+        is_news.then(|| {
+            "too few members work to outvote a faulty one. Until more are back, the run relies on its voters' updates, and those of \
+             other members count less or not at all"
+                .into()
+        })
     }
 }
 

@@ -10,9 +10,10 @@ use crate::consensus::ledger::{Ledger, SegmentLimits};
 use crate::protocol::agreed::{HeightSettings, MethodOutcome, MethodSettings};
 use crate::protocol::rules::{LINK_BYTES_PER_S, MethodRules, Rules, Shape};
 use crate::protocol::run_state::RunState;
-use crate::run::attendance::{Attendance, Duty};
+use crate::run::attendance::{Attendance, Duty, Standing};
 use crate::run::guard;
 use crate::run::manifest::Manifest;
+use crate::sparse::direction::Direction;
 use crate::sparse::monna::COMPARED_MIN;
 use crate::sparse::outcome::SparseSettings;
 use crate::sparse::plan::{Plan, Planner};
@@ -158,9 +159,17 @@ impl<'a> Agreed<'a> {
     ) -> (Attendance, Duty) {
         let has_steps = self.has_steps(settings);
         let trains = |origin| steps(origin).filter(|_| has_steps).map(|steps| steps > 0);
-        let attendance = self.state.attendance_now(self.manifest, trains);
+        let least = self.sparse.fit.finished_part * self.sparse.steps as f64;
+        let is_through = |own: &Standing| own.steps.max(self.steps_done()) as f64 >= least;
+        let attendance = self.state.attendance_now(self.manifest, trains, is_through);
         let duty = self.state.duty(self.manifest, &attendance);
         (attendance, duty)
+    }
+
+    /// Whether a member's direction was found to fit the others'.
+    pub(super) fn is_accepted(&self, origin: Origin) -> bool {
+        let habit = self.state.last().and_then(|last| last.sparse().habits.get(origin.index()));
+        habit.is_some_and(|own| own.direction == Direction::Accepted)
     }
 
     /// Whether a member has sent a commitment in one of the last heights, and is not excluded.

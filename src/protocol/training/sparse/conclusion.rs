@@ -87,7 +87,8 @@ impl<'a> Decided<'a> {
         let mut added = 0;
         if let Some(attendance) = &mut attendance {
             before.first_step = own.plan.first_step + u64::from(own.plan.steps);
-            added = u64::from(own.plan.steps < sparse.local_steps) + u64::from(is_void);
+            let counted = before.first_step - self.agreed.steps_done();
+            added = u64::from(counted < sparse.local_steps.into()) + u64::from(is_void);
             attendance.added_heights += added;
         }
         let senders = self.commitments.iter().flatten().count().min(SENDERS_MAX);
@@ -101,7 +102,10 @@ impl<'a> Decided<'a> {
             guard::least_step(learning_rate, false),
         );
         let stopping = if is_void { state.stopping(manifest).postponed(height) } else { stopping };
-        let rounds_left = (sparse.steps - next.first_step).div_ceil(next.steps.max(1).into());
+        let rounds_left = match is_void && attendance.as_ref().is_some_and(Attendance::is_ending) {
+            true => 0,
+            false => (sparse.steps - next.first_step).div_ceil(next.steps.max(1).into()),
+        };
         let stopping = stopping.at_most(height + 2 + rounds_left);
         let rounds = stopping.heights().saturating_sub(height + 2);
         own.next = planner.ending(next, rounds, stopping.is_flat());

@@ -6,7 +6,7 @@ use crate::run::attendance::{Attendance, Duty, Finding, References, Standing};
 use crate::sparse::bounds::{self, Entry, Weighing};
 use crate::sparse::direction::{Cosines, Direction, has_output_bias};
 use crate::sparse::gram::Products;
-use crate::sparse::monna::{COMPARED_MIN, Sender};
+use crate::sparse::monna::{COMPARED_MIN, Sender, nth_largest};
 use crate::sparse::outcome::{Habit, SparseOutcome};
 use crate::sparse::plan::Plan;
 use crate::sparse::update::SENDERS_MAX;
@@ -33,9 +33,13 @@ impl Decided<'_> {
         let mut judging = Judging { round: self, products, duty, attendance, outcome };
         let has_steps = agreed.has_steps(self.settings);
         let references = has_steps.then(|| judging.references()).flatten();
+        if has_steps {
+            judging.spend_steps();
+        }
         let (heard, faulty) = match &references {
             Some(references) => {
                 judging.weigh(references);
+                judging.count_steps(references);
                 judging.heard(references)
             }
             None if has_steps => {
@@ -161,8 +165,6 @@ impl Judging<'_> {
         let products = self.products.select(&places);
         let watches = self.watches();
         for (index, origin) in senders.iter().enumerate() {
-            let peak = &mut self.outcome.habits[origin.index()].peak;
-            *peak = peak.max(products.norm(index) as f32);
             if watches && senders.len() > 1 {
                 self.watch(*origin, products.bias_cosine(index));
             }
@@ -177,6 +179,7 @@ impl Judging<'_> {
                 },
                 is_reference,
                 before: self.standing(origin).ongoing(),
+                streak: self.standing(origin).streak,
                 is_opposed: watches
                     && matches!(habit.direction, Direction::Opposed(_))
                     && references.origins != [origin],
@@ -208,7 +211,11 @@ impl Judging<'_> {
         let has_own_files = round.agreed.planner.has_own_files;
         self.outcome.plan.steps =
             if has_own_files { round.settings.sparse().plan.steps } else { bounded.steps };
-        for (origin, judged) in senders.into_iter().zip(bounded.records) {
+        for (index, (origin, judged)) in senders.into_iter().zip(bounded.records).enumerate() {
+            if judged.finding != Some(Finding::Long) {
+                let peak = &mut self.outcome.habits[origin.index()].peak;
+                *peak = peak.max(products.norm(index) as f32);
+            }
             self.note(origin, judged.finding);
             self.outcome.trust[origin.index()] = judged.trust;
             if self.duty.members.len() >= COMPARED_MIN {
@@ -220,6 +227,46 @@ impl Judging<'_> {
             }
         }
         failed.into_iter().for_each(|origin| self.note(origin, Some(Finding::Empty)));
+    }
+
+    /// Notes the steps that members have spent. One that was in the last round, and is missing now, has been too late with them.
+    fn spend_steps(&mut self) {
+        let round = self.round;
+        for origin in self.duty.members.clone() {
+            let is_late =
+                round.commitment(origin).is_none() && round.agreed.state.was_present(origin);
+            let steps =
+                if is_late { round.settings.sparse().plan.steps } else { self.steps(origin) };
+            let spent = &mut self.attendance.members[origin.index()].steps;
+            *spent = spent.saturating_add(steps.into());
+        }
+    }
+
+    /// Moves the run on. A script has a schedule of its own, so the run must not end while all scripts that count are far from theirs. If
+    /// only slow ones are left, they first make up for their lag.
+    fn count_steps(&mut self, references: &References) {
+        let (agreed, whole) = (self.round.agreed, self.outcome.plan.steps);
+        let gained = |origin: &Origin| {
+            let lag = self.outcome.habits[origin.index()].lag;
+            f64::from(u32::from(self.steps(*origin)).saturating_sub(lag))
+        };
+        let leaders = match self.duty.faulty() {
+            0 => self.asked().filter(|origin| self.standing(*origin).ongoing().is_none()).collect(),
+            _ => references.origins.clone(),
+        };
+        let counted = match agreed.manifest.has_scripts() && !leaders.is_empty() {
+            true => whole.min(nth_largest(leaders.iter().map(gained), references.faulty) as u16),
+            false => whole,
+        };
+        let plan = &mut self.outcome.plan;
+        plan.first_step = plan.first_step.saturating_sub((whole - counted).into());
+        for origin in self.duty.members.clone() {
+            let (steps, index) = (self.steps(origin), origin.index());
+            if steps > 0 {
+                let lag = &mut self.outcome.habits[index].lag;
+                *lag = lag.saturating_add(counted.into()).saturating_sub(steps.into());
+            }
+        }
     }
 
     /// Follows the direction of one of two or three members. It must fit the first member, or one of two others.
@@ -251,7 +298,7 @@ impl Judging<'_> {
         };
         let all = Vec::from_iter(self.duty.members.iter().copied().filter(is_heard));
         let kept = Vec::from_iter(
-            all.iter().copied().filter(|origin| !self.standing(*origin).is_left_out()),
+            all.iter().copied().filter(|origin| self.standing(*origin).ongoing().is_none()),
         );
         (if kept.len() > 2 * faulty { kept } else { all }, faulty)
     }

@@ -4,7 +4,8 @@
 //! thirds. In a run of four or more, these are two thirds of all recent members, so that a fast liar cannot end rounds alone. A member
 //! that has missed a round must be on time for a while before anybody waits for it again. So one that withholds its record, or sends it slowly, delays the run once.
 //!
-//! A round without references would be void ([`crate::run::attendance`]). So it waits for them, however long members pause.
+//! A round without references would be void ([`crate::run::attendance`]). So it waits for them, however long members pause. Only
+//! at the end of a run, it does not wait for members that are away.
 
 use std::collections::BTreeMap;
 
@@ -211,17 +212,27 @@ impl Waiting {
                 };
                 return is_for_members || senders().any(has_sent);
             }
-            let (duty, finding) =
-                (agreed.roll(settings, steps).1, |origin| state.standing(origin).ongoing());
+            let (attendance, duty) = agreed.roll(settings, steps);
+            let finding = |origin| state.standing(origin).ongoing();
             let may_try = |origin| named.is_empty() || finding(origin) != Some(Finding::Empty);
             let has_sent = |origin| has_record(origin) || (has_tried(origin) && may_try(origin));
-            let agree = |a, b| finding(a).or(finding(b)).is_none();
+            // Two that keep disagreeing need the third one's ratings in every round.
+            let has_disagreed = |origin: Origin| {
+                let own = state.standing(origin);
+                own.finding == Some(Finding::Disagrees) && own.flagged > 1
+            };
+            let is_disputed = |pair: [Origin; 2]| {
+                pair.into_iter().all(has_disagreed)
+                    && !pair.into_iter().all(|own| agreed.is_accepted(own))
+            };
+            let agree = |a, b| finding(a).or(finding(b)).is_none() && !is_disputed([a, b]);
             (is_for_members && duty.members.is_empty())
+                || (attendance.is_ending() && expected.clone().all(|origin| is_here(&origin)))
                 || duty.references(has_sent, agree).is_some()
         };
         Some(Arrivals {
             here,
-            expected: expected.count(),
+            expected: expected.clone().count(),
             recent: senders().filter(|origin| agreed.was_seen(*origin)).count(),
             has_awaited: self.awaited.iter().all(is_here),
             has_work: !agreed.has_steps(settings) || has_records(),

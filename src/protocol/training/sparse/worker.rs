@@ -15,7 +15,7 @@ use crate::protocol::rules::MethodRules;
 use crate::protocol::{Event, GradientClock, Output, Stats};
 use crate::run::attendance::Finding;
 use crate::run::stopping::Report;
-use crate::sparse::direction::{Direction, has_output_bias};
+use crate::sparse::direction::has_output_bias;
 use crate::sparse::job::{Fate, Job, Trained};
 use crate::sparse::monna::COMPARED_MIN;
 use crate::sparse::plan::{Plan, Timing};
@@ -36,6 +36,9 @@ const STALE_ROUNDS: u64 = 8;
 /// The run's time advances by at most this multiple of a round's steps and transfers, and some seconds. The rest was an outage.
 const ROUND_GROWTH_MAX: f64 = 4.0;
 const ROUND_SLACK_S: f64 = 5.0;
+
+/// A node that catches up needs two round trips for each height, and up to this time on a busy machine.
+const REPLAY_S: f64 = 0.2;
 
 /// What the trainer is doing.
 enum Task {
@@ -197,10 +200,7 @@ impl Worker {
         let (rated, rated_group_log2) =
             is_fresh.then(|| rated(node, origin)).flatten().unwrap_or_default();
         // A script's schedule counts its own steps, and own rows count by their steps. So such members leave none out unless others would wait long for them.
-        let is_alone = round
-            .senders
-            .iter()
-            .all(|other| *other == origin || !deciding.state().was_present(*other));
+        let is_alone = is_alone(node, &round.senders);
         let lag_s = self.step_s.unwrap_or(0.0) * f64::from(round.plan.steps) - round_s;
         let manifest = &run.rules.manifest;
         let takes_all = run.config.is_lockstep
@@ -299,7 +299,8 @@ impl Worker {
             .map_or(f32::NAN, |(_, loss)| loss);
         // Zero would mean that a time is not known.
         let [latency_s, byte_s] = self.exchange.map_or([0.0; 2], |times| {
-            [times.latency_s + self.overhead_s, times.byte_s].map(|time| (time as f32).max(1e-12))
+            let latency_s = (times.latency_s + self.overhead_s).max(replay_s(node));
+            [latency_s, times.byte_s].map(|time| (time as f32).max(1e-12))
         });
         let timing = Timing {
             step_s: self.step_s.filter(|_| steps > 0).unwrap_or(0.0) as f32,
@@ -384,6 +385,22 @@ impl Worker {
     }
 }
 
+/// Whether none of the other senders was in the last round.
+fn is_alone(Context { run, deciding, .. }: Context<'_>, senders: &[Origin]) -> bool {
+    let me = deciding.origin(&run.me);
+    senders.iter().all(|other| Some(*other) == me || !deciding.state().was_present(*other))
+}
+
+/// The least latency that this node reports. A member that is alone exchanges nothing, so its rounds could follow each other faster than
+/// a friend can replay them. Longer rounds let that friend catch up, and nobody waits.
+fn replay_s(node @ Context { run, deciding, neighbors, .. }: Context<'_>) -> f64 {
+    let height = deciding.certified();
+    let is_needed = run.rules.manifest.has_references()
+        && neighbors.is_one_behind(height)
+        && deciding.settings(height).is_some_and(|own| is_alone(node, &own.sparse().senders));
+    if is_needed { REPLAY_S + 2.0 * neighbors.round_trip_s() } else { 0.0 }
+}
+
 /// The records of the last certified round that this member rates, by sender, and their group size. MoNNA needs ratings of the others'
 /// records. Two or three members also rate their own, until all are accepted.
 fn rated(
@@ -394,11 +411,10 @@ fn rated(
         (&run.rules.manifest, deciding.state(), deciding.certified() - 1);
     let (settings, ledger) = deciding.settings(height).zip(deciding.ledger(height))?;
     let (round, named) = (settings.sparse(), SparseRules.blobs(settings, ledger));
-    let (sparse, habits) = (Agreed::new(manifest, state).sparse, &state.last()?.sparse().habits);
-    let is_open = |(origin, _): &(Origin, BlobId)| {
-        habits.get(origin.index()).is_some_and(|own| own.direction != Direction::Accepted)
-    };
-    let watches = (2..COMPARED_MIN).contains(&named.len())
+    let agreed @ Agreed { sparse, .. } = Agreed::new(manifest, state);
+    let is_open = |(origin, _): &(Origin, BlobId)| !agreed.is_accepted(*origin);
+    let watches = manifest.has_references()
+        && (2..COMPARED_MIN).contains(&named.len())
         && has_output_bias(&sparse.tensors)
         && named.iter().any(is_open);
     let record = |sender: &Origin| {

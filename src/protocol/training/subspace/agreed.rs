@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::records::{Records, weightless};
+use super::references::{self, Heard};
 use super::verdicts::{self, Audited};
 use crate::aggregation::Reputation;
 use crate::base::id::{Height, Origin};
@@ -93,8 +94,15 @@ impl MethodRules for SubspaceRules {
             // Their records have no weight anyway, and even probes can repeat a single step.
             suspected.iter().for_each(|origin| pace.take_one_step(origin.index()));
         }
-        let assignment_len =
-            manifest.assignment_len(active.len()) * usize::from(pace.copies.max(1));
+        let duty = references::duty(manifest, state, height, &suspected);
+        // While only the voters' records count, these must fill all slots.
+        let is_thin =
+            common.and_then(|outcome| outcome.attendance.as_ref()).is_some_and(|own| own.is_thin);
+        let fillers = duty
+            .as_ref()
+            .filter(|_| is_thin)
+            .map_or(active.len(), |duty| duty.voters.len().max(1).min(active.len()));
+        let assignment_len = manifest.assignment_len(fillers) * usize::from(pace.copies.max(1));
         let least = match () {
             () if manifest.has_local_steps() => ASSIGNMENT_MIN,
             () if manifest.is_hardened() => ASSIGNMENT_MIN.min(FREE_BYTES / active.len().max(1)),
@@ -119,6 +127,7 @@ impl MethodRules for SubspaceRules {
             schedule: stopping.unwrap_or(Stopping::first(manifest)).schedule(manifest),
             pace,
             assignment_len,
+            duty,
             suspected,
             watch: before.map(|own| own.watch.clone()).unwrap_or_default(),
             reputation: before.map(|own| own.reputation.values()).unwrap_or_default(),
@@ -151,7 +160,9 @@ pub(super) fn conclude(
     let SubspaceSettings { exponent, ref pace, .. } = *settings.subspace();
     let mut counts: Vec<Vec<u32>> = vec![Vec::new(); settings.roster_len];
     let mut magnitudes = Vec::new();
-    let has_weight = |origin: Origin| has_weight(manifest, records, updates, origin);
+    let heard = Heard::of(settings, |origin| records.has_sent(origin));
+    let has_weight =
+        |origin: Origin| heard.includes(origin) && has_weight(manifest, records, updates, origin);
     for within in 0..rules.manifest.rounds_per_height as usize {
         let mut assignments = records.assignments(within);
         assignments.retain(has_weight);
@@ -165,16 +176,28 @@ pub(super) fn conclude(
     let add = |sum, (round, update): &(u64, Arc<RoundUpdate>)| {
         with_update(sum, rules, settings.learning_rate_in(*round), update)
     };
-    let pace_next = next_pace(rules, records.ledger);
+    let pace_next = next_pace(rules, records.ledger, &heard);
     let reports: Vec<&[u8]> = records.reports(has_weight).collect();
     let adjusts = manifest.subspace.step_auto && manifest.has_local_steps();
-    let Watched { stopping, guard, rollback, learning_rate_max } = state.watch_loss(
+    let Watched { mut stopping, guard, rollback, learning_rate_max } = state.watch_loss(
         manifest,
         state.heights_max(manifest),
         median_report(state, manifest, &reports),
         (pace.usual, pace_next.usual),
         guard::least_step(state.learning_rate(manifest, 0), adjusts),
     );
+    let mut attendance =
+        manifest.has_references().then(|| references::attendance(manifest, records, updates));
+    if let Some(attendance) = &mut attendance
+        && attendance.void_rounds >= manifest.rounds_per_height
+    {
+        attendance.void_rounds -= manifest.rounds_per_height;
+        // The last height has hardly any learning rate.
+        if stopping.heights() > settings.height + 1 {
+            attendance.added_heights += 1;
+            stopping = stopping.postponed(settings.height);
+        }
+    }
     let mut own = SubspaceOutcome {
         quotas: counts.into_iter().map(quota).collect(),
         exponent_next: scale.clamp(exponent - 2, exponent + 2).clamp(-60, 60),
@@ -197,10 +220,10 @@ pub(super) fn conclude(
             Some(_) => learning_rate_max,
             None => next_learning_rate(state, manifest, settings, &reports).min(learning_rate_max),
         },
-        stopping: manifest.may_stop_early().then_some(stopping),
+        stopping: (manifest.may_stop_early() || attendance.is_some()).then_some(stopping),
         guard,
         distrusted,
-        attendance: None,
+        attendance,
         method: MethodOutcome::Subspace(own),
     };
     Conclusion { outcome, update, verdicts }
@@ -215,7 +238,7 @@ fn has_weight(
 ) -> bool {
     let mut weights = updates.iter().filter_map(|(_, update)| update.weights.get(origin.index()));
     // A member that only abstains, as all do when the time is up, has no weight either.
-    let has_values = |within| records.part(within, origin).iter().any(|byte| *byte != lb8::ABSTAIN);
+    let has_values = |within| records.has_values(within, origin);
     !manifest.is_hardened()
         || weights.any(|weight| *weight > 0.0)
         || !(0..updates.len()).any(has_values)
@@ -243,13 +266,13 @@ pub(super) fn with_update(sum: Lengths, rules: &Rules, step: f64, update: &Round
 }
 
 /// The numbers of local steps that follow from the times that members have reported.
-fn next_pace(rules: &Rules, ledger: &Ledger) -> Pace {
+fn next_pace(rules: &Rules, ledger: &Ledger, heard: &Heard) -> Pace {
     if !rules.manifest.has_local_steps() {
         return Pace::default();
     }
     let limits = rules.shape.limits;
     let report = |origin: u16| {
-        let segment = ledger.segment(Origin(origin))?;
+        let segment = ledger.segment(Origin(origin)).filter(|_| heard.includes(Origin(origin)))?;
         let times = segment.bytes.get(segment.records(limits) + 1..)?.first_chunk()?;
         Some(pace::PaceReport { gradient: segment.tag.into(), times: *times })
     };

@@ -3,7 +3,7 @@
 //! A member's *quota* is the number of records that others expect of it in a round: its median in a certified height. A
 //! round closes when half of the quotas are here. So a fast node does not wait for a slow one, or for a distant one. After
 //! a patience time it closes anyway. If nodes may not run ahead, a round waits for nearly all quotas. With local steps, it
-//! waits for them too, but only for a *grace time* after the first half. Closing is local and tentative: records that come
+//! waits for them too, but only for a *grace time* after the first half, and after its [references](super::references). Closing is local and tentative: records that come
 //! later change coefficients ([`super::rounds`]).
 //!
 //! A follower measures nothing. Its rounds wait for a member that does. Otherwise followers would use up a run without training.
@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::SubspaceTraining;
 use super::records::Records;
+use super::references::Heard;
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::protocol::deciding::Deciding;
@@ -106,7 +107,8 @@ impl SubspaceTraining {
         while self.rounds.closed < deciding.state().rounds(&run.rules.manifest) {
             let round = self.rounds.closed;
             let Some([held, wanted]) = self.count(run, deciding, round) else { break };
-            let is_in_vain = self.follows_in_vain(run, deciding);
+            let is_in_vain = self.follows_in_vain(run, deciding)
+                || (16 * held >= wanted * ENOUGH_16 && self.would_be_void(run, deciding, round));
             let [nearly_all, half] =
                 [BARRIER_16, ENOUGH_16].map(|part| !is_in_vain && 16 * held >= wanted * part);
             let enough = match run.rules.manifest.subspace.staleness {
@@ -214,6 +216,15 @@ impl SubspaceTraining {
                 .any(is_measured)
             && !self.is_overdue(run)
             && !deciding.has_newcomer()
+    }
+
+    /// Whether a round with local steps still lacks references.
+    fn would_be_void(&self, run: &Run, deciding: &Deciding, round: u64) -> bool {
+        run.rules.manifest.has_local_steps()
+            && self.records_of(run, deciding, round).is_some_and(|(records, within)| {
+                let has_sent = |origin| !records.part(within, origin).is_empty();
+                matches!(Heard::of(records.settings, has_sent), Heard::Nobody)
+            })
     }
 
     /// Members of which no records of a round are held.

@@ -61,6 +61,16 @@ impl<'a> Records<'a> {
         &part[..part.len().min(self.settings.subspace().assignment_len)]
     }
 
+    /// Whether a member has measured anything in a round of the height, and not only abstained.
+    pub(super) fn has_values(&self, within: usize, origin: Origin) -> bool {
+        self.part(within, origin).iter().any(|byte| *byte != lb8::ABSTAIN)
+    }
+
+    /// Whether a member has any bytes in the height.
+    pub(super) fn has_sent(&self, origin: Origin) -> bool {
+        self.ledger.len_of(origin) > 0
+    }
+
     /// How a member has measured, if it has any records here.
     pub(super) fn gradient(&self, origin: Origin) -> Option<Gradient> {
         let own = self.own.filter(|own| own.origin == origin).map(|own| own.gradient);

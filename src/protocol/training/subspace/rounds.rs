@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::SubspaceTraining;
 use super::records::{Records, weightless};
+use super::references::Heard;
 use crate::aggregation::{RoundRecords, Rule};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, Origin, Round};
@@ -19,6 +20,7 @@ use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Output, Rules};
 use crate::run::guard::Rollback;
+use crate::run::manifest::Manifest;
 use crate::subspace::job::PageChange;
 use crate::subspace::lb8;
 use crate::subspace::outer_momentum::{MOMENTUM_ROUNDS, momentum_factor};
@@ -150,6 +152,22 @@ fn reach(rules: &Rules) -> u64 {
         true => u64::from(rules.manifest.subspace.window),
         false => 1,
     }
+}
+
+/// Whose records count in the last round of a window.
+fn heard(manifest: &Manifest, settings: &HeightSettings, window: &[&RoundRecords]) -> Heard {
+    let mut has_sent = vec![false; settings.roster_len];
+    let mut heard = Heard::of(settings, |_| false);
+    for round in window.iter().rev().take(if manifest.has_local_steps() { 1 } else { usize::MAX }) {
+        if matches!(heard, Heard::All) {
+            break;
+        }
+        for (origin, _) in round.values().slots.iter().flatten() {
+            has_sent.get_mut(origin.index()).into_iter().for_each(|is| *is = true);
+        }
+        heard = Heard::of(settings, |origin| has_sent.get(origin.index()) == Some(&true));
+    }
+    heard
 }
 
 /// How long the update of a round is.
@@ -330,10 +348,20 @@ impl SubspaceTraining {
             alone = self.values_of(run, deciding, round, |_| true)?;
             window.push(&alone);
         }
-        let excluded = weightless(deciding.state(), settings);
+        let mut excluded = weightless(deciding.state(), settings);
         // Among the remaining members, as many may lie as a roster of their number tolerates. Suspected members are not
         // among them. If a suspicion is wrong, there may be one Byzantine member more than that while it lasts.
-        let faulty = manifest.faulty_of(settings.roster_len.saturating_sub(excluded.len()));
+        let mut faulty = manifest.faulty_of(settings.roster_len.saturating_sub(excluded.len()));
+        let heard = heard(manifest, settings, &window);
+        match &heard {
+            Heard::All => {}
+            Heard::Voters(references) => {
+                let origins = (0..settings.roster_len as u16).map(Origin);
+                excluded = origins.filter(|origin| !heard.includes(*origin)).collect();
+                faulty = references.faulty;
+            }
+            Heard::Nobody => return Some(RoundUpdate::default()),
+        }
         let candidates = Candidates {
             origins: settings.roster_len,
             faulty,
@@ -341,7 +369,11 @@ impl SubspaceTraining {
             reputation: &settings.subspace().reputation,
         };
         let Some(values) = window.last() else { return Some(RoundUpdate::default()) };
-        let choice = choose(manifest, &window, candidates);
+        let mut choice = choose(manifest, &window, candidates);
+        if !matches!(heard, Heard::All) {
+            // The others were not compared, so no reputation changes.
+            choice.trust.clear();
+        }
         let has_weight = |origin: Origin| choice.weights[origin.index()] > 0.0;
         let mut senders = values.values().slots.iter().flatten().map(|(origin, _)| *origin);
         if manifest.is_hardened() && !senders.all(has_weight) {

@@ -1,0 +1,100 @@
+//! Whose records count while members are away ([`crate::run::attendance`]).
+//!
+//! Rounds close before they are decided, so the members on duty are those of the height before last. With local steps, each round needs
+//! references. Single steps have a fixed length, and slow members skip many of them. There, a record in the aggregation rule's window is
+//! enough.
+
+use std::sync::Arc;
+
+use super::records::Records;
+use crate::base::id::{Height, Origin};
+use crate::protocol::agreed::HeightSettings;
+use crate::protocol::run_state::RunState;
+use crate::run::attendance::{Attendance, Duty, Finding, References};
+use crate::run::manifest::Manifest;
+use crate::subspace::round::RoundUpdate;
+
+/// The members whose records or reports count.
+pub(super) enum Heard {
+    /// Enough have sent to outvote the tolerated liars.
+    All,
+    /// Too few have sent, and these voters stand in.
+    Voters(References),
+    /// The round is void.
+    Nobody,
+}
+
+impl Heard {
+    /// Follows from who has sent.
+    pub(super) fn of(settings: &HeightSettings, has_sent: impl Fn(Origin) -> bool) -> Heard {
+        let Some(duty) = &settings.subspace().duty else { return Heard::All };
+        match duty.references(has_sent, |_, _| true) {
+            Some(references) if references.is_thin => Heard::Voters(references),
+            Some(_) => Heard::All,
+            None => Heard::Nobody,
+        }
+    }
+
+    pub(super) fn includes(&self, origin: Origin) -> bool {
+        match self {
+            Heard::All => true,
+            Heard::Voters(references) => references.origins.contains(&origin),
+            Heard::Nobody => false,
+        }
+    }
+}
+
+/// The members on duty in a height, without the `suspected` ones. `None` if no liar is tolerated among them.
+pub(super) fn duty(
+    manifest: &Manifest,
+    state: &RunState,
+    height: u64,
+    suspected: &[Origin],
+) -> Option<Duty> {
+    let mut members = Vec::from_iter((0..state.roster().len_at(Height(height)) as u16).map(Origin));
+    let voters = match state.before_last(height) {
+        Some(before) => {
+            let standings = &before.attendance.as_ref()?.members;
+            members.retain(|origin| {
+                standings.get(origin.index()).is_some_and(|own| own.worked_at.is_some())
+                    && suspected.binary_search(origin).is_err()
+            });
+            members.iter().copied().filter(|origin| standings[origin.index()].votes).collect()
+        }
+        None => Vec::new(),
+    };
+    Some(Duty { members, voters, tolerance: manifest.faulty })
+        .filter(|duty| manifest.has_references() && duty.faulty() > 0)
+}
+
+/// The attendance after a decided height, whose rounds have these updates.
+pub(super) fn attendance(
+    manifest: &Manifest,
+    records: Records<'_>,
+    updates: &[(u64, Arc<RoundUpdate>)],
+) -> Attendance {
+    let rounds = || 0..manifest.rounds_per_height as usize;
+    let has_measured = |origin| rounds().any(|within| records.has_values(within, origin));
+    let trains = |origin: Origin| {
+        let is_here = origin.index() < records.settings.roster_len && records.has_sent(origin);
+        is_here.then(|| has_measured(origin))
+    };
+    let mut attendance = records.state.attendance_now(manifest, trains, |_| false);
+    // Only rounds with trust have compared all who have sent.
+    let judged = || updates.iter().enumerate().filter(|(_, (_, own))| !own.trust.is_empty());
+    for (origin, standing) in (0..).map(Origin).zip(&mut attendance.members) {
+        let sent = judged().filter(|(within, _)| records.has_values(*within, origin));
+        let weights = sent.filter_map(|(_, (_, update))| update.weights.get(origin.index()));
+        if let Some(most) = weights.copied().reduce(f64::max) {
+            standing.note((most == 0.0).then_some(Finding::Distrusted));
+        }
+    }
+    let is_void = |(within, (_, update)): &(usize, &(u64, Arc<RoundUpdate>))| {
+        update.weights.is_empty()
+            && records.parts(*within).any(|(origin, _)| records.has_values(*within, origin))
+    };
+    attendance.void_rounds += updates.iter().enumerate().filter(is_void).count() as u32;
+    attendance.is_thin =
+        updates.iter().any(|(_, update)| update.trust.is_empty() && !update.weights.is_empty());
+    attendance
+}
