@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from urllib.request import urlopen
 
-NODES, FIRST_ROUND, LAST_ROUND = 16, 2, 4
+NODES, ROUNDS = 16, 2
 millions, group = sys.argv[1:]
 script = ["--", sys.executable, str(Path(__file__).with_name("made_up.py")), millions, "2"]
 settings = [f"--members={NODES}", "--max-steps=1000", "--local-steps=5", f"--group={group}"]
@@ -27,18 +27,18 @@ def node(number: int) -> subprocess.Popen[bytes]:
 
 
 nodes = [node(number) for number in range(NODES)]
-pauses: dict[int, float] = {}
 try:
-    while "watch it at" not in Path("0.log").read_text():
+    while "the run has started" not in Path("0.log").read_text():
         time.sleep(1)
-    done = 0
-    while done <= LAST_ROUND:
-        time.sleep(0.002)
-        asked = time.perf_counter()
-        metrics = urlopen("http://127.0.0.1:4099/metrics").read().decode()
-        pauses[done] = max(pauses.get(done, 0), time.perf_counter() - asked)
-        done = int(re.findall(r"^rumormill_certified_heights (\d+)", metrics, re.MULTILINE)[0])
+    for number in range(ROUNDS):
+        done, longest = number, 0.0
+        while done == number:
+            time.sleep(0.002)
+            asked = time.perf_counter()
+            metrics = urlopen("http://127.0.0.1:4099/metrics").read().decode()
+            longest = max(longest, time.perf_counter() - asked)
+            done = int(re.findall(r"^rumormill_certified_heights (\d+)", metrics, re.MULTILINE)[0])
+        print(f"round {number}: the longest pause was {1000 * longest:.0f} ms", flush=True)
 finally:
     for process in nodes:
         process.kill()
-print("the longest pause of each round, in ms:", [round(1000 * s) for at, s in pauses.items() if at >= FIRST_ROUND])
