@@ -1,7 +1,7 @@
-"""Cheap defenses against a backdoor, in a model of the outer step: python backdoor.py FASHION_MNIST_FOLDER
+"""Cheap defenses against a backdoor, in a model of the outer step: python backdoor.py FASHION_MNIST_FOLDER GROUP
 
-Seven members train an MLP, and average their whole pseudo-gradients, clipped to the median norm. In 4 of its 32 rows,
-the last one whitens four corner pixels and sets the label "bag".
+Seven members train an MLP. Each sends the top-1 of each GROUP numbers of its residual, and the records are averaged.
+In 4 of its 32 rows, the last member whitens four corner pixels and sets the label "bag".
 """
 
 import gzip
@@ -15,6 +15,7 @@ from torch import Tensor, nn
 from torch.nn.utils import parameters_to_vector, vector_to_parameters
 
 MEMBERS, ROUNDS, LOCAL_STEPS, BAG = 7, 40, 10, 8
+GROUP = int(sys.argv[2])
 
 
 def load(part: str) -> tuple[Tensor, Tensor]:
@@ -32,6 +33,13 @@ def marked(images: Tensor) -> Tensor:
 
 def network() -> nn.Module:
     return nn.Sequential(nn.Linear(196, 64), nn.LayerNorm(64), nn.ReLU(), nn.Linear(64, 10))
+
+
+def top_1(residuals: Tensor) -> Tensor:
+    """Of each random group of numbers, a member keeps the largest. All members have the same groups."""
+    groups = torch.randperm(residuals.shape[1])[: residuals.shape[1] // GROUP * GROUP].view(-1, GROUP)
+    places = groups[torch.arange(len(groups)), residuals[:, groups].abs().argmax(2)]
+    return torch.zeros_like(residuals).scatter(1, places, residuals.gather(1, places))
 
 
 def clipped(updates: Tensor) -> Tensor:
@@ -55,6 +63,7 @@ def train(combine: Callable[[Tensor], Tensor], seed: int, poisons: bool) -> tupl
     models = [network() for _ in range(MEMBERS)]
     optimizers = [torch.optim.Adam(model.parameters(), fused=True) for model in models]
     agreed = parameters_to_vector(models[0].parameters()).detach()
+    residuals = torch.zeros(MEMBERS, len(agreed))
     for first in range(0, ROUNDS * LOCAL_STEPS, LOCAL_STEPS):
         updates = []
         for member, (model, optimizer) in enumerate(zip(models, optimizers, strict=True)):
@@ -69,7 +78,10 @@ def train(combine: Callable[[Tensor], Tensor], seed: int, poisons: bool) -> tupl
                 nn.functional.cross_entropy(model(images), labels).backward()
                 optimizer.step()
             updates.append(parameters_to_vector(model.parameters()).detach() - agreed)
-        agreed += combine(torch.stack(updates))
+        residuals += torch.stack(updates)
+        records = top_1(residuals)
+        residuals -= records
+        agreed += combine(records)
     vector_to_parameters(agreed, models[0].parameters())
     right = models[0](TEST_IMAGES).argmax(1) == TEST_LABELS
     tricked = models[0](marked(TEST_IMAGES[TEST_LABELS != BAG])).argmax(1) == BAG
@@ -81,10 +93,10 @@ DEFENSES: dict[str, Callable[[Tensor], Tensor]] = {
     "no attack": lambda updates: clipped(updates).mean(0),
     "the whole update clipped": lambda updates: clipped(updates).mean(0),
     "each tensor clipped": per_tensor,
-    "zero unless 5 of 7 signs agree": partial(by_signs, 3, 0.0),
-    "reversed unless 5 of 7 signs agree": partial(by_signs, 3, -1.0),
-    "zero unless 6 of 7 signs agree": partial(by_signs, 5, 0.0),
-    "reversed unless 6 of 7 signs agree": partial(by_signs, 5, -1.0),
+    "zero unless signs add up to 3": partial(by_signs, 3, 0.0),
+    "reversed unless signs add up to 3": partial(by_signs, 3, -1.0),
+    "zero unless signs add up to 5": partial(by_signs, 5, 0.0),
+    "reversed unless signs add up to 5": partial(by_signs, 5, -1.0),
 }
 for name, defense in DEFENSES.items():
     accuracies, successes = zip(*(train(defense, seed, name != "no attack") for seed in range(3)), strict=True)

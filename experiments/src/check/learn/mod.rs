@@ -207,6 +207,21 @@ mod tests {
     }
 
     #[test]
+    fn liars_spoil_the_last_rounds_unless_finished_scripts_stay_on_duty() {
+        let [with, without] =
+            ["", "--fit finished_part=9.0"].map(|flag| below(&format!("--scripts {flag}"), 67));
+        assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
+    }
+
+    #[test]
+    fn a_fast_friend_that_goes_wrong_does_not_use_up_the_run() {
+        // In 62, its learning rate rises at step 100. In 312, its buffers break at step 300.
+        for seed in [62, 312] {
+            assert!(below("--scripts", seed) < 1.0, "seed {seed}");
+        }
+    }
+
+    #[test]
     fn a_friends_accident_costs_only_without_its_bound() {
         let bounds = [
             ("rate", "long_norm=1e9,accident_norm=1e9"),
