@@ -123,9 +123,11 @@ fn two_work_on(version: u16, voters: usize, first_paused: usize) -> (f64, u64) {
     let mut network = network(7, manifest, LinkModel::default(), 1);
     network.nodes.iter_mut().for_each(|node| node.config.gradient = Gradient::Backprop);
     network.start_all();
-    while network.protocol(0).certified() < 30 {
-        network.run(network.now + Time::from_millis(50));
-    }
+    let has_begun = |tenths: u64| {
+        network.run(Time::from_millis(100 * tenths));
+        network.protocol(0).certified() >= 30
+    };
+    assert!((1..6000).any(has_begun));
     let (length, first) =
         (Time::from_millis(120_000), network.protocol(6).training().round().0 + 2);
     (first_paused..5).for_each(|node| network.plan(network.now, Action::Pause { node, length }));
