@@ -129,7 +129,7 @@ def test_a_wrong_command_gets_one_sentence(flags, script, code, says):
 def test_a_friend_with_a_wrong_learning_rate_is_left_out_and_both_are_told():
     flags = "--no-mdns --listen 127.0.0.1:0 --max-steps 120"
     page = "import re, urllib.request as web; url = re.findall(r'watch it at (\\S+)', open('a.log').read())[0]"
-    look = f"if step == 100: {page}; open('view.json', 'wb').write(web.urlopen(url + '/view.json').read())"
+    look = f"if step == 100: {page}; open('view.json', 'wb').write(web.urlopen(url + 'view.json').read())"
     command = [binary(), "share", "--members=2", "--data-dir=a", "--page=127.0.0.1:0", *flags.split(), "--"]
     with open("a.log", "w") as log:
         script = [*LOOP, "a.pt", look, "time.sleep(0.01)"]
@@ -159,8 +159,11 @@ def test_a_friend_with_another_model_is_refused_and_a_killed_one_comes_back():
         # The friend waits while the maker pauses, so it may never take 30 steps of its own.
         die = "import rumormill\nif rumormill.member() and rumormill.member().step >= 30: os.kill(os.getpid(), 9)"
         end(start(join, *LOOP, "b.pt", die, SEED="2"), 128 + 9)
-        ask = "if step == 0: import rumormill; print(rumormill.member().step); open('back', 'w')"
-        out, _ = end(start(join, *LOOP, "b.pt", ask, SEED="2", STEPS="2000"))
+        ask = "if step == 0: import rumormill; print(rumormill.member().step)"
+        friend = start(join, *LOOP, "b.pt", ask, SEED="2", STEPS="2000")
+        assert any("resumed from the log" in line for line in friend.stderr)
+        Path("back").touch()
+        out, _ = end(friend)
         end(maker)
     finally:
         maker.kill()
