@@ -199,18 +199,16 @@ mod tests {
     }
 
     #[test]
-    fn a_liar_spoils_the_model_while_the_others_pause_unless_rounds_need_references() {
-        let flags = "--scripts --members 4 --defect noise --presence together";
-        let [with, without] =
-            ["", "--no-references"].map(|flag| below(&format!("{flag} {flags}"), 5));
-        assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
-    }
-
-    #[test]
-    fn liars_spoil_the_last_rounds_unless_finished_scripts_stay_on_duty() {
-        let [with, without] =
-            ["", "--fit finished_part=9.0"].map(|flag| below(&format!("--scripts {flag}"), 67));
-        assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
+    fn liars_spoil_the_model_only_without_the_bound_for_pauses_or_for_finished_scripts() {
+        let bounds = [
+            (5, "--members 4 --defect noise --presence together", "--no-references"),
+            (67, "", "--fit finished_part=9.0"),
+        ];
+        for (seed, flags, off) in bounds {
+            let [with, without] =
+                ["", off].map(|off| below(&format!("--scripts {flags} {off}"), seed));
+            assert!(with < USUAL_POINTS && without > WORST_POINTS, "{seed}: {with} {without}");
+        }
     }
 
     #[test]

@@ -123,7 +123,7 @@ pub(super) struct Told {
     members: BTreeMap<NodeId, (Finding, bool)>,
     /// The run's step, and the number of rounds with an update that have not changed it.
     held: (u64, u64),
-    /// The last height whose rounds had references beyond the voters, and whether the user knows that later ones had none.
+    /// The last height in which enough members sent records, and whether the user was told that too few have sent since.
     thin: (u64, bool),
 }
 

@@ -391,8 +391,8 @@ fn is_alone(Context { run, deciding, .. }: Context<'_>, senders: &[Origin]) -> b
     senders.iter().all(|other| Some(*other) == me || !deciding.state().was_present(*other))
 }
 
-/// The least latency that this node reports. A member that is alone exchanges nothing, so its rounds could follow each other faster than
-/// a friend can replay them. Longer rounds let that friend catch up, and nobody waits.
+/// The least latency that this node reports, in seconds. A member that is alone exchanges nothing, so its rounds could follow each other faster than
+/// a friend can replay them. Longer rounds let that friend catch up, and the run does not wait.
 fn replay_s(node @ Context { run, deciding, neighbors, .. }: Context<'_>) -> f64 {
     let height = deciding.certified();
     let is_needed = run.rules.manifest.has_references()

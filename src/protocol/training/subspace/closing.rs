@@ -223,7 +223,7 @@ impl SubspaceTraining {
         run.rules.manifest.has_local_steps()
             && self.records_of(run, deciding, round).is_some_and(|(records, within)| {
                 let has_sent = |origin| !records.part(within, origin).is_empty();
-                matches!(Heard::of(records.settings, has_sent), Heard::Nobody)
+                matches!(Heard::of(records.settings, has_sent), Heard::Void)
             })
     }
 

@@ -3,7 +3,7 @@
 //! `worker` chooses the next assignment, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
 //! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the assignments of others.
 //! `ending` has this node's part in an early end. `agreed` and `verdicts` have what all nodes conclude from the `records` of a height.
-//! `references` says whose records count while members are away.
+//! `references` says which records count while members are away.
 
 mod agreed;
 mod audits;

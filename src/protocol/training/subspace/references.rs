@@ -1,4 +1,4 @@
-//! Whose records count while members are away ([`crate::run::attendance`]).
+//! Which records count while members are away ([`crate::run::attendance`]).
 //!
 //! Rounds close before they are decided, so the members on duty are those of the height before last. With local steps, each round needs
 //! references. Single steps have a fixed length, and slow members skip many of them. There, a record in the aggregation rule's window is
@@ -20,8 +20,8 @@ pub(super) enum Heard {
     All,
     /// Too few have sent, and these voters stand in.
     Voters(References),
-    /// The round is void.
-    Nobody,
+    /// Too few voters have sent, too. No record counts.
+    Void,
 }
 
 impl Heard {
@@ -31,7 +31,7 @@ impl Heard {
         match duty.references(has_sent, |_, _| true) {
             Some(references) if references.is_thin => Heard::Voters(references),
             Some(_) => Heard::All,
-            None => Heard::Nobody,
+            None => Heard::Void,
         }
     }
 
@@ -39,7 +39,7 @@ impl Heard {
         match self {
             Heard::All => true,
             Heard::Voters(references) => references.origins.contains(&origin),
-            Heard::Nobody => false,
+            Heard::Void => false,
         }
     }
 }

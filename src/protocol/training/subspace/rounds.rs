@@ -154,7 +154,7 @@ fn reach(rules: &Rules) -> u64 {
     }
 }
 
-/// Whose records count in the last round of a window.
+/// Which members count in the last round of a window.
 fn heard(manifest: &Manifest, settings: &HeightSettings, window: &[&RoundRecords]) -> Heard {
     let mut has_sent = vec![false; settings.roster_len];
     let mut heard = Heard::of(settings, |_| false);
@@ -360,7 +360,7 @@ impl SubspaceTraining {
                 excluded = origins.filter(|origin| !heard.includes(*origin)).collect();
                 faulty = references.faulty;
             }
-            Heard::Nobody => return Some(RoundUpdate::default()),
+            Heard::Void => return Some(RoundUpdate::default()),
         }
         let candidates = Candidates {
             origins: settings.roster_len,
