@@ -89,9 +89,12 @@ pub(super) fn attendance(
             standing.note((most == 0.0).then_some(Finding::Distrusted));
         }
     }
+    // Members without weight cannot use up the run while the others pause.
     let is_void = |(within, (_, update)): &(usize, &(u64, Arc<RoundUpdate>))| {
-        update.weights.is_empty()
-            && records.parts(*within).any(|(origin, _)| records.has_values(*within, origin))
+        let origins = records.parts(*within).map(|(origin, _)| origin);
+        let sent = Vec::from_iter(origins.filter(|origin| records.has_values(*within, *origin)));
+        let has_weight = |own: &Origin| update.weights.get(own.index()).is_some_and(|w| *w > 0.0);
+        !sent.is_empty() && !sent.iter().any(has_weight)
     };
     attendance.void_rounds += updates.iter().enumerate().filter(is_void).count() as u32;
     attendance.is_thin =
