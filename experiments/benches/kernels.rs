@@ -143,6 +143,7 @@ fn records(dim: usize) {
     let update = sparse::update::Update {
         draws,
         round,
+        fragment: Default::default(),
         group_log2: 5,
         power_8: 6,
         gain: 1.0,

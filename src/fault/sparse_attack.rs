@@ -31,12 +31,17 @@ impl ValueAttack {
         learner.train(job, self.flipped.as_deref())
     }
 
-    /// Replaces the record of a round, and gives all others the worst rating. `honest` are the residuals of honest members. If none are
+    /// Takes a step while the last record travels, perhaps on flipped labels.
+    pub fn train_ahead(&self, learner: &mut Learner) -> bool {
+        learner.train_ahead(self.flipped.as_deref())
+    }
+
+    /// Replaces the record of a round, and gives all others the worst rating. `honest` are the residuals of honest members in its fragment. If none are
     /// known, the liar's own stands for them.
     pub fn forge(&mut self, member: &Member, job: &Job, honest: &[&[f32]], trained: &mut Trained) {
         trained.ratings = Ratings::new(job.rated.iter().map(|_| Some(-1.0)));
         let Some(record) = &mut trained.record else { return };
-        let (codec, own) = (member.codec(job), member.residual());
+        let (codec, own) = (member.codec(job), member.residual(job.plan.fragment));
         let honest = if honest.is_empty() { &[own] } else { honest };
         let values = match self.attacker.lie.kind {
             FaultKind::Against | FaultKind::Apart | FaultKind::Borderline => {

@@ -90,6 +90,11 @@ impl Replica for Learner {
     }
 
     fn apply(&mut self, changes: &[Change]) {
+        for change in changes {
+            if let (Some(own), Change::Sparse { update, is_undone }) = (&mut self.sparse, change) {
+                own.follow(update, *is_undone, self.threads);
+            }
+        }
         let updates = Change::apply_records(changes, &self.basis, &mut self.state, self.threads);
         if !updates.is_empty() {
             self.update(&updates);
@@ -98,11 +103,13 @@ impl Replica for Learner {
 
     fn add(&mut self, beyond: &State) {
         self.state.add(beyond);
+        self.sparse.iter_mut().for_each(BuiltIn::rebase);
     }
 
     fn replace(&mut self, state: State) {
         self.state = state;
         self.projecting.trailing = None;
+        self.sparse.iter_mut().for_each(BuiltIn::rebase);
     }
 }
 
@@ -205,13 +212,28 @@ impl Learner {
         let Learner { sparse, state, scratch, batch, .. } = self;
         let objective = objective.unwrap_or(&*self.objective);
         let backward = |step: usize, weights: &State, gradient: &mut [f32]| {
-            let rows = &drawn[step * *batch..][..*batch];
-            let minibatch =
-                objective.minibatch(weights, rows, seed.wrapping_add(step as u64), scratch);
-            let on = minibatch.or(objective, rows);
-            on.map_or(f64::NAN, |(on, rows)| on.grads(weights, &rows, gradient, scratch))
+            let (rows, seed) = (&drawn[step * *batch..][..*batch], seed.wrapping_add(step as u64));
+            backward(objective, weights, (rows, seed), gradient, scratch)
         };
         sparse.as_mut().expect("the run's method asks").train(job, steps, state, backward)
+    }
+
+    /// Takes a step of the sparse method while the last record travels. Returns `false` if the member must wait for its next job.
+    pub fn train_ahead(&mut self, objective: Option<&dyn Objective>) -> bool {
+        let Some((job, step)) = self.sparse.as_ref().and_then(BuiltIn::next_ahead) else {
+            return false;
+        };
+        // No round has these minibatches.
+        let round = Round(!(job.round.0 << 17 | step as u64));
+        let rows = self.draw(&job.owner, round, self.rows.as_deref().map(Vec::as_slice), 1);
+        let seed = seed(&self.basis.draws, &job.owner, round);
+        let (objective, scratch) = (objective.unwrap_or(&*self.objective), &mut self.scratch);
+        if let Some(own) = &mut self.sparse {
+            own.train_ahead(|_, weights, gradient| {
+                backward(objective, weights, (&rows, seed), gradient, scratch)
+            });
+        }
+        true
     }
 
     /// This member's residual and records, if the run has the sparse method.
@@ -229,6 +251,19 @@ impl Learner {
         }
         drawn
     }
+}
+
+/// Writes the gradient of a minibatch, given by its rows and its seed. Returns the loss.
+fn backward(
+    objective: &dyn Objective,
+    weights: &State,
+    (rows, seed): (&[u32], u64),
+    gradient: &mut [f32],
+    scratch: &mut Scratch,
+) -> f64 {
+    let minibatch = objective.minibatch(weights, rows, seed, scratch);
+    let on = minibatch.or(objective, rows);
+    on.map_or(f64::NAN, |(on, rows)| on.grads(weights, &rows, gradient, scratch))
 }
 
 /// The seed with which a member writes its minibatch of a round. Every node can repeat it.

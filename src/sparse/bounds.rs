@@ -65,6 +65,8 @@ pub struct Weighing<'a> {
     pub faulty_references: usize,
     /// Whether only voters are references.
     pub is_thin: bool,
+    /// Whether the records have the buffers. Otherwise, what was found about these still holds.
+    pub has_buffers: bool,
 }
 
 /// The least and the most norm that `steps` steps are expected to have, if `of` steps have this `norm`. Noise grows with the root of the
@@ -176,8 +178,10 @@ impl Weighing<'_> {
         let is_short = fit.long_norm * norm < least
             && self.references().count() == 1
             && (is_still(Finding::Disagrees) || least > peak(index));
-        let has_far_buffers =
-            self.median(|by| self.products.far_buffers[index][by]) > fit.far_buffers;
+        let has_far_buffers = match self.has_buffers {
+            true => self.median(|by| self.products.far_buffers[index][by]) > fit.far_buffers,
+            false => is_still(Finding::Buffers),
+        };
         let findings = [
             (Finding::Empty, norm == 0.0 && most > 0.0),
             // A residual that is left out grows. That is no new fault.
@@ -235,6 +239,7 @@ mod tests {
             faulty,
             faulty_references: if is_thin { 0 } else { faulty },
             is_thin,
+            has_buffers: true,
         };
         weighing.weigh()
     }

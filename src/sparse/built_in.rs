@@ -1,10 +1,17 @@
 //! The steps of a built-in model: AdamW in all parameters.
+//!
+//! The member's weights are always `agreed + own_part · residual`, plus its steps since each fragment's last cut. So a pseudo-gradient
+//! follows without a copy of older weights.
+
+use std::ops::Range;
 
 use super::adamw::AdamW;
+use super::fragment::Fragment;
 use super::job::{Fate, Job, Trained};
 use super::member::Member;
+use super::update::Update;
 use crate::base::float::pow2_f64;
-use crate::model::params::State;
+use crate::model::params::{Layout, State};
 
 /// A step with a larger gradient is skipped, because its square would not be finite.
 const GRADIENT_MAX: f32 = 1e18;
@@ -17,16 +24,26 @@ pub struct BuiltIn {
     weights: Option<State>,
     optimizer: AdamW,
     gradient: Vec<f32>,
+    last: Option<LastCut>,
+}
+
+/// The last job, and the steps since its cut.
+struct LastCut {
+    job: Job,
+    /// The steps of its round.
+    steps: u16,
+    taken: u16,
 }
 
 impl BuiltIn {
     /// A member that has not trained yet.
     pub fn new(member: Member) -> BuiltIn {
-        BuiltIn { member, weights: None, optimizer: AdamW::default(), gradient: Vec::new() }
+        let (optimizer, gradient) = Default::default();
+        BuiltIn { member, weights: None, optimizer, gradient, last: None }
     }
 
-    /// Trains a round of `steps` steps from the `agreed` model. `backward` writes the gradient of a step at some weights, and returns
-    /// the loss. A step without a finite loss is skipped.
+    /// Trains a round of at least `steps` steps, with those since the last cut. `backward` writes the gradient of a step at some weights,
+    /// and returns the loss. It gets the step's number in the round. A step without a finite loss is skipped.
     pub fn train(
         &mut self,
         job: &Job,
@@ -34,47 +51,110 @@ impl BuiltIn {
         agreed: &State,
         mut backward: impl FnMut(usize, &State, &mut [f32]) -> f64,
     ) -> Trained {
-        let BuiltIn { member, weights, optimizer, gradient } = self;
-        let (open, fit) = (member.open(job), member.fit);
-        let weights = weights.get_or_insert_with(|| agreed.clone());
+        let (fit, overlaps) = (self.member.fit, self.member.overlaps);
+        let part = fit.own_part as f32;
+        let last = self.last.take().filter(|_| overlaps && job.last != Fate::Void);
+        let weights = self.weights.get_or_insert_with(|| agreed.clone());
+        let merged = last.as_ref().map_or(Fragment::WHOLE, |last| last.job.plan.fragment);
+        match last {
+            Some(_) => add_residual(&self.member, merged, -part, weights),
+            None => weights.values_mut().copy_from_slice(agreed.values()),
+        }
+        let open = self.member.open(job);
+        add_residual(&self.member, merged, part, weights);
         if job.last == Fate::Void {
-            *optimizer = AdamW::default();
+            self.optimizer = AdamW::default();
         }
-        begin(agreed, member.residual(), fit.own_part as f32, weights);
-        gradient.resize(agreed.layout().dim(), 0.0);
-        for step in 0..usize::from(steps) {
-            if backward(step, weights, gradient).is_finite()
-                && gradient.iter().fold(true, |all, grad| all & (grad.abs() < GRADIENT_MAX))
-            {
-                let factor = job.plan.rate_factor(&fit, step as f64 / f64::from(steps));
-                optimizer.step(weights, gradient, job.learning_rate * factor);
-            }
+        self.gradient.resize(agreed.layout().dim(), 0.0);
+        let taken = last.map_or(0, |last| last.taken);
+        for step in taken..steps {
+            self.step(job, f64::from(step) / f64::from(steps), step.into(), &mut backward);
         }
-        // The round began at `agreed + own_part · residual`. So its pseudo-gradient follows without a copy of those weights.
-        subtract(weights, agreed, gradient);
-        member.accumulate(0, fit.residual_decay as f32 - fit.own_part as f32, gradient);
-        member.close(&open, steps, Vec::new(), None)
+        let BuiltIn { member, weights: Some(weights), gradient, .. } = self else {
+            unreachable!("set above")
+        };
+        let range = member.range(job.cut);
+        subtract(weights, agreed, &range, gradient);
+        member.accumulate(range.start, fit.residual_decay as f32 - part, &gradient[range.clone()]);
+        let trained = member.close(&open, steps.max(taken), Vec::new(), None);
+        if overlaps {
+            weights.values_mut()[range.clone()].copy_from_slice(&agreed.values()[range]);
+            add_residual(member, job.cut, part, weights);
+            self.last = Some(LastCut { job: open.job, steps: trained.steps, taken: 0 });
+        }
+        trained
+    }
+
+    /// The last job and the number of the next step after it, if the member may take one while its record travels.
+    pub fn next_ahead(&self) -> Option<(&Job, usize)> {
+        let LastCut { job, steps, taken } = self.last.as_ref()?;
+        (*taken < job.steps_ahead(*steps))
+            .then_some((job, usize::from(*steps) + usize::from(*taken)))
+    }
+
+    /// Takes the step that [`BuiltIn::next_ahead`] names, if there is one.
+    pub fn train_ahead(&mut self, mut backward: impl FnMut(usize, &State, &mut [f32]) -> f64) {
+        let Some((job, step)) = self.next_ahead().map(|(job, step)| (job.clone(), step)) else {
+            return;
+        };
+        self.step(&job, step as f64 / f64::from(job.steps.max(1)), step, &mut backward);
+        self.last.iter_mut().for_each(|last| last.taken += 1);
+    }
+
+    /// Lets the member's own weights follow an update of the agreed model.
+    pub fn follow(&mut self, update: &Update, is_undone: bool, threads: usize) {
+        if let Some(weights) = self.weights.as_mut().filter(|_| self.last.is_some()) {
+            update.apply(weights, is_undone, threads);
+        }
+    }
+
+    /// Notes that the agreed model has become another one. The next round begins there.
+    pub fn rebase(&mut self) {
+        self.last = None;
+    }
+
+    /// Takes a step after this part of a job's round.
+    fn step(
+        &mut self,
+        job: &Job,
+        part: f64,
+        step: usize,
+        backward: &mut impl FnMut(usize, &State, &mut [f32]) -> f64,
+    ) {
+        let BuiltIn { member, weights: Some(weights), optimizer, gradient, .. } = self else {
+            return;
+        };
+        if backward(step, weights, gradient).is_finite()
+            && gradient.iter().fold(true, |all, grad| all & (grad.abs() < GRADIENT_MAX))
+        {
+            let factor = job.plan.rate_factor(&member.fit, part);
+            optimizer.step(weights, gradient, job.learning_rate * factor);
+        }
     }
 }
 
-/// Sets the weights to the agreed ones, plus a part of the residual.
-fn begin(agreed: &State, residual: &[f32], part: f32, weights: &mut State) {
-    let weights = weights.values_mut();
-    for tensor in agreed.layout().tensors() {
-        let range = tensor.offset..tensor.offset + tensor.len;
-        let scale = part * pow2_f64(-tensor.lsb_log2) as f32;
-        let from = agreed.values()[range.clone()].iter().zip(&residual[range.clone()]);
-        for (weight, (agreed, residual)) in weights[range].iter_mut().zip(from) {
-            *weight = agreed.wrapping_add((scale * residual) as i32);
+/// The part of each tensor within a range, and the binary logarithm of its LSB.
+fn parts(layout: &Layout, range: &Range<usize>) -> Vec<(Range<usize>, i32)> {
+    let within = |at: usize| at.clamp(range.start, range.end);
+    let tensors = layout.tensors().iter();
+    tensors.map(|own| (within(own.offset)..within(own.offset + own.len), own.lsb_log2)).collect()
+}
+
+/// Adds a multiple of a fragment's residual to the weights. The opposite factor undoes that exactly.
+fn add_residual(member: &Member, fragment: Fragment, factor: f32, weights: &mut State) {
+    for (range, lsb_log2) in parts(weights.layout(), &member.range(fragment)) {
+        let scale = factor * pow2_f64(-lsb_log2) as f32;
+        let weights = weights.values_mut()[range.clone()].iter_mut();
+        for (weight, residual) in weights.zip(&member.residual[range]) {
+            *weight = weight.wrapping_add((scale * residual) as i32);
         }
     }
 }
 
-/// Writes the difference of two models.
-fn subtract(weights: &State, agreed: &State, out: &mut [f32]) {
-    for tensor in agreed.layout().tensors() {
-        let range = tensor.offset..tensor.offset + tensor.len;
-        let lsb = pow2_f64(tensor.lsb_log2) as f32;
+/// Writes the difference of two models within a range.
+fn subtract(weights: &State, agreed: &State, range: &Range<usize>, out: &mut [f32]) {
+    for (range, lsb_log2) in parts(agreed.layout(), range) {
+        let lsb = pow2_f64(lsb_log2) as f32;
         let pairs = weights.values()[range.clone()].iter().zip(&agreed.values()[range.clone()]);
         for (out, (weight, agreed)) in out[range].iter_mut().zip(pairs) {
             *out = lsb * weight.wrapping_sub(*agreed) as f32;

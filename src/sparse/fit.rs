@@ -54,6 +54,10 @@ fit! {
     staleness_root: u8 = 7, 1.0..=32.0;
     /// Joining does not pay if a run has fewer steps than this multiple of the staleness. Fitted to the same GPT.
     paying_stalenesses: f64 = 6.0, 0.0..=1000.0;
+    /// With overlap, a step by which a round's result comes late adds as much staleness as this number of steps in the round.
+    delay_staleness: f64 = 1.0, 0.0..=1000.0;
+    /// With overlap, a member takes up to this multiple of a round's steps while its record travels. Then it waits.
+    ahead_rounds: f64 = 3.0, 0.0..=1000.0;
     /// Rounds do not grow so long that a run has fewer.
     rounds_min: u16 = 12, 1.0..=65535.0;
     /// The fewest rounds if members have own files. Such members drift apart sooner.

@@ -1,11 +1,14 @@
 //! What the protocol asks of a member in a round, and what it gets back.
 
+use super::fragment::Fragment;
 use super::monna::Ratings;
 use super::plan::Plan;
 use crate::base::id::{NodeId, Round};
 use crate::consensus::blob::Blob;
 
-/// Train from the agreed model, and make a record.
+/// Merge the last round's result into the member's weights, take steps, and *cut*: make a record of the plan's fragment.
+///
+/// With overlap, the member has trained since its last cut, and these steps belong to this round.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Job {
     /// The round. It determines the groups and the minibatches.
@@ -14,8 +17,14 @@ pub struct Job {
     pub owner: NodeId,
     /// The plan of the round.
     pub plan: Plan,
-    /// The number of steps that this member takes.
+    /// The fewest steps between the member's last cut and this one.
     pub steps: u16,
+    /// The most steps that it takes after this cut, until its next job.
+    pub ahead: u16,
+    /// The most steps that it takes from its last cut to the end of the run.
+    pub steps_left: u64,
+    /// The part of the model whose steps it adds to its residual. That is the plan's fragment, or all if it has missed another one.
+    pub cut: Fragment,
     /// The learning rate, before the plan's schedule.
     pub learning_rate: f64,
     /// Whether this member sends a record in this round.
@@ -24,14 +33,19 @@ pub struct Job {
     pub last: Fate,
     /// The records of that round, by sender, if this member is to rate them.
     pub rated: Vec<Option<Blob>>,
-    /// The group size of these records.
-    pub rated_group_log2: u8,
     /// The norm that the other members' last records lead to expect of this one, while any of these members is there.
     pub usual_norm: Option<f32>,
     /// This member's number in the roster.
     pub member: u16,
     /// Whether no other member is expected to send.
     pub is_alone: bool,
+}
+
+impl Job {
+    /// The most steps that the member takes after this job's cut, if the round has had `steps`.
+    pub fn steps_ahead(&self, steps: u16) -> u16 {
+        self.steps_left.saturating_sub(steps.into()).min(self.ahead.into()) as u16
+    }
 }
 
 /// What became of a member's last round.
@@ -52,21 +66,25 @@ pub enum Fate {
 pub struct Trained {
     /// The job's round.
     pub round: Round,
-    /// The number of steps that were taken.
+    /// The number of steps since the last cut.
     pub steps: u16,
     /// The record, if one was asked for and the member's numbers are finite.
     pub record: Option<Blob>,
     /// How the job's rated records agree with this member's residual.
     pub ratings: Ratings,
-    /// What only a member with a loop of its own knows.
+    /// What a member knows that takes steps without the protocol: with a script, or with overlap.
     pub own_loop: Option<LoopReport>,
 }
 
 /// What a member's own loop says about a round.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct LoopReport {
-    /// How long its steps took. For the rest of the job's time, it has waited for the node.
+    /// How long its steps took. It is infinite if that is not known.
     pub seconds: f64,
+    /// How long the node has worked on the last update and on this record, while the loop went on. In seconds.
+    pub node_s: f64,
+    /// How long the loop itself has copied weights, in seconds.
+    pub copying_s: f64,
     /// A hash of a minibatch, by which members notice that they train on the same ones. Zero if it is not known.
     pub minibatch: u32,
 }

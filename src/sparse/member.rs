@@ -2,15 +2,18 @@
 //!
 //! The *residual* is that of error feedback: what the member has learned, and the others do not know yet.
 
+use std::ops::Range;
+
 use multiversion::multiversion;
 
 use super::buffers;
 use super::codec::Codec;
 use super::fit::Fit;
+use super::fragment::Fragment;
 use super::job::{Fate, Job, Trained};
 use super::monna::Ratings;
 use super::settings::Sparse;
-use crate::base::id::{Round, RunId};
+use crate::base::id::RunId;
 use crate::consensus::blob::Blob;
 
 /// What a member keeps from round to round.
@@ -19,10 +22,20 @@ pub struct Member {
     tensors: Vec<u64>,
     draws: RunId,
     pub(super) fit: Fit,
+    /// See [`Sparse::overlap`].
+    pub(super) overlaps: bool,
     /// One number per parameter, from the first round on.
-    residual: Vec<f32>,
-    /// The last record, until it is known whether it counts.
-    sent: Option<(Codec, Blob)>,
+    pub(super) residual: Vec<f32>,
+    /// The last round that has ended, until the next one begins.
+    closed: Option<ClosedRound>,
+}
+
+#[derive(Debug)]
+struct ClosedRound {
+    codec: Codec,
+    /// The parameters of its fragment.
+    range: Range<usize>,
+    record: Option<Blob>,
 }
 
 /// A round that has begun, and has not ended.
@@ -44,29 +57,37 @@ impl OpenRound {
 impl Member {
     /// A member that has not trained yet. `draws` is the run's shared seed.
     pub fn new(sparse: &Sparse, draws: RunId) -> Member {
-        let (tensors, fit) = (sparse.tensors.clone(), sparse.fit);
-        Member { tensors, draws, fit, residual: Vec::new(), sent: None }
+        let (tensors, fit, overlaps) = (sparse.tensors.clone(), sparse.fit, sparse.overlap);
+        Member { tensors, draws, fit, overlaps, residual: Vec::new(), closed: None }
     }
 
-    /// The numbers from which the last record was made. There are none before the first round.
-    pub fn residual(&self) -> &[f32] {
-        &self.residual
+    /// The numbers from which the last record of a fragment was made. There are none before the first round.
+    pub fn residual(&self, fragment: Fragment) -> &[f32] {
+        &self.residual[fragment.range(self.residual.len())]
     }
 
-    /// The groups of a job's round.
+    /// The parameters of a fragment.
+    pub fn range(&self, fragment: Fragment) -> Range<usize> {
+        fragment.range(self.tensors.iter().sum::<u64>() as usize)
+    }
+
+    /// The groups of a job's round, in its fragment.
     pub fn codec(&self, job: &Job) -> Codec {
-        Codec::new(&self.tensors, job.plan.group_log2, &self.draws, job.round)
+        let sizes = job.plan.fragment.sizes(&self.tensors);
+        Codec::new(&sizes, job.plan.group_log2, &self.draws, job.round)
     }
 
     /// Begins a round: rates the last one's records, and takes its own out of the residual if that has counted.
     pub fn open(&mut self, job: &Job) -> OpenRound {
-        let ratings = self.rate(job);
-        self.residual.resize(self.tensors.iter().sum::<u64>() as usize, 0.0);
-        match (job.last, self.sent.take()) {
-            (Fate::Counted, Some((codec, record))) => {
-                codec.add_to(record.bytes(), -1.0, &mut self.residual)
+        let closed = self.closed.take();
+        let ratings = closed.as_ref().map(|last| self.rate(last, job)).unwrap_or_default();
+        self.residual.resize(self.range(Fragment::WHOLE).end, 0.0);
+        match (job.last, closed) {
+            (Fate::Counted, Some(ClosedRound { codec, range, record: Some(record) })) => {
+                codec.add_to(record.bytes(), -1.0, &mut self.residual[range])
             }
-            (Fate::Refused | Fate::Void, _) => self.forget(),
+            (Fate::Refused, Some(last)) => self.residual[last.range].fill(0.0),
+            (Fate::Void, _) => self.forget(Fragment::WHOLE),
             _ => {}
         }
         // The rated records must not stay in memory for a whole round.
@@ -90,50 +111,53 @@ impl Member {
         norm_max: Option<f64>,
     ) -> Trained {
         let job = &open.job;
-        let mut record = job.sends.then(|| self.record(job, &buffers)).flatten();
+        let (codec, range) = (self.codec(job), self.range(job.plan.fragment));
+        let residual = &mut self.residual[range.clone()];
+        let mut record = job.sends.then(|| encode(&codec, job, residual, &buffers)).flatten();
         if let Some((long, norm_max)) = record.as_ref().zip(norm_max) {
-            let factor = norm_max / self.codec(job).gram(&[long.bytes()])[0][0].sqrt();
+            let factor = norm_max / codec.gram(&[long.bytes()])[0][0].sqrt();
             if factor < 1.0 {
-                self.residual.iter_mut().for_each(|value| *value *= factor as f32);
+                residual.iter_mut().for_each(|value| *value *= factor as f32);
                 buffers::shorten(&mut buffers, factor);
-                record = self.record(job, &buffers);
+                record = encode(&codec, job, residual, &buffers);
             }
         }
+        self.closed = Some(ClosedRound { codec, range, record: record.clone() });
         Trained { steps, record, ..open.skipped() }
     }
 
-    /// Drops the residual.
-    pub(super) fn forget(&mut self) {
-        self.residual.fill(0.0);
-    }
-
-    /// Encodes the residual. If it has grown beyond all bounds, it is dropped instead.
-    fn record(&mut self, job: &Job, buffers: &[u8]) -> Option<Blob> {
-        let codec = self.codec(job);
-        let Some(mut bytes) = codec.encode(&self.residual) else {
-            self.forget();
-            return None;
-        };
-        bytes.reserve_exact(buffers.len());
-        bytes.extend(buffers);
-        Some(self.sent.insert((codec, Blob::new(job.round.0, bytes))).1.clone())
+    /// Drops the residual of a fragment.
+    pub(super) fn forget(&mut self, fragment: Fragment) {
+        let range = self.range(fragment);
+        self.residual[range].fill(0.0);
     }
 
     /// The cosines between the records of the last round and this member's residual of that round.
-    fn rate(&self, job: &Job) -> Ratings {
-        if job.rated.is_empty() || self.residual.is_empty() {
+    fn rate(&self, last: &ClosedRound, job: &Job) -> Ratings {
+        if job.rated.is_empty() {
             return Ratings::default();
         }
-        let round = Round(job.round.0 - 1);
-        let codec = Codec::new(&self.tensors, job.rated_group_log2, &self.draws, round);
-        let residual = ndarray::ArrayView1::from(&self.residual);
-        let norm = f64::from(residual.dot(&residual)).sqrt();
+        let residual = &self.residual[last.range.clone()];
+        let view = ndarray::ArrayView1::from(residual);
+        let norm = f64::from(view.dot(&view)).sqrt();
         let cosine = |record: &Option<Blob>| {
-            Some(codec.project(record.as_ref()?.bytes(), &self.residual) / norm)
-                .filter(|cosine| cosine.is_finite())
+            let bytes = Some(record.as_ref()?.bytes());
+            let bytes = bytes.filter(|bytes| bytes.len() >= last.codec.record_len())?;
+            Some(last.codec.project(bytes, residual) / norm).filter(|cosine| cosine.is_finite())
         };
         Ratings::new(job.rated.iter().map(cosine))
     }
+}
+
+/// The record of a residual. If that has grown beyond all bounds, it is dropped instead.
+fn encode(codec: &Codec, job: &Job, residual: &mut [f32], buffers: &[u8]) -> Option<Blob> {
+    let Some(mut bytes) = codec.encode(residual) else {
+        residual.fill(0.0);
+        return None;
+    };
+    bytes.reserve_exact(buffers.len());
+    bytes.extend(buffers);
+    Some(Blob::new(job.round.0, bytes))
 }
 
 #[multiversion(targets("x86_64+avx2+bmi2", "aarch64+neon"))]
@@ -144,25 +168,25 @@ fn accumulate(residual: &mut [f32], decay: f32, values: &[f32]) {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::base::id::NodeId;
+    use crate::base::id::{NodeId, Round};
     use crate::sparse::codec::tests::{DRAWS, noise};
-    use crate::sparse::plan::Planner;
+    use crate::sparse::plan::tests::planner;
 
     /// A member with one tensor of 1,000 parameters, and a job for it.
     pub(in crate::sparse) fn member() -> (Member, Job) {
         let sparse = &Sparse::new(vec![1000], 100, false).fixed(None, Some(8));
-        let planner =
-            Planner { sparse, decay_from_permille: 700, time_limit_s: None, has_own_files: false };
         let job = Job {
             round: Round(3),
             owner: NodeId([1; 32]),
-            plan: planner.first(0, 2),
+            plan: planner(sparse).first(0, 2),
             steps: 4,
             learning_rate: 0.0,
             sends: true,
             last: Fate::Void,
             rated: Vec::new(),
-            rated_group_log2: 0,
+            ahead: 0,
+            steps_left: 100,
+            cut: Fragment::WHOLE,
             usual_norm: Some(0.1),
             member: 0,
             is_alone: false,

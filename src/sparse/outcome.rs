@@ -3,6 +3,7 @@
 use bincode::{Decode, Encode};
 
 use super::direction::Direction;
+use super::fragment::{Fragment, SLICES};
 use super::plan::Plan;
 use super::settings::Sparse;
 use super::update::{SENDERS_MAX, Update, WHOLE_SHARE, Weight};
@@ -35,7 +36,7 @@ pub struct SparseOutcome {
     pub gain: f32,
     /// Whether the records are clipped in each block.
     pub is_robust: bool,
-    /// The members' trust, by origin.
+    /// The members' trust in this round's fragment, by origin.
     pub trust: Vec<Option<f32>>,
     /// How many of the counted records, from the first one on, are references.
     pub references: u8,
@@ -46,12 +47,50 @@ pub struct SparseOutcome {
 /// What a run remembers of a member's records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Habit {
-    /// Their largest norm, without those that were too long.
-    pub peak: f32,
-    /// How many fewer steps they had than the run has counted in their rounds.
-    pub lag: u32,
+    /// How many fewer steps they had than the run has counted. With overlap, a member can be ahead, and then this is negative.
+    pub lag: i32,
     /// How they have related to the others'.
     pub direction: Direction,
+    /// The last cosine with the others' in the bias of the output layer. Only the last fragment has that.
+    pub bias_cosine: f32,
+    /// What is known of each slice. So a liar cannot earn trust on one fragment, and spend it on another.
+    slices: [SliceHabit; SLICES as usize],
+}
+
+/// What a run remembers of a member's records in a part of the model.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
+pub struct SliceHabit {
+    /// Their largest norm, without those that were too long.
+    pub peak: f32,
+    /// MoNNA's trust in them.
+    pub trust: Option<f32>,
+    /// The others' median rating of the last one, until the next one is judged.
+    pub rating: Option<f32>,
+}
+
+impl Habit {
+    /// What is known of a fragment. Its worst slice sets trust and rating.
+    pub fn of(&self, fragment: Fragment) -> SliceHabit {
+        let slices = || self.slices[fragment.slices()].iter();
+        SliceHabit {
+            peak: slices().map(|own| own.peak * own.peak).sum::<f32>().sqrt(),
+            trust: slices().filter_map(|own| own.trust).reduce(f32::min),
+            rating: slices().filter_map(|own| own.rating).reduce(f32::min),
+        }
+    }
+
+    /// Notes the others' rating of a record.
+    pub fn rate(&mut self, fragment: Fragment, rating: f32) {
+        self.slices[fragment.slices()].iter_mut().for_each(|own| own.rating = Some(rating));
+    }
+
+    /// Notes the trust after a record, and its norm unless that was too long.
+    pub fn note(&mut self, fragment: Fragment, trust: Option<f32>, norm: Option<f32>) {
+        let peak = norm.unwrap_or(0.0) / (fragment.slices().len() as f32).sqrt();
+        for own in &mut self.slices[fragment.slices()] {
+            *own = SliceHabit { peak: own.peak.max(peak), trust, rating: None };
+        }
+    }
 }
 
 impl SparseOutcome {
@@ -67,6 +106,7 @@ impl SparseOutcome {
         Some(Update {
             draws,
             round,
+            fragment: self.plan.fragment,
             group_log2: self.plan.group_log2,
             power_8: self.plan.power_8(&sparse.fit),
             gain: self.gain,
@@ -103,7 +143,7 @@ impl SparseOutcome {
 
     /// Whether these numbers are possible in a run with this number of members.
     pub fn is_plausible(&self, sparse: &Sparse, roster_len: usize) -> bool {
-        let len = || sparse.record_len(self.plan.group_log2);
+        let len = || self.plan.record_len(sparse);
         let fits = |(origin, id, weight): &(Origin, BlobId, Weight)| {
             origin.index() < roster_len && id.len as usize == len() && weight.share <= WHOLE_SHARE
         };

@@ -1,10 +1,19 @@
-//! A round of a member that trains in a loop of its own: with its own optimizer and data, in another process.
+//! A member that trains in a loop of its own: with its own optimizer and data, in another process.
 //!
-//! The weights go there at the start of the round, and the pseudo-gradient comes back. Both pass in pieces, so the node holds only the
-//! agreed model and the residual.
+//! Weights pass through a [`WeightFile`], in pieces, so the node holds only the agreed model and the residual. For each fragment:
+//!
+//! ```text
+//! merge    start ← agreed + 0.8 · residual;    the loop adds start − (its weights at the last cut) to its weights
+//! cut      the loop writes its weights;        residual ← 0.97 · residual + weights − start
+//! ```
+//!
+//! So the steps between a cut and its merge stay in the weights, and enter the next record.
+
+use std::ops::Range;
 
 use super::buffers;
-use super::job::{Job, Trained};
+use super::fragment::{Fragment, SLICES};
+use super::job::{Fate, Job, Trained};
 use super::member::{Member, OpenRound};
 use crate::base::float::pow2_f64;
 use crate::model::params::{Layout, STATE_MAX, State, Tensor};
@@ -15,10 +24,45 @@ const PIECE: usize = 1 << 15;
 /// A member is behind if it has taken less than this part of the run's steps.
 const BEHIND: f64 = 0.9;
 
+/// A merge rounds the weights of a piece by less than this part of the largest one. That is no step.
+const ROUNDING: f32 = 4.0 * f32::EPSILON;
+
 /// Whether a member has taken far fewer steps than the run: `taken` in all, of which `steps` were in this job. Its learning rate may be
 /// much higher than the others' then.
 pub fn is_behind(taken: u64, job: &Job, steps: u16) -> bool {
     (taken as f64) < BEHIND * (job.plan.first_step + u64::from(steps)) as f64
+}
+
+/// Numbers that the node shares with the loop: one for each parameter, and then for each value of a buffer.
+pub trait WeightFile {
+    /// Why they cannot be reached.
+    type Error;
+
+    /// Reads the values from this one on.
+    ///
+    /// # Errors
+    /// They cannot be reached.
+    fn read(&mut self, at: usize, values: &mut [f32]) -> Result<(), Self::Error>;
+
+    /// Writes the values from this one on.
+    ///
+    /// # Errors
+    /// They cannot be reached.
+    fn write(&mut self, at: usize, values: &[f32]) -> Result<(), Self::Error>;
+}
+
+impl WeightFile for Vec<f32> {
+    type Error = std::convert::Infallible;
+
+    fn read(&mut self, at: usize, values: &mut [f32]) -> Result<(), Self::Error> {
+        values.copy_from_slice(&self[at..][..values.len()]);
+        Ok(())
+    }
+
+    fn write(&mut self, at: usize, values: &[f32]) -> Result<(), Self::Error> {
+        self[at..][..values.len()].copy_from_slice(values);
+        Ok(())
+    }
 }
 
 /// A tensor with a number that must not reach the other members.
@@ -30,81 +74,253 @@ pub struct Unfit {
     pub limit: Option<f32>,
 }
 
-/// Each piece of each tensor: the tensor with its index, and the range of the piece in it.
-fn pieces(layout: &Layout) -> impl Iterator<Item = (usize, &Tensor, usize, usize)> {
-    layout.tensors().iter().enumerate().flat_map(|(index, tensor)| {
-        let piece = move |first: usize| (index, tensor, first, PIECE.min(tensor.len - first));
-        (0..tensor.len).step_by(PIECE).map(piece)
+/// What a loop is to do at the start of a round. Ranges are those of the [`WeightFile`].
+#[derive(Clone, Debug)]
+pub struct Orders {
+    /// The values that it merges into its weights.
+    pub merge: Range<usize>,
+    /// Whether it adds them. Otherwise they replace its weights.
+    pub adds: bool,
+    /// The values that it writes after its steps.
+    pub cut: Range<usize>,
+}
+
+/// Where the loop's present steps in a slice have started.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Start {
+    /// At the agreed model, plus this part of the residual.
+    Agreed(f32),
+    /// The residual has decayed already, and the start is subtracted from it. The agreed model may change.
+    Subtracted,
+    /// At the weights in the file: the slice is cut.
+    File,
+}
+
+/// The node's side of a member with its own loop.
+#[derive(Debug)]
+pub struct OwnLoop {
+    /// Its residual and records.
+    pub member: Member,
+    /// Whether the loop waits for each exchange, and writes how far all its weights have moved instead of their values.
+    writes_moves: bool,
+    starts: [Start; SLICES as usize],
+    /// The fragment that the next round merges. `None` if it replaces all weights.
+    cut: Option<Fragment>,
+}
+
+/// Each piece of each tensor within a range: the tensor with its index, and the piece's range in the model.
+fn pieces(
+    layout: &Layout,
+    range: Range<usize>,
+) -> impl Iterator<Item = (usize, &Tensor, Range<usize>)> {
+    layout.tensors().iter().enumerate().flat_map(move |(index, tensor)| {
+        let end = range.end.min(tensor.offset + tensor.len);
+        let piece = move |first: usize| (index, tensor, first..end.min(first + PIECE));
+        (range.start.max(tensor.offset)..end).step_by(PIECE).map(piece)
     })
 }
 
-impl Member {
-    /// Passes all parameters and buffers to `write`, in order: the `agreed` ones, or those with which the open round starts. A member
-    /// that is alone keeps its whole residual in its weights.
-    ///
-    /// # Errors
-    /// Those of `write`.
-    pub fn write_weights<E>(
-        &self,
-        agreed: &State,
-        open: Option<&OpenRound>,
-        mut write: impl FnMut(&[f32]) -> Result<(), E>,
-    ) -> Result<(), E> {
-        let mut piece = vec![0.0; PIECE];
-        pieces(agreed.layout()).try_for_each(|(index, tensor, first, len)| {
-            let piece = &mut piece[..len];
-            agreed.write_part(index, first, None, piece);
-            if let Some(open) = open.filter(|_| !tensor.is_buffer()) {
-                let part = if open.job.is_alone { 1.0 } else { self.fit.script_own_part as f32 };
-                let residual = &self.residual()[tensor.offset + first..];
-                piece.iter_mut().zip(residual).for_each(|(weight, own)| *weight += part * own);
-            }
-            write(piece)
-        })
+/// Writes all parameters and buffers of the agreed model, from the value `at` of the file on.
+///
+/// # Errors
+/// Those of the file.
+pub fn write_agreed<F: WeightFile>(
+    agreed: &State,
+    at: usize,
+    file: &mut F,
+) -> Result<(), F::Error> {
+    let mut piece = vec![0.0; PIECE];
+    pieces(agreed.layout(), 0..agreed.layout().dim()).try_for_each(|(index, tensor, range)| {
+        let piece = &mut piece[..range.len()];
+        agreed.write_part(index, range.start - tensor.offset, None, piece);
+        file.write(at + range.start, piece)
+    })
+}
+
+impl OwnLoop {
+    /// A member whose loop has not trained yet. One that `writes_moves` gets all weights in each round, and answers with how far they
+    /// have moved.
+    pub fn new(member: Member, writes_moves: bool) -> OwnLoop {
+        OwnLoop { member, writes_moves, starts: [Start::File; SLICES as usize], cut: None }
     }
 
-    /// Ends a round in which the member took `steps` steps. `read` gives the pseudo-gradient, and then the values of the buffers.
-    ///
-    /// A member that [`is_behind`] shortens its record.
+    /// Begins a round, and writes what the loop merges. A member that is alone keeps its whole residual in its weights.
     ///
     /// # Errors
-    /// Those of `read`. The inner error is a number that cannot be sent. The member's residual is dropped then.
-    pub fn read_round<E>(
+    /// Those of the file.
+    pub fn open<F: WeightFile>(
+        &mut self,
+        agreed: &State,
+        job: &Job,
+        file: &mut F,
+    ) -> Result<(OpenRound, Orders), F::Error> {
+        if self.cut.is_none() && self.starts.contains(&Start::Subtracted) {
+            self.member.forget(Fragment::WHOLE);
+        }
+        let mut open = self.member.open(job);
+        let cut = self.cut.take().filter(|_| job.last != Fate::Void);
+        let (merged, adds) = (cut.unwrap_or_default(), cut.is_some());
+        let part = if job.is_alone { 1.0 } else { self.member.fit.script_own_part as f32 };
+        let (mut start, mut own) = (vec![0.0; PIECE], vec![0.0; PIECE]);
+        for piece in pieces(agreed.layout(), self.values(agreed, merged)) {
+            let (at, start) = (piece.2.start, self.start(agreed, piece, part, &mut start));
+            if adds {
+                file.read(at, &mut own[..start.len()])?;
+                start.iter_mut().zip(&own).for_each(|(start, own)| *start -= own);
+            }
+            file.write(at, start)?;
+        }
+        self.starts[merged.slices()].fill(Start::Agreed(part));
+        if self.writes_moves {
+            open.job.cut = Fragment::WHOLE;
+        }
+        let [merge, cut] = [merged, open.job.cut].map(|fragment| self.values(agreed, fragment));
+        Ok((open, Orders { merge, adds, cut }))
+    }
+
+    /// Must be called before a fragment of the agreed model changes. If the loop has missed that round, its steps there still count from
+    /// the old model.
+    pub fn keep_starts(&mut self, agreed: &State, fragment: Fragment) {
+        let (decay, mut start) = (self.member.fit.residual_decay as f32, Vec::new());
+        for slice in fragment.split().filter(|_| !self.writes_moves) {
+            let Start::Agreed(part) = self.starts[slice.slices().start] else { continue };
+            start.resize(PIECE, 0.0);
+            for piece in pieces(agreed.layout(), self.member.range(slice)) {
+                let (at, start) = (piece.2.start, self.start(agreed, piece, part, &mut start));
+                start.iter_mut().for_each(|start| *start = -*start);
+                self.member.accumulate(at, decay, start);
+            }
+            self.starts[slice.slices().start] = Start::Subtracted;
+        }
+    }
+
+    /// Ends a round in which the loop has taken `steps` steps, and has written its cut. A member that [`is_behind`] shortens its record.
+    ///
+    /// # Errors
+    /// Those of the file. The inner error is a number that cannot be sent. The member then begins anew at the agreed model.
+    pub fn close<F: WeightFile>(
         &mut self,
         agreed: &State,
         open: &OpenRound,
         steps: u16,
         is_behind: bool,
-        mut read: impl FnMut(&mut [f32]) -> Result<(), E>,
-    ) -> Result<Result<Trained, Unfit>, E> {
-        let (mut piece, mut tail, fit) = (vec![0.0; PIECE], Vec::new(), self.fit);
-        let mut has_moved = false;
-        for (_, tensor, first, len) in pieces(agreed.layout()) {
-            let (piece, offset) = (&mut piece[..len], tensor.offset + first);
-            read(piece)?;
-            let agreed = &agreed.values()[offset..][..len];
-            let is_finite = piece.iter().fold(true, |all, value| all & value.is_finite());
-            let exceeded = if tensor.is_buffer() {
-                tail.extend(buffers::encode(piece, agreed));
-                None
-            } else {
-                has_moved = has_moved || piece.iter().any(|value| *value != 0.0);
-                exceeded(self.accumulate(offset, fit.residual_decay as f32, piece), agreed, tensor)
-            };
-            if !is_finite || exceeded.is_some() {
-                self.forget();
-                let limit = exceeded.filter(|_| is_finite);
-                return Ok(Err(Unfit { tensor: tensor.name.clone(), limit }));
+        file: &mut F,
+    ) -> Result<Result<Trained, Unfit>, F::Error> {
+        let (job, mut has_moved) = (&open.job, steps == 0);
+        for slice in job.cut.split() {
+            match self.accumulate(agreed, slice, file)? {
+                Ok(moved) => has_moved |= moved,
+                Err(unfit) => {
+                    self.member.forget(Fragment::WHOLE);
+                    return Ok(Err(unfit));
+                }
             }
         }
         if !has_moved {
             // Old parts of the residual would pass for work.
-            self.forget();
+            self.member.forget(job.cut);
         }
-        let usual_norm = open.job.usual_norm.filter(|_| is_behind);
-        let norm_max = usual_norm.map(|usual| fit.behind_norm * f64::from(usual));
-        Ok(Ok(self.close(open, steps, tail, norm_max)))
+        self.cut = (self.member.overlaps && !self.writes_moves).then_some(job.cut);
+        self.record(agreed, open, steps, is_behind, file).map(Ok)
     }
+
+    /// Makes a record without the loop, which has ended with a cut of the whole model. So its last steps reach every fragment.
+    ///
+    /// # Errors
+    /// Those of the file.
+    pub fn flush<F: WeightFile>(
+        &mut self,
+        agreed: &State,
+        job: &Job,
+        is_behind: bool,
+        file: &mut F,
+    ) -> Result<Trained, F::Error> {
+        let open = self.member.open(job);
+        self.record(agreed, &open, job.steps, is_behind, file)
+    }
+
+    /// Makes the record of a round, from the residual and the buffers in the file.
+    fn record<F: WeightFile>(
+        &mut self,
+        agreed: &State,
+        open: &OpenRound,
+        steps: u16,
+        is_behind: bool,
+        file: &mut F,
+    ) -> Result<Trained, F::Error> {
+        let fragment = open.job.plan.fragment;
+        let at = self.member.range(fragment).end..self.values(agreed, fragment).end;
+        let mut values = vec![0.0; at.len()];
+        file.read(at.start, &mut values)?;
+        let tail = buffers::encode(&values, &agreed.values()[at]).collect();
+        let usual_norm = open.job.usual_norm.filter(|_| is_behind);
+        let norm_max = usual_norm.map(|usual| self.member.fit.behind_norm * f64::from(usual));
+        Ok(self.member.close(open, steps, tail, norm_max))
+    }
+
+    /// Adds the pseudo-gradient of a slice to the residual. Returns whether a weight has moved.
+    fn accumulate<F: WeightFile>(
+        &mut self,
+        agreed: &State,
+        slice: Fragment,
+        file: &mut F,
+    ) -> Result<Result<bool, Unfit>, F::Error> {
+        let from = std::mem::replace(&mut self.starts[slice.slices().start], Start::File);
+        let decay = if from == Start::Subtracted { 1.0 } else { self.member.fit.residual_decay };
+        let len = PIECE.min(agreed.layout().dim());
+        let (mut values, mut start, mut has_moved) = (vec![0.0; len], vec![0.0; len], false);
+        for piece in pieces(agreed.layout(), self.values(agreed, slice)) {
+            let (tensor, range) = (piece.1, piece.2.clone());
+            let values = &mut values[..range.len()];
+            file.read(range.start, values)?;
+            let is_finite = values.iter().fold(true, |all, value| all & value.is_finite());
+            let keys = &agreed.values()[range.clone()];
+            let exceeded = if tensor.is_buffer() {
+                None
+            } else {
+                let mut rounding = 0.0;
+                if let (Start::Agreed(part), false) = (from, self.writes_moves) {
+                    let start = self.start(agreed, piece, part, &mut start);
+                    values.iter_mut().zip(&*start).for_each(|(value, start)| *value -= start);
+                    rounding = if has_moved { 0.0 } else { ROUNDING * largest(start) };
+                }
+                has_moved = has_moved || largest(values) > rounding;
+                exceeded(self.member.accumulate(range.start, decay as f32, values), keys, tensor)
+            };
+            if !is_finite || exceeded.is_some() {
+                let limit = exceeded.filter(|_| is_finite);
+                return Ok(Err(Unfit { tensor: tensor.name.clone(), limit }));
+            }
+        }
+        Ok(Ok(has_moved))
+    }
+
+    /// The values of a fragment in the file, with its buffers.
+    fn values(&self, agreed: &State, fragment: Fragment) -> Range<usize> {
+        let range = self.member.range(fragment);
+        range.start..if fragment.is_last() { agreed.layout().dim() } else { range.end }
+    }
+
+    /// Computes a piece of the agreed model, plus a part of the residual.
+    fn start<'a>(
+        &self,
+        agreed: &State,
+        (index, tensor, range): (usize, &Tensor, Range<usize>),
+        part: f32,
+        out: &'a mut [f32],
+    ) -> &'a mut [f32] {
+        let out = &mut out[..range.len()];
+        agreed.write_part(index, range.start - tensor.offset, None, out);
+        if !tensor.is_buffer() {
+            let residual = &self.member.residual[range];
+            out.iter_mut().zip(residual).for_each(|(weight, own)| *weight += part * own);
+        }
+        out
+    }
+}
+
+fn largest(values: &[f32]) -> f32 {
+    values.iter().fold(0.0, |largest, value| value.abs().max(largest))
 }
 
 /// The limit of a tensor's numbers, if this residual would lead beyond it.
@@ -120,24 +336,24 @@ fn exceeded(residual: &[f32], agreed: &[i32], tensor: &Tensor) -> Option<f32> {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-
     use super::*;
     use crate::model::params::TensorSpec;
+    use crate::sparse::codec::tests::noise;
     use crate::sparse::member::tests::member;
+    use crate::sparse::plan::Plan;
+
+    fn state(values: Vec<f32>) -> State {
+        State::from_base(vec![TensorSpec::new("w", &[1000])], values).unwrap().widened()
+    }
 
     /// The norm of the record of a member whose weights have all moved this far.
     fn sent(moved: f32, is_behind: bool) -> Result<f64, Unfit> {
-        let agreed = State::from_base(vec![TensorSpec::new("w", &[1000])], vec![0.0; 1000]);
-        let (mut member, job) = member();
-        let open = member.open(&job);
-        let read = |piece: &mut [f32]| {
-            piece.fill(moved);
-            Ok::<_, Infallible>(())
-        };
-        let Ok(trained) = member.read_round(&agreed.unwrap().widened(), &open, 4, is_behind, read);
-        assert!(member.residual().iter().all(|value| value.is_finite()));
-        Ok(member.codec(&job).gram(&[trained?.record.unwrap().bytes()])[0][0].sqrt())
+        let ((member, job), agreed) = (member(), state(vec![0.0; 1000]));
+        let mut own = OwnLoop::new(member, true);
+        let Ok((open, _)) = own.open(&agreed, &job, &mut vec![0.0; 1000]);
+        let Ok(trained) = own.close(&agreed, &open, 4, is_behind, &mut vec![moved; 1000]);
+        assert!(own.member.residual.iter().all(|value| value.is_finite()));
+        Ok(own.member.codec(&job).gram(&[trained?.record.unwrap().bytes()])[0][0].sqrt())
     }
 
     #[test]
@@ -151,5 +367,35 @@ mod tests {
     fn numbers_that_the_state_cannot_hold_are_not_sent() {
         assert_eq!(sent(f32::NAN, false).unwrap_err().limit, None);
         assert!(sent(1e6, false).unwrap_err().limit.is_some());
+    }
+
+    /// The residual after eight rounds of four fragments, in which a loop moves all weights by `step` before and after each merge. The
+    /// others change the whole agreed model in each round. The member's own records never count.
+    fn residual_after(step: f32) -> Vec<f32> {
+        let (mut member, mut job) = member();
+        (member.overlaps, member.fit.residual_decay) = (true, 1.0);
+        let (mut own, mut agreed) = (OwnLoop::new(member, false), state(noise(1000, 0)));
+        let (mut weights, mut file) = (vec![0.0; 1000], vec![0.0; 1000]);
+        for round in 0..=8 {
+            job.plan = Plan { fragment: job.plan.fragment.next(4), ..job.plan };
+            job.cut = if round < 8 { job.plan.fragment } else { Fragment::WHOLE };
+            let Ok((open, Orders { merge, adds, cut })) = own.open(&agreed, &job, &mut file);
+            merge.for_each(|at| weights[at] = f32::from(adds) * weights[at] + file[at]);
+            weights.iter_mut().for_each(|weight| *weight += step);
+            file[cut.clone()].copy_from_slice(&weights[cut]);
+            assert!(matches!(own.close(&agreed, &open, 2, false, &mut file), Ok(Ok(_))));
+            weights.iter_mut().for_each(|weight| *weight += step);
+            let changed = if step == 0.0 { job.cut } else { Fragment::WHOLE };
+            own.keep_starts(&agreed, changed);
+            agreed.values_mut()[changed.range(1000)].iter_mut().for_each(|value| *value += 12_345);
+            job.last = Fate::Unsent;
+        }
+        own.member.residual
+    }
+
+    #[test]
+    fn each_step_enters_the_residual_once_and_no_merge_does() {
+        assert!(residual_after(1e-3).iter().all(|value| (value - 17e-3).abs() < 1e-6));
+        assert_eq!(residual_after(0.0), [0.0; 1000]);
     }
 }

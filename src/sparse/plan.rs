@@ -1,18 +1,22 @@
-//! The plan of a round: how many steps members take, and how many parameters share a byte.
+//! The plan of a round: how many steps members take, which fragment they send, and how many parameters share a byte.
 //!
-//! Members report how long a step, a decision and a byte of their records take. For each group size `G`, the medians give the
-//! number of steps `H` with which members wait a sixth of the time. Both long rounds and large groups make members drift apart. The
-//! plan weighs this *staleness* against the time that members wait:
+//! Members report how long a step, a decision and a byte of their records take. For each group size `G`, the medians give the number of
+//! steps `H` after which a parameter is sent again. Members that wait for exchanges should do so a sixth of the time. With overlap, a
+//! round lasts as long as the exchange of one fragment, and its result comes `τ` steps late. Long rounds, delays and large groups all make
+//! members drift apart. The plan weighs this *staleness* against the time that members wait:
 //!
 //! ```text
-//! H · (1 + (G/48)²)        with the usual fit: groups of 32 cost as much as 1.4 times the steps, groups of 128 as 8 times
+//! (H + τ) · (1 + (G/48)²)        with the usual fit: groups of 32 cost as much as 1.4 times the steps, groups of 128 as 8 times
 //! ```
+//!
+//! `τ` is at most `H/2`. A result that comes a whole `H` late would make the members oscillate.
 
 use bincode::{Decode, Encode};
 
 use super::codec::GROUP_LOG2_MAX;
 use super::fit::Fit;
-use super::settings::Sparse;
+use super::fragment::{Fragment, SLICES};
+use super::settings::{ENDLESS_STEPS, Sparse, TINY_RECORD};
 
 /// How long things take. Zero stands for a time that is not known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
@@ -76,7 +80,8 @@ impl Timing {
 pub struct Plan {
     /// The steps of all earlier rounds.
     pub first_step: u64,
-    /// `H`. A slower member takes fewer steps.
+    /// The steps of this round: `H`, divided by the number of fragments. A slower member takes fewer. With overlap, members take more
+    /// if the last exchange lasts longer.
     pub steps: u16,
     /// Binary logarithm of `G`.
     pub group_log2: u8,
@@ -86,6 +91,10 @@ pub struct Plan {
     pub timing: Timing,
     /// Whether exchanges take so long that one machine alone would do as well.
     pub is_too_slow: bool,
+    /// The part of the model that members send.
+    pub fragment: Fragment,
+    /// The most steps that members take while their records travel.
+    pub ahead: u16,
 }
 
 /// The end of a learning rate's schedule, in steps of the run.
@@ -108,7 +117,21 @@ pub struct Planner<'a> {
     pub time_limit_s: Option<f64>,
     /// Whether each member brings a file of rows.
     pub has_own_files: bool,
+    /// Whether members compute the agreed model's loss in each round. Then no round may be very short.
+    pub has_loss_reports: bool,
 }
+
+/// A plan, and how long it would take to learn with it.
+struct Choice {
+    cost: f64,
+    plan: Plan,
+}
+
+/// In this number of rounds at the end of a run, members send the whole model. So no fragment lacks their last steps.
+const WHOLE_ROUNDS: u64 = 2;
+
+/// In a run of unknown length, members train ahead by at most one step for this number of past ones.
+const PAST_PER_AHEAD: u64 = 8;
 
 impl Planner<'_> {
     /// The plan of one of the first two rounds, for which no times are known.
@@ -116,7 +139,7 @@ impl Planner<'_> {
         let sparse = self.sparse;
         let first_step = (round * u64::from(sparse.local_steps)).min(sparse.steps);
         let groups = sparse.group_log2s(senders);
-        Plan {
+        let plan = Plan {
             first_step,
             steps: (sparse.steps - first_step).min(sparse.local_steps.into()) as u16,
             group_log2: (sparse.fit.first_group_log2 + u8::from(senders > 8))
@@ -124,49 +147,133 @@ impl Planner<'_> {
             decay: self.decay(sparse.steps),
             timing: Timing::default(),
             is_too_slow: false,
+            fragment: Fragment::WHOLE,
+            ahead: 0,
+        };
+        let is_short = sparse.steps <= (2 + WHOLE_ROUNDS) * u64::from(sparse.local_steps);
+        let fragment = (0..=round).fold(plan.fragment, |before, _| before.next(2));
+        if self.has_fragments() && !is_short {
+            self.untimed(Plan { fragment, ..plan })
+        } else {
+            plan
         }
     }
 
     /// The plan of the round after `before`, as if the run had no end. [`Planner::ending`] completes it.
     pub fn next(&self, before: &Plan, timing: Timing, senders: usize) -> Plan {
-        let Planner { sparse, has_own_files, .. } = *self;
-        let fit = &sparse.fit;
-        let [step_s, latency_s, byte_s] =
-            [timing.step_s, timing.latency_s, timing.byte_s].map(f64::from);
         let first_step = before.first_step + u64::from(before.steps);
-        let next = Plan { first_step, timing, ..*before };
-        if step_s == 0.0 || latency_s == 0.0 {
-            return Plan { steps: sparse.local_steps, ..next };
+        let counts = if self.has_fragments() { &[1, 2, 4, SLICES][..] } else { &[1] };
+        let next =
+            |count| Plan { first_step, timing, fragment: before.fragment.next(count), ..*before };
+        if timing.step_s == 0.0 || timing.latency_s == 0.0 {
+            return self.untimed(next(before.fragment.count()));
         }
-        let run_steps = self
-            .time_limit_s
-            .map_or(f64::INFINITY, |limit_s| limit_s / step_s)
-            .min(sparse.steps as f64);
-        let least = f64::from(sparse.local_steps);
-        let rounds_min = if has_own_files { fit.own_files_rounds_min } else { fit.rounds_min };
-        let most =
-            (run_steps / f64::from(rounds_min)).floor().clamp(least, sparse.local_steps_max.into());
-        let choice = |group_log2: u8| {
-            let exchange_s = latency_s + byte_s * sparse.record_len(group_log2) as f64;
-            let needed = (fit.work_per_wait * exchange_s / step_s).ceil().max(least);
-            let squared = f64::from(1_u32 << (2 * group_log2));
-            let staleness = needed * (1.0 + squared / (fit.doubling_group * fit.doubling_group));
-            // Members with own files join for the others' rows.
-            let is_too_slow = !has_own_files
-                && senders > 1
-                && needed > least
-                && fit.paying_stalenesses * staleness > run_steps;
-            let steps = needed.min(most);
-            let slowdown = 1.0 + exchange_s / (steps * step_s);
-            let cost =
-                (0..fit.staleness_root).fold(staleness * steps / needed, |cost, _| cost * slowdown);
-            (cost, Plan { steps: steps as u16, group_log2, is_too_slow, ..next })
+        let is_worthwhile = |plan: &Plan| {
+            let count = plan.fragment.count();
+            let len = self.sparse.parameters() >> plan.group_log2;
+            count <= before.fragment.count().max(2) || len >= TINY_RECORD * u64::from(count)
         };
-        sparse
-            .group_log2s(senders)
-            .map(choice)
-            .min_by(|a, b| a.0.total_cmp(&b.0))
-            .map_or(next, |(_, plan)| plan)
+        let groups = self.sparse.group_log2s(senders);
+        let plans = groups.flat_map(|group_log2| {
+            counts.iter().map(move |count| Plan { group_log2, ..next(*count) })
+        });
+        let choices = |plan: Plan| {
+            let waiting = (plan.fragment.count() == 1).then(|| self.waiting(plan, senders));
+            waiting.into_iter().chain(self.sparse.overlap.then(|| self.overlapped(plan, senders)))
+        };
+        let choices = plans.filter(is_worthwhile).flat_map(choices);
+        choices.min_by(|a, b| a.cost.total_cmp(&b.cost)).map_or(next(1), |best| best.plan)
+    }
+
+    /// A user who fixes the steps of a round means those of the whole model.
+    fn has_fragments(&self) -> bool {
+        self.sparse.overlap && self.sparse.local_steps < self.sparse.local_steps_max
+    }
+
+    /// A plan for which no times are known.
+    fn untimed(&self, plan: Plan) -> Plan {
+        let (steps, count) = (self.sparse.local_steps, plan.fragment.count());
+        let ahead = if count > 1 { self.most_steps(&plan) / f64::from(count) } else { 0.0 };
+        Plan { steps, ahead: ahead.min(self.most_ahead(&plan)) as u16, ..plan }
+    }
+
+    /// A run of unknown length may end soon. Its members must not take a large part of their steps without hearing of each other.
+    fn most_ahead(&self, plan: &Plan) -> f64 {
+        let so_far = (plan.first_step / PAST_PER_AHEAD).max(self.sparse.local_steps.into());
+        if self.run_steps(plan) < ENDLESS_STEPS as f64 { f64::INFINITY } else { so_far as f64 }
+    }
+
+    /// The number of steps for which the run has time.
+    fn run_steps(&self, plan: &Plan) -> f64 {
+        let by_time = self.time_limit_s.map(|limit_s| limit_s / f64::from(plan.timing.step_s));
+        by_time.unwrap_or(f64::INFINITY).min(self.sparse.steps as f64)
+    }
+
+    /// The largest `H`, with which the run still has enough rounds.
+    fn most_steps(&self, plan: &Plan) -> f64 {
+        let (sparse, fit) = (self.sparse, &self.sparse.fit);
+        let rounds_min = if self.has_own_files { fit.own_files_rounds_min } else { fit.rounds_min };
+        let most = (self.run_steps(plan) / f64::from(rounds_min)).floor();
+        most.clamp(sparse.local_steps.into(), sparse.local_steps_max.into())
+    }
+
+    /// How long the exchange of an average fragment takes, in seconds.
+    fn exchange_s(&self, plan: &Plan) -> f64 {
+        let len = self.sparse.record_len(plan.group_log2) / usize::from(plan.fragment.count());
+        f64::from(plan.timing.latency_s) + f64::from(plan.timing.byte_s) * len as f64
+    }
+
+    /// The choice in which members wait for each exchange.
+    fn waiting(&self, plan: Plan, senders: usize) -> Choice {
+        let (exchange_s, step_s) = (self.exchange_s(&plan), f64::from(plan.timing.step_s));
+        let least = f64::from(self.sparse.local_steps);
+        let needed = (self.sparse.fit.work_per_wait * exchange_s / step_s).ceil().max(least);
+        let steps = needed.min(self.most_steps(&plan));
+        let staleness = self.staleness(&plan, needed);
+        let is_too_slow = needed > least && self.is_too_stale(&plan, senders, staleness);
+        Choice {
+            cost: self.cost(staleness * steps / needed, 1.0 + exchange_s / (steps * step_s)),
+            plan: Plan { steps: steps as u16, ahead: 0, is_too_slow, ..plan },
+        }
+    }
+
+    /// The choice in which members train on. They notice a result only after a step, so its delay is rounded up.
+    fn overlapped(&self, plan: Plan, senders: usize) -> Choice {
+        let (fit, count) = (&self.sparse.fit, f64::from(plan.fragment.count()));
+        let delay = self.exchange_s(&plan) / f64::from(plan.timing.step_s) + 0.5;
+        let least = f64::from(self.sparse.local_steps);
+        let least = if self.has_loss_reports { least } else { (least / count).round().max(1.0) };
+        let needed = (delay.round() * if count > 1.0 { 1.0 } else { 2.0 }).max(least);
+        let most = (self.most_steps(&plan) / count).floor().max(least);
+        let steps = needed.min(most);
+        let ahead = if count > 1.0 { (fit.ahead_rounds * steps).min(most) } else { steps / 2.0 };
+        let ahead = ahead.min(self.most_ahead(&plan));
+        let hidden = delay.min(ahead);
+        let staleness = |steps: f64, delay: f64| {
+            self.staleness(&plan, count * steps.max(delay) + fit.delay_staleness * delay)
+        };
+        let is_too_slow =
+            needed > least && self.is_too_stale(&plan, senders, staleness(needed, delay));
+        Choice {
+            cost: self.cost(staleness(steps, hidden), 1.0 + (delay - hidden) / steps),
+            plan: Plan { steps: steps as u16, ahead: ahead as u16, is_too_slow, ..plan },
+        }
+    }
+
+    fn staleness(&self, plan: &Plan, steps: f64) -> f64 {
+        let (squared, doubling) = (1_u32 << (2 * plan.group_log2), self.sparse.fit.doubling_group);
+        steps * (1.0 + f64::from(squared) / (doubling * doubling))
+    }
+
+    /// Members with own files join for the others' rows, so joining always pays for them.
+    fn is_too_stale(&self, plan: &Plan, senders: usize, staleness: f64) -> bool {
+        let paying = self.sparse.fit.paying_stalenesses * staleness;
+        !self.has_own_files && senders > 1 && paying > self.run_steps(plan)
+    }
+
+    /// A power of the time that the run needs for some loss.
+    fn cost(&self, staleness: f64, slowdown: f64) -> f64 {
+        (0..self.sparse.fit.staleness_root).fold(staleness, |cost, _| cost * slowdown)
     }
 
     /// A plan in a run that has at most `rounds` more, with this one. If the loss `is_flat`, the learning rate falls from now on.
@@ -177,6 +284,7 @@ impl Planner<'_> {
         Plan {
             steps: end.saturating_sub(plan.first_step).min(plan.steps.into()) as u16,
             decay: Decay { from, end },
+            fragment: if rounds <= WHOLE_ROUNDS { Fragment::WHOLE } else { plan.fragment },
             ..plan
         }
     }
@@ -187,20 +295,27 @@ impl Planner<'_> {
 }
 
 impl Plan {
+    /// The size of a record, in bytes.
+    pub fn record_len(&self, sparse: &Sparse) -> usize {
+        sparse.fragment_len(self.fragment, self.group_log2)
+    }
+
+    /// `H`: the steps after which members send the same fragment again.
+    pub fn period(&self) -> u64 {
+        u64::from(self.steps) * u64::from(self.fragment.count())
+    }
+
     /// How long this round takes with these times, exchange included, in steps.
     pub fn duration(&self, sparse: &Sparse, timing: Timing) -> u16 {
-        let exchange_s = timing.exchange_s(sparse.record_len(self.group_log2));
-        self.steps.saturating_add(if timing.step_s > 0.0 {
-            (exchange_s / timing.step_s) as u16
-        } else {
-            0
-        })
+        let exchange_s = timing.exchange_s(self.record_len(sparse));
+        let exchange = if timing.step_s > 0.0 { (exchange_s / timing.step_s) as u16 } else { 0 };
+        exchange.saturating_add(self.steps.saturating_sub(exchange.min(self.ahead)))
     }
 
     /// The exponent `p` of the outer step, in eighths: usually `log₂(H·G/16) / 5`, from 0 to ¾. With few bytes per step, a number has grown
     /// for long before a member sends it, and other members would send the same later. So it must not be divided by all members.
     pub fn power_8(&self, fit: &Fit) -> u8 {
-        let steps_per_byte = u64::from(self.steps.max(1)) << self.group_log2;
+        let steps_per_byte = self.period().max(1) << self.group_log2;
         // Four times the logarithm, in integers.
         let quarters = u128::from(steps_per_byte).pow(4).ilog2();
         let quarters = quarters.saturating_sub(4 * u32::from(fit.power_from_log2));
@@ -224,17 +339,28 @@ impl Plan {
             && self.group_log2 <= GROUP_LOG2_MAX
             && sparse.group_log2s(1).contains(&self.group_log2)
             && self.timing.is_plausible()
+            && self.fragment.is_plausible()
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+
+    /// The planner of a run with scripts.
+    pub(in crate::sparse) fn planner(sparse: &Sparse) -> Planner<'_> {
+        Planner {
+            sparse,
+            decay_from_permille: 700,
+            time_limit_s: None,
+            has_own_files: false,
+            has_loss_reports: false,
+        }
+    }
 
     /// The plan for a million parameters and four members, with steps of 0.1 s.
     fn plan(latency_s: f32, mbit: f32, sparse: &Sparse) -> Plan {
-        let planner =
-            Planner { sparse, decay_from_permille: 700, time_limit_s: None, has_own_files: false };
+        let planner = planner(sparse);
         let timing = Timing { step_s: 0.1, latency_s, byte_s: 3.0 * 8e-6 / mbit };
         planner.next(&planner.first(1, 4), timing, 4)
     }
@@ -254,6 +380,26 @@ mod tests {
             let exchange_s = timing.latency_s + timing.byte_s * (1_000_000 >> group_log2) as f32;
             assert!(exchange_s / (exchange_s + 0.1 * f32::from(steps)) < 0.17);
         }
+    }
+
+    #[test]
+    fn with_overlap_exchanges_fit_into_rounds_and_a_fragment_is_back_before_half_of_its_period() {
+        let sparse = Sparse { overlap: true, ..sparse() };
+        for mbit in [0.3, 1.0, 10.0, 1000.0] {
+            let (plan, waiting) = (plan(0.05, mbit, &sparse), plan(0.05, mbit, &self::sparse()));
+            let delay = plan.timing.exchange_s(plan.record_len(&sparse)) / 0.1;
+            assert!(
+                delay <= f32::from(plan.ahead) && 2.0 * delay <= plan.period() as f32,
+                "{plan:?}"
+            );
+            assert!(plan.period() << plan.group_log2 <= waiting.period() << waiting.group_log2);
+        }
+    }
+
+    #[test]
+    fn members_wait_if_the_whole_run_is_shorter_than_a_few_exchanges() {
+        let plan = plan(300.0, 1000.0, &Sparse { overlap: true, ..sparse() });
+        assert_eq!((plan.fragment, plan.ahead), (Fragment::WHOLE, 0));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::codec::record_len;
 use super::fit::Fit;
+use super::fragment::Fragment;
 use super::{buffers, update::SENDERS_MAX};
 
 /// Maximum number of steps in a round.
@@ -13,6 +14,9 @@ pub const STEPS_PER_ROUND_MAX: u16 = 1024;
 
 /// Maximum number of parameters. A record has less than 4 GiB even with a byte for each.
 pub const SPARSE_PARAMETERS_MAX: u64 = 4_000_000_000;
+
+/// A model needs this number of parameters for [`Sparse::overlap`], so that no fragment is empty.
+pub const OVERLAP_PARAMETERS_MIN: u64 = 64;
 
 /// Maximum number of tensors.
 pub const TENSORS_MAX: usize = 16_384;
@@ -37,7 +41,7 @@ const ROUNDS_MIN: u64 = 24;
 const SMALL_RECORD: u64 = 16 << 10;
 
 /// Groups do not grow so large that a record is shorter. The votes of a round have more bytes anyway.
-const TINY_RECORD: u64 = 1 << 10;
+pub(super) const TINY_RECORD: u64 = 1 << 10;
 
 /// The records of a round may have this number of bytes, or half a byte per parameter.
 const ROUND_BYTES: u64 = 16 << 20;
@@ -68,6 +72,9 @@ pub struct Sparse {
     pub group: Option<u8>,
     /// Whether MoNNA weighs the records. Otherwise all count.
     pub monna: bool,
+    /// Whether members train on while records travel, and fragments of the model take turns. Otherwise they wait for each exchange.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub overlap: bool,
     /// The fitted numbers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fit: Fit,
@@ -91,6 +98,7 @@ impl Sparse {
             local_steps_max: STEPS_PER_ROUND_MAX,
             group: None,
             monna: true,
+            overlap: false,
             fit: Fit::default(),
         }
     }
@@ -107,9 +115,20 @@ impl Sparse {
         self.tensors.iter().fold(0, |sum, len| sum.saturating_add(*len))
     }
 
-    /// The size of a record with groups of `2^group_log2` parameters and with its buffers, in bytes.
+    /// The size of a record of the whole model, with groups of `2^group_log2` parameters and with its buffers, in bytes.
     pub fn record_len(&self, group_log2: u8) -> usize {
-        record_len(&self.tensors, group_log2) + buffers::LEN * self.buffers as usize
+        self.fragment_len(Fragment::WHOLE, group_log2)
+    }
+
+    /// The size of a record of one fragment, with groups of `2^group_log2` parameters, in bytes.
+    pub fn fragment_len(&self, fragment: Fragment, group_log2: u8) -> usize {
+        record_len(&fragment.sizes(&self.tensors), group_log2)
+            + buffers::LEN * self.buffers_in(fragment)
+    }
+
+    /// The number of values of buffers that travel with a fragment.
+    pub fn buffers_in(&self, fragment: Fragment) -> usize {
+        if fragment.is_last() { self.buffers as usize } else { 0 }
     }
 
     /// The binary logarithms of the group sizes that a round of this many records may have.

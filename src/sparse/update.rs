@@ -14,6 +14,7 @@ use multiversion::multiversion;
 use super::buffers::add_median;
 use super::codec::{Block, Codec, Decoded, ROUNDER, dot};
 use super::fit::Fit;
+use super::fragment::Fragment;
 use crate::base::float::pow2_f64;
 use crate::base::id::{Round, RunId};
 use crate::consensus::blob::Blob;
@@ -63,6 +64,8 @@ pub struct Update {
     pub draws: RunId,
     /// The round.
     pub round: Round,
+    /// The part of the model that it changes.
+    pub fragment: Fragment,
     /// Binary logarithm of the parameters per byte.
     pub group_log2: u8,
     /// The exponent `p`, in eighths.
@@ -86,17 +89,19 @@ impl Update {
     /// If the records are those of a smaller model.
     pub fn apply(&self, state: &mut State, is_undone: bool, threads: usize) {
         let tensors = state.layout().tensors().to_vec();
-        let codec = Codec::new(&state.layout().sizes(), self.group_log2, &self.draws, self.round);
+        let sizes = state.layout().sizes();
+        let (codec, all) = (self.codec(&sizes), sizes.iter().sum::<u64>() as usize);
         let parts =
             (codec.record_len() * self.records.len() / THREAD_BYTES_MIN).clamp(1, threads.max(1));
-        let (mut parameters, buffers) = state.values_mut().split_at_mut(codec.dim());
+        let (parameters, buffers) = state.values_mut().split_at_mut(all);
+        let mut parameters = &mut parameters[self.fragment.range(all)];
         let records = Vec::from_iter(self.records.iter().map(|(record, _)| record.bytes()));
         let (references, others) = records.split_at(self.references.min(records.len()));
         add_median(
             references,
             self.buffer_octaves.map(|octaves| (others, octaves)),
             is_undone,
-            buffers,
+            if self.fragment.is_last() { buffers } else { &mut [] },
         );
         let factors = self.factors();
         let mut parts =
@@ -120,8 +125,12 @@ impl Update {
 
     /// The norms of the records, in a model with tensors of these sizes.
     pub fn norms(&self, tensors: &[u64]) -> Vec<f64> {
-        let codec = Codec::new(tensors, self.group_log2, &self.draws, self.round);
+        let codec = self.codec(tensors);
         self.records.iter().map(|(record, _)| codec.gram(&[record.bytes()])[0][0].sqrt()).collect()
+    }
+
+    fn codec(&self, tensors: &[u64]) -> Codec {
+        Codec::new(&self.fragment.sizes(tensors), self.group_log2, &self.draws, self.round)
     }
 
     /// The reciprocal of the divisor, by the sum of the senders' shares.
@@ -252,6 +261,7 @@ mod tests {
             Update {
                 draws: DRAWS,
                 round: Round(2),
+                fragment: Fragment::WHOLE,
                 group_log2,
                 power_8,
                 gain: 1.0,

@@ -442,6 +442,7 @@ impl Pair {
                 | Output::Load(_)
                 | Output::SendPiece { .. }
                 | Output::Train(_)
+                | Output::TrainOn(_)
                 | Output::Compare(_) => {
                     unreachable!("released runs have no blobs")
                 }

@@ -279,6 +279,7 @@ fn record(bytes: &[u8]) {
         Update {
             draws,
             round,
+            fragment: Default::default(),
             group_log2: group % 8,
             power_8,
             gain: 1.4,

@@ -17,12 +17,22 @@ TUNSETIFF, IFF_TUN_NO_PI = 0x400454CA, 0x1001
 TICK_S = 0.1
 
 
+def name(host: int) -> str:
+    """Several measurements can run at once."""
+    return f"rm{os.getpid()}-{host}"
+
+
 def address(host: int) -> str:
     return f"10.77.0.{10 + host}"
 
 
 def start(host: int, *command: str, **keys: Any) -> subprocess.Popen[str]:
-    return subprocess.Popen(["ip", "netns", "exec", f"rm{host}", *command], text=True, **keys)
+    return subprocess.Popen(["ip", "netns", "exec", name(host), *command], text=True, **keys)
+
+
+def limit(host: int, mbit: float) -> None:
+    queue = f"tbf rate {mbit}mbit burst {max(3, int(3 * mbit))}k latency 100ms"
+    subprocess.run(f"tc -n {name(host)} qdisc replace dev eth0 root {queue}".split(), check=True)
 
 
 def route(devices: list[int], delay_s: float, sent: list[Counter[int]]) -> None:
@@ -41,22 +51,22 @@ def route(devices: list[int], delay_s: float, sent: list[Counter[int]]) -> None:
 
 
 @contextmanager
-def hosts(count: int, mbit: int, round_trip_ms: int, mtu: int) -> Iterator[list[Counter[int]]]:
+def hosts(count: int, mbit: float, round_trip_ms: int, mtu: int) -> Iterator[list[Counter[int]]]:
     """Each host sends at most `mbit` per second. Yields the bytes that each has sent, by tick."""
     devices, sent = [os.open("/dev/net/tun", os.O_RDWR) for _ in range(count)], [Counter[int]() for _ in range(count)]
     try:
         for host, device in enumerate(devices):
-            fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", f"rm{host}".encode(), IFF_TUN_NO_PI))
+            fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", name(host).encode(), IFF_TUN_NO_PI))
             for line in (
-                f"ip netns add rm{host}",
-                f"ip link set rm{host} netns rm{host} name eth0 mtu {mtu} up",
-                f"ip -n rm{host} address add {address(host)}/24 dev eth0",
-                f"ip -n rm{host} link set lo up",
-                f"tc -n rm{host} qdisc add dev eth0 root tbf rate {mbit}mbit burst {3 * mbit}k latency 100ms",
+                f"ip netns add {name(host)}",
+                f"ip link set {name(host)} netns {name(host)} name eth0 mtu {mtu} up",
+                f"ip -n {name(host)} address add {address(host)}/24 dev eth0",
+                f"ip -n {name(host)} link set lo up",
             ):
                 subprocess.run(line.split(), check=True)
+            limit(host, mbit)
         threading.Thread(target=route, args=(devices, round_trip_ms / 2000, sent), daemon=True).start()
         yield sent
     finally:
         for host in range(count):
-            subprocess.run(f"ip netns pids rm{host} | xargs -r kill -9; ip netns delete rm{host}", shell=True)
+            subprocess.run(f"ip netns pids {name(host)} | xargs -r kill -9; ip netns delete {name(host)}", shell=True)

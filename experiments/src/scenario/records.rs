@@ -82,7 +82,11 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
         let sparse =
             Sparse::new(base.layout().sizes(), run.rounds, false).fixed(run.local_steps, run.group);
         let rate = run.step.size().unwrap_or_else(|| usual_rate(base.layout()));
-        manifest = manifest.with_sparse(Sparse { monna: run.selection() != Rule::Mean, ..sparse });
+        manifest = manifest.with_sparse(Sparse {
+            monna: run.selection() != Rule::Mean,
+            overlap: true,
+            ..sparse
+        });
         manifest.step_24 = (rate * f64::from(1 << 24)).round() as u32;
         manifest.time_limit_ms = run.seconds.map_or(0, |seconds| (1000.0 * seconds) as u64);
         manifest.check().map_err(|error| wrong(error.to_string()))?;

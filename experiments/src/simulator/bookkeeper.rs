@@ -14,6 +14,9 @@ use rumormill::subspace::learning_rate::Distance;
 
 use crate::simulator::network::Trainer;
 
+/// With these bits, all random records have the same scale. Otherwise members would be found to disagree.
+const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
+
 /// A trainer without models, for tests of agreement.
 ///
 /// Its projected gradients depend only on node, round and slot. It records all coefficients, so that nodes can be compared. Its
@@ -107,8 +110,9 @@ impl Trainer for Bookkeeper {
 
     fn train(&mut self, node: usize, job: &Job) -> Trained {
         let mut rng = KeyedRng::from_seed("rumormill v20 bookkeeper", job.round.0, node as u64);
-        let bytes = std::iter::repeat_with(|| rng.next_u64().to_le_bytes()).flatten();
-        let bytes = bytes.take(record_len(&self.tensors, job.plan.group_log2));
+        let bytes = std::iter::repeat_with(|| (rng.next_u64() | HIGH_BITS).to_le_bytes()).flatten();
+        let bytes =
+            bytes.take(record_len(&job.plan.fragment.sizes(&self.tensors), job.plan.group_log2));
         Trained {
             round: job.round,
             steps: job.steps,

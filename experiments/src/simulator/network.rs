@@ -37,6 +37,12 @@ pub trait Trainer {
     fn measure(&mut self, node: usize, assignment: &Assignment) -> Vec<f64>;
     /// Trains a round of the sparse method.
     fn train(&mut self, node: usize, job: &Job) -> Trained;
+    /// Takes a step while the node's last record travels. Returns `false` if the node waits for its next job instead.
+    fn train_ahead(&mut self, _node: usize) -> bool {
+        false
+    }
+    /// Lets a script take up to this number of steps after its last cut.
+    fn train_on(&mut self, _node: usize, _steps: u16) {}
     /// Lets a Byzantine node change its record when its round ends. By then, it knows those of the honest nodes.
     fn forge(&mut self, _node: usize, _trained: &mut Trained) {}
     /// The distance between the node's model and the base model ([`rumormill::learner::Learner::distance`]).
@@ -91,6 +97,8 @@ pub struct SimNode {
     /// Time of a forward pass of a quarter of a minibatch. A probe needs one per slot.
     pub pass_time: Time,
     busy_until: Time,
+    /// The steps that it has taken since its last cut.
+    steps_ahead: u16,
     paused_until: Time,
     wake_at: Option<Time>,
     life: u32,
@@ -160,6 +168,7 @@ impl<T: Trainer> Simulation<T> {
                 copied_log: Vec::new(),
                 pass_time: Time::from_millis(5),
                 busy_until: Time::ZERO,
+                steps_ahead: 0,
                 paused_until: Time::ZERO,
                 wake_at: None,
                 life: 0,
@@ -237,7 +246,7 @@ impl<T: Trainer> Simulation<T> {
             protocol.distrust_log();
         }
         host.life += 1;
-        host.busy_until = self.now;
+        (host.busy_until, host.steps_ahead) = (self.now, 0);
         host.wake_at = None;
         self.trainer.reset(node);
         let mut outputs = Vec::new();

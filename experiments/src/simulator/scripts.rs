@@ -1,9 +1,8 @@
 //! Members with a loop of their own, as people's scripts have it: own schedule, own optimizer, and buffers. Some of them err or lie.
 //!
-//! Their records take the path of a real script's, through [`Member::write_weights`] and [`Member::read_round`].
+//! Their records take the path of a real script's, through [`OwnLoop`].
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
 use rumormill::base::sample::KeyedRng;
 use rumormill::consensus::blob::BlobId;
@@ -13,13 +12,13 @@ use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, LoopReport, Trained};
 use rumormill::sparse::member::Member;
 use rumormill::sparse::monna::{COMPARED_MIN, Ratings};
-use rumormill::sparse::own_loop;
+use rumormill::sparse::own_loop::{self, Orders, OwnLoop};
 use rumormill::sparse::update::Update;
 use rumormill::subspace::job::Assignment;
 use rumormill::subspace::learning_rate::Distance;
 use serde::Serialize;
 
-use super::clusters::{self, Adam, Clusters, PARAMETERS, Rows};
+use super::clusters::{self, Adam, BUFFERS, Clusters, PARAMETERS, Rows};
 use super::network::Trainer;
 
 /// The learning rate at the start of a script's cosine schedule.
@@ -39,7 +38,7 @@ pub enum Defect {
     Flip,
     /// It adds noise to its weights, and writes nonsense to its buffers.
     Noise,
-    /// It sends its pseudo-gradient with the opposite sign.
+    /// It takes its steps in the opposite direction.
     Reverse,
     /// It marks an eighth of its rows, and gives them one label.
     Backdoor,
@@ -63,7 +62,15 @@ pub struct Conduct {
 struct Script {
     conduct: Conduct,
     agreed: State,
-    member: Member,
+    own: OwnLoop,
+    /// Its weights and buffers, and the numbers that it shares with its node.
+    values: Vec<f32>,
+    file: Vec<f32>,
+    /// Its defect in the present round.
+    defect: Option<Defect>,
+    /// Its steps since the last cut, and how many it may take until its next job.
+    taken: u16,
+    ahead: u16,
     optimizer: Adam,
     rng: KeyedRng,
     steps: u64,
@@ -94,7 +101,12 @@ impl Scripts {
         let script = |(node, conduct): (u64, &Conduct)| Script {
             conduct: *conduct,
             agreed: task.base.clone(),
-            member: Member::new(sparse, manifest.draws()),
+            own: OwnLoop::new(Member::new(sparse, manifest.draws()), false),
+            values: vec![0.0; PARAMETERS + BUFFERS],
+            file: vec![0.0; PARAMETERS + BUFFERS],
+            defect: None,
+            taken: 0,
+            ahead: 0,
             optimizer: Adam::default(),
             rng: KeyedRng::from_seed("rumormill v21 scripts", manifest.seed, node),
             steps: 0,
@@ -103,6 +115,11 @@ impl Scripts {
         let scripts = (0..).zip(conducts).map(script).collect();
         let (manifest, false_records) = (manifest.clone(), BTreeSet::new());
         Scripts { task, manifest, scripts, are_loose: true, false_records, unbounded_rounds: 0 }
+    }
+
+    /// The length of a script's schedule.
+    fn steps(&self) -> u64 {
+        self.manifest.sparse.as_ref().map_or(1, |sparse| sparse.steps)
     }
 
     fn honest(&self) -> impl Iterator<Item = &Script> {
@@ -144,36 +161,56 @@ impl Scripts {
 }
 
 impl Script {
-    /// Takes steps, of a schedule with `all`.
-    fn train(
-        &mut self,
-        task: &Clusters,
-        values: &mut [f32],
-        steps: u16,
-        all: u64,
-        defect: Option<Defect>,
-    ) {
-        let rows = match defect {
+    /// Takes a step, unless its schedule of `all` steps has ended. Bad scripts never end. Returns whether it did.
+    fn step(&mut self, task: &Clusters, all: u64) -> bool {
+        if self.has_ended(all) {
+            return false;
+        }
+        let rows = match self.defect {
             Some(Defect::Flip) => Rows::Flipped,
             Some(Defect::Backdoor) => Rows::Poisoned,
             _ => Rows::True,
         };
-        for step in (self.steps..).take(steps.into()).filter(|_| defect != Some(Defect::Idle)) {
+        let factor = match self.defect {
+            Some(Defect::Rate) => 100.0,
+            Some(Defect::Reverse) => -1.0,
+            _ => 1.0,
+        };
+        if self.defect != Some(Defect::Idle) {
             let schedule =
-                0.5 + 0.5 * (std::f32::consts::PI * (step % all) as f32 / all as f32).cos();
-            let rate =
-                LEARNING_RATE * schedule * if defect == Some(Defect::Rate) { 100.0 } else { 1.0 };
-            let gradient = task.gradient(values, rows, &mut self.rng);
-            self.optimizer.step(values, &gradient, rate);
+                0.5 + 0.5 * (std::f32::consts::PI * (self.steps % all) as f32 / all as f32).cos();
+            let gradient = task.gradient(&mut self.values, rows, &mut self.rng);
+            self.optimizer.step(&mut self.values, &gradient, LEARNING_RATE * schedule * factor);
         }
-        self.steps += u64::from(steps);
-        let (parameters, buffers) = values.split_at_mut(PARAMETERS);
-        if defect == Some(Defect::Noise) {
+        (self.steps, self.taken) = (self.steps + 1, self.taken.saturating_add(1));
+        true
+    }
+
+    fn has_ended(&self, all: u64) -> bool {
+        self.conduct.defect.map_or(self.steps == all, |defect| defect == Defect::Silent)
+    }
+
+    /// Merges what the node has written, takes the steps that a round still lacks, and writes its cut.
+    fn train(
+        &mut self,
+        task: &Clusters,
+        Orders { merge, adds, cut }: Orders,
+        steps: u16,
+        all: u64,
+    ) {
+        for at in merge {
+            self.values[at] = if adds { self.values[at] + self.file[at] } else { self.file[at] };
+        }
+        let due = steps.saturating_add(if adds { 0 } else { self.taken });
+        while self.taken < due && self.step(task, all) {}
+        let (parameters, buffers) = self.values.split_at_mut(PARAMETERS);
+        if self.defect == Some(Defect::Noise) {
             parameters.iter_mut().for_each(|value| *value += clusters::normal(&mut self.rng));
         }
-        if matches!(defect, Some(Defect::Noise | Defect::Buffers)) {
+        if matches!(self.defect, Some(Defect::Noise | Defect::Buffers)) {
             buffers.fill(1e3);
         }
+        self.file[cut.clone()].copy_from_slice(&self.values[cut]);
     }
 }
 
@@ -185,49 +222,32 @@ impl Trainer for Scripts {
         for change in changes {
             if let Change::Sparse { update, is_undone } = change {
                 self.unbounded_rounds += u64::from(is_watched && self.is_unbounded(update));
-                update.apply(&mut self.scripts[node].agreed, *is_undone, 1);
+                let Script { own, agreed, .. } = &mut self.scripts[node];
+                own.keep_starts(agreed, update.fragment);
+                update.apply(agreed, *is_undone, 1);
             }
         }
     }
 
     fn train(&mut self, node: usize, job: &Job) -> Trained {
-        let (script, all) =
-            (&mut self.scripts[node], self.manifest.sparse.as_ref().map_or(1, |own| own.steps));
-        let (conduct, open) = (script.conduct, script.member.open(job));
-        let left = if conduct.defect.is_some() { u64::MAX } else { all - script.steps };
-        if left == 0 || conduct.defect == Some(Defect::Silent) {
+        let (all, script) = (self.steps(), &mut self.scripts[node]);
+        let conduct = script.conduct;
+        if script.has_ended(all) && script.taken == 0 && job.steps > 0 {
             script.last_model.get_or_insert_with(|| script.agreed.clone());
-            return open.skipped();
+            return script.own.member.open(job).skipped();
         }
         let defect =
             conduct.defect.filter(|_| self.are_loose && job.plan.first_step >= conduct.since);
-        let mut start = Vec::new();
-        let Ok(()) =
-            script.member.write_weights::<Infallible>(&script.agreed, Some(&open), |piece| {
-                start.extend_from_slice(piece);
-                Ok(())
-            });
-        let (mut values, steps) = (start.clone(), left.min(job.steps.into()) as u16);
-        script.train(&self.task, &mut values, steps, all, defect);
-        let sign = if defect == Some(Defect::Reverse) { -1.0 } else { 1.0 };
-        values
-            .iter_mut()
-            .zip(&start[..PARAMETERS])
-            .for_each(|(value, start)| *value = sign * (*value - start));
+        script.defect = defect;
+        let Ok((open, orders)) = script.own.open(&script.agreed, job, &mut script.file);
+        script.train(&self.task, orders, job.steps, all);
+        let steps = std::mem::take(&mut script.taken);
+        script.ahead = job.steps_ahead(steps);
         let is_behind = defect.is_none() && own_loop::is_behind(script.steps, job, steps);
-        let mut rest = &values[..];
-        let Ok(closed) = script.member.read_round::<Infallible>(
-            &script.agreed,
-            &open,
-            steps,
-            is_behind,
-            |piece| {
-                piece.copy_from_slice(rest.split_off(..piece.len()).unwrap_or_default());
-                Ok(())
-            },
-        );
+        let Ok(closed) =
+            script.own.close(&script.agreed, &open, steps, is_behind, &mut script.file);
         let mut trained = closed.unwrap_or_else(|_| Trained { steps, ..open.skipped() });
-        trained.own_loop = Some(LoopReport { seconds: f64::INFINITY, minibatch: 0 });
+        trained.own_loop = Some(LoopReport { seconds: f64::INFINITY, ..LoopReport::default() });
         if defect.is_some() {
             self.false_records.extend(trained.record.as_ref().map(|record| record.id().root));
             trained.steps = conduct.claimed_steps.unwrap_or(steps);
@@ -236,6 +256,15 @@ impl Trainer for Scripts {
             }
         }
         trained
+    }
+
+    fn train_ahead(&mut self, node: usize) -> bool {
+        let (all, script) = (self.steps(), &mut self.scripts[node]);
+        script.taken < script.ahead && script.step(&self.task, all)
+    }
+
+    fn train_on(&mut self, node: usize, steps: u16) {
+        self.scripts[node].ahead = steps;
     }
 
     fn reset(&mut self, node: usize) {

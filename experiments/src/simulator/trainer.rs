@@ -181,17 +181,31 @@ impl Trainer for ModelTrainer {
     }
 
     fn train(&mut self, node: usize, job: &Job) -> Trained {
-        self.gradients += u64::from(job.steps);
-        let Some(lie) = &self.lies[node] else { return self.learners[node].train(job, None) };
-        self.jobs.insert(node, job.clone());
-        lie.train(&mut self.learners[node], job)
+        let trained = match &self.lies[node] {
+            None => self.learners[node].train(job, None),
+            Some(lie) => {
+                self.jobs.insert(node, job.clone());
+                lie.train(&mut self.learners[node], job)
+            }
+        };
+        self.gradients += u64::from(trained.steps.max(job.steps));
+        trained
+    }
+
+    fn train_ahead(&mut self, node: usize) -> bool {
+        let learner = &mut self.learners[node];
+        match &self.lies[node] {
+            None => learner.train_ahead(None),
+            Some(lie) => lie.train_ahead(learner),
+        }
     }
 
     fn forge(&mut self, node: usize, trained: &mut Trained) {
         let Some((lie, job)) = self.lies[node].as_mut().zip(self.jobs.get(&node)) else { return };
         let honest =
             self.pupils.iter().zip(&self.learners).filter(|(pupil, _)| pupil.lie.is_none());
-        let residuals = honest.filter_map(|(_, learner)| Some(learner.member()?.residual()));
+        let residuals =
+            honest.filter_map(|(_, learner)| Some(learner.member()?.residual(job.plan.fragment)));
         let residuals = Vec::from_iter(residuals.filter(|residual| !residual.is_empty()));
         if let Some(member) = self.learners[node].member() {
             lie.forge(member, job, &residuals, trained);

@@ -12,7 +12,7 @@ import torch
 import transformers
 from loop import accuracy, make_model, minibatch
 from rumormill._discover import discover
-from rumormill._weights import Weights
+from rumormill._fragments import Fragments
 from safetensors.torch import load_file
 from torch import nn
 from torch.nn.functional import cross_entropy
@@ -163,17 +163,17 @@ def test_the_trainer_of_transformers_tunes_adapters():
     assert model(**minibatch).loss < before - 0.02
 
 
-@pytest.mark.parametrize("place", ["write_pseudo_gradient", "read"])
+@pytest.mark.parametrize("place", ["merge", "cut"])
 def test_an_interrupted_exchange_spoils_nothing(place, monkeypatch):
     model, calls = make_model(), iter(range(1000))
-    optimizer, method = torch.optim.AdamW(model.parameters(), 0.01), getattr(Weights, place)
+    optimizer, method = torch.optim.AdamW(model.parameters(), 0.01), getattr(Fragments, place)
 
-    def interrupted(weights, numbers):
-        method(weights, numbers)
-        if next(calls) == 10:
+    def interrupted(*args):
+        if next(calls) == {"merge": 83, "cut": 10}[place]:
             raise KeyboardInterrupt
+        return method(*args)
 
-    monkeypatch.setattr(Weights, place, interrupted)
+    monkeypatch.setattr(Fragments, place, interrupted)
     with rumormill.together(model, local_steps=10, **ALONE), pytest.raises(KeyboardInterrupt):
         for _ in range(200):
             take_step(model, optimizer)

@@ -99,8 +99,12 @@ impl RunArgs {
             .fixed(self.local_steps.and_then(LocalStepsChoice::most), self.group);
         let fitting = u16::try_from(ROUND_ROWS_MAX / manifest.batch.max(1)).unwrap_or(u16::MAX);
         let local_steps_max = sparse.local_steps_max.min(fitting).max(sparse.local_steps);
-        let sparse =
-            Sparse { local_steps_max, monna: self.selection != Some(Rule::Mean), ..sparse };
+        let sparse = Sparse {
+            local_steps_max,
+            monna: self.selection != Some(Rule::Mean),
+            overlap: !self.no_overlap,
+            ..sparse
+        };
         Ok(Manifest { step_24: (rate * f64::from(1 << 24)).round() as u32, ..manifest }
             .with_sparse(sparse))
     }

@@ -38,6 +38,9 @@ pub struct RunArgs {
     /// Sparse method: parameters per byte, a power of two up to 128 [default: follows from the speed of the links]
     #[arg(long, value_name = "G", value_parser = group)]
     pub group: Option<u8>,
+    /// Sparse method: members wait for each exchange, instead of training on while records travel
+    #[arg(long)]
+    pub no_overlap: bool,
     /// Whether members may lie, so that the defaults defend the run.
     #[arg(skip)]
     pub is_defended: bool,

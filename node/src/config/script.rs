@@ -77,6 +77,7 @@ impl RunArgs {
             Sparse::new(base.layout().sizes(), self.rounds.unwrap_or(ENDLESS_STEPS), false)
                 .fixed(self.local_steps.and_then(LocalStepsChoice::most), self.group);
         let monna = self.selection != Some(Rule::Mean);
+        let overlap = !self.no_overlap && description.can_overlap();
         let loaded = loaded(base, frozen_hash(session), Some(session));
         let manifest = Manifest {
             name: self.name.clone(),
@@ -94,8 +95,12 @@ impl RunArgs {
             continues: Some(Continuation::OF_FILE),
             ..Manifest::template()
         };
-        let manifest =
-            manifest.with_sparse(Sparse { buffers: buffers.len() as u32, monna, ..sparse });
+        let manifest = manifest.with_sparse(Sparse {
+            buffers: buffers.len() as u32,
+            monna,
+            overlap,
+            ..sparse
+        });
         manifest.check()?;
         Ok(Prepared::new(manifest, loaded, Shards::Public))
     }

@@ -7,6 +7,7 @@ use rumormill::protocol::{Entry, Event, Input, Output};
 use tracing::warn;
 
 use crate::daemon::Daemon;
+use crate::daemon::compute::script::ScriptEvent;
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::Pending;
 use crate::daemon::sync::DiskResult;
@@ -68,6 +69,9 @@ impl Daemon {
                 }
             }
             Output::Train(job) => self.compute.trainer.train(job),
+            Output::TrainOn(steps) => {
+                self.compute.trainer.tell_script(ScriptEvent::Standstill(steps))
+            }
             Output::Compare(comparison) => self.compute.grams.compare(*comparison),
             Output::Pass { .. } => unreachable!("this protocol was not told to pass frames"),
             Output::Send { to, bytes } => {

@@ -23,7 +23,7 @@ pub enum Order<'a> {
         /// A new safetensors file, if one is wanted.
         fixed: Option<&'a Path>,
     },
-    /// Read the weights at the start of the file, and take steps.
+    /// Take weights from the file, and take steps.
     Train {
         /// Their number.
         steps: u16,
@@ -31,6 +31,14 @@ pub enum Order<'a> {
         step: u64,
         /// This member's number.
         member: u16,
+        /// What protocol 3 adds.
+        #[serde(flatten)]
+        stream: Option<Stream>,
+    },
+    /// The run stands still.
+    Ahead {
+        /// The most steps to take after the last cut.
+        steps: u16,
     },
     /// The agreed model is in the file.
     Read {
@@ -44,6 +52,21 @@ pub enum Order<'a> {
         /// The steps of the run.
         step: u64,
     },
+}
+
+/// The parts of the file that a round of protocol 3 uses, each from its first value to its end, and how long the script trains on.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Stream {
+    /// The values to merge into the weights now.
+    pub merge: [usize; 2],
+    /// Whether they are added. Otherwise they replace the weights.
+    pub add: bool,
+    /// The weights to write after the steps.
+    pub cut: [usize; 2],
+    /// The most steps to take after that.
+    pub ahead: u16,
+    /// The most steps from the last cut to the end of the run.
+    pub left: u64,
 }
 
 /// What a script says.
@@ -67,6 +90,9 @@ pub struct Steps {
     pub steps: u16,
     /// How long they took.
     pub seconds: Option<f64>,
+    /// How long it has copied weights, in seconds.
+    #[serde(default)]
+    pub copying: f64,
     /// Its training loss.
     pub loss: Option<f64>,
     /// A hash of a minibatch.
@@ -99,7 +125,7 @@ impl Said {
     pub fn parse(line: &str) -> Result<Said, String> {
         let said = serde_json::from_str(line).map_err(|error| {
             format!(
-                "sends {:?}, which is no line of protocol 2: {:.200}",
+                "sends {:?}, which is no line of protocol 2 or 3: {:.200}",
                 excerpt(line),
                 error.to_string()
             )
@@ -122,8 +148,11 @@ fn specs(tensors: &[(String, Vec<usize>)]) -> Vec<TensorSpec> {
 
 impl Description {
     fn check(&self) -> Result<(), String> {
-        if self.protocol != 2 {
-            return Err(format!("speaks protocol {}, but this program speaks 2", self.protocol));
+        if !(2..=3).contains(&self.protocol) {
+            return Err(format!(
+                "speaks protocol {}, but this program speaks 2 and 3",
+                self.protocol
+            ));
         }
         let mut names = BTreeSet::from(["__metadata__"]);
         let mut all = self.tensors.iter().chain(&self.buffers);
@@ -160,6 +189,11 @@ impl Description {
         }
     }
 
+    /// Whether the script can train while records travel. That needs protocol 3.
+    pub fn can_overlap(&self) -> bool {
+        self.protocol > 2
+    }
+
     /// The trained tensors, in the order of the file.
     pub fn tensors(&self) -> Vec<TensorSpec> {
         specs(&self.tensors)
@@ -190,7 +224,7 @@ mod tests {
         let Ok(Said::Model(description)) = Said::parse(MODEL) else { panic!("{MODEL}") };
         assert_eq!((description.dim(), description.buffers().len()), (18, 1));
         for (right, wrong, reason) in [
-            (":2,", ":3,", "protocol 3"),
+            (":2,", ":4,", "protocol 4"),
             ("\"m\"", "\"w\"", "\"w\" twice"),
             ("[3,4]", "[3,0]", "without numbers"),
             ("[3,4]", "[4294967296,4294967296,7]", "parameters to train"),

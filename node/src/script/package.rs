@@ -17,6 +17,7 @@ const FILES: &[(&str, &str)] = &files![
     "__init__.py",
     "_command.py",
     "_discover.py",
+    "_fragments.py",
     "_launched.py",
     "_link.py",
     "_member.py",

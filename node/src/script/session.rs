@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use parking_lot::Mutex;
+use rumormill::sparse::own_loop::WeightFile;
 use tokio::sync::mpsc;
 
 use super::message::{Description, LINE_LEN_MAX, Order, Said};
@@ -129,10 +130,7 @@ impl Session {
     }
 
     /// The file, after this number of values.
-    ///
-    /// # Errors
-    /// The system refused.
-    pub fn file_at(&self, offset: usize) -> io::Result<&File> {
+    fn file_at(&self, offset: usize) -> io::Result<&File> {
         (&self.file).seek(SeekFrom::Start(4 * offset as u64)).map(|_| &self.file)
     }
 
@@ -159,6 +157,18 @@ impl Session {
     /// Whether the script needs the node no more: it has the last model, or has left.
     pub fn is_released(&self) -> bool {
         self.is_released.load(Ordering::Relaxed)
+    }
+}
+
+impl WeightFile for &Session {
+    type Error = io::Error;
+
+    fn read(&mut self, at: usize, values: &mut [f32]) -> io::Result<()> {
+        self.file_at(at)?.read_exact(bytemuck::cast_slice_mut(values))
+    }
+
+    fn write(&mut self, at: usize, values: &[f32]) -> io::Result<()> {
+        self.file_at(at)?.write_all(bytemuck::cast_slice(values))
     }
 }
 

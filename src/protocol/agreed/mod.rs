@@ -113,7 +113,7 @@ impl HeightOutcome {
     /// Whether these numbers are possible in a run with this number of members.
     pub(super) fn is_plausible(&self, manifest: &Manifest, roster_len: usize) -> bool {
         let added = self.attendance.as_ref().map_or(0, |own| own.added_heights);
-        let heights_max = manifest.heights().saturating_add(added);
+        let heights_max = manifest.heights_max().saturating_add(added);
         self.stopping.is_none_or(|stopping| stopping.is_plausible(heights_max, self.height))
             && self.attendance.as_ref().map_or(!manifest.has_references(), |own| {
                 manifest.has_references() && own.is_plausible(self.height, roster_len)

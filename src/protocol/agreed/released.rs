@@ -10,7 +10,9 @@ use bincode::{Decode, Encode, impl_borrow_decode};
 
 use super::{HeightOutcome, MethodOutcome};
 use crate::base::codec;
+use crate::sparse::fragment::Fragment;
 use crate::sparse::outcome::SparseOutcome;
+use crate::sparse::plan::Plan;
 use crate::subspace::audit::Watch;
 use crate::subspace::outcome::SubspaceOutcome;
 use crate::subspace::pace::Pace;
@@ -33,17 +35,51 @@ const REFERENCES: f64 = -5.0;
 /// The fields of the sparse method that protocol 20 has. All its records are references.
 struct Sparse20<T>(T);
 
+/// The fields of a plan that protocol 20 has. Its members send the whole model, and wait.
+struct Plan20(Plan);
+
+impl Encode for Plan20 {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Plan { first_step, steps, group_log2, decay, timing, is_too_slow, .. } = self.0;
+        (first_step, steps, group_log2, decay, timing, is_too_slow).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Plan20 {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (first_step, steps, group_log2, decay, timing, is_too_slow) = Decode::decode(decoder)?;
+        let (fragment, ahead) = (Fragment::WHOLE, 0);
+        Ok(Plan20(Plan {
+            first_step,
+            steps,
+            group_log2,
+            decay,
+            timing,
+            is_too_slow,
+            fragment,
+            ahead,
+        }))
+    }
+}
+
 impl Encode for Sparse20<&SparseOutcome> {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let SparseOutcome { plan, next, counted, norms, gain, is_robust, trust, .. } = self.0;
-        (plan, next, counted, norms, gain, is_robust, trust).encode(encoder)
+        (Plan20(*plan), Plan20(*next), counted, norms, gain, is_robust, trust).encode(encoder)
     }
 }
 
 impl<Context> Decode<Context> for Sparse20<SparseOutcome> {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let (plan, next, counted, norms, gain, is_robust, trust): (_, _, Vec<_>, _, _, _, _) =
-            Decode::decode(decoder)?;
+        let (Plan20(plan), Plan20(next), counted, norms, gain, is_robust, trust): (
+            _,
+            _,
+            Vec<_>,
+            _,
+            _,
+            _,
+            _,
+        ) = Decode::decode(decoder)?;
         let (references, habits) = (counted.len() as u8, Vec::new());
         Ok(Sparse20(SparseOutcome {
             plan,
@@ -98,7 +134,10 @@ impl Encode for HeightOutcome {
         }
         if let Some(attendance) = &self.attendance {
             (REFERENCES, attendance).encode(encoder)?;
-            sparse.map_or(Ok(()), |own| (own.references, &own.habits).encode(encoder))?;
+            if let Some(SparseOutcome { plan, next, references, habits, .. }) = sparse {
+                (plan.fragment, plan.ahead, next.fragment, next.ahead, references, habits)
+                    .encode(encoder)?;
+            }
         }
         (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
     }
@@ -127,8 +166,9 @@ impl<Context> Decode<Context> for HeightOutcome {
         }
         let attendance = (next == REFERENCES).then(|| Decode::decode(decoder)).transpose()?;
         if attendance.is_some() {
-            if let Some(SparseOutcome { references, habits, .. }) = &mut sparse {
-                (*references, *habits) = Decode::decode(decoder)?;
+            if let Some(SparseOutcome { plan, next, references, habits, .. }) = &mut sparse {
+                (plan.fragment, plan.ahead, next.fragment, next.ahead, *references, *habits) =
+                    Decode::decode(decoder)?;
             }
             next = Decode::decode(decoder)?;
         }

@@ -25,7 +25,7 @@ impl RunState {
 
     /// The largest number of heights that the run can have by now.
     pub(in crate::protocol) fn heights_max(&self, manifest: &Manifest) -> u64 {
-        manifest.heights().saturating_add(self.attendance().map_or(0, |own| own.added_heights))
+        manifest.heights_max().saturating_add(self.attendance().map_or(0, |own| own.added_heights))
     }
 
     /// The attendance in the lowest open height. `trains` says whether a member takes steps there, if it has said so.

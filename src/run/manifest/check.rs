@@ -182,6 +182,11 @@ impl Manifest {
             "sparse.group",
             "must be a power of two from 1 to {GROUP_MAX}"
         );
+        require!(
+            !sparse.overlap || self.can_overlap(),
+            "sparse.overlap",
+            "needs protocol 21, monna, 64 parameters and no own rows: leave it out"
+        );
         for (field, value, range) in sparse.fit.ranges() {
             let (low, high) = (range.start(), range.end());
             require!(range.contains(&value), field, "is {value}, must be between {low} and {high}");

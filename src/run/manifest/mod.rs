@@ -22,7 +22,7 @@ use crate::run::continuation::{Continuation, Succession};
 use crate::run::failure::Baseline;
 use crate::run::{guard, stopping};
 use crate::sparse::plan::Planner;
-use crate::sparse::settings::Sparse;
+use crate::sparse::settings::{OVERLAP_PARAMETERS_MIN, Sparse};
 
 /// The version of protocol and manifest. In its runs, the bounds against liars do not depend on who is present
 /// ([`crate::run::attendance`]).
@@ -237,16 +237,37 @@ impl Manifest {
         Manifest { subspace, ..Manifest::template() }
     }
 
-    /// This manifest for the sparse method. A round is a height.
+    /// This manifest for the sparse method. A round is a height. The run has overlap only if it [can](Manifest::can_overlap).
     pub fn with_sparse(self, sparse: Sparse) -> Manifest {
-        Manifest {
+        let mut manifest = Manifest {
             method: MethodKind::Sparse,
             rounds: sparse.steps.div_ceil(sparse.local_steps.max(1).into()),
             rounds_per_height: 1,
             subspace: Subspace::unused(),
             sparse: Some(sparse),
             ..self
-        }
+        };
+        let can_overlap = manifest.can_overlap();
+        manifest.sparse.iter_mut().for_each(|sparse| sparse.overlap &= can_overlap);
+        manifest
+    }
+
+    /// Whether members could train on while records travel. The references count their steps then. Members with files of their own
+    /// must take steps in proportion to their rows, so they wait for each other.
+    fn can_overlap(&self) -> bool {
+        let is_large = |sparse: &Sparse| sparse.parameters() >= OVERLAP_PARAMETERS_MIN;
+        self.has_references() && self.schema.is_none() && self.sparse.as_ref().is_some_and(is_large)
+    }
+
+    /// Whether members of the sparse method train on while records travel.
+    pub fn has_overlap(&self) -> bool {
+        self.sparse.as_ref().is_some_and(|sparse| sparse.overlap)
+    }
+
+    /// The largest number of heights, if all of them count. With overlap, a round may have a single step.
+    pub fn heights_max(&self) -> u64 {
+        let sparse = self.sparse.as_ref().filter(|sparse| sparse.overlap);
+        sparse.map_or_else(|| self.heights(), |sparse| sparse.steps + 2)
     }
 
     /// What plans the rounds, if the run has the sparse method.
@@ -256,6 +277,7 @@ impl Manifest {
             decay_from_permille: self.decay_from_permille,
             time_limit_s: self.time_limit_s(),
             has_own_files: self.schema.is_some(),
+            has_loss_reports: self.guard || self.validation_rows > 0,
         })
     }
 

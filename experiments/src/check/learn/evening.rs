@@ -37,6 +37,9 @@ pub(crate) struct Variation {
     /// With --scripts: this number of members, instead of 2, 3, 4, 7 or 16.
     #[arg(long, requires = "scripts", value_parser = clap::value_parser!(u8).range(2..=64))]
     pub(crate) members: Option<u8>,
+    /// With --scripts: members wait for each exchange.
+    #[arg(long, requires = "scripts")]
+    pub(crate) no_overlap: bool,
     /// With --scripts: this defect of the bad members.
     #[arg(long, requires = "scripts", value_enum)]
     pub(crate) defect: Option<Defect>,
@@ -123,6 +126,7 @@ impl Evening {
             buffers: BUFFERS as u32,
             group: pick(rng, &[None, Some(4), Some(32)]),
             fit: given.fit.unwrap_or_default(),
+            overlap: !given.no_overlap,
             ..Sparse::new(task.layout().sizes(), STEPS, false)
         };
         let usual = Manifest::template();

@@ -79,7 +79,10 @@ impl<T: Trainer> Simulation<T> {
                 }
             }
             Action::Start(node) => self.start(node),
-            Action::Pause { node, length } => self.nodes[node].paused_until = self.now + length,
+            Action::Pause { node, length } => {
+                self.train_ahead(node);
+                self.nodes[node].paused_until = self.now + length;
+            }
             Action::StopMeasuring(node) => self.handle(node, Input::StopMeasuring),
             Action::Copy(node) => self.nodes[node].copied_log = self.nodes[node].log.clone(),
             Action::UseCopy(node) => {

@@ -4,6 +4,7 @@ use rumormill::base::id::{Height, NodeId};
 use rumormill::base::time::Time;
 use rumormill::consensus::block::MODEL_EVERY;
 use rumormill::protocol::{Entry, Input, Output, Protocol};
+use rumormill::sparse::job::{Fate, Job, LoopReport};
 use rumormill::subspace::job::Assignment;
 
 use super::{Happening, Simulation, Skip, Trainer, passes};
@@ -11,6 +12,9 @@ use super::{Happening, Simulation, Skip, Trainer, passes};
 /// The largest network whose voters name models. In larger networks it would cost too much, because each voter builds
 /// the same snapshot.
 const NAMING_MAX: usize = 64;
+
+/// The time of a step of the sparse method, in forward passes of a quarter of a minibatch.
+const STEP_PASSES: u64 = 12;
 
 impl<T: Trainer> Simulation<T> {
     pub(super) fn perform(&mut self, node: usize, outputs: Vec<Output>) {
@@ -51,9 +55,11 @@ impl<T: Trainer> Simulation<T> {
                     self.agenda
                         .push(self.now, Happening::Measured { node, life: host.life, result });
                 }
-                Output::Train(job) => {
-                    let trained = self.trainer.train(node, &job);
-                    self.compute(node, 12 * u64::from(job.steps), Input::Trained(trained));
+                Output::Train(job) => self.train(node, &job),
+                Output::TrainOn(steps) => {
+                    self.train_ahead(node);
+                    self.nodes[node].busy_until = self.nodes[node].busy_until.max(self.now);
+                    self.trainer.train_on(node, steps);
                 }
                 Output::Compare(comparison) => {
                     let (life, result) = (self.nodes[node].life, Input::Compared(comparison.run()));
@@ -94,7 +100,10 @@ impl<T: Trainer> Simulation<T> {
                     let loss = self.trainer.validate(node, &taken_back);
                     self.compute(node, 1, Input::Validated(loss));
                 }
-                Output::Apply(changes) => self.trainer.apply(node, &changes),
+                Output::Apply(changes) => {
+                    self.train_ahead(node);
+                    self.trainer.apply(node, &changes);
+                }
                 Output::Misbehaved { peer, offence } => {
                     let line = format!("{:?} {offence:?}", self.index.get(&peer));
                     self.nodes[node].complaints.push(line);
@@ -119,6 +128,30 @@ impl<T: Trainer> Simulation<T> {
                 self.agenda.push(deadline, Happening::Wake(node));
             }
         }
+    }
+
+    /// Takes the steps that a node has begun since its last cut. They are computed only when something depends on them.
+    pub(super) fn train_ahead(&mut self, node: usize) {
+        let host = &mut self.nodes[node];
+        while host.busy_until.max(host.paused_until) < self.now && self.trainer.train_ahead(node) {
+            host.busy_until =
+                host.busy_until.max(host.paused_until) + Time(STEP_PASSES * host.pass_time.0);
+            host.steps_ahead += 1;
+        }
+    }
+
+    /// Schedules the result of a round of the sparse method.
+    fn train(&mut self, node: usize, job: &Job) {
+        self.train_ahead(node);
+        let (mut trained, host) = (self.trainer.train(node, job), &mut self.nodes[node]);
+        let ahead = std::mem::take(&mut host.steps_ahead);
+        let steps = job.steps.saturating_sub(if job.last == Fate::Void { 0 } else { ahead });
+        if self.manifest.has_overlap() {
+            let step_s = STEP_PASSES as f64 * host.pass_time.as_secs_f64();
+            let seconds = step_s * (f64::from(ahead) + f64::from(steps));
+            trained.own_loop = Some(LoopReport { seconds, ..LoopReport::default() });
+        }
+        self.compute(node, STEP_PASSES * u64::from(steps), Input::Trained(trained));
     }
 
     /// Schedules the projected gradients of an assignment.

@@ -1,9 +1,10 @@
-"""The connection of a script to its node: lines through a socket, and weights through a file, by protocol 2."""
+"""The connection of a script to its node: lines through a socket, and weights through a file, by protocol 3."""
 
 import json
 import mmap
 import select
 import socket
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -23,8 +24,24 @@ class Link:
         self.news = select.poll()
         self.news.register(connection, select.POLLIN)
         self.numbers = torch.empty(0, device="cpu")
+        self.speaker: threading.Thread | None = None
 
     def say(self, what: str, **keys: Any) -> None:
+        self.settle()
+        self.send(what, keys)
+
+    def say_later(self, what: str, keys: Callable[[], dict[str, Any]]) -> None:
+        """Says a line from another thread, as soon as its keys are known."""
+        self.settle()
+        self.speaker = threading.Thread(target=lambda: self.send(what, keys()))
+        self.speaker.start()
+
+    def settle(self) -> None:
+        if self.speaker:
+            self.speaker.join()
+            self.speaker = None
+
+    def send(self, what: str, keys: dict[str, Any]) -> None:
         # The node may have ended after its last order, which is still to be read.
         with suppress(ConnectionError):
             self.connection.sendall(json.dumps({"say": what, **keys}).encode() + b"\n")
@@ -50,6 +67,7 @@ class Link:
         return self.numbers[offset : offset + len(self.numbers) // 2]
 
     def close(self) -> None:
+        self.settle()
         # The workers of a data loader may have the socket, too.
         with suppress(OSError):
             self.connection.shutdown(socket.SHUT_RDWR)

@@ -84,13 +84,14 @@ class Weights:
             if torch.is_tensor(value)
         }
 
-    def shared(self) -> list[torch.Tensor]:
+    def shared(self, with_buffers: bool = True) -> list[torch.Tensor]:
         """The trained tensors and then the buffers, as real numbers. A module may replace its buffers at any time.
 
         Changes of `data` do not spoil a backward pass that is still to come, as that of a GAN's generator.
         """
-        state = self.state() if self.buffer_names else {}
-        values = [value.data for value in (*self.trained.values(), *(state[name] for name in self.buffer_names))]
+        names = self.buffer_names if with_buffers else []
+        state = self.state() if names else {}
+        values = [value.data for value in (*self.trained.values(), *(state[name] for name in names))]
         return [torch.view_as_real(value) if value.is_complex() else value for value in values]
 
     def parts(self, numbers: torch.Tensor) -> Iterator[tuple[torch.Tensor, torch.Tensor]]:
@@ -115,23 +116,10 @@ class Weights:
         for value, part in self.parts(numbers):
             part.copy_(value)
 
-    def write_pseudo_gradient(self, numbers: torch.Tensor) -> None:
-        """Replaces the weights of the round's start by the pseudo-gradient, and the buffers by their values.
-
-        The pseudo-gradient is the weights after the round minus the weights before it, so it points downhill.
-        """
-        for place, (value, part) in enumerate(self.parts(numbers)):
-            if place < len(self.trained):
-                # A type with fewer bits has rounded the start.
-                torch.sub(value.to("cpu", torch.float32), part.to(value.dtype).float(), out=part)
-            else:
-                part.copy_(value)
-
     def read(self, numbers: torch.Tensor) -> None:
         for value, part in self.parts(numbers):
             # The median of two counters may be no integer. It is cut off, as when an export is loaded.
             value.copy_(part)
-        torch.clear_autocast_cache()
 
     def are_near(self, numbers: torch.Tensor) -> bool:
         """Whether the trained tensors have these numbers, apart from rounding."""

@@ -3,21 +3,23 @@
 //! The trainer's thread never waits for the script. It hands out the weights, and goes on when the script has answered. So an
 //! evaluation of any length holds up neither updates nor checkpoints.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use rumormill::learner::{Change, Replica};
 use rumormill::model::direction::Basis;
 use rumormill::model::objective::Evaluation;
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
+use rumormill::sparse::fragment::Fragment;
 use rumormill::sparse::job::{Job, LoopReport, Trained};
 use rumormill::sparse::member::{Member, OpenRound};
-use rumormill::sparse::own_loop::{self, Unfit};
-use tracing::warn;
+use rumormill::sparse::own_loop::{self, Orders, OwnLoop, Unfit};
+use tracing::{info, warn};
 
 use crate::script::Session;
-use crate::script::message::{Order, Said, Steps};
+use crate::script::message::{Order, Said, Steps, Stream};
 
 /// What happens to a member with a script.
 pub(crate) enum ScriptEvent {
@@ -25,6 +27,8 @@ pub(crate) enum ScriptEvent {
     Said(Said),
     /// It has ended, or left the run.
     Left,
+    /// The run stands still, and the script may take this number of steps after its last cut.
+    Standstill(u16),
     /// The run has ended after this number of steps.
     RunEnded(u64),
 }
@@ -32,8 +36,8 @@ pub(crate) enum ScriptEvent {
 #[derive(Clone, Copy, PartialEq)]
 enum Phase {
     Training,
-    /// The script has taken its last steps, and waits for the model that they are in.
-    Leaving,
+    /// The script has taken its last steps, and waits for the model that they are in. This number of fragments still lacks them.
+    Leaving(u8),
     Gone,
 }
 
@@ -41,7 +45,7 @@ pub(super) struct ScriptLearner {
     agreed: State,
     basis: Basis,
     threads: usize,
-    pub(super) member: Member,
+    pub(super) own: OwnLoop,
     session: Arc<Session>,
     /// The last training loss that the script has told, or NaN.
     loss: f64,
@@ -53,6 +57,10 @@ pub(super) struct ScriptLearner {
     steps: u64,
     /// The number of its rounds that could not be sent.
     unfit: u64,
+    /// The time that the node has spent on the last update and on the open round.
+    busy: Duration,
+    /// Whether the script trains on while the run stands still.
+    is_on_its_own: bool,
 }
 
 impl Replica for ScriptLearner {
@@ -61,14 +69,23 @@ impl Replica for ScriptLearner {
     }
 
     fn apply(&mut self, changes: &[Change]) {
+        let began = Instant::now();
+        for change in changes {
+            if let Change::Sparse { update, .. } = change {
+                self.own.keep_starts(&self.agreed, update.fragment);
+            }
+        }
         Change::apply_records(changes, &self.basis, &mut self.agreed, self.threads);
+        self.busy = began.elapsed();
     }
 
     fn add(&mut self, beyond: &State) {
+        self.own.keep_starts(&self.agreed, Fragment::WHOLE);
         self.agreed.add(beyond);
     }
 
     fn replace(&mut self, state: State) {
+        self.own.keep_starts(&self.agreed, Fragment::WHOLE);
         self.agreed = state;
     }
 }
@@ -85,7 +102,10 @@ impl ScriptLearner {
             agreed: base,
             basis: manifest.basis(),
             threads,
-            member: Member::new(sparse, manifest.draws()),
+            own: OwnLoop::new(
+                Member::new(sparse, manifest.draws()),
+                !session.description.can_overlap(),
+            ),
             session,
             loss: f64::NAN,
             phase: Phase::Training,
@@ -93,6 +113,8 @@ impl ScriptLearner {
             next: None,
             steps: 0,
             unfit: 0,
+            busy: Duration::ZERO,
+            is_on_its_own: false,
         }
     }
 
@@ -107,18 +129,46 @@ impl ScriptLearner {
             self.next = Some(job);
             return None;
         }
-        let (steps, step, member) = (job.steps, job.plan.first_step, job.member);
-        let open = self.member.open(&job);
+        if std::mem::take(&mut self.is_on_its_own) {
+            info!("the run goes on, and your script takes part again");
+        }
         match self.phase {
+            // Protocol 2 has no round without steps.
+            Phase::Training if job.steps == 0 && !self.session.description.can_overlap() => {}
             Phase::Training => {
-                self.hand_out(Some(&open), 0, Order::Train { steps, step, member });
-                self.open = Some(open);
+                self.hand_out(&job).unwrap_or_else(|error| self.fail(&error));
                 return None;
             }
-            Phase::Leaving => self.finish(step),
+            Phase::Leaving(0) => self.finish(job.plan.first_step),
+            Phase::Leaving(unsent) => {
+                self.phase = Phase::Leaving(unsent.min(job.plan.fragment.count()) - 1);
+                let is_behind = own_loop::is_behind(self.steps, &job, 0);
+                match self.own.flush(&self.agreed, &job, is_behind, &mut &*self.session) {
+                    Ok(trained) => return Some(trained),
+                    Err(error) => self.fail(&error),
+                }
+            }
             Phase::Gone => {}
         }
-        Some(open.skipped())
+        Some(self.own.member.open(&job).skipped())
+    }
+
+    /// Opens a round: writes what the script merges, and tells it.
+    fn hand_out(&mut self, job: &Job) -> io::Result<()> {
+        let began = Instant::now();
+        let (open, Orders { merge, adds, cut }) =
+            self.own.open(&self.agreed, job, &mut &*self.session)?;
+        let stream = self.session.description.can_overlap().then_some(Stream {
+            merge: [merge.start, merge.end],
+            add: adds,
+            cut: [cut.start, cut.end],
+            ahead: job.ahead,
+            left: job.steps_left.min(u32::MAX.into()),
+        });
+        let (steps, step, member) = (job.steps, job.plan.first_step, job.member);
+        self.session.send(Order::Train { steps, step, member, stream });
+        (self.open, self.busy) = (Some(open), self.busy + began.elapsed());
+        Ok(())
     }
 
     /// Returns the round that this event ends, and its result.
@@ -135,7 +185,17 @@ impl ScriptLearner {
             }
             ScriptEvent::Said(Said::Agreed) => {
                 let offset = self.agreed.layout().dim();
-                self.hand_out(None, offset, Order::Read { offset });
+                self.offer(offset, Order::Read { offset });
+                return None;
+            }
+            ScriptEvent::Standstill(steps) => {
+                if self.phase == Phase::Training && self.session.description.can_overlap() {
+                    info!(
+                        "the run stands still, because members or voters are away or pause; your script trains on meanwhile"
+                    );
+                    self.session.send(Order::Ahead { steps });
+                    self.is_on_its_own = true;
+                }
                 return None;
             }
             ScriptEvent::Said(Said::Trained(steps)) if self.open.is_some() => Some(steps),
@@ -145,12 +205,16 @@ impl ScriptLearner {
                 return None;
             }
         };
-        let open = self.open.take()?;
+        let mut open = self.open.take()?;
+        // Other fragments may lack the steps before the last cut.
+        let least = u16::from(open.job.plan.fragment != Fragment::WHOLE && self.steps > 0);
+        let steps =
+            steps.map(|own| Steps { steps: own.steps.max(least * u16::from(own.last)), ..own });
         if steps.is_some_and(|steps| steps.last && steps.steps == 0) {
             // Without steps, there is no round to wait for.
             self.finish(open.job.plan.first_step);
         }
-        let trained = steps.and_then(|steps| self.close(&open, steps));
+        let trained = steps.and_then(|steps| self.close(&mut open, steps));
         let trained = trained.unwrap_or_else(|| open.skipped());
         Some((open.job, trained))
     }
@@ -161,31 +225,33 @@ impl ScriptLearner {
     }
 
     /// Makes the record of a round. `None` if the script takes no part in it.
-    fn close(&mut self, open: &OpenRound, taken: Steps) -> Option<Trained> {
+    fn close(&mut self, open: &mut OpenRound, taken: Steps) -> Option<Trained> {
         self.loss = taken.loss.unwrap_or(self.loss);
-        let steps = taken.steps.min(open.job.steps);
-        if steps == 0 {
+        let can_overlap = self.session.description.can_overlap();
+        let steps = if can_overlap { taken.steps } else { taken.steps.min(open.job.steps) };
+        if steps == 0 && (taken.last || open.job.steps > 0) {
             // A round in which no member reports a step would not end.
             return (!taken.last).then(|| Trained { steps: 1, ..open.skipped() });
         }
         if taken.last {
-            self.phase = Phase::Leaving;
+            self.phase = Phase::Leaving(open.job.plan.fragment.count() - 1);
+            open.job.cut = Fragment::WHOLE;
         }
         self.steps += u64::from(steps);
-        let is_behind = own_loop::is_behind(self.steps, &open.job, steps);
-        let closed = self.session.file_at(0).and_then(|mut file| {
-            self.member.read_round(&self.agreed, open, steps, is_behind, |piece| {
-                file.read_exact(bytemuck::cast_slice_mut(piece))
-            })
-        });
+        let (is_behind, began) =
+            (own_loop::is_behind(self.steps, &open.job, steps), Instant::now());
+        let closed = self.own.close(&self.agreed, open, steps, is_behind, &mut &*self.session);
         let own_loop = Some(LoopReport {
             seconds: taken.seconds.unwrap_or(f64::INFINITY),
+            node_s: (std::mem::take(&mut self.busy) + began.elapsed()).as_secs_f64(),
+            copying_s: taken.copying,
             minibatch: taken.minibatch,
         });
         match closed.inspect_err(|error| self.fail(error)).ok()? {
             Ok(trained) => Some(Trained { own_loop, ..trained }),
             Err(unfit) => {
                 self.unfit += 1;
+                self.phase = if taken.last { Phase::Leaving(0) } else { self.phase };
                 if self.unfit.is_power_of_two() {
                     warn_of(&unfit, self.unfit);
                 }
@@ -197,17 +263,13 @@ impl ScriptLearner {
     /// Gives the script its last model. In an open round, the script may write to the first half of the file at any time.
     fn finish(&mut self, step: u64) {
         let offset = if self.open.is_some() { self.agreed.layout().dim() } else { 0 };
-        self.hand_out(None, offset, Order::Finish { offset, step });
+        self.offer(offset, Order::Finish { offset, step });
         self.phase = Phase::Gone;
     }
 
-    /// Writes weights to the file, and tells the script.
-    fn hand_out(&self, open: Option<&OpenRound>, offset: usize, order: Order<'_>) {
-        let written = self.session.file_at(offset).and_then(|mut file| {
-            self.member.write_weights(&self.agreed, open, |piece| {
-                file.write_all(bytemuck::cast_slice(piece))
-            })
-        });
+    /// Writes the agreed model to the file, and tells the script.
+    fn offer(&self, offset: usize, order: Order<'_>) {
+        let written = own_loop::write_agreed(&self.agreed, offset, &mut &*self.session);
         written.map_or_else(|error| self.fail(&error), |()| self.session.send(order));
     }
 

@@ -1,9 +1,9 @@
 //! The trainer: a thread that holds the model and measures projected gradients.
 //!
 //! It executes commands in order. So an assignment is measured with exactly the changes that were applied before it. Computing
-//! never blocks the network, because results come back through a channel.
+//! never blocks the network, because results come back through a channel. With overlap, it takes steps while it has no command.
 
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
 use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use rumormill::learner::{Change, Learner, Replica, Task};
 use rumormill::model::objective::{Evaluation, Split};
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
-use rumormill::sparse::job::{Job, Trained};
+use rumormill::sparse::job::{Job, LoopReport, Trained};
 use rumormill::sparse::member::Member;
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
@@ -74,6 +74,8 @@ pub trait Measurement: Send {
     fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64>;
     /// See [`Learner::train`].
     fn train(&mut self, learner: &mut Learner, job: &Job) -> Trained;
+    /// See [`Learner::train_ahead`].
+    fn train_ahead(&mut self, learner: &mut Learner) -> bool;
     /// Changes the result of a round, after the node or its script has trained.
     fn forge(&mut self, member: &Member, job: &Job, trained: &mut Trained);
 }
@@ -278,6 +280,8 @@ struct TrainerThread {
     measurement: Option<Box<dyn Measurement>>,
     /// Whether the members find the learning rate, instead of the user.
     finds_learning_rate: bool,
+    /// With overlap: how long the learner's steps have taken since its last cut.
+    stepping: Option<Duration>,
 }
 
 /// The user is told once that steps are too long, and not by every node of the process.
@@ -306,12 +310,13 @@ impl TrainerThread {
             learner,
             measurement: None,
             finds_learning_rate: manifest.subspace.step_auto,
+            stepping: manifest.has_overlap().then_some(Duration::ZERO),
         }
     }
 
     fn work(mut self, inbox: &Receiver<TrainerJob>, results: &mpsc::Sender<Measured>) {
         let mut next = None;
-        while let Some(mut job) = next.take().or_else(|| inbox.recv().ok()) {
+        while let Some(mut job) = next.take().or_else(|| self.next_job(inbox)) {
             while let TrainerJob::Apply(changes) = &mut job
                 && next.is_none()
                 && changes.len() < CHANGES_MAX
@@ -330,6 +335,28 @@ impl TrainerThread {
                 return;
             }
         }
+    }
+
+    /// Trains ahead until a job comes. `None` if no more can.
+    fn next_job(&mut self, inbox: &Receiver<TrainerJob>) -> Option<TrainerJob> {
+        while let (AnyLearner::Computing(learner, _), Some(stepping)) =
+            (&mut self.learner, &mut self.stepping)
+        {
+            match inbox.try_recv() {
+                Err(TryRecvError::Empty) => {}
+                received => return received.ok(),
+            }
+            let began = Instant::now();
+            let has_stepped = match &mut self.measurement {
+                Some(other) => other.train_ahead(learner),
+                None => learner.train_ahead(None),
+            };
+            if !has_stepped {
+                break;
+            }
+            *stepping += began.elapsed();
+        }
+        inbox.recv().ok()
     }
 
     fn replica(&mut self) -> &mut dyn Replica {
@@ -395,17 +422,23 @@ impl TrainerThread {
 
     /// Trains a round. `None` if a script does that, and has not answered yet.
     fn train(&mut self, job: &Job) -> Option<Trained> {
-        match (&mut self.learner, &mut self.measurement) {
-            (AnyLearner::Script(script), _) => script.train(job.clone()),
-            (AnyLearner::Computing(learner, _), Some(other)) => Some(other.train(learner, job)),
-            (AnyLearner::Computing(learner, _), None) => Some(learner.train(job, None)),
-        }
+        let began = Instant::now();
+        let trained = match (&mut self.learner, &mut self.measurement) {
+            (AnyLearner::Script(script), _) => return script.train(job.clone()),
+            (AnyLearner::Computing(learner, _), Some(other)) => other.train(learner, job),
+            (AnyLearner::Computing(learner, _), None) => learner.train(job, None),
+        };
+        let stepping =
+            self.stepping.as_mut().map(|before| std::mem::take(before) + began.elapsed());
+        let own_loop =
+            stepping.map(|all| LoopReport { seconds: all.as_secs_f64(), ..LoopReport::default() });
+        Some(Trained { own_loop, ..trained })
     }
 
     fn forged(&mut self, job: &Job, mut trained: Trained) -> Measured {
         let member = match &self.learner {
             AnyLearner::Computing(learner, _) => learner.member(),
-            AnyLearner::Script(script) => Some(&script.member),
+            AnyLearner::Script(script) => Some(&script.own.member),
         };
         if let Some((other, member)) = self.measurement.as_mut().zip(member) {
             other.forge(member, job, &mut trained);

@@ -206,6 +206,10 @@ impl Measurement for ValueAttack {
         ValueAttack::train(self, learner, job)
     }
 
+    fn train_ahead(&mut self, learner: &mut Learner) -> bool {
+        ValueAttack::train_ahead(self, learner)
+    }
+
     /// The node does not know the residuals of honest members, so its own stands for them.
     fn forge(&mut self, member: &Member, job: &Job, trained: &mut Trained) {
         ValueAttack::forge(self, member, job, &[], trained);

@@ -102,7 +102,7 @@ impl Reports {
             Event::TooSlow(plan) => self.tell_once(&format!(
                 "the links are too slow for joining to pay: members need {} steps or more between two exchanges, so that they do not \
                  mostly wait, and the run is too short for that; train for longer, or with fewer parameters, or alone",
-                plan.steps
+                plan.period()
             )),
             Event::SameMinibatches(member) => self.tell_once(&format!(
                 "{} trains on the same minibatches as this member, so it adds little; shuffle after \
@@ -145,11 +145,17 @@ const PRICED_ROUND: u64 = 8;
 /// What a round of the sparse method costs on these links, if that is known.
 fn round_cost(protocol: &Protocol) -> Option<String> {
     let (plan, sparse) = (protocol.state().last_plan()?, protocol.manifest().sparse.as_ref()?);
-    let (len, steps_s) =
-        (sparse.record_len(plan.group_log2), f32::from(plan.steps) * plan.timing.step_s);
+    let (len, steps_s) = (plan.record_len(sparse), f32::from(plan.steps) * plan.timing.step_s);
+    let exchange = match (plan.ahead, plan.fragment.count()) {
+        (0, _) => "and then members exchange records of".into(),
+        (_, 1) => "and members train on while they exchange records of".into(),
+        (_, count) => {
+            format!("and members train on while they exchange one of {count} fragments, of")
+        }
+    };
     (steps_s > 0.0).then(|| {
         format!(
-            "a round has {} steps in {steps_s:.2} s, and then members exchange records of {} in {:.2} s",
+            "a round has {} steps in {steps_s:.2} s, {exchange} {} in {:.2} s",
             plan.steps,
             Bytes(len as f64),
             plan.timing.exchange_s(len)

@@ -15,7 +15,7 @@ use crate::run::guard;
 use crate::run::manifest::Manifest;
 use crate::sparse::direction::Direction;
 use crate::sparse::monna::COMPARED_MIN;
-use crate::sparse::outcome::SparseSettings;
+use crate::sparse::outcome::{Habit, SparseSettings};
 use crate::sparse::plan::{Plan, Planner};
 use crate::sparse::settings::Sparse;
 use crate::sparse::update::{SENDERS_MAX, Update};
@@ -64,7 +64,7 @@ impl MethodRules for SparseRules {
         senders.sort_by_key(|origin| (!is_needed(origin), active.binary_search(origin).is_err()));
         senders.truncate(SENDERS_MAX);
         senders.sort_unstable();
-        let record_len = agreed.sparse.record_len(plan.group_log2) as u32;
+        let record_len = plan.record_len(agreed.sparse) as u32;
         MethodSettings::Sparse(SparseSettings { plan, senders, record_len })
     }
 
@@ -76,9 +76,9 @@ impl MethodRules for SparseRules {
         parameters: f64,
     ) -> bool {
         let sparse = Agreed::new(&rules.manifest, state).sparse;
-        let group_log2 =
-            state.last_plan().map_or(*sparse.group_log2s(1).start(), |plan| plan.group_log2);
-        let records = state.roster().len().min(SENDERS_MAX) * sparse.record_len(group_log2);
+        let longest = || sparse.record_len(*sparse.group_log2s(1).start());
+        let len = state.last_plan().map_or_else(longest, |plan| plan.record_len(sparse));
+        let records = state.roster().len().min(SENDERS_MAX) * len;
         let round = records as f64 + ROUND_TRIPS_S * LINK_BYTES_PER_S;
         (heights - rules.revocable().min(guard::REACH) as f64) * round > 4.0 * parameters
     }
@@ -145,9 +145,11 @@ impl<'a> Agreed<'a> {
         self.state.last_plan().map_or(0, |last| last.first_step + u64::from(last.steps))
     }
 
-    /// Whether members train in a round. They do not if it is undone by a rollback, or if its plan has no steps.
+    /// Whether members train in a round. They do not if it is undone by a rollback, if its plan has no steps, or if the run has
+    /// had all of its steps.
     pub(super) fn has_steps(&self, settings: &HeightSettings) -> bool {
         settings.sparse().plan.steps > 0
+            && (!self.sparse.overlap || self.steps_done() < self.sparse.steps)
             && self.state.guard().is_none_or(|guard| guard.undoing(settings.height).is_none())
     }
 
@@ -166,10 +168,15 @@ impl<'a> Agreed<'a> {
         (attendance, duty)
     }
 
+    /// What the run remembers of a member's records.
+    pub(super) fn habit(&self, origin: Origin) -> Habit {
+        let habit = self.state.last().and_then(|last| last.sparse().habits.get(origin.index()));
+        habit.copied().unwrap_or_default()
+    }
+
     /// Whether a member's direction was found to fit the others'.
     pub(super) fn is_accepted(&self, origin: Origin) -> bool {
-        let habit = self.state.last().and_then(|last| last.sparse().habits.get(origin.index()));
-        habit.is_some_and(|own| own.direction == Direction::Accepted)
+        self.habit(origin).direction == Direction::Accepted
     }
 
     /// Whether a member has sent a commitment in one of the last heights, and is not excluded.

@@ -53,12 +53,13 @@ impl Comparing {
 fn comparison(Context { run, deciding, .. }: Context<'_>, ids: &[BlobId]) -> Comparison {
     let (agreed, height) =
         (Agreed::new(&run.rules.manifest, deciding.state()), deciding.certified());
-    let (group_log2, draws) = (agreed.plan(height).group_log2, agreed.manifest.draws());
+    let (plan, draws) = (agreed.plan(height), agreed.manifest.draws());
+    let sizes = plan.fragment.sizes(&agreed.sparse.tensors);
     let record = |id| deciding.blobs.get(id).expect("a height ends with its blobs").clone();
     Comparison {
-        codec: Codec::new(&agreed.sparse.tensors, group_log2, &draws, Round(height)),
+        codec: Codec::new(&sizes, plan.group_log2, &draws, Round(height)),
         records: ids.iter().map(record).collect(),
-        buffers: agreed.sparse.buffers as usize,
+        buffers: agreed.sparse.buffers_in(plan.fragment),
         buffer_octaves: agreed.sparse.fit.buffer_octaves,
     }
 }

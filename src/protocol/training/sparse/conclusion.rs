@@ -88,8 +88,14 @@ impl<'a> Decided<'a> {
         if let Some(attendance) = &mut attendance {
             before.first_step = own.plan.first_step + u64::from(own.plan.steps);
             let counted = before.first_step - self.agreed.steps_done();
-            added = u64::from(counted < sparse.local_steps.into()) + u64::from(is_void);
+            let least = if sparse.overlap { 1 } else { sparse.local_steps.into() };
+            added = u64::from(counted < least) + u64::from(is_void);
             attendance.added_heights += added;
+        }
+        if sparse.overlap {
+            // Members take more steps than planned, or fewer. So the run ends only after all steps have counted.
+            let left = (sparse.steps - before.first_step).saturating_sub(1);
+            before.steps = left.min(before.steps.into()) as u16;
         }
         let senders = self.commitments.iter().flatten().count().min(SENDERS_MAX);
         let next = planner.next(&before, before.timing.next(&timings, faulty), senders);
@@ -156,17 +162,16 @@ impl<'a> Decided<'a> {
         }
     }
 
-    /// What MoNNA needs to know of a member with a record. `faulty` of the others' ratings may be false.
-    pub(super) fn sender(&self, origin: Origin, trust: &[Option<f32>], faulty: usize) -> Sender {
+    /// The members whose records the commitments rate.
+    pub(super) fn rated(&self) -> &[Origin] {
+        &self.rated
+    }
+
+    /// The median rating of a member's record in the last round. `faulty` of the others' ratings may be false.
+    pub(super) fn rating(&self, origin: Origin, faulty: usize) -> Option<f64> {
         let others = (0..).map(Origin).zip(&self.commitments).filter(|(by, _)| *by != origin);
         let ratings = others.filter_map(|(_, sent)| Some(sent.as_ref()?.ratings));
-        Sender {
-            steps: self.commitment(origin).map_or(0, |commitment| commitment.steps),
-            trust: trust[origin.index()],
-            rating: self
-                .rated_place(origin)
-                .and_then(|place| Ratings::median(ratings, place, faulty)),
-        }
+        Ratings::median(ratings, self.rated_place(origin)?, faulty)
     }
 
     /// Puts the records at these places into an outcome. The products and the weights are theirs.
@@ -198,8 +203,11 @@ impl<'a> Decided<'a> {
         let absent = Vec::from_iter(absent.map(|origin| outcome.trust[origin.index()]));
         let faulty =
             if sparse.monna { manifest.faulty_of(records.len() + absent.len()) } else { 0 };
-        let senders =
-            records.iter().map(|(origin, _)| self.sender(*origin, &outcome.trust, faulty));
+        let senders = records.iter().map(|&(origin, _)| Sender {
+            steps: self.commitment(origin).map_or(0, |commitment| commitment.steps),
+            trust: outcome.trust[origin.index()],
+            rating: self.rating(origin, faulty),
+        });
         let verdicts = weigh(&sparse.fit, &products.all, &Vec::from_iter(senders), &absent, faulty);
         let mut left_out = Vec::new();
         for ((origin, _), verdict) in records.iter().zip(&verdicts) {

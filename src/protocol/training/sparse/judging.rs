@@ -7,7 +7,7 @@ use crate::sparse::bounds::{self, Entry, Weighing};
 use crate::sparse::direction::{Cosines, Direction, has_output_bias};
 use crate::sparse::gram::Products;
 use crate::sparse::monna::{COMPARED_MIN, Sender, nth_largest};
-use crate::sparse::outcome::{Habit, SparseOutcome};
+use crate::sparse::outcome::{Habit, SliceHabit, SparseOutcome};
 use crate::sparse::plan::Plan;
 use crate::sparse::update::SENDERS_MAX;
 
@@ -31,6 +31,7 @@ impl Decided<'_> {
             self.unchanged(Plan { steps: 0, first_step: agreed.steps_done(), ..planned });
         outcome.habits.resize(outcome.trust.len(), Habit::default());
         let mut judging = Judging { round: self, products, duty, attendance, outcome };
+        judging.recall();
         let has_steps = agreed.has_steps(self.settings);
         let references = has_steps.then(|| judging.references()).flatten();
         if has_steps {
@@ -59,6 +60,18 @@ impl Decided<'_> {
 }
 
 impl Judging<'_> {
+    /// Takes the ratings of the last round's records, and looks up the members' trust in this round's fragment.
+    fn recall(&mut self) {
+        let (round, SparseOutcome { plan, trust, habits, .. }) = (self.round, &mut self.outcome);
+        let rated = round.agreed.state.last_plan().map(|last| last.fragment).unwrap_or_default();
+        for origin in round.rated() {
+            if let Some(rating) = round.rating(*origin, self.duty.faulty()) {
+                habits[origin.index()].rate(rated, rating as f32);
+            }
+        }
+        *trust = habits.iter().map(|habit| habit.of(plan.fragment).trust).collect();
+    }
+
     fn standing(&self, origin: Origin) -> Standing {
         self.attendance.members[origin.index()]
     }
@@ -67,10 +80,14 @@ impl Judging<'_> {
         self.attendance.members[origin.index()].note(finding);
     }
 
-    /// The steps that a member claims, as far as the plan allows them.
+    /// The steps that a member claims.
+    fn claimed(&self, origin: Origin) -> u16 {
+        self.round.commitment(origin).map_or(0, |own| own.steps)
+    }
+
+    /// The steps that a member claims, as far as the plan has them. More do not add to its weight.
     fn steps(&self, origin: Origin) -> u16 {
-        let claimed = self.round.commitment(origin).map_or(0, |own| own.steps);
-        claimed.min(self.round.settings.sparse().plan.steps)
+        self.claimed(origin).min(self.round.settings.sparse().plan.steps)
     }
 
     fn norm(&self, origin: Origin) -> Option<f64> {
@@ -163,27 +180,27 @@ impl Judging<'_> {
         senders.sort_by_key(|origin| !references.origins.contains(origin));
         let places = Vec::from_iter(senders.iter().filter_map(|origin| round.place(*origin)));
         let products = self.products.select(&places);
-        let watches = self.watches();
-        for (index, origin) in senders.iter().enumerate() {
-            if watches && senders.len() > 1 {
-                self.watch(*origin, products.bias_cosine(index));
+        let (watches, fragment) = (self.watches(), self.outcome.plan.fragment);
+        for (index, origin) in senders.iter().enumerate().filter(|_| watches && senders.len() > 1) {
+            if fragment.is_last() {
+                self.outcome.habits[origin.index()].bias_cosine =
+                    products.bias_cosine(index) as f32;
             }
+            self.watch(*origin);
         }
         let entry = |&origin: &Origin| {
             let (habit, is_reference) =
                 (self.outcome.habits[origin.index()], references.origins.contains(&origin));
+            let SliceHabit { peak, trust, rating } = habit.of(fragment);
             Entry {
-                sender: Sender {
-                    steps: self.steps(origin),
-                    ..round.sender(origin, &self.outcome.trust, faulty)
-                },
+                sender: Sender { steps: self.steps(origin), trust, rating: rating.map(f64::from) },
                 is_reference,
                 before: self.standing(origin).ongoing(),
                 streak: self.standing(origin).streak,
                 is_opposed: watches
                     && matches!(habit.direction, Direction::Opposed(_))
                     && references.origins != [origin],
-                peak: habit.peak,
+                peak,
             }
         };
         let absent = self
@@ -199,6 +216,7 @@ impl Judging<'_> {
             faulty,
             faulty_references: references.faulty,
             is_thin: references.is_thin,
+            has_buffers: fragment.is_last(),
         };
         let bounded = weighing.weigh();
         let weights = Vec::from_iter(bounded.records.iter().map(|own| own.weight));
@@ -212,10 +230,8 @@ impl Judging<'_> {
         self.outcome.plan.steps =
             if has_own_files { round.settings.sparse().plan.steps } else { bounded.steps };
         for (index, (origin, judged)) in senders.into_iter().zip(bounded.records).enumerate() {
-            if judged.finding != Some(Finding::Long) {
-                let peak = &mut self.outcome.habits[origin.index()].peak;
-                *peak = peak.max(products.norm(index) as f32);
-            }
+            let norm = (judged.finding != Some(Finding::Long)).then(|| products.norm(index) as f32);
+            self.outcome.habits[origin.index()].note(fragment, judged.trust, norm);
             self.note(origin, judged.finding);
             self.outcome.trust[origin.index()] = judged.trust;
             if self.duty.members.len() >= COMPARED_MIN {
@@ -244,33 +260,41 @@ impl Judging<'_> {
 
     /// Moves the run on. A script has a schedule of its own, so the run must not end while all scripts that count are far from theirs. If
     /// only slow ones are left, they first make up for their lag.
+    ///
+    /// With overlap, members take steps as time passes. So all that they claim count, and scripts can be ahead of the run.
     fn count_steps(&mut self, references: &References) {
         let (agreed, whole) = (self.round.agreed, self.outcome.plan.steps);
+        let (overlaps, has_scripts) = (agreed.sparse.overlap, agreed.manifest.has_scripts());
+        let steps = |origin| if overlaps { self.claimed(origin) } else { self.steps(origin) };
         let gained = |origin: &Origin| {
-            let lag = self.outcome.habits[origin.index()].lag;
-            f64::from(u32::from(self.steps(*origin)).saturating_sub(lag))
+            f64::from(steps(*origin)) - f64::from(self.outcome.habits[origin.index()].lag)
         };
         let leaders = match self.duty.faulty() {
             0 => self.asked().filter(|origin| self.standing(*origin).ongoing().is_none()).collect(),
             _ => references.origins.clone(),
         };
-        let counted = match agreed.manifest.has_scripts() && !leaders.is_empty() {
-            true => whole.min(nth_largest(leaders.iter().map(gained), references.faulty) as u16),
+        let most = if overlaps { agreed.sparse.steps - agreed.steps_done() } else { whole.into() };
+        let counted = match (has_scripts || overlaps) && !leaders.is_empty() {
+            true => nth_largest(leaders.iter().map(gained), references.faulty) as u16,
             false => whole,
         };
-        let plan = &mut self.outcome.plan;
-        plan.first_step = plan.first_step.saturating_sub((whole - counted).into());
-        for origin in self.duty.members.clone() {
-            let (steps, index) = (self.steps(origin), origin.index());
-            if steps > 0 {
-                let lag = &mut self.outcome.habits[index].lag;
-                *lag = lag.saturating_add(counted.into()).saturating_sub(steps.into());
-            }
+        let counted = most.min(counted.into());
+        let lags = self.duty.members.iter().filter(|_| has_scripts).filter_map(|&origin| {
+            let lag = self.outcome.habits[origin.index()].lag.saturating_add(counted as i32);
+            let may_lead = overlaps && self.standing(origin).ongoing().is_none();
+            let lag = lag.saturating_sub(steps(origin).into());
+            (overlaps || steps(origin) > 0)
+                .then_some((origin, if may_lead { lag } else { lag.max(0) }))
+        });
+        for (origin, lag) in Vec::from_iter(lags) {
+            self.outcome.habits[origin.index()].lag = lag;
         }
+        let (plan, done) = (&mut self.outcome.plan, agreed.steps_done() + counted);
+        plan.first_step = done.saturating_sub(whole.into());
     }
 
     /// Follows the direction of one of two or three members. It must fit the first member, or one of two others.
-    fn watch(&mut self, origin: Origin, bias: f64) {
+    fn watch(&mut self, origin: Origin) {
         let round = self.round;
         let rating = |by: &Origin| Some((*by, self.rating(origin, *by)?));
         let is_rater =
@@ -281,7 +305,7 @@ impl Judging<'_> {
         let best = ratings.into_iter().max_by(|a, b| a.1.total_cmp(&b.1));
         let Some((by, all)) = best.filter(|_| is_enough) else { return };
         let habits = &mut self.outcome.habits;
-        let cosines = Cosines { all: all as f32, bias: bias as f32 };
+        let cosines = Cosines { all: all as f32, bias: habits[origin.index()].bias_cosine };
         let direction = habits[origin.index()].direction.next(&round.agreed.sparse.fit, cosines);
         habits[origin.index()].direction = direction;
         if direction == Direction::Accepted && self.duty.members.len() == 2 {

@@ -5,7 +5,7 @@
 //! `worker`   `commitment`          `blobs`           `waiting`              `comparing`, `judging`, `conclusion`   `model`
 //! ```
 //!
-//! `agreed` has the rules that follow from the run's state.
+//! `agreed` has the rules that follow from the run's state. With `overlap`, members train on during all of this.
 
 mod agreed;
 mod commitment;
@@ -13,6 +13,7 @@ mod comparing;
 mod conclusion;
 mod judging;
 mod model;
+mod overlap;
 mod waiting;
 mod worker;
 
@@ -174,7 +175,7 @@ impl Method for SparseTraining {
         Progress {
             tempo: Tempo { round_s, is_waiting: is_over },
             skew_s: SKEW * round_s,
-            is_idle: self.worker.is_idle() && !is_over,
+            is_idle: self.worker.is_idle() && !is_over && !node.run.rules.manifest.has_overlap(),
         }
     }
 

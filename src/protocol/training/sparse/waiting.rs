@@ -4,6 +4,8 @@
 //! thirds. In a run of four or more, these are two thirds of all recent members, so that a fast liar cannot end rounds alone. A member
 //! that has missed a round must be on time for a while before anybody waits for it again. So one that withholds its record, or sends it slowly, delays the run once.
 //!
+//! With overlap, nobody is idle meanwhile. So a round lasts its planned time unless all recent members are here, and slow ones get a chance.
+//!
 //! A round without references would be void ([`crate::run::attendance`]). So it waits for them, however long members pause. Only
 //! at the end of a run, it does not wait for members that are away.
 
@@ -84,6 +86,8 @@ struct Times {
     slack_s: f64,
     /// The shortest wait for a round that lacks records.
     patience_min: Time,
+    /// How long the round lasts while a recent member is missing, even if it is not awaited.
+    lingering_s: f64,
 }
 
 /// The clock of a round.
@@ -109,10 +113,11 @@ impl Clock {
         if round.is_training && (!round.has_work || (!is_enough && !round.is_timed)) {
             return None;
         }
+        let Times { round_s, round_trip_s, slack_s, patience_min, lingering_s } = times;
         if is_enough && round.has_awaited {
-            return Some(now);
+            let lingering_s = if round.here < round.recent { lingering_s } else { 0.0 };
+            return Some(now.max(self.since + Time::from_secs_f64(lingering_s)));
         }
-        let Times { round_s, round_trip_s, slack_s, patience_min } = times;
         let passed_s = now.since(self.since).as_secs_f64().min(4.0 * round_s + 1.0);
         let grace = Time::from_secs_f64(GRACE * passed_s + 2.0 * round_trip_s + slack_s);
         let patience =
@@ -163,10 +168,19 @@ impl Waiting {
         now: Time,
     ) -> bool {
         let (config, grace_min_s) = (&node.run.config, grace_min_s(&node.run.rules.manifest));
+        // With overlap, members cut after the step that they are in.
+        let plan =
+            node.deciding.state().last_plan().filter(|_| node.run.rules.manifest.has_overlap());
+        let step_s = plan.map_or(0.0, |plan| plan.timing.step_s.into());
         let times = Times {
+            lingering_s: if plan.is_some() { round_s } else { 0.0 },
             round_s,
             round_trip_s: node.neighbors.round_trip_s(),
-            slack_s: if config.is_lockstep { config.patience.as_secs_f64() } else { grace_min_s },
+            slack_s: if config.is_lockstep {
+                config.patience.as_secs_f64()
+            } else {
+                grace_min_s + step_s
+            },
             patience_min: config.patience.max(Time::from_secs_f64(2.0 * grace_min_s)),
         };
         let due = self.look(node, is_training).and_then(|round| self.clock.due(round, times, now));
@@ -285,6 +299,7 @@ mod tests {
         round_s: 4.0,
         round_trip_s: 0.25,
         slack_s: 0.5,
+        lingering_s: 0.0,
         patience_min: Time::from_millis(1_500),
     };
 

@@ -3,19 +3,24 @@
 //! A machine that is slower than the plan takes fewer steps. So does a node whose record has missed a round, perhaps on a slow
 //! line. Both are then done when the others are.
 
+use std::collections::BTreeMap;
+
 use super::Commitment;
 use super::agreed::{Agreed, SparseRules};
+use super::overlap::Overlap;
 use super::waiting::{Exchange, grace_min_s};
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ledger::{Segment, Tag};
+use crate::protocol::agreed::HeightSettings;
 use crate::protocol::method::Context;
 use crate::protocol::rules::MethodRules;
 use crate::protocol::{Event, GradientClock, Output, Stats};
 use crate::run::attendance::Finding;
 use crate::run::stopping::Report;
 use crate::sparse::direction::has_output_bias;
+use crate::sparse::fragment::Fragment;
 use crate::sparse::job::{Fate, Job, Trained};
 use crate::sparse::monna::COMPARED_MIN;
 use crate::sparse::plan::{Plan, Timing};
@@ -30,8 +35,13 @@ const PAUSE_GROWTH_MAX: f64 = 1.5;
 const AFTER_MISS: f64 = 0.75;
 const REGAINED: f64 = 0.0625;
 
-/// After this number of rounds without training, a member's residual and moments no longer fit the model.
+/// After this number of rounds without training, a member's residual and moments no longer fit the model. With overlap, rounds can be
+/// very short, so the run must also have gone on by this number of steps.
 const STALE_ROUNDS: u64 = 8;
+const STALE_STEPS: u64 = 40;
+
+/// With overlap, rounds last at least this multiple of the time in which a script copies weights.
+const ROUND_PER_COPY: f64 = 60.0;
 
 /// The run's time advances by at most this multiple of a round's steps and transfers, and some seconds. The rest was an outage.
 const ROUND_GROWTH_MAX: f64 = 4.0;
@@ -44,10 +54,10 @@ const REPLAY_S: f64 = 0.2;
 enum Task {
     Train {
         since: Time,
+        job: Box<Job>,
     },
     /// The steps are taken, but the node's gradient rate does not allow them yet.
     Hold {
-        since: Time,
         until: Time,
         trained: Trained,
     },
@@ -56,6 +66,8 @@ enum Task {
 /// The last round in which this node has trained.
 struct Last {
     round: u64,
+    /// The run's step at its start.
+    step: u64,
     record: Option<BlobId>,
     fate: Fate,
 }
@@ -79,12 +91,15 @@ pub(super) struct Worker {
     /// Mean time of a step, in seconds.
     pub(super) step_s: Option<f64>,
     exchange: Option<Exchange>,
-    /// How long a member's own loop has waited in the last round, while this node encoded and added records. In seconds.
+    /// How long this node has encoded and added records in the last round of a member's own loop, in seconds.
     overhead_s: f64,
     /// The part of its steps that this node leaves out, so that its record is on time.
     spared: f64,
-    /// The last known norm of the others' records. It counts while they are there, even if they are too slow for any round.
-    usual_norm: Option<f32>,
+    /// The last known norms of the others' records. They count while the others are there, even if these are too slow for any round.
+    usual_norms: BTreeMap<Fragment, f32>,
+    overlap: Overlap,
+    /// Up to when the node's gradient rate is used up.
+    paced_until: Time,
     /// When it last reported the run's time.
     reported_at: Option<Time>,
 }
@@ -101,7 +116,7 @@ impl Worker {
     pub(super) fn due(&self) -> Option<Time> {
         match self.task {
             Some(Task::Hold { until, .. }) => Some(until),
-            _ => None,
+            _ => self.overlap.due(),
         }
     }
 
@@ -118,15 +133,14 @@ impl Worker {
         out: &mut Vec<Output>,
     ) -> bool {
         self.reported_at.get_or_insert(now);
-        if let Some(Task::Hold { since, trained, .. }) =
+        if let Some(Task::Hold { trained, .. }) =
             self.task.take_if(|task| matches!(task, Task::Hold { until, .. } if *until <= now))
+            && trained.round.0 == node.deciding.certified()
         {
-            self.time_steps(&trained, now.since(since).as_secs_f64() - self.overhead_s);
-            if trained.round.0 == node.deciding.certified() {
-                self.report(node, Some(trained), round_s, now);
-                return true;
-            }
+            self.report(node, Some(trained), round_s, now);
+            return true;
         }
+        out.extend(self.overlap.train_on(now).map(Output::TrainOn));
         if self.task.is_some() || !self.is_on || matches!(self.loss, Some((_, None))) {
             return false;
         }
@@ -165,7 +179,6 @@ impl Worker {
         let height = deciding.certified();
         let (settings, ledger) =
             deciding.settings(height).zip(deciding.ledger(height)).ok_or(None)?;
-        let round = settings.sparse();
         let Some(origin) = deciding.chain.origin_at(&run.me, settings) else {
             return Err(Some(
                 "this node is no member yet: its request to join is not certified".into(),
@@ -190,45 +203,20 @@ impl Worker {
         }
         self.next_round = height + 1;
         let agreed = Agreed::new(&run.rules.manifest, deciding.state());
-        if run.follows || !agreed.has_steps(settings) {
+        let steps_left = match agreed.sparse.overlap {
+            true => self.overlap.steps_left(agreed, origin),
+            false => Some(u64::MAX),
+        };
+        let Some(steps_left) = steps_left.filter(|_| !run.follows && agreed.has_steps(settings))
+        else {
             self.report(node, None, round_s, now);
             return Ok(true);
-        }
-        let before = self.last.replace(Last { round: height, record: None, fate: Fate::Unsent });
-        let is_fresh =
-            before.as_ref().is_some_and(|last| last.round + 1 == height && last.fate != Fate::Void);
-        let (rated, rated_group_log2) =
-            is_fresh.then(|| rated(node, origin)).flatten().unwrap_or_default();
-        // A script's schedule counts its own steps, and own rows count by their steps. So such members leave none out unless others would wait long for them.
-        let is_alone = is_alone(node, &round.senders);
-        let lag_s = self.step_s.unwrap_or(0.0) * f64::from(round.plan.steps) - round_s;
-        let manifest = &run.rules.manifest;
-        let takes_all = run.config.is_lockstep
-            || ((manifest.has_scripts() || manifest.schema.is_some())
-                && (is_alone || (lag_s < grace_min_s(manifest) && self.spared == 0.0)));
-        let has_company = node.neighbors.greeted().any(|(peer, _)| deciding.origin(peer).is_some());
-        let steps = if takes_all { round.plan.steps } else { self.steps(&round.plan) };
-        let mut recent = deciding.state().recent();
-        self.usual_norm = recent
-            .find_map(|outcome| outcome.sparse().usual_norm(origin, steps))
-            .or(self.usual_norm.filter(|_| has_company));
-        out.push(Output::Train(Job {
-            rated,
-            rated_group_log2,
-            round: Round(height),
-            owner: run.me,
-            plan: Plan { first_step: agreed.steps_done(), ..round.plan },
-            steps,
-            usual_norm: self.usual_norm,
-            member: origin.0,
-            is_alone,
-            learning_rate: settings.learning_rate,
-            sends: round.senders.contains(&origin),
-            last: before
-                .filter(|last| height <= last.round + STALE_ROUNDS)
-                .map_or(Fate::Void, |last| last.fate),
-        }));
-        self.task = Some(Task::Train { since: now });
+        };
+        let job = self.job(node, settings, origin, round_s, steps_left);
+        self.overlap.go_on();
+        let own = Job { rated: Vec::new(), ..job.clone() };
+        self.task = Some(Task::Train { since: now, job: Box::new(own) });
+        out.push(Output::Train(job));
         if run.rules.manifest.validation_rows > 0 || run.rules.manifest.guard {
             // The trainer gets to this while the records travel.
             self.known_loss = self
@@ -240,34 +228,111 @@ impl Worker {
         Ok(false)
     }
 
+    /// This member's job in the lowest open round.
+    fn job(
+        &mut self,
+        node @ Context { run, deciding, .. }: Context<'_>,
+        settings: &HeightSettings,
+        me: Origin,
+        round_s: f64,
+        steps_left: u64,
+    ) -> Job {
+        let (manifest, height, round) = (&run.rules.manifest, settings.height, settings.sparse());
+        let agreed = Agreed::new(manifest, deciding.state());
+        let (step, overlaps) = (agreed.steps_done(), agreed.sparse.overlap);
+        let before =
+            self.last.replace(Last { round: height, step, record: None, fate: Fate::Unsent });
+        let before = before.filter(|last| {
+            height <= last.round + STALE_ROUNDS || (overlaps && step <= last.step + STALE_STEPS)
+        });
+        let is_fresh =
+            before.as_ref().is_some_and(|last| last.round + 1 == height && last.fate != Fate::Void);
+        // A script's schedule counts its own steps, and own rows count by their steps. So such members leave none out unless others would wait long for them.
+        let is_alone = is_alone(node, &round.senders);
+        let lag_s = self.step_s.unwrap_or(0.0) * f64::from(round.plan.steps) - round_s;
+        let takes_all = run.config.is_lockstep
+            || ((manifest.has_scripts() || manifest.schema.is_some())
+                && (is_alone || (lag_s < grace_min_s(manifest) && self.spared == 0.0)));
+        let steps = if takes_all { round.plan.steps } else { self.steps(&round.plan) };
+        let ahead = Overlap::ahead(agreed, me, &round.plan, steps);
+        let is_paced = matches!(run.config.clock, GradientClock::PerSecond(_));
+        let has_missed = before.as_ref().is_some_and(|last| last.round + 1 < height);
+        Job {
+            rated: is_fresh.then(|| rated(node, me)).flatten().unwrap_or_default(),
+            round: Round(height),
+            owner: run.me,
+            plan: Plan { first_step: step, ..round.plan },
+            steps: steps_left.min(steps.into()) as u16,
+            ahead: if is_paced { ahead.min(steps) } else { ahead },
+            steps_left,
+            cut: if has_missed { Fragment::WHOLE } else { round.plan.fragment },
+            usual_norm: self.usual_norm(node, me, round.plan.fragment, steps),
+            member: me.0,
+            is_alone,
+            learning_rate: settings.learning_rate,
+            sends: round.senders.contains(&me),
+            last: before.map_or(Fate::Void, |last| last.fate),
+        }
+    }
+
+    /// The norm that the others' last records of a fragment lead to expect of this member's.
+    fn usual_norm(
+        &mut self,
+        node: Context<'_>,
+        me: Origin,
+        fragment: Fragment,
+        steps: u16,
+    ) -> Option<f32> {
+        if !node.neighbors.greeted().any(|(peer, _)| node.deciding.origin(peer).is_some()) {
+            self.usual_norms.clear();
+        }
+        let recent = node.deciding.state().recent().map(|outcome| outcome.sparse());
+        let mut alike = recent.filter(|outcome| outcome.plan.fragment == fragment);
+        self.usual_norms.extend(alike.find_map(|own| Some((fragment, own.usual_norm(me, steps)?))));
+        self.usual_norms.get(&fragment).copied()
+    }
+
     fn steps(&self, plan: &Plan) -> u16 {
         let speed = self.step_s.map(|own_s| f64::from(plan.timing.step_s) / own_s);
         let speed = speed.filter(|speed| *speed > 0.0 && SLOW * speed < 1.0).unwrap_or(1.0);
         ((f64::from(plan.steps) * speed * (1.0 - self.spared)).round() as u16).max(1)
     }
 
-    pub(super) fn on_trained(&mut self, node: Context<'_>, trained: Trained, now: Time) {
-        let (Some(Task::Train { since }), Some(last)) = (&self.task, &mut self.last) else {
+    pub(super) fn on_trained(&mut self, node: Context<'_>, mut trained: Trained, now: Time) {
+        let is_its_job =
+            |task: &mut Task| matches!(task, Task::Train { job, .. } if job.round == trained.round);
+        let (Some(Task::Train { since, job }), Some(last)) =
+            (self.task.take_if(is_its_job), &mut self.last)
+        else {
             return;
         };
-        if last.round != trained.round.0 {
-            return;
-        }
         last.record = trained.record.as_ref().map(|record| record.id());
-        let took_s = now.since(*since).as_secs_f64();
-        self.overhead_s =
-            trained.own_loop.map_or(0.0, |own| (took_s - own.seconds).clamp(0.0, took_s));
-        self.stats.idle = self.stats.idle + Time::from_secs_f64(self.overhead_s);
         self.stats.forward += u64::from(trained.steps);
         self.stats.backward += u64::from(trained.steps);
         self.stats.slots += last.record.map_or(0, |id| id.len.into());
-        let until = match node.run.config.clock {
-            GradientClock::PerSecond(rate) => {
-                *since + Time::from_secs_f64(f64::from(trained.steps) / rate)
-            }
-            GradientClock::Auto | GradientClock::Share(_) => now,
+        let agreed = Agreed::new(&node.run.rules.manifest, node.deciding.state());
+        let paced = match node.run.config.clock {
+            GradientClock::PerSecond(rate) => Time::from_secs_f64(f64::from(trained.steps) / rate),
+            GradientClock::Auto | GradientClock::Share(_) => Time::ZERO,
         };
-        self.task = Some(Task::Hold { since: *since, until, trained });
+        let (took_s, own_loop) = (now.since(since).as_secs_f64(), trained.own_loop);
+        let (until, idle_s) = if agreed.sparse.overlap {
+            let own_loop = own_loop.filter(|own| own.seconds.is_finite());
+            let steps_s = own_loop.map_or(took_s, |own| own.seconds).max(paced.as_secs_f64());
+            self.overhead_s = own_loop.map_or(0.0, |own| own.node_s);
+            self.time_steps(&trained, steps_s);
+            let until = now.max(self.paced_until + paced);
+            let since_cut_s;
+            (trained.steps, since_cut_s) = self.overlap.cut(agreed, &job, trained.steps, until);
+            (until, (since_cut_s - steps_s).max(0.0))
+        } else {
+            let until = now.max(since + paced);
+            self.overhead_s = own_loop.map_or(0.0, |own| (took_s - own.seconds).clamp(0.0, took_s));
+            self.time_steps(&trained, until.since(since).as_secs_f64() - self.overhead_s);
+            (until, self.overhead_s)
+        };
+        self.stats.idle = self.stats.idle + Time::from_secs_f64(idle_s);
+        (self.paced_until, self.task) = (until, Some(Task::Hold { until, trained }));
     }
 
     pub(super) fn on_validated(&mut self, loss: Option<f64>) {
@@ -299,7 +364,9 @@ impl Worker {
             .map_or(f32::NAN, |(_, loss)| loss);
         // Zero would mean that a time is not known.
         let [latency_s, byte_s] = self.exchange.map_or([0.0; 2], |times| {
-            let latency_s = (times.latency_s + self.overhead_s).max(replay_s(node));
+            let copy_s =
+                if manifest.has_overlap() { ROUND_PER_COPY * own_loop.copying_s } else { 0.0 };
+            let latency_s = (times.latency_s + self.overhead_s).max(replay_s(node)).max(copy_s);
             [latency_s, times.byte_s].map(|time| (time as f32).max(1e-12))
         });
         let timing = Timing {
@@ -367,6 +434,9 @@ impl Worker {
             } else {
                 1.0 - AFTER_MISS * (1.0 - self.spared)
             };
+            if is_on_time && state.last_plan().is_some_and(|plan| plan.steps > 0) {
+                self.overlap.settle();
+            }
             let counted = state.last().map_or(&[][..], |last| &last.sparse().counted);
             let finding = me.and_then(|origin| state.standing(origin).ongoing());
             if counted.iter().any(|(origin, id, weight)| {
@@ -401,12 +471,9 @@ fn replay_s(node @ Context { run, deciding, neighbors, .. }: Context<'_>) -> f64
     if is_needed { REPLAY_S + 2.0 * neighbors.round_trip_s() } else { 0.0 }
 }
 
-/// The records of the last certified round that this member rates, by sender, and their group size. MoNNA needs ratings of the others'
+/// The records of the last certified round that this member rates, by sender. MoNNA needs ratings of the others'
 /// records. Two or three members also rate their own, until all are accepted.
-fn rated(
-    Context { run, deciding, .. }: Context<'_>,
-    me: Origin,
-) -> Option<(Vec<Option<Blob>>, u8)> {
+fn rated(Context { run, deciding, .. }: Context<'_>, me: Origin) -> Option<Vec<Option<Blob>>> {
     let (manifest, state, height) =
         (&run.rules.manifest, deciding.state(), deciding.certified() - 1);
     let (settings, ledger) = deciding.settings(height).zip(deciding.ledger(height))?;
@@ -423,5 +490,5 @@ fn rated(
         deciding.blobs.get(id).cloned()
     };
     (watches || (sparse.monna && manifest.faulty_of(round.senders.len()) > 0))
-        .then(|| (round.senders.iter().map(record).collect(), round.plan.group_log2))
+        .then(|| round.senders.iter().map(record).collect())
 }

@@ -101,6 +101,13 @@ pub(crate) struct LocalArgs {
 }
 
 impl LocalArgs {
+    /// Whether each member takes all steps of every round, and then waits. Scripts count their own steps, so all should take as many. On
+    /// one machine, none is slower for long, and no link is.
+    pub(super) fn is_lockstep(&self) -> bool {
+        !self.run.inputs.script.is_empty()
+            && self.faulty.iter().all(|role| role.fault.kind.is_value())
+    }
+
     /// When the nodes give up, in a run that should take this long.
     pub(crate) fn timeout_s(&self, expected_s: f64) -> f64 {
         self.timeout.unwrap_or(900.0 + (3.0 * expected_s).min(1e9))
@@ -273,9 +280,7 @@ pub(crate) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
         }
         _ => GradientClock::of(args.run.method.unwrap_or_default()),
     };
-    // Scripts count their own steps, so all should take as many. On one machine, none is slower for long.
-    let is_lockstep = !args.run.inputs.script.is_empty()
-        && args.faulty.iter().all(|role| role.fault.kind.is_value());
+    let is_lockstep = args.is_lockstep();
     Config {
         is_lockstep,
         catch_up: CatchUp::History,

@@ -25,7 +25,9 @@ const SETTLE_WAIT: Duration = Duration::from_secs(10);
 
 /// Runs the nodes of these scripts until the run ends, or all scripts have. Returns the exit code.
 pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session>]) -> Result<u8> {
-    let args = &LocalArgs { run: args.run.with_session(sessions), ..args.clone() };
+    let mut run = args.run.with_session(sessions);
+    run.no_overlap |= args.is_lockstep();
+    let args = &LocalArgs { run, ..args.clone() };
     let identities =
         Vec::from_iter((0..sessions.len()).map(|index| identity(args.run.seed, index)));
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());

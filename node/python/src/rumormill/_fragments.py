@@ -1,0 +1,111 @@
+"""Moves a range of a model's numbers between the script's tensors and the file that it shares with its node.
+
+With CUDA, the copies are asynchronous and pass through pinned memory. So a GPU goes on with its next step meanwhile.
+"""
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterator, Sequence
+from itertools import accumulate
+from typing import NamedTuple
+
+import torch
+
+from ._weights import Weights
+
+# These types round the weights that the node computes.
+ROUNDING = (torch.float16, torch.bfloat16)
+
+
+class Part(NamedTuple):
+    """The numbers of one tensor that lie in a range."""
+
+    place: int
+    tensor: torch.Tensor
+    within: slice
+    in_file: slice
+
+    def values(self) -> torch.Tensor:
+        """A copy, if the tensor is not contiguous."""
+        return self.tensor.reshape(-1)[self.within]
+
+    def set(self, values: torch.Tensor) -> None:
+        flat = self.tensor.reshape(-1)
+        flat[self.within].copy_(values)
+        if not self.tensor.is_contiguous():
+            self.tensor.copy_(flat.view(self.tensor.shape))
+
+
+class Fragments:
+    def __init__(self, weights: Weights) -> None:
+        self.weights, self.starts = weights, [0, *accumulate(weights.sizes)]
+        self.trained = len(weights.trained)
+        # What rounding has taken from each tensor. It is no step, so the node gets it back.
+        self.rounded: dict[int, torch.Tensor] = {}
+
+    def parts(self, span: Sequence[int]) -> Iterator[Part]:
+        first, end = span
+        tensors = self.weights.shared(with_buffers=end > self.starts[self.trained])
+        for place in range(bisect_right(self.starts, first) - 1, bisect_right(self.starts, end - 1)):
+            start = self.starts[place]
+            low, high = max(first, start), min(end, self.starts[place + 1])
+            yield Part(place, tensors[place], slice(low - start, high - start), slice(low, high))
+
+    def merge(self, part: Part, file: torch.Tensor, adds: bool) -> None:
+        """Adds the file's numbers to a part, or replaces it."""
+        numbers, tensor = file[part.in_file], part.tensor
+        if part.place >= self.trained:
+            part.set(shifted_buffer(part.values(), upload(numbers, tensor)) if adds else numbers)
+        elif tensor.dtype in ROUNDING:
+            if part.place not in self.rounded:
+                self.rounded[part.place] = torch.zeros(tensor.numel(), dtype=torch.bfloat16, device="cpu")
+            rounded = self.rounded[part.place][part.within]
+            exact = numbers + rounded + part.values().cpu() if adds else numbers
+            rounded.copy_(exact - exact.to(tensor.dtype))
+            part.set(exact.to(tensor.dtype))
+        elif adds and tensor.is_contiguous():
+            part.values().add_(upload(numbers, tensor))
+        else:
+            part.set(part.values() + upload(numbers, tensor) if adds else numbers)
+
+    def cut(self, span: Sequence[int], file: torch.Tensor) -> Callable[[], None] | None:
+        """Writes these weights to the file. If a device still copies them, the returned function waits, and finishes."""
+        pending = []
+        for part in self.parts(span):
+            if is_asynchronous(part.tensor):
+                pending.append((part, part.values().to("cpu", non_blocking=True, copy=True)))
+            else:
+                self.write(part, part.values(), file)
+        events = [mark(device) for device in {part.tensor.device for part, _ in pending}]
+
+        def finish() -> None:
+            for event in events:
+                event.synchronize()
+            for part, values in pending:
+                self.write(part, values, file)
+
+        return finish if pending else None
+
+    def write(self, part: Part, values: torch.Tensor, file: torch.Tensor) -> None:
+        numbers = file[part.in_file].copy_(values)
+        if part.place in self.rounded:
+            numbers.add_(self.rounded[part.place][part.within])
+
+
+def shifted_buffer(values: torch.Tensor, changes: torch.Tensor) -> torch.Tensor:
+    """A buffer of positive numbers may be a variance, so these stay positive."""
+    shifted = values + changes
+    return torch.where((shifted <= 0) & (values > 0).all(), values, shifted)
+
+
+def is_asynchronous(tensor: torch.Tensor) -> bool:
+    return bool(tensor.is_cuda)
+
+
+def mark(device: torch.device) -> torch.cuda.Event:
+    """An event that is complete when the device has done all that it was asked for so far."""
+    event: torch.cuda.Event = torch.cuda.current_stream(device).record_event()
+    return event
+
+
+def upload(numbers: torch.Tensor, like: torch.Tensor) -> torch.Tensor:
+    return numbers.pin_memory().to(like.device, non_blocking=True) if like.is_cuda else numbers.to(like.device)

@@ -1,0 +1,89 @@
+//! How far a member trains ahead of the run, with overlap.
+//!
+//! It takes steps while its record travels, up to the plan's limit. The run's step is that of its fastest reliable script. A script that
+//! is further ahead takes only the plan's steps, so its schedule does not end long before the others'. If the run stands still, a script
+//! trains on up to its last step.
+
+use super::agreed::Agreed;
+use crate::base::id::Origin;
+use crate::base::time::Time;
+use crate::sparse::job::Job;
+use crate::sparse::plan::Plan;
+
+/// The run stands still if a round takes this multiple of its planned time, and some seconds more.
+const STANDSTILL_ROUNDS: f64 = 3.0;
+const STANDSTILL_S: f64 = 2.0;
+
+/// The same limit while no times are known, in seconds.
+const FIRST_STANDSTILL_S: f64 = 30.0;
+
+/// A member's steps that the run does not know of yet.
+#[derive(Default)]
+pub(super) struct Overlap {
+    /// A script's steps in rounds that have not counted. Its next commitment claims them.
+    unclaimed: u16,
+    /// When the run stands still, and how many steps the script may then take after its last cut.
+    standstill: Option<(Time, u16)>,
+    /// When the last cut was reported.
+    cut_at: Option<Time>,
+}
+
+impl Overlap {
+    /// The steps that a member may take from its last cut to the end of the run. `None` if it has nothing more to send.
+    pub(super) fn steps_left(&self, agreed: Agreed<'_>, me: Origin) -> Option<u64> {
+        let left = agreed.sparse.steps - agreed.steps_done();
+        let left = left.saturating_add_signed(agreed.habit(me).lag.into());
+        (left > 0).then(|| left.saturating_sub(self.unclaimed.into()))
+    }
+
+    /// The steps that a member may take while its record travels, if it has at least `steps` in a round.
+    pub(super) fn ahead(agreed: Agreed<'_>, me: Origin, plan: &Plan, steps: u16) -> u16 {
+        let lead = u16::try_from(agreed.habit(me).lag.min(0).unsigned_abs()).unwrap_or(u16::MAX);
+        plan.ahead.saturating_sub(lead).max(steps.min(plan.ahead))
+    }
+
+    /// Notes the cut of a job after `steps` steps. Returns the steps that the member claims, and the seconds since its last cut.
+    pub(super) fn cut(
+        &mut self,
+        agreed: Agreed<'_>,
+        job: &Job,
+        steps: u16,
+        now: Time,
+    ) -> (u16, f64) {
+        let since_s = now.since(self.cut_at.replace(now).unwrap_or(now)).as_secs_f64();
+        if !agreed.manifest.has_scripts() {
+            return (steps, since_s);
+        }
+        self.unclaimed = self.unclaimed.saturating_add(steps);
+        let timing = job.plan.timing;
+        let round_s =
+            f64::from(job.plan.duration(agreed.sparse, timing)) * f64::from(timing.step_s);
+        let wait_s = match timing.latency_s > 0.0 {
+            true => STANDSTILL_ROUNDS * round_s + STANDSTILL_S,
+            false => FIRST_STANDSTILL_S,
+        };
+        let most = Job { ahead: u16::MAX - self.unclaimed, ..job.clone() }.steps_ahead(steps);
+        self.standstill = (most > 0).then_some((now + Time::from_secs_f64(wait_s), most));
+        (self.unclaimed, since_s)
+    }
+
+    /// Notes that the run has counted the last claim.
+    pub(super) fn settle(&mut self) {
+        self.unclaimed = 0;
+    }
+
+    /// Notes that the member has its next job.
+    pub(super) fn go_on(&mut self) {
+        self.standstill = None;
+    }
+
+    /// When the run stands still, unless the member gets its next job.
+    pub(super) fn due(&self) -> Option<Time> {
+        self.standstill.map(|(due, _)| due)
+    }
+
+    /// The steps that the script may take, if the run stands still since now.
+    pub(super) fn train_on(&mut self, now: Time) -> Option<u16> {
+        self.standstill.take_if(|(due, _)| *due <= now).map(|(_, steps)| steps)
+    }
+}
