@@ -41,6 +41,7 @@ fn unchanged_scripts_train_behind_the_commands() {
 
 #[test]
 fn loops_train_together() {
+    pytest("tests/test_fragments.py", "pytest, torch");
     pytest("tests/test_together.py", "pytest, peft, lightning");
 }
 

@@ -31,7 +31,8 @@ def start(host: int, *command: str, **keys: Any) -> subprocess.Popen[str]:
 
 
 def limit(host: int, mbit: float) -> None:
-    queue = f"tbf rate {mbit}mbit burst {max(3, int(3 * mbit))}k latency 100ms"
+    """The uplink has a queue of 100 ms, or of 32 packets if that is more."""
+    queue = f"tbf rate {mbit}mbit burst {max(3, int(3 * mbit))}k limit {max(48_000, int(12_500 * mbit))}"
     subprocess.run(f"tc -n {name(host)} qdisc replace dev eth0 root {queue}".split(), check=True)
 
 

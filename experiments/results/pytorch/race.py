@@ -118,6 +118,8 @@ with tempfile.TemporaryDirectory() as folder, hosts.hosts(members, 100, args.rou
             for host in range(count):
                 hosts.start(host, "ip", "route", verb, "blackhole", "10.77.0.0/25").wait()
     for member, script in enumerate(scripts):
-        said = ", ".join(re.findall("^(?:held-out loss|longest step).*", script.stdout and script.stdout.read() or "", re.M))
+        said = ", ".join(
+            re.findall("^(?:held-out loss|longest step).*", script.stdout and script.stdout.read() or "", re.M)
+        )
         megabytes = sum(count for tick, count in sent[member].items() if tick >= began) / 1e6
         print(f"member {member}: {said}, {megabytes:.1f} MB sent", flush=True)

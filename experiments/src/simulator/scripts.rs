@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use rumormill::base::sample::KeyedRng;
-use rumormill::consensus::blob::BlobId;
+use rumormill::consensus::blob::{Blob, BlobId};
 use rumormill::learner::Change;
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
@@ -42,6 +42,8 @@ pub enum Defect {
     Reverse,
     /// It marks an eighth of its rows, and gives them one label.
     Backdoor,
+    /// It reverses its records of the last fragment, and is honest in the others.
+    OneFragment,
     /// It only follows the run.
     Silent,
 }
@@ -89,6 +91,8 @@ pub struct Scripts {
     false_records: BTreeSet<[u8; 32]>,
     /// The number of rounds in which such records were not outvoted, while an honest script ran.
     pub unbounded_rounds: u64,
+    /// The number of such records that have counted.
+    believed: usize,
 }
 
 impl Scripts {
@@ -114,7 +118,15 @@ impl Scripts {
         };
         let scripts = (0..).zip(conducts).map(script).collect();
         let (manifest, false_records) = (manifest.clone(), BTreeSet::new());
-        Scripts { task, manifest, scripts, are_loose: true, false_records, unbounded_rounds: 0 }
+        Scripts {
+            task,
+            manifest,
+            scripts,
+            are_loose: true,
+            false_records,
+            unbounded_rounds: 0,
+            believed: 0,
+        }
     }
 
     /// The length of a script's schedule.
@@ -124,6 +136,11 @@ impl Scripts {
 
     fn honest(&self) -> impl Iterator<Item = &Script> {
         self.scripts.iter().filter(|script| script.conduct.defect.is_none())
+    }
+
+    /// The part of the false records that has counted.
+    pub fn believed(&self) -> f64 {
+        self.believed as f64 / self.false_records.len().max(1) as f64
     }
 
     /// Whether all honest scripts have taken their steps.
@@ -222,6 +239,11 @@ impl Trainer for Scripts {
         for change in changes {
             if let Change::Sparse { update, is_undone } = change {
                 self.unbounded_rounds += u64::from(is_watched && self.is_unbounded(update));
+                let counted =
+                    update.records.iter().filter(|(_, weight)| is_watched && weight.counts());
+                self.believed += counted
+                    .filter(|(record, _)| self.false_records.contains(&record.id().root))
+                    .count();
                 let Script { own, agreed, .. } = &mut self.scripts[node];
                 own.keep_starts(agreed, update.fragment);
                 update.apply(agreed, *is_undone, 1);
@@ -248,6 +270,17 @@ impl Trainer for Scripts {
             script.own.close(&script.agreed, &open, steps, is_behind, &mut script.file);
         let mut trained = closed.unwrap_or_else(|_| Trained { steps, ..open.skipped() });
         trained.own_loop = Some(LoopReport { seconds: f64::INFINITY, ..LoopReport::default() });
+        if defect == Some(Defect::OneFragment) {
+            let Some(record) = trained.record.as_mut().filter(|_| job.plan.fragment.is_last())
+            else {
+                return trained;
+            };
+            let member = &script.own.member;
+            let reversed =
+                Vec::from_iter(member.residual(job.plan.fragment).iter().map(|value| -value));
+            let bytes = member.codec(job).encode(&reversed).expect("as large as the true ones");
+            *record = Blob::new(job.round.0, [&bytes, &record.bytes()[bytes.len()..]].concat());
+        }
         if defect.is_some() {
             self.false_records.extend(trained.record.as_ref().map(|record| record.id().root));
             trained.steps = conduct.claimed_steps.unwrap_or(steps);

@@ -186,16 +186,55 @@ def test_the_run_goes_on_when_its_maker_ends_early():
     assert json.loads(end(friend)[0])["length"]["pace"]["steps"] > 60
 
 
-def test_a_torchrun_group_is_one_member():
+def test_a_script_trains_on_while_the_voter_sleeps_and_both_end_with_one_model():
+    flags, pace = f"{NODE} --max-steps 400", "time.sleep(0.005)"
+    maker = start(f"share {flags} --data-dir a", *LOOP, "a.pt", pace, STEPS="400")
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {flags} --data-dir b"
+        sleep = f"if step == 100: os.killpg({maker.pid}, {signal.SIGSTOP:d})"
+        wake = f"if step == 250: os.killpg({maker.pid}, {signal.SIGCONT:d})"
+        out, err = end(start(join, *LOOP, "b.pt", pace, sleep, wake, STEPS="400", SEED="2"))
+        end(maker)
+    finally:
+        maker.kill()
+    assert "your script trains on meanwhile" in err and "takes part again" in err and "has ended before" not in err
+    assert are_equal(torch.load("a.pt"), torch.load("b.pt")) and float(out) > 0.85
+
+
+def test_a_script_of_protocol_2_takes_part_in_a_run_with_overlap():
+    line = (
+        "import torch, time\nmodel = torch.nn.ParameterDict({'line': torch.zeros(100)})\n"
+        "optimizer = torch.optim.SGD(model.parameters(), 0.01)\n"
+        "for _ in range(200): model['line'].grad = torch.ones(100); optimizer.step(); time.sleep(0.01)"
+    )
+    old = (EXAMPLES / "own_loop.py").read_text().split("order = say(")[0] + (
+        "from hashlib import sha256\n"
+        "order = say('model', protocol=2, tensors=[['line', [100]]], frozen=sha256().hexdigest())\n"
+        "file, order = os.open(order['file'], os.O_RDWR), say('opened')\n"
+        "while order['do'] == 'train':\n"
+        "    assert order.keys() == {'do', 'steps', 'step', 'member'}\n"
+        "    os.pwrite(file, array('f', [-0.01 * order['steps']] * 100), 0)\n"
+        "    order = say('trained', steps=order['steps'])\n"
+        "print(*array('f', os.pread(file, 400, 4 * order['offset'])))"
+    )
+    maker = start(f"share {NODE} --max-steps 200 --data-dir a", sys.executable, "-c", line)
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b"
+        out, err = end(start(join, sys.executable, "-c", old))
+        end(maker)
+    finally:
+        maker.kill()
+    assert "overlap = true" in Path("run.toml").read_text() and "left out" not in err
+    assert [float(value) for value in out.split()] == pytest.approx([-2] * 100, abs=0.5)
+
+
+@pytest.mark.parametrize("command", ["local --no-page --nodes 1", f"share {NODE} --members 1 --data-dir a"])
+def test_a_torchrun_group_is_one_member(command):
     ranks = Path(LOOP[1]).read_text().replace("sys.argv[1]", "os.environ['RANK'] + sys.argv[1]")
     wrap = "torch.distributed.init_process_group('gloo'); model = nn.parallel.DistributedDataParallel(make_model())"
     Path("ranks.py").write_text(ranks.replace("model = make_model()", wrap))
     torchrun = [sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2", "ranks.py", ".pt"]
-    end(
-        start(
-            "local --no-page --nodes 1 --max-steps 100 --export out", *torchrun, "if step == 119: model = model.module"
-        )
-    )
+    end(start(f"{command} --max-steps 100 --export out", *torchrun, "if step == 119: model = model.module"))
     assert are_equal(torch.load("0.pt"), torch.load("1.pt"))
     assert are_equal(torch.load("0.pt"), load_file("out/model.safetensors"))
 

@@ -35,6 +35,7 @@ pub struct Session {
     failure: Arc<OnceLock<String>>,
     /// Whether it needs the node no more: it has the last model, or has left.
     is_released: Arc<AtomicBool>,
+    has_seen_the_end: AtomicBool,
 }
 
 fn next_line(lines: &mut impl BufRead) -> Option<Result<Said, String>> {
@@ -99,6 +100,7 @@ impl Session {
             said: Mutex::new(Some(said)),
             failure: Arc::default(),
             is_released: Arc::default(),
+            has_seen_the_end: AtomicBool::new(false),
         };
         let (failure, is_released) =
             (Arc::clone(&session.failure), Arc::clone(&session.is_released));
@@ -142,6 +144,16 @@ impl Session {
         let mut values = vec![0.0; self.description.dim()];
         self.file_at(0)?.read_exact(bytemuck::cast_slice_mut(&mut values))?;
         Ok(values)
+    }
+
+    /// Notes that the run has ended before the script.
+    pub fn see_the_end(&self) {
+        self.has_seen_the_end.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the run has ended before the script, which so got the last model.
+    pub fn has_seen_the_end(&self) -> bool {
+        self.has_seen_the_end.load(Ordering::Relaxed)
     }
 
     /// Notes why the session cannot go on.

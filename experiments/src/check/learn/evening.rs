@@ -60,7 +60,7 @@ pub(crate) struct Variation {
     pub(crate) fit: Option<Fit>,
 }
 
-pub(super) const HEADER: &str = "seed,members,voters,group,presence,bad,defect,since,pace,claimed_steps,unbounded_rounds,named,honest_named,backdoor,score,reference,points_below";
+pub(super) const HEADER: &str = "seed,members,voters,group,presence,bad,defect,since,pace,claimed_steps,unbounded_rounds,named,honest_named,believed,seconds,backdoor,score,reference,points_below";
 
 /// What a seed draws.
 #[derive(Clone)]
@@ -84,6 +84,10 @@ pub(crate) struct Ended {
     pub(super) unbounded_rounds: u64,
     /// How many bad and honest members had findings on a quarter of their records.
     named: [usize; 2],
+    /// The part of the bad members' false records that has counted.
+    pub(super) believed: f64,
+    /// How long it has lasted, in model seconds.
+    pub(super) seconds: f64,
 }
 
 /// An evening beside its reference.
@@ -188,6 +192,7 @@ impl Evening {
             format!("{},{}", conduct.since, self.pace as f64 / 100.0),
             text(conduct.claimed_steps.map(|steps| steps.to_string())),
             format!("{},{},{}", ended.unbounded_rounds, ended.named[0], ended.named[1]),
+            format!("{:.2},{:.1}", ended.believed, ended.seconds),
             format!("{:.4},{:.4},{reference:.4},{below:.2}", ended.backdoor, ended.score),
         ];
         Ok(Compared { line: cells.join(","), ended, below })
@@ -260,6 +265,13 @@ impl Evening {
             (0..members).filter(|node| is_honest(node) == honest && is_named(node)).count()
         });
         let (score, backdoor) = network.trainer.worst();
-        Ok(Ended { score, backdoor, unbounded_rounds: network.trainer.unbounded_rounds, named })
+        Ok(Ended {
+            score,
+            backdoor,
+            unbounded_rounds: network.trainer.unbounded_rounds,
+            named,
+            believed: network.trainer.believed(),
+            seconds: network.now.as_secs_f64(),
+        })
     }
 }

@@ -211,6 +211,38 @@ mod tests {
         }
     }
 
+    fn evening(flags: &str, seed: u64) -> evening::Ended {
+        let args = crate::support::arguments::<LearnArgs>(&format!("--scripts {flags}"));
+        Evening::draw(seed, &args.variation).compare().unwrap().ended
+    }
+
+    #[test]
+    fn with_overlap_members_learn_as_much_in_less_time() {
+        for (presence, part) in [("even", 0.95), ("in-turn", 0.9)] {
+            let flags = format!("--members 4 --defect silent --presence {presence}");
+            let [with, without] =
+                ["", "--no-overlap"].map(|off| evening(&format!("{flags} {off}"), 8));
+            assert!(
+                with.seconds < part * without.seconds,
+                "{presence}: {} {}",
+                with.seconds,
+                without.seconds
+            );
+            assert!(
+                with.score > without.score - 0.01,
+                "{presence}: {} {}",
+                with.score,
+                without.score
+            );
+        }
+    }
+
+    #[test]
+    fn honesty_in_other_fragments_earns_a_liar_no_trust() {
+        let believed = evening("--members 4 --defect one-fragment --presence even", 8).believed;
+        assert!(believed > 0.0 && believed < 0.2, "{believed}");
+    }
+
     #[test]
     fn a_fast_friend_that_goes_wrong_does_not_use_up_the_run() {
         // In 62, its learning rate rises at step 100. In 312, its buffers break at step 300.

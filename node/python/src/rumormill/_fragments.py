@@ -68,7 +68,7 @@ class Fragments:
             part.set(part.values() + upload(numbers, tensor) if adds else numbers)
 
     def cut(self, span: Sequence[int], file: torch.Tensor) -> Callable[[], None] | None:
-        """Writes these weights to the file. If a device still copies them, the returned function waits, and finishes."""
+        """Writes these weights to the file. If a device still copies them, the returned function finishes that."""
         pending = []
         for part in self.parts(span):
             if is_asynchronous(part.tensor):

@@ -147,14 +147,14 @@ class Member:
 
     def _cut(self, last: bool) -> None:
         """Writes the round's fragment, or after the last step all weights, and tells the node."""
-        link, now, began = self._link, self._round, time.monotonic()
+        link, now, began, worked = self._link, self._round, time.monotonic(), time.thread_time()
         assert now.order
         if link:
             self._watch.check_fixed(now.number)
             seen = self._loss if self._loss is not None else loss_of_caller()
             loss = seen.detach().clone() if torch.is_tensor(seen) else seen
             finish = self._fragments.cut([0, len(link.model())] if last else now.order["cut"], link.model())
-            now.copying += time.monotonic() - began
+            now.copying += time.thread_time() - worked
             report = {"steps": now.taken, "seconds": max(began - now.began, 0), "copying": now.copying, "last": last}
             report["minibatch"] = self._watch.hash
 
@@ -203,7 +203,7 @@ class Member:
         return orders[0] is not None
 
     def _merge(self, order: dict[str, Any]) -> None:
-        began, now, link = time.monotonic(), self._round, self._link
+        link, now, began, worked = self._link, self._round, time.monotonic(), time.thread_time()
         now.open(order)
         self.number, self.step = order["member"], order["step"] + now.taken
         parts = list(self._fragments.parts(order["merge"]))
@@ -211,8 +211,8 @@ class Member:
             self._pending_calls = [partial(self._fragments.merge, part, link.model(), order["add"]) for part in parts]
         self._pending_calls += [partial(self._spread, [part.tensor for part in parts])]
         self._resume()
-        took = time.monotonic() - began
-        now.began, now.copying = now.began + took, now.copying + took
+        now.began += time.monotonic() - began
+        now.copying += time.thread_time() - worked
 
     def _show(self, order: dict[str, Any]) -> None:
         """Loads the agreed model that comes with an order."""
@@ -258,7 +258,7 @@ class Round:
         self.order: dict[str, Any] | None = None
         # With an order, the member cuts after `due` steps. Without one, it waits after `ahead` steps.
         self.number, self.taken, self.due, self.ahead = 0, 0, 0, 0
-        # When the steps began, if there had been no waits, and how long weights were copied.
+        # When the steps began, if there had been no waits, and the CPU time in which weights were copied.
         self.began, self.copying = time.monotonic(), 0.0
 
     def open(self, order: dict[str, Any]) -> None:

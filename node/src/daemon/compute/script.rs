@@ -180,6 +180,9 @@ impl ScriptLearner {
             }
             _ if self.phase == Phase::Gone => return None,
             ScriptEvent::RunEnded(step) => {
+                if self.phase == Phase::Training {
+                    self.session.see_the_end();
+                }
                 self.finish(step);
                 None
             }

@@ -34,6 +34,9 @@ impl Reports {
                         "closed without waiting longer for records of other members"
                     );
                 }
+                if let Some(plan) = protocol.state().last_plan() {
+                    debug!(round = round.0, ?plan, "ended");
+                }
                 self.weigh(protocol, *round);
                 let news = protocol.manifest().has_references().then(|| self.told.news(protocol));
                 for (text, is_warning) in news.unwrap_or_default() {

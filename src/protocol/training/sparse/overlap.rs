@@ -10,7 +10,7 @@ use crate::base::time::Time;
 use crate::sparse::job::Job;
 use crate::sparse::plan::Plan;
 
-/// The run stands still if a round takes this multiple of its planned time, and some seconds more.
+/// The run stands still if a round takes this multiple of its planned time, and at least this number of seconds.
 const STANDSTILL_ROUNDS: f64 = 3.0;
 const STANDSTILL_S: f64 = 2.0;
 
@@ -59,7 +59,7 @@ impl Overlap {
         let round_s =
             f64::from(job.plan.duration(agreed.sparse, timing)) * f64::from(timing.step_s);
         let wait_s = match timing.latency_s > 0.0 {
-            true => STANDSTILL_ROUNDS * round_s + STANDSTILL_S,
+            true => STANDSTILL_S.max(STANDSTILL_ROUNDS * round_s),
             false => FIRST_STANDSTILL_S,
         };
         let most = Job { ahead: u16::MAX - self.unclaimed, ..job.clone() }.steps_ahead(steps);

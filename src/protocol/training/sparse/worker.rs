@@ -41,7 +41,7 @@ const STALE_ROUNDS: u64 = 8;
 const STALE_STEPS: u64 = 40;
 
 /// With overlap, rounds last at least this multiple of the time in which a script copies weights.
-const ROUND_PER_COPY: f64 = 60.0;
+const ROUND_PER_COPY: f64 = 40.0;
 
 /// The run's time advances by at most this multiple of a round's steps and transfers, and some seconds. The rest was an outage.
 const ROUND_GROWTH_MAX: f64 = 4.0;
@@ -364,8 +364,8 @@ impl Worker {
             .map_or(f32::NAN, |(_, loss)| loss);
         // Zero would mean that a time is not known.
         let [latency_s, byte_s] = self.exchange.map_or([0.0; 2], |times| {
-            let copy_s =
-                if manifest.has_overlap() { ROUND_PER_COPY * own_loop.copying_s } else { 0.0 };
+            let copies = if manifest.has_overlap() { ROUND_PER_COPY } else { 0.0 };
+            let copy_s = copies * own_loop.copying_s - times.transfer_s;
             let latency_s = (times.latency_s + self.overhead_s).max(replay_s(node)).max(copy_s);
             [latency_s, times.byte_s].map(|time| (time as f32).max(1e-12))
         });
