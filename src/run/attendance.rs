@@ -95,11 +95,6 @@ pub struct Attendance {
 }
 
 impl Attendance {
-    /// Whether the run is in its last rounds: a member has finished. It does not come back, so a void round ends the run.
-    pub fn is_ending(&self) -> bool {
-        self.members.iter().any(|own| own.has_finished)
-    }
-
     /// Whether these numbers are possible after this height, with this number of members.
     pub fn is_plausible(&self, height: u64, roster_len: usize) -> bool {
         let fits = |own: &Standing| {

@@ -305,6 +305,11 @@ impl Plan {
         u64::from(self.steps) * u64::from(self.fragment.count())
     }
 
+    /// The most steps that a member can claim in this round, with overlap.
+    pub fn claim_max(&self, fit: &Fit) -> u16 {
+        ((fit.ahead_rounds * f64::from(self.steps)) as u16).max(self.ahead).max(self.steps)
+    }
+
     /// How long this round takes with these times, exchange included, in steps.
     pub fn duration(&self, sparse: &Sparse, timing: Timing) -> u16 {
         let exchange_s = timing.exchange_s(self.record_len(sparse));

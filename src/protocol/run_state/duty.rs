@@ -34,7 +34,7 @@ impl RunState {
         &self,
         manifest: &Manifest,
         trains: impl Fn(Origin) -> Option<bool>,
-        is_through: impl Fn(&Standing) -> bool,
+        is_through: impl Fn(Origin, &Standing) -> bool,
     ) -> Attendance {
         let (now, height) = (self.voters.time(), self.certified);
         let standing = |origin: Origin| {
@@ -44,7 +44,7 @@ impl RunState {
                 false => STRANGER_LAPSE_S.min(manifest.lapse_s.into()),
             };
             let has_finished = trains(origin).map_or(before.has_finished, |trains| {
-                !trains && before.worked_at.is_some() && is_through(&before)
+                !trains && before.worked_at.is_some() && is_through(origin, &before)
             });
             let worked_at = match trains(origin) {
                 _ if self.is_excluded(origin, height) => None,

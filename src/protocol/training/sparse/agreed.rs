@@ -161,11 +161,27 @@ impl<'a> Agreed<'a> {
     ) -> (Attendance, Duty) {
         let has_steps = self.has_steps(settings);
         let trains = |origin| steps(origin).filter(|_| has_steps).map(|steps| steps > 0);
-        let least = self.sparse.fit.finished_part * self.sparse.steps as f64;
-        let is_through = |own: &Standing| own.steps.max(self.steps_done()) as f64 >= least;
+        let is_through = |origin: Origin, own: &Standing| {
+            let lead = if self.sparse.overlap { -i64::from(self.habit(origin).lag) } else { 0 };
+            self.is_near_end(own.steps.max(self.steps_done().saturating_add_signed(lead)))
+        };
         let attendance = self.state.attendance_now(self.manifest, trains, is_through);
         let duty = self.state.duty(self.manifest, &attendance);
         (attendance, duty)
+    }
+
+    /// Whether the run has reached this step, or a script that ends after it has finished.
+    fn is_near_end(&self, step: u64) -> bool {
+        step.max(self.steps_done()) as f64
+            >= self.sparse.fit.finished_part * self.sparse.steps as f64
+    }
+
+    /// Whether the run is in its last rounds: a member has finished. It does not come back, so a void round ends the run. A script that
+    /// has finished far ahead of the run may lie about that, so it takes more of these than may lie.
+    pub(super) fn is_ending(&self, attendance: &Attendance, duty: &Duty) -> bool {
+        let finished = || attendance.members.iter().filter(|own| own.has_finished);
+        finished().any(|own| self.is_near_end(own.steps))
+            || (1..finished().count()).contains(&duty.faulty())
     }
 
     /// What the run remembers of a member's records.

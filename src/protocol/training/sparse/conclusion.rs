@@ -40,6 +40,8 @@ pub(super) struct Weighed {
     pub(super) attendance: Option<Attendance>,
     /// Whether the round does not count.
     pub(super) is_void: bool,
+    /// Whether a void round ends the run.
+    pub(super) is_ending: bool,
 }
 
 impl<'a> Decided<'a> {
@@ -75,11 +77,18 @@ impl<'a> Decided<'a> {
     pub(super) fn conclude(&self, products: &Products) -> Conclusion {
         let Agreed { manifest, sparse, planner, state } = self.agreed;
         let (height, planned) = (self.settings.height, self.settings.sparse().plan);
-        let Weighed { outcome: mut own, left_out, heard, faulty, mut attendance, is_void } =
-            match manifest.has_references() {
-                true => self.weigh_by_references(products),
-                false => self.weigh_as_they_come(products),
-            };
+        let Weighed {
+            outcome: mut own,
+            left_out,
+            heard,
+            faulty,
+            mut attendance,
+            is_void,
+            is_ending,
+        } = match manifest.has_references() {
+            true => self.weigh_by_references(products),
+            false => self.weigh_as_they_come(products),
+        };
         let heard = heard.into_iter().filter_map(|origin| self.commitment(origin));
         let (timings, reports): (Vec<Timing>, Vec<Report>) =
             heard.map(|sent| (sent.timing, sent.report)).unzip();
@@ -108,7 +117,7 @@ impl<'a> Decided<'a> {
             guard::least_step(learning_rate, false),
         );
         let stopping = if is_void { state.stopping(manifest).postponed(height) } else { stopping };
-        let rounds_left = match is_void && attendance.as_ref().is_some_and(Attendance::is_ending) {
+        let rounds_left = match is_void && is_ending {
             true => 0,
             false => (sparse.steps - next.first_step).div_ceil(next.steps.max(1).into()),
         };
@@ -223,6 +232,14 @@ impl<'a> Decided<'a> {
         let recent = origins().filter(|origin| self.agreed.was_seen(*origin)).count();
         let faulty =
             manifest.faulty_of(recent.max(heard.len())).min(heard.len().saturating_sub(1) / 2);
-        Weighed { outcome, left_out, heard, faulty, attendance: None, is_void: false }
+        Weighed {
+            outcome,
+            left_out,
+            heard,
+            faulty,
+            attendance: None,
+            is_void: false,
+            is_ending: false,
+        }
     }
 }

@@ -49,13 +49,22 @@ impl Decided<'_> {
             }
             None => (judging.duty.members.clone(), judging.duty.faulty()),
         };
+        let is_ending = agreed.is_ending(&judging.attendance, &judging.duty);
         let Judging { mut attendance, outcome, .. } = judging;
         let is_void = has_steps && references.is_none();
         attendance.is_thin = references.is_none_or(|references| references.is_thin);
         let standings = (0..).map(Origin).zip(&attendance.members);
         let left_out =
             standings.filter(|(_, own)| own.is_left_out()).map(|(origin, _)| origin).collect();
-        Weighed { outcome, left_out, heard, faulty, attendance: Some(attendance), is_void }
+        Weighed {
+            outcome,
+            left_out,
+            heard,
+            faulty,
+            attendance: Some(attendance),
+            is_void,
+            is_ending,
+        }
     }
 }
 
@@ -80,9 +89,10 @@ impl Judging<'_> {
         self.attendance.members[origin.index()].note(finding);
     }
 
-    /// The steps that a member claims.
+    /// The steps that a member claims, as far as a round can have them.
     fn claimed(&self, origin: Origin) -> u16 {
-        self.round.commitment(origin).map_or(0, |own| own.steps)
+        let most = self.round.settings.sparse().plan.claim_max(&self.round.agreed.sparse.fit);
+        self.round.commitment(origin).map_or(0, |own| own.steps.min(most))
     }
 
     /// The steps that a member claims, as far as the plan has them. More do not add to its weight.
@@ -266,25 +276,36 @@ impl Judging<'_> {
         let (agreed, whole) = (self.round.agreed, self.outcome.plan.steps);
         let (overlaps, has_scripts) = (agreed.sparse.overlap, agreed.manifest.has_scripts());
         let steps = |origin| if overlaps { self.claimed(origin) } else { self.steps(origin) };
-        let gained = |origin: &Origin| {
-            f64::from(steps(*origin)) - f64::from(self.outcome.habits[origin.index()].lag)
-        };
-        let leaders = match self.duty.faulty() {
-            0 => self.asked().filter(|origin| self.standing(*origin).ongoing().is_none()).collect(),
-            _ => references.origins.clone(),
-        };
-        let most = if overlaps { agreed.sparse.steps - agreed.steps_done() } else { whole.into() };
+        let lag = |origin: Origin| self.outcome.habits[origin.index()].lag;
+        let gained = |origin: &Origin| f64::from(steps(*origin)) - f64::from(lag(*origin));
+        let mut most =
+            if overlaps { agreed.sparse.steps - agreed.steps_done() } else { whole.into() };
+        let (mut leaders, mut faulty) = (references.origins.clone(), references.faulty);
+        if self.duty.faulty() == 0 {
+            leaders =
+                self.asked().filter(|origin| self.standing(*origin).ongoing().is_none()).collect();
+            // The lead of a friend that was left out has not reached the model.
+            most = leaders
+                .iter()
+                .map(|origin| steps(*origin).into())
+                .max()
+                .map_or(most, |own| most.min(own));
+        } else if overlaps && !references.is_thin {
+            let members = self.duty.members.iter().copied();
+            let finished =
+                Vec::from_iter(members.filter(|origin| self.standing(*origin).has_finished));
+            faulty = self.duty.faulty().min(faulty + finished.len());
+            leaders.extend(finished);
+        }
         let counted = match (has_scripts || overlaps) && !leaders.is_empty() {
-            true => nth_largest(leaders.iter().map(gained), references.faulty) as u16,
+            true => nth_largest(leaders.iter().map(gained), faulty) as u16,
             false => whole,
         };
         let counted = most.min(counted.into());
         let lags = self.duty.members.iter().filter(|_| has_scripts).filter_map(|&origin| {
-            let lag = self.outcome.habits[origin.index()].lag.saturating_add(counted as i32);
-            let may_lead = overlaps && self.standing(origin).ongoing().is_none();
-            let lag = lag.saturating_sub(steps(origin).into());
+            let lag = lag(origin).saturating_add(counted as i32 - i32::from(steps(origin)));
             (overlaps || steps(origin) > 0)
-                .then_some((origin, if may_lead { lag } else { lag.max(0) }))
+                .then_some((origin, if overlaps { lag } else { lag.max(0) }))
         });
         for (origin, lag) in Vec::from_iter(lags) {
             self.outcome.habits[origin.index()].lag = lag;

@@ -2,12 +2,13 @@
 //!
 //! It takes steps while its record travels, up to the plan's limit. The run's step is that of its fastest reliable script. A script that
 //! is further ahead takes only the plan's steps, so its schedule does not end long before the others'. If the run stands still, a script
-//! trains on up to its last step.
+//! trains on up to its last step. One record holds only a part of what it has learned then. So it claims these steps over many rounds, and
+//! the run does not end before its residual has reached the others.
 
 use super::agreed::Agreed;
 use crate::base::id::Origin;
 use crate::base::time::Time;
-use crate::sparse::job::Job;
+use crate::sparse::job::{Job, Trained};
 use crate::sparse::plan::Plan;
 
 /// The run stands still if a round takes this multiple of its planned time, and at least this number of seconds.
@@ -20,8 +21,9 @@ const FIRST_STANDSTILL_S: f64 = 30.0;
 /// A member's steps that the run does not know of yet.
 #[derive(Default)]
 pub(super) struct Overlap {
-    /// A script's steps in rounds that have not counted. Its next commitment claims them.
-    unclaimed: u16,
+    /// A script's steps that have not counted yet, and how many of them its last commitment claims.
+    uncounted: u64,
+    claimed: u16,
     /// When the run stands still, and how many steps the script may then take after its last cut.
     standstill: Option<(Time, u16)>,
     /// When the last cut was reported.
@@ -33,7 +35,7 @@ impl Overlap {
     pub(super) fn steps_left(&self, agreed: Agreed<'_>, me: Origin) -> Option<u64> {
         let left = agreed.sparse.steps - agreed.steps_done();
         let left = left.saturating_add_signed(agreed.habit(me).lag.into());
-        (left > 0).then(|| left.saturating_sub(self.unclaimed.into()))
+        (left > 0).then(|| left.saturating_sub(self.uncounted))
     }
 
     /// The steps that a member may take while its record travels, if it has at least `steps` in a round.
@@ -42,19 +44,22 @@ impl Overlap {
         plan.ahead.saturating_sub(lead).max(steps.min(plan.ahead))
     }
 
-    /// Notes the cut of a job after `steps` steps. Returns the steps that the member claims, and the seconds since its last cut.
+    /// Notes the cut of a job. Returns the steps that the member claims, and the seconds since its last cut.
     pub(super) fn cut(
         &mut self,
         agreed: Agreed<'_>,
         job: &Job,
-        steps: u16,
+        trained: &Trained,
         now: Time,
     ) -> (u16, f64) {
         let since_s = now.since(self.cut_at.replace(now).unwrap_or(now)).as_secs_f64();
-        if !agreed.manifest.has_scripts() {
+        let steps = trained.steps;
+        // A script that has ended claims nothing.
+        if !agreed.manifest.has_scripts() || (steps == 0 && trained.record.is_none()) {
             return (steps, since_s);
         }
-        self.unclaimed = self.unclaimed.saturating_add(steps);
+        self.uncounted += u64::from(steps);
+        self.claimed = self.uncounted.min(job.plan.claim_max(&agreed.sparse.fit).into()) as u16;
         let timing = job.plan.timing;
         let round_s =
             f64::from(job.plan.duration(agreed.sparse, timing)) * f64::from(timing.step_s);
@@ -62,19 +67,19 @@ impl Overlap {
             true => STANDSTILL_S.max(STANDSTILL_ROUNDS * round_s),
             false => FIRST_STANDSTILL_S,
         };
-        let most = Job { ahead: u16::MAX - self.unclaimed, ..job.clone() }.steps_ahead(steps);
+        let most = Job { ahead: u16::MAX, ..job.clone() }.steps_ahead(steps);
         self.standstill = (most > 0).then_some((now + Time::from_secs_f64(wait_s), most));
-        (self.unclaimed, since_s)
+        (self.claimed, since_s)
     }
 
     /// Notes that the run has counted the last claim.
     pub(super) fn settle(&mut self) {
-        self.unclaimed = 0;
+        self.uncounted -= u64::from(std::mem::take(&mut self.claimed));
     }
 
     /// Notes that the member has its next job.
     pub(super) fn go_on(&mut self) {
-        self.standstill = None;
+        (self.standstill, self.claimed) = (None, 0);
     }
 
     /// When the run stands still, unless the member gets its next job.

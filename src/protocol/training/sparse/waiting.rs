@@ -241,7 +241,8 @@ impl Waiting {
             };
             let agree = |a, b| finding(a).or(finding(b)).is_none() && !is_disputed([a, b]);
             (is_for_members && duty.members.is_empty())
-                || (attendance.is_ending() && expected.clone().all(|origin| is_here(&origin)))
+                || (agreed.is_ending(&attendance, &duty)
+                    && expected.clone().all(|origin| is_here(&origin)))
                 || duty.references(has_sent, agree).is_some()
         };
         Some(Arrivals {

@@ -323,7 +323,7 @@ impl Worker {
             self.time_steps(&trained, steps_s);
             let until = now.max(self.paced_until + paced);
             let since_cut_s;
-            (trained.steps, since_cut_s) = self.overlap.cut(agreed, &job, trained.steps, until);
+            (trained.steps, since_cut_s) = self.overlap.cut(agreed, &job, &trained, until);
             (until, (since_cut_s - steps_s).max(0.0))
         } else {
             let until = now.max(since + paced);

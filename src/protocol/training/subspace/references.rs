@@ -79,7 +79,7 @@ pub(super) fn attendance(
         let is_here = origin.index() < records.settings.roster_len && records.has_sent(origin);
         is_here.then(|| has_measured(origin))
     };
-    let mut attendance = records.state.attendance_now(manifest, trains, |_| false);
+    let mut attendance = records.state.attendance_now(manifest, trains, |_, _| false);
     // Only rounds with trust have compared all who have sent.
     let judged = || updates.iter().enumerate().filter(|(_, (_, own))| !own.trust.is_empty());
     for (origin, standing) in (0..).map(Origin).zip(&mut attendance.members) {
