@@ -24,7 +24,7 @@ const PIECE: usize = 1 << 15;
 /// A member is behind if it has taken less than this part of the run's steps.
 const BEHIND: f64 = 0.9;
 
-/// A merge rounds the weights of a piece by less than this part of the largest one. That is no step.
+/// A merge rounds some weights of a piece, by less than this part of the largest one. That is no step.
 const ROUNDING: f32 = 4.0 * f32::EPSILON;
 
 /// Whether a member has taken far fewer steps than the run: `taken` in all, of which `steps` were in this job. Its learning rate may be
@@ -269,6 +269,7 @@ impl OwnLoop {
         let decay = if from == Start::Subtracted { 1.0 } else { self.member.fit.residual_decay };
         let len = PIECE.min(agreed.layout().dim());
         let (mut values, mut start, mut has_moved) = (vec![0.0; len], vec![0.0; len], false);
+        let mut unmoved = 0;
         for piece in pieces(agreed.layout(), self.values(agreed, slice)) {
             let (tensor, range) = (piece.1, piece.2.clone());
             let values = &mut values[..range.len()];
@@ -285,6 +286,11 @@ impl OwnLoop {
                     rounding = if has_moved { 0.0 } else { ROUNDING * largest(start) };
                 }
                 has_moved = has_moved || largest(values) > rounding;
+                unmoved += if has_moved {
+                    0
+                } else {
+                    values.iter().filter(|value| **value == 0.0).count()
+                };
                 exceeded(self.member.accumulate(range.start, decay as f32, values), keys, tensor)
             };
             if !is_finite || exceeded.is_some() {
@@ -292,7 +298,8 @@ impl OwnLoop {
                 return Ok(Err(Unfit { tensor: tensor.name.clone(), limit }));
             }
         }
-        Ok(Ok(has_moved))
+        // The last steps of a schedule can be as short as the rounding, but they move most weights.
+        Ok(Ok(has_moved || 2 * unmoved < self.member.range(slice).len()))
     }
 
     /// The values of a fragment in the file, with its buffers.

@@ -280,25 +280,17 @@ impl Judging<'_> {
         let gained = |origin: &Origin| f64::from(steps(*origin)) - f64::from(lag(*origin));
         let mut most =
             if overlaps { agreed.sparse.steps - agreed.steps_done() } else { whole.into() };
-        let (mut leaders, mut faulty) = (references.origins.clone(), references.faulty);
+        let leaders = self.leaders(references);
         if self.duty.faulty() == 0 {
-            leaders =
-                self.asked().filter(|origin| self.standing(*origin).ongoing().is_none()).collect();
             // The lead of a friend that was left out has not reached the model.
             most = leaders
                 .iter()
                 .map(|origin| steps(*origin).into())
                 .max()
                 .map_or(most, |own| most.min(own));
-        } else if overlaps && !references.is_thin {
-            let members = self.duty.members.iter().copied();
-            let finished =
-                Vec::from_iter(members.filter(|origin| self.standing(*origin).has_finished));
-            faulty = self.duty.faulty().min(faulty + finished.len());
-            leaders.extend(finished);
         }
         let counted = match (has_scripts || overlaps) && !leaders.is_empty() {
-            true => nth_largest(leaders.iter().map(gained), faulty) as u16,
+            true => nth_largest(leaders.iter().map(gained), references.faulty) as u16,
             false => whole,
         };
         let counted = most.min(counted.into());
@@ -312,6 +304,24 @@ impl Judging<'_> {
         }
         let (plan, done) = (&mut self.outcome.plan, agreed.steps_done() + counted);
         plan.first_step = done.saturating_sub(whole.into());
+    }
+
+    /// The members whose steps move the run on. A script that has ended during a standstill still sends its residual, and reports no time
+    /// for a step. The run must not end with that, while others are in the middle of their schedules.
+    fn leaders(&self, references: &References) -> Vec<Origin> {
+        let all = match self.duty.faulty() {
+            0 => self.asked().filter(|origin| self.standing(*origin).ongoing().is_none()).collect(),
+            _ => references.origins.clone(),
+        };
+        let trains = |origin: &Origin| {
+            self.round.commitment(*origin).is_some_and(|own| own.timing.step_s > 0.0)
+        };
+        let training = Vec::from_iter(all.iter().copied().filter(trains));
+        if self.round.agreed.sparse.overlap && training.len() > references.faulty {
+            training
+        } else {
+            all
+        }
     }
 
     /// Follows the direction of one of two or three members. It must fit the first member, or one of two others.

@@ -24,6 +24,10 @@ pub(super) struct Overlap {
     /// A script's steps that have not counted yet, and how many of them its last commitment claims.
     uncounted: u64,
     claimed: u16,
+    /// Whether its last cut had no new steps, because it has none left.
+    pub(super) only_sends: bool,
+    /// Whether a round has been void since. Then it stops sending.
+    is_done: bool,
     /// When the run stands still, and how many steps the script may then take after its last cut.
     standstill: Option<(Time, u16)>,
     /// When the last cut was reported.
@@ -35,7 +39,7 @@ impl Overlap {
     pub(super) fn steps_left(&self, agreed: Agreed<'_>, me: Origin) -> Option<u64> {
         let left = agreed.sparse.steps - agreed.steps_done();
         let left = left.saturating_add_signed(agreed.habit(me).lag.into());
-        (left > 0).then(|| left.saturating_sub(self.uncounted))
+        (left > 0 && !self.is_done).then(|| left.saturating_sub(self.uncounted))
     }
 
     /// The steps that a member may take while its record travels, if it has at least `steps` in a round.
@@ -58,7 +62,7 @@ impl Overlap {
         if !agreed.manifest.has_scripts() || (steps == 0 && trained.record.is_none()) {
             return (steps, since_s);
         }
-        self.uncounted += u64::from(steps);
+        (self.uncounted, self.only_sends) = (self.uncounted + u64::from(steps), steps == 0);
         self.claimed = self.uncounted.min(job.plan.claim_max(&agreed.sparse.fit).into()) as u16;
         let timing = job.plan.timing;
         let round_s =
@@ -72,9 +76,10 @@ impl Overlap {
         (self.claimed, since_s)
     }
 
-    /// Notes that the run has counted the last claim.
-    pub(super) fn settle(&mut self) {
-        self.uncounted -= u64::from(std::mem::take(&mut self.claimed));
+    /// Notes that the last claim is in a certified round, and whether that has counted.
+    pub(super) fn settle(&mut self, has_counted: bool) {
+        self.uncounted -= u64::from(std::mem::take(&mut self.claimed)) * u64::from(has_counted);
+        self.is_done |= self.only_sends && !has_counted;
     }
 
     /// Notes that the member has its next job.

@@ -370,7 +370,8 @@ impl Worker {
             [latency_s, times.byte_s].map(|time| (time as f32).max(1e-12))
         });
         let timing = Timing {
-            step_s: self.step_s.filter(|_| steps > 0).unwrap_or(0.0) as f32,
+            step_s: self.step_s.filter(|_| steps > 0 && !self.overlap.only_sends).unwrap_or(0.0)
+                as f32,
             latency_s,
             byte_s,
         };
@@ -434,8 +435,8 @@ impl Worker {
             } else {
                 1.0 - AFTER_MISS * (1.0 - self.spared)
             };
-            if is_on_time && state.last_plan().is_some_and(|plan| plan.steps > 0) {
-                self.overlap.settle();
+            if is_on_time {
+                self.overlap.settle(state.last_plan().is_some_and(|plan| plan.steps > 0));
             }
             let counted = state.last().map_or(&[][..], |last| &last.sparse().counted);
             let finding = me.and_then(|origin| state.standing(origin).ongoing());
