@@ -1,6 +1,6 @@
 //! Blobs of old heights, which the caller reads from its disk for neighbors that are behind.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use super::BLOBS_MAX;
 use crate::base::id::NodeId;
@@ -13,8 +13,8 @@ const BYTES_MAX: usize = 64 << 20;
 pub(super) struct Lending {
     /// From the first read to the last.
     blobs: VecDeque<Blob>,
-    /// The blobs that are being read, and the neighbors that wait for them.
-    loading: BTreeMap<BlobId, BTreeSet<NodeId>>,
+    /// The blobs that are being read, and the neighbors that wait for them, each with the pieces that it has asked for.
+    loading: BTreeMap<BlobId, BTreeMap<NodeId, Vec<u32>>>,
 }
 
 impl Lending {
@@ -22,20 +22,23 @@ impl Lending {
         self.blobs.iter().find(|blob| blob.id() == *id)
     }
 
-    /// Notes that a neighbor waits for a blob. Returns whether the caller is to read it.
-    pub(super) fn load(&mut self, id: BlobId, peer: NodeId) -> bool {
+    /// Notes that a neighbor waits for a blob, and for these of its pieces. Returns whether the caller is to read it.
+    pub(super) fn load(&mut self, id: BlobId, peer: NodeId, pieces: Vec<u32>) -> bool {
         let is_new = !self.loading.contains_key(&id);
         if is_new && self.loading.len() >= BLOBS_MAX {
             return false;
         }
-        self.loading.entry(id).or_default().insert(peer);
+        let wanted = self.loading.entry(id).or_default().entry(peer).or_default();
+        if !pieces.is_empty() {
+            *wanted = pieces;
+        }
         is_new
     }
 
     /// Takes a blob that was read, or the news that the disk does not have it. Returns the neighbors that can get it now.
-    pub(super) fn loaded(&mut self, id: BlobId, blob: Option<Blob>) -> BTreeSet<NodeId> {
+    pub(super) fn loaded(&mut self, id: BlobId, blob: Option<Blob>) -> BTreeMap<NodeId, Vec<u32>> {
         let Some((peers, blob)) = self.loading.remove(&id).zip(blob) else {
-            return BTreeSet::new();
+            return BTreeMap::new();
         };
         self.blobs.push_back(blob);
         let count = (BYTES_MAX / (id.len as usize).max(1)).clamp(BLOBS_MAX / 2, 4 * BLOBS_MAX);

@@ -118,11 +118,7 @@ impl Blobs {
                     have.push((*id, Vec::new()))
                 }
                 Some(download) => have.extend(download.bitmap().map(|pieces| (*id, pieces))),
-                None if id.height < deciding.certified() && self.lending.load(*id, to) => {
-                    self.stats.loaded += u64::from(id.len);
-                    out.push(Output::Load(*id));
-                }
-                None => {}
+                None => self.load(deciding, *id, to, Vec::new(), out),
             }
         }
         if !have.is_empty() {
@@ -130,6 +126,22 @@ impl Blobs {
         }
     }
 
+    /// Has an old blob read from the disk, for a neighbor that waits for these of its pieces.
+    fn load(
+        &mut self,
+        deciding: &Deciding,
+        id: BlobId,
+        to: NodeId,
+        pieces: Vec<u32>,
+        out: &mut Vec<Output>,
+    ) {
+        if id.height < deciding.certified() && self.lending.load(id, to, pieces) {
+            self.stats.loaded += u64::from(id.len);
+            out.push(Output::Load(id));
+        }
+    }
+
+    /// Sends the pieces that a neighbor asks for. One that is behind may ask long after their announcement, when they are only on the disk.
     fn serve(
         &mut self,
         deciding: &Deciding,
@@ -137,25 +149,31 @@ impl Blobs {
         wanted: Vec<(BlobId, Vec<u32>)>,
         out: &mut Vec<Output>,
     ) {
-        let (mut room, mut missing) = (WINDOW_MAX, Vec::new());
-        for (id, indices) in wanted.into_iter().take(BLOBS_MAX) {
-            let whole = deciding.blobs.get(&id).or_else(|| self.lending.get(&id)).cloned();
-            if whole.is_none() && !self.downloads.contains_key(&id) {
-                missing.push(id);
-            }
-            for index in indices.into_iter().take(room / id.piece_len()) {
-                let partial = || self.downloads.get(&id)?.pieces.piece(index);
-                let Some(piece) = whole.as_ref().map_or_else(partial, |blob| blob.piece(index))
-                else {
+        let mut room = WINDOW_MAX;
+        for (id, mut indices) in wanted.into_iter().take(BLOBS_MAX) {
+            indices.truncate(room / id.piece_len());
+            room -= indices.len() * id.piece_len();
+            let whole = deciding.blobs.get(&id).or_else(|| self.lending.get(&id));
+            let pieces = match (whole, self.downloads.get(&id)) {
+                (Some(blob), _) => {
+                    Vec::from_iter(indices.iter().filter_map(|index| blob.piece(*index)))
+                }
+                (None, Some(partial)) => {
+                    indices.iter().filter_map(|index| partial.pieces.piece(*index)).collect()
+                }
+                (None, None) => {
+                    self.load(deciding, id, to, indices, out);
                     continue;
-                };
-                room -= id.piece_len();
-                let bytes = Frame::Transfer(Transfer::Piece(piece)).encode();
-                self.stats.bytes_sent += bytes.len() as u64;
-                out.push(Output::SendPiece { to, bytes });
-            }
+                }
+            };
+            pieces.into_iter().for_each(|piece| self.send_piece(to, piece, out));
         }
-        self.answer(deciding, to, &missing, out);
+    }
+
+    fn send_piece(&mut self, to: NodeId, piece: Piece, out: &mut Vec<Output>) {
+        let bytes = Frame::Transfer(Transfer::Piece(piece)).encode();
+        self.stats.bytes_sent += bytes.len() as u64;
+        out.push(Output::SendPiece { to, bytes });
     }
 
     fn on_piece(&mut self, from: NodeId, piece: Piece, now: Time) -> Result<Option<Blob>, Offence> {
@@ -188,8 +206,11 @@ impl Blobs {
 
     /// Takes what the caller has read from its disk, and tells the neighbors that wait for it.
     pub(super) fn on_loaded(&mut self, id: BlobId, blob: Option<Blob>, out: &mut Vec<Output>) {
-        for to in self.lending.loaded(id, blob) {
+        for (to, indices) in self.lending.loaded(id, blob.clone()) {
             self.send(to, Transfer::Have(vec![(id, Vec::new())]), out);
+            for piece in indices.into_iter().filter_map(|index| blob.as_ref()?.piece(index)) {
+                self.send_piece(to, piece, out);
+            }
         }
     }
 

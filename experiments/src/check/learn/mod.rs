@@ -238,6 +238,18 @@ mod tests {
     }
 
     #[test]
+    fn a_member_that_wakes_up_gets_old_records_without_delay() {
+        // It hears of the records while they are new, and asks when they have left the others' memory.
+        let seconds = evening("--members 4 --slow-friends 2 --presence sleep", 1).seconds;
+        assert!(seconds < 40.0, "{seconds}");
+    }
+
+    #[test]
+    fn a_friend_that_trains_to_its_end_while_the_voter_sleeps_costs_nothing() {
+        assert!(below("--scripts --members 2 --slow-friends 2 --presence sleep", 5) < 1.0);
+    }
+
+    #[test]
     fn honesty_in_other_fragments_earns_a_liar_no_trust() {
         let believed = evening("--members 4 --defect one-fragment --presence even", 8).believed;
         assert!(believed > 0.0 && believed < 0.2, "{believed}");
