@@ -397,7 +397,7 @@ fn network(
             Sparse::new(trainer.tensors.clone(), steps, false).fixed(Some(local_steps), group);
         manifest.with_sparse(Sparse {
             local_steps_max: local_steps * [1, 4][rng.index(2) as usize],
-            overlap: seed % 4 != 0,
+            overlap: !seed.is_multiple_of(4),
             ..sparse
         })
     };
