@@ -53,7 +53,7 @@ enum LabCommand {
     },
     /// Train on random tables in random networks, with the defaults, and compare with training in one place. Exits with 1 if
     /// a run ends more than 5 points below that, or more than one in twenty ends more than 2 below.
-    Learn(learn::LearnArgs),
+    Learn(Box<learn::LearnArgs>),
     /// Go through all schedules of a small decision, each state once. Exits with 1 if two honest voters decide
     /// differently.
     Explore {
