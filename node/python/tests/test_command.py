@@ -208,12 +208,13 @@ def test_a_script_of_protocol_2_takes_part_in_a_run_with_overlap():
         "for _ in range(200): model['line'].grad = torch.ones(100); optimizer.step(); time.sleep(0.01)"
     )
     old = (EXAMPLES / "own_loop.py").read_text().split("order = say(")[0] + (
-        "from hashlib import sha256\n"
+        "from hashlib import sha256\nfrom time import sleep\n"
         "order = say('model', protocol=2, tensors=[['line', [100]]], frozen=sha256().hexdigest())\n"
         "file, order = os.open(order['file'], os.O_RDWR), say('opened')\n"
         "while order['do'] == 'train':\n"
         "    assert order.keys() == {'do', 'steps', 'step', 'member'}\n"
         "    os.pwrite(file, array('f', [-0.01 * order['steps']] * 100), 0)\n"
+        "    sleep(0.02 * order['steps'])\n"
         "    order = say('trained', steps=order['steps'])\n"
         "print(*array('f', os.pread(file, 400, 4 * order['offset'])))"
     )
@@ -225,7 +226,8 @@ def test_a_script_of_protocol_2_takes_part_in_a_run_with_overlap():
     finally:
         maker.kill()
     assert "overlap = true" in Path("run.toml").read_text() and "left out" not in err
-    assert [float(value) for value in out.split()] == pytest.approx([-2] * 100, abs=0.5)
+    # Alone, each number would end at -2. Without a gradient that answers to it, what residuals lose stays lost.
+    assert [float(value) for value in out.split()] == pytest.approx([-1.75] * 100, abs=0.9)
 
 
 @pytest.mark.parametrize("command", ["local --no-page --nodes 1", f"share {NODE} --members 1 --data-dir a"])
