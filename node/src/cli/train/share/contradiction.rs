@@ -160,7 +160,11 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
                 .and_then(|sparse| sparse.group)
                 .map_or("none".into(), |group| group.to_string()),
         ),
-        differs("no-overlap", args.no_overlap.then_some(true), !run.has_overlap()),
+        differs(
+            "no-overlap",
+            (args.no_overlap && run.has_overlap()).then_some("given"),
+            "overlap = true",
+        ),
         differs("batch", args.batch, run.batch),
         differs("slots-per-round", args.slots_per_round, run.subspace.slots_per_round),
         differs("redundancy", args.redundancy, run.subspace.redundancy),
