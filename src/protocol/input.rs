@@ -60,6 +60,8 @@ pub enum Input {
     Distance(Distance),
     /// The loss on the validation rows. `None` if this node has none of them.
     Validated(Option<f64>),
+    /// The node's script goes on after the end of a loop, or exits.
+    Progress(crate::sparse::progress::Progress),
     /// A neighbor's answer to a request; `None` when none came.
     Response {
         /// The neighbor.

@@ -42,7 +42,7 @@ pub use neighbors::Neighbors;
 pub use output::{EdgeCount, Entry, Event, Offence, Output, Stats};
 pub use rules::Rules;
 pub use run_state::{RunState, SNAPSHOT_LEN_MAX, Snapshot};
-pub use training::{Commitment, Training};
+pub use training::{Commitment, Pause, Training};
 
 use std::collections::VecDeque;
 
@@ -161,6 +161,7 @@ impl Protocol {
             | Input::Compared(_)
             | Input::Distance(_)
             | Input::Validated(_)
+            | Input::Progress(_)
             | Input::StopMeasuring => self.tell(Notice::Input(input), now, out),
             Input::Response { from, response } => self.on_response(from, response, now, out),
             Input::SyncFailed { from } => {

@@ -68,6 +68,8 @@ pub enum Output {
     Train(Job),
     /// The run stands still. The script is to take up to this number of steps after its last cut, instead of those of its job.
     TrainOn(u16),
+    /// The run pauses, because the scripts have ended their loops. The model has all changes before this output.
+    Pause(super::Pause),
     /// Compute the Gram matrix of a decided round, and answer with [`Input::Compared`](super::Input::Compared). It needs no model,
     /// and should not wait for the trainer.
     Compare(Box<Comparison>),

@@ -124,9 +124,13 @@ impl Weighing<'_> {
             };
             Judged { weight, trust: trust[index], finding: findings[index] }
         };
+        // No liar can make an honest record look long or empty. So such a one is among the tolerated faults, and fewer remain.
+        let is_gross =
+            |index: &usize| matches!(findings[*index], Some(Finding::Long | Finding::Empty));
+        let sound = kept + self.references().filter(is_gross).count();
         let gain = match self.faulty {
             0 => 1.0,
-            _ => (kept as f32 / (2 * self.faulty_references + 1) as f32).min(1.0),
+            _ => (sound as f32 / (2 * self.faulty_references + 1) as f32).min(1.0),
         };
         Bounded { records: all().map(judged).collect(), steps: usual.steps as u16, gain }
     }

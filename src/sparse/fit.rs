@@ -85,6 +85,8 @@ fit! {
     trust_rate: f64 = 0.3, 0.001..=1.0;
     /// A member is left out if its trust is lower than the median by this part of the median.
     trust_margin: f64 = 0.5, 0.0..=10.0;
+    /// With 1, a member has a trust for each fragment. With 0, it has one for all.
+    fragment_trust: u8 = 1, 0.0..=1.0;
     /// A record with less than this part of the median norm stands for less than a whole member. So it does not dilute the others.
     whole_norm: f64 = 0.5, 0.001..=1.0;
     /// For this number of heights, MoNNA still counts on a member whose records are missing. So late records do not switch it off.

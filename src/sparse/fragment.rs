@@ -2,6 +2,8 @@
 //!
 //! The parameters, in the order of their tensors, are cut into [`SLICES`] equal *slices*. A fragment is a run of slices. What a run
 //! remembers about a part of the model belongs to its slices, so the plan can change the number of fragments at any time.
+//!
+//! A script's model can begin with *frozen* parameters, which are in no slice until a script unfreezes them.
 
 use std::ops::Range;
 
@@ -15,6 +17,8 @@ pub const SLICES: u8 = 8;
 pub struct Fragment {
     first: u8,
     end: u8,
+    /// The number of parameters before the first slice.
+    pub frozen: u32,
 }
 
 impl Default for Fragment {
@@ -25,14 +29,24 @@ impl Default for Fragment {
 
 impl Fragment {
     /// All of the model.
-    pub const WHOLE: Fragment = Fragment { first: 0, end: SLICES };
+    pub const WHOLE: Fragment = Fragment { first: 0, end: SLICES, frozen: 0 };
+
+    /// The same slices of a model with this number of frozen parameters.
+    pub fn without(self, frozen: u32) -> Fragment {
+        Fragment { frozen, ..self }
+    }
+
+    /// All parameters that are not frozen.
+    pub fn whole(self) -> Fragment {
+        Fragment::WHOLE.without(self.frozen)
+    }
 
     /// The next fragment, of `count`, which is a power of two. Fragments follow each other from the output layer to the input. Their
     /// number changes only between two passes over the model.
     pub fn next(self, count: u8) -> Fragment {
         match self.first {
-            0 => Fragment { first: SLICES - SLICES / count, end: SLICES },
-            end => Fragment { first: end.saturating_sub(self.end - self.first), end },
+            0 => Fragment { first: SLICES - SLICES / count, end: SLICES, ..self },
+            end => Fragment { first: end.saturating_sub(self.end - self.first), end, ..self },
         }
     }
 
@@ -48,7 +62,7 @@ impl Fragment {
 
     /// Each of its slices alone.
     pub fn split(self) -> impl Iterator<Item = Fragment> {
-        (self.first..self.end).map(|first| Fragment { first, end: first + 1 })
+        (self.first..self.end).map(move |first| Fragment { first, end: first + 1, ..self })
     }
 
     /// Whether it has the model's last parameters, and the buffers.
@@ -58,7 +72,9 @@ impl Fragment {
 
     /// Its part of this number of parameters.
     pub fn range(self, parameters: usize) -> Range<usize> {
-        let at = |slice: u8| (parameters as u64 * u64::from(slice) / u64::from(SLICES)) as usize;
+        let frozen = u64::from(self.frozen).min(parameters as u64);
+        let trained = parameters as u64 - frozen;
+        let at = |slice: u8| (frozen + trained * u64::from(slice) / u64::from(SLICES)) as usize;
         at(self.first)..at(self.end)
     }
 

@@ -3,6 +3,7 @@
 use super::fragment::Fragment;
 use super::monna::Ratings;
 use super::plan::Plan;
+use super::progress::Progress;
 use crate::base::id::{NodeId, Round};
 use crate::consensus::blob::Blob;
 
@@ -39,6 +40,11 @@ pub struct Job {
     pub member: u16,
     /// Whether no other member is expected to send.
     pub is_alone: bool,
+    /// The factor of the record, if the member's script is short ([`Outlook::weight`](super::progress::Outlook::weight)). Then the record
+    /// stands for all steps of the plan.
+    pub weight: Option<f32>,
+    /// Whether the run is about to pause, because the scripts end their loops.
+    pub is_pause_near: bool,
 }
 
 impl Job {
@@ -87,4 +93,6 @@ pub struct LoopReport {
     pub copying_s: f64,
     /// A hash of a minibatch, by which members notice that they train on the same ones. Zero if it is not known.
     pub minibatch: u32,
+    /// How far the loop is, if it says so.
+    pub progress: Option<Progress>,
 }

@@ -36,6 +36,8 @@ struct ClosedRound {
     /// The parameters of its fragment.
     range: Range<usize>,
     record: Option<Blob>,
+    /// The factor by which the record exceeds the residual.
+    weight: f32,
 }
 
 /// A round that has begun, and has not ended.
@@ -83,8 +85,8 @@ impl Member {
         let ratings = closed.as_ref().map(|last| self.rate(last, job)).unwrap_or_default();
         self.residual.resize(self.range(Fragment::WHOLE).end, 0.0);
         match (job.last, closed) {
-            (Fate::Counted, Some(ClosedRound { codec, range, record: Some(record) })) => {
-                codec.add_to(record.bytes(), -1.0, &mut self.residual[range])
+            (Fate::Counted, Some(ClosedRound { codec, range, record: Some(record), weight })) => {
+                codec.add_to(record.bytes(), -1.0 / weight, &mut self.residual[range])
             }
             (Fate::Refused, Some(last)) => self.residual[last.range].fill(0.0),
             (Fate::Void, _) => self.forget(Fragment::WHOLE),
@@ -113,16 +115,19 @@ impl Member {
         let job = &open.job;
         let (codec, range) = (self.codec(job), self.range(job.plan.fragment));
         let residual = &mut self.residual[range.clone()];
+        let weight = job.weight.unwrap_or(1.0);
+        scale(residual, weight);
         let mut record = job.sends.then(|| encode(&codec, job, residual, &buffers)).flatten();
         if let Some((long, norm_max)) = record.as_ref().zip(norm_max) {
             let factor = norm_max / codec.gram(&[long.bytes()])[0][0].sqrt();
             if factor < 1.0 {
-                residual.iter_mut().for_each(|value| *value *= factor as f32);
+                scale(residual, factor as f32);
                 buffers::shorten(&mut buffers, factor);
                 record = encode(&codec, job, residual, &buffers);
             }
         }
-        self.closed = Some(ClosedRound { codec, range, record: record.clone() });
+        scale(residual, 1.0 / weight);
+        self.closed = Some(ClosedRound { codec, range, record: record.clone(), weight });
         Trained { steps, record, ..open.skipped() }
     }
 
@@ -160,6 +165,12 @@ fn encode(codec: &Codec, job: &Job, residual: &mut [f32], buffers: &[u8]) -> Opt
     Some(Blob::new(job.round.0, bytes))
 }
 
+fn scale(residual: &mut [f32], factor: f32) {
+    if factor != 1.0 {
+        residual.iter_mut().for_each(|value| *value *= factor);
+    }
+}
+
 #[multiversion(targets("x86_64+avx2+bmi2", "aarch64+neon"))]
 fn accumulate(residual: &mut [f32], decay: f32, values: &[f32]) {
     residual.iter_mut().zip(values).for_each(|(sum, value)| *sum = decay * *sum + value);
@@ -190,6 +201,8 @@ pub(super) mod tests {
             usual_norm: Some(0.1),
             member: 0,
             is_alone: false,
+            is_pause_near: false,
+            weight: None,
         };
         (Member::new(sparse, DRAWS), job)
     }

@@ -31,5 +31,6 @@ pub mod monna;
 pub mod outcome;
 pub mod own_loop;
 pub mod plan;
+pub mod progress;
 pub mod settings;
 pub mod update;

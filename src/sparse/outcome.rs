@@ -5,6 +5,7 @@ use bincode::{Decode, Encode};
 use super::direction::Direction;
 use super::fragment::{Fragment, SLICES};
 use super::plan::Plan;
+use super::progress::{Outlook, Progress, Stage};
 use super::settings::Sparse;
 use super::update::{SENDERS_MAX, Update, WHOLE_SHARE, Weight};
 use crate::base::id::{Origin, Round, RunId};
@@ -42,6 +43,10 @@ pub struct SparseOutcome {
     pub references: u8,
     /// In a run with references: what is remembered of the members' records, by origin.
     pub habits: Vec<Habit>,
+    /// What the scripts' statements say about the rest of the run.
+    pub outlook: Option<Outlook>,
+    /// Whether members train in the next round.
+    pub stage: Stage,
 }
 
 /// What a run remembers of a member's records.
@@ -53,6 +58,8 @@ pub struct Habit {
     pub direction: Direction,
     /// The last cosine with the others' in the bias of the output layer. Only the last fragment has that.
     pub bias_cosine: f32,
+    /// The last statement of its script.
+    pub progress: Option<Progress>,
     /// What is known of each slice. So a liar cannot earn trust on one fragment, and spend it on another.
     slices: [SliceHabit; SLICES as usize],
 }
@@ -79,17 +86,27 @@ impl Habit {
         }
     }
 
+    /// Forgets the norms, because the slices have become others.
+    pub fn forget_norms(&mut self) {
+        self.slices.iter_mut().for_each(|own| own.peak = 0.0);
+    }
+
     /// Notes the others' rating of a record.
     pub fn rate(&mut self, fragment: Fragment, rating: f32) {
         self.slices[fragment.slices()].iter_mut().for_each(|own| own.rating = Some(rating));
     }
 
-    /// Notes the trust after a record, and its norm unless that was too long.
-    pub fn note(&mut self, fragment: Fragment, trust: Option<f32>, norm: Option<f32>) {
-        let peak = norm.unwrap_or(0.0) / (fragment.slices().len() as f32).sqrt();
+    /// Notes the trust after a record.
+    pub fn note_trust(&mut self, fragment: Fragment, trust: Option<f32>) {
         for own in &mut self.slices[fragment.slices()] {
-            *own = SliceHabit { peak: own.peak.max(peak), trust, rating: None };
+            (own.trust, own.rating) = (trust, None);
         }
+    }
+
+    /// Notes the norm of a record that was not too long.
+    pub fn note_norm(&mut self, fragment: Fragment, norm: f32) {
+        let peak = norm / (fragment.slices().len() as f32).sqrt();
+        self.slices[fragment.slices()].iter_mut().for_each(|own| own.peak = own.peak.max(peak));
     }
 }
 

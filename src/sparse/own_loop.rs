@@ -106,6 +106,8 @@ pub struct OwnLoop {
     starts: [Start; SLICES as usize],
     /// The fragment that the next round merges. `None` if it replaces all weights.
     cut: Option<Fragment>,
+    /// The number of frozen parameters to which `starts` belong. `None` before the first round.
+    frozen: Option<u32>,
 }
 
 /// Each piece of each tensor within a range: the tensor with its index, and the piece's range in the model.
@@ -141,7 +143,13 @@ impl OwnLoop {
     /// A member whose loop has not trained yet. One that `writes_moves` gets all weights in each round, and answers with how far they
     /// have moved.
     pub fn new(member: Member, writes_moves: bool) -> OwnLoop {
-        OwnLoop { member, writes_moves, starts: [Start::File; SLICES as usize], cut: None }
+        OwnLoop {
+            member,
+            writes_moves,
+            starts: [Start::File; SLICES as usize],
+            cut: None,
+            frozen: None,
+        }
     }
 
     /// Begins a round, and writes what the loop merges. A member that is alone keeps its whole residual in its weights.
@@ -154,12 +162,17 @@ impl OwnLoop {
         job: &Job,
         file: &mut F,
     ) -> Result<(OpenRound, Orders), F::Error> {
-        if self.cut.is_none() && self.starts.contains(&Start::Subtracted) {
-            self.member.forget(Fragment::WHOLE);
+        // The first round also replaces the frozen weights. Later, the loop may change them on its own.
+        let whole = if self.frozen.is_some() { job.plan.fragment.whole() } else { Fragment::WHOLE };
+        self.unfreeze(job.plan.fragment);
+        self.frozen = Some(job.plan.fragment.frozen);
+        if self.cut.is_none() {
+            self.drop_starts();
         }
         let mut open = self.member.open(job);
         let cut = self.cut.take().filter(|_| job.last != Fate::Void);
-        let (merged, adds) = (cut.unwrap_or_default(), cut.is_some());
+        let (merged, adds) =
+            (cut.unwrap_or(if self.writes_moves { Fragment::WHOLE } else { whole }), cut.is_some());
         let part = if job.is_alone { 1.0 } else { self.member.fit.script_own_part as f32 };
         let (mut start, mut own) = (vec![0.0; PIECE], vec![0.0; PIECE]);
         for piece in pieces(agreed.layout(), self.values(agreed, merged)) {
@@ -172,15 +185,42 @@ impl OwnLoop {
         }
         self.starts[merged.slices()].fill(Start::Agreed(part));
         if self.writes_moves {
-            open.job.cut = Fragment::WHOLE;
+            open.job.cut = job.plan.fragment.whole();
         }
         let [merge, cut] = [merged, open.job.cut].map(|fragment| self.values(agreed, fragment));
         Ok((open, Orders { merge, adds, cut }))
     }
 
-    /// Must be called before a fragment of the agreed model changes. If the loop has missed that round, its steps there still count from
+    /// Gives up the steps since the last cuts. The next round replaces all weights.
+    fn drop_starts(&mut self) {
+        if self.starts.contains(&Start::Subtracted) {
+            self.member.forget(Fragment::WHOLE);
+        }
+        (self.starts, self.cut) = ([Start::File; SLICES as usize], None);
+    }
+
+    /// Slices become others if fewer parameters are frozen in this fragment's round. That costs the steps since the last cuts.
+    fn unfreeze(&mut self, fragment: Fragment) {
+        if self.frozen.is_some_and(|frozen| frozen != fragment.frozen) {
+            self.drop_starts();
+        }
+    }
+
+    /// Writes the agreed model for a loop that has ended with a cut of the whole model. If it goes on, it does so from there.
+    ///
+    /// # Errors
+    /// Those of the file.
+    pub fn release<F: WeightFile>(&mut self, agreed: &State, file: &mut F) -> Result<(), F::Error> {
+        self.drop_starts();
+        self.cut = self.frozen.map(|frozen| Fragment::WHOLE.without(frozen));
+        write_agreed(agreed, 0, file)
+    }
+
+    /// Must be called before a fragment of the agreed model changes, or with `None` all of it. If the loop has missed that round, its steps there still count from
     /// the old model.
-    pub fn keep_starts(&mut self, agreed: &State, fragment: Fragment) {
+    pub fn keep_starts(&mut self, agreed: &State, fragment: Option<Fragment>) {
+        let fragment = fragment.unwrap_or(Fragment::WHOLE.without(self.frozen.unwrap_or(0)));
+        self.unfreeze(fragment);
         let (decay, mut start) = (self.member.fit.residual_decay as f32, Vec::new());
         for slice in fragment.split().filter(|_| !self.writes_moves) {
             let Start::Agreed(part) = self.starts[slice.slices().start] else { continue };
@@ -393,11 +433,27 @@ mod tests {
             assert!(matches!(own.close(&agreed, &open, 2, false, &mut file), Ok(Ok(_))));
             weights.iter_mut().for_each(|weight| *weight += step);
             let changed = if step == 0.0 { job.cut } else { Fragment::WHOLE };
-            own.keep_starts(&agreed, changed);
+            own.keep_starts(&agreed, Some(changed));
             agreed.values_mut()[changed.range(1000)].iter_mut().for_each(|value| *value += 12_345);
             job.last = Fate::Unsent;
         }
         own.member.residual
+    }
+
+    #[test]
+    fn frozen_parameters_are_replaced_once_and_sent_only_after_they_thaw() {
+        let ((member, mut job), agreed) = (member(), state(vec![0.0; 1000]));
+        let (mut own, mut merged) = (OwnLoop::new(member, false), Vec::new());
+        for (frozen, is_sent) in [(600, false), (600, false), (0, true)] {
+            job.cut = Fragment::WHOLE.without(frozen);
+            (job.plan.fragment, job.last) = (job.cut, Fate::Unsent);
+            let Ok((open, orders)) = own.open(&agreed, &job, &mut vec![0.0; 1000]);
+            let Ok(trained) = own.close(&agreed, &open, 4, false, &mut vec![0.1; 1000]);
+            let len = trained.unwrap().record.unwrap().bytes().len();
+            assert_eq!((len > 100, own.member.residual[0] != 0.0), (is_sent, is_sent));
+            merged.push(orders.merge.start);
+        }
+        assert_eq!(merged, [0, 600, 0]);
     }
 
     #[test]

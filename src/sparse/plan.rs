@@ -16,6 +16,7 @@ use bincode::{Decode, Encode};
 use super::codec::GROUP_LOG2_MAX;
 use super::fit::Fit;
 use super::fragment::{Fragment, SLICES};
+use super::progress::Outlook;
 use super::settings::{ENDLESS_STEPS, Sparse, TINY_RECORD};
 
 /// How long things take. Zero stands for a time that is not known.
@@ -119,6 +120,8 @@ pub struct Planner<'a> {
     pub has_own_files: bool,
     /// Whether members compute the agreed model's loss in each round. Then no round may be very short.
     pub has_loss_reports: bool,
+    /// What scripts say about their lengths.
+    pub outlook: Option<Outlook>,
 }
 
 /// A plan, and how long it would take to learn with it.
@@ -147,7 +150,7 @@ impl Planner<'_> {
             decay: self.decay(sparse.steps),
             timing: Timing::default(),
             is_too_slow: false,
-            fragment: Fragment::WHOLE,
+            fragment: Fragment::WHOLE.without(sparse.frozen),
             ahead: 0,
         };
         let is_short = sparse.steps <= (2 + WHOLE_ROUNDS) * u64::from(sparse.local_steps);
@@ -170,7 +173,8 @@ impl Planner<'_> {
         }
         let is_worthwhile = |plan: &Plan| {
             let count = plan.fragment.count();
-            let len = self.sparse.parameters() >> plan.group_log2;
+            let len =
+                (self.sparse.parameters() - u64::from(plan.fragment.frozen)) >> plan.group_log2;
             count <= before.fragment.count().max(2) || len >= TINY_RECORD * u64::from(count)
         };
         let groups = self.sparse.group_log2s(senders);
@@ -192,9 +196,14 @@ impl Planner<'_> {
 
     /// A plan for which no times are known.
     fn untimed(&self, plan: Plan) -> Plan {
-        let (steps, count) = (self.sparse.local_steps, plan.fragment.count());
+        let (steps, count) = (self.sparse.local_steps.max(self.steps_min()), plan.fragment.count());
         let ahead = if count > 1 { self.most_steps(&plan) / f64::from(count) } else { 0.0 };
         Plan { steps, ahead: ahead.min(self.most_ahead(&plan)) as u16, ..plan }
+    }
+
+    /// The fewest steps of a round with which each script has one.
+    fn steps_min(&self) -> u16 {
+        self.outlook.map_or(1, |outlook| outlook.round_steps_min.min(self.sparse.local_steps_max))
     }
 
     /// A run of unknown length may end soon. Its members must not take a large part of their steps without hearing of each other.
@@ -206,7 +215,8 @@ impl Planner<'_> {
     /// The number of steps for which the run has time.
     fn run_steps(&self, plan: &Plan) -> f64 {
         let by_time = self.time_limit_s.map(|limit_s| limit_s / f64::from(plan.timing.step_s));
-        by_time.unwrap_or(f64::INFINITY).min(self.sparse.steps as f64)
+        let steps = self.outlook.map_or(self.sparse.steps, |outlook| outlook.length.into());
+        by_time.unwrap_or(f64::INFINITY).min(steps as f64)
     }
 
     /// The largest `H`, with which the run still has enough rounds.
@@ -219,7 +229,8 @@ impl Planner<'_> {
 
     /// How long the exchange of an average fragment takes, in seconds.
     fn exchange_s(&self, plan: &Plan) -> f64 {
-        let len = self.sparse.record_len(plan.group_log2) / usize::from(plan.fragment.count());
+        let whole = self.sparse.fragment_len(plan.fragment.whole(), plan.group_log2);
+        let len = whole / usize::from(plan.fragment.count());
         f64::from(plan.timing.latency_s) + f64::from(plan.timing.byte_s) * len as f64
     }
 
@@ -228,7 +239,7 @@ impl Planner<'_> {
         let (exchange_s, step_s) = (self.exchange_s(&plan), f64::from(plan.timing.step_s));
         let least = f64::from(self.sparse.local_steps);
         let needed = (self.sparse.fit.work_per_wait * exchange_s / step_s).ceil().max(least);
-        let steps = needed.min(self.most_steps(&plan));
+        let steps = needed.min(self.most_steps(&plan)).max(self.steps_min().into());
         let staleness = self.staleness(&plan, needed);
         let is_too_slow = needed > least && self.is_too_stale(&plan, senders, staleness);
         Choice {
@@ -242,7 +253,8 @@ impl Planner<'_> {
         let (fit, count) = (&self.sparse.fit, f64::from(plan.fragment.count()));
         let delay = self.exchange_s(&plan) / f64::from(plan.timing.step_s) + 0.5;
         let least = f64::from(self.sparse.local_steps);
-        let least = if self.has_loss_reports { least } else { (least / count).round().max(1.0) };
+        let least = if self.has_loss_reports { least } else { (least / count).round() };
+        let least = least.max(self.steps_min().into());
         let needed = (delay.round() * if count > 1.0 { 1.0 } else { 2.0 }).max(least);
         let most = (self.most_steps(&plan) / count).floor().max(least);
         let steps = needed.min(most);
@@ -280,11 +292,15 @@ impl Planner<'_> {
     pub fn ending(&self, plan: Plan, rounds: u64, is_flat: bool) -> Plan {
         let end = plan.first_step.saturating_add(rounds.saturating_mul(plan.steps.into()));
         let Decay { from, end } = self.decay(end.min(self.sparse.steps));
+        // The outlook is two rounds older than this plan.
+        let last_steps = (2 + WHOLE_ROUNDS) * u64::from(plan.steps);
+        let is_last = rounds <= WHOLE_ROUNDS
+            || self.outlook.is_some_and(|outlook| u64::from(outlook.left) <= last_steps);
         let from = if is_flat { from.min(plan.decay.from).min(plan.first_step) } else { from };
         Plan {
             steps: end.saturating_sub(plan.first_step).min(plan.steps.into()) as u16,
             decay: Decay { from, end },
-            fragment: if rounds <= WHOLE_ROUNDS { Fragment::WHOLE } else { plan.fragment },
+            fragment: if is_last { plan.fragment.whole() } else { plan.fragment },
             ..plan
         }
     }
@@ -345,6 +361,7 @@ impl Plan {
             && sparse.group_log2s(1).contains(&self.group_log2)
             && self.timing.is_plausible()
             && self.fragment.is_plausible()
+            && self.fragment.frozen <= sparse.frozen
     }
 }
 
@@ -360,6 +377,7 @@ pub(super) mod tests {
             time_limit_s: None,
             has_own_files: false,
             has_loss_reports: false,
+            outlook: None,
         }
     }
 

@@ -61,6 +61,9 @@ pub struct Sparse {
     /// The number of values in all buffers. They travel whole.
     #[serde(default, skip_serializing_if = "is_default")]
     pub buffers: u32,
+    /// The number of parameters, from the first one on, that are not sent until a script unfreezes them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub frozen: u32,
     /// The length of the run, in steps of a member.
     pub steps: u64,
     /// The fewest steps in a round.
@@ -93,6 +96,7 @@ impl Sparse {
         Sparse {
             tensors,
             buffers: 0,
+            frozen: 0,
             steps,
             local_steps,
             local_steps_max: STEPS_PER_ROUND_MAX,

@@ -443,6 +443,7 @@ impl Pair {
                 | Output::SendPiece { .. }
                 | Output::Train(_)
                 | Output::TrainOn(_)
+                | Output::Pause(_)
                 | Output::Compare(_) => {
                     unreachable!("released runs have no blobs")
                 }

@@ -65,6 +65,7 @@ fn a_commitment_is_root_steps_times_report_minibatch_and_ratings() {
         report: Report { loss: 1.5, elapsed_s: 8.0 },
         minibatch: 0x0304_0506,
         ratings: Ratings::new([Some(1.0), None, Some(-0.5)].into_iter()),
+        progress: None,
     };
     let floats = [0.5, 0.25, 2.0, 1.5, 8.0].map(f32::to_le_bytes).concat();
     let bytes = [&[9; 32][..], &[2, 1], &floats, &[6, 5, 4, 3], &[127, 128, 192], &[128; 13]];

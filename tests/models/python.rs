@@ -40,6 +40,12 @@ fn unchanged_scripts_train_behind_the_commands() {
 }
 
 #[test]
+fn the_habits_of_real_scripts_do_no_harm() {
+    pytest("tests/test_length.py", "pytest, torch");
+    pytest("tests/test_habits.py", "pytest, safetensors, torch");
+}
+
+#[test]
 fn loops_train_together() {
     pytest("tests/test_fragments.py", "pytest, torch");
     pytest("tests/test_together.py", "pytest, peft, lightning");

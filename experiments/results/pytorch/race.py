@@ -7,6 +7,7 @@ if a GPU took it. So a few cores serve all members.
 import argparse
 import os
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -85,7 +86,15 @@ def start(member: int, folder: str, *before: str) -> subprocess.Popen[str]:
         source = source.replace(LOOP, f"{LOOP}\n    if step and rumormill.member().is_finished: break")
         source = source.replace("import torch\n", "import rumormill, torch\n")
     Path(folder, f"{member}.py").write_text(source + END)
-    script = [sys.executable, f"{folder}/{member}.py", args.text, f"--steps={args.steps}", f"--seed={args.seed}"]
+    # A GPU would take these steps, so they must not delay the nodes.
+    script = [
+        "nice",
+        sys.executable,
+        f"{folder}/{member}.py",
+        args.text,
+        f"--steps={args.steps}",
+        f"--seed={args.seed}",
+    ]
     variables = os.environ | {"OMP_NUM_THREADS": "1", "GLOO_SOCKET_IFNAME": "eth0"}
     return hosts.start(member, *before, *script, *args.script.split(), env=variables, stdout=subprocess.PIPE)
 
@@ -111,6 +120,7 @@ with tempfile.TemporaryDirectory() as folder, hosts.hosts(members, 100, args.rou
     for host in range(members):
         hosts.limit(host, args.mbit)
     began = int(time.time() / hosts.TICK_S)
+    pings = hosts.start(0, "ping", "-i0.7", hosts.address(1), stdout=subprocess.PIPE) if members > 1 else None
     if args.outage:
         count, *times = map(int, args.outage.split(","))
         for wait_s, verb in (times[0], "add"), (times[1] - times[0], "delete"):
@@ -123,3 +133,7 @@ with tempfile.TemporaryDirectory() as folder, hosts.hosts(members, 100, args.rou
         )
         megabytes = sum(count for tick, count in sent[member].items() if tick >= began) / 1e6
         print(f"member {member}: {said}, {megabytes:.1f} MB sent", flush=True)
+    if pings:
+        pings.send_signal(signal.SIGINT)
+        trips = sorted(map(float, re.findall(r"time=([\d.]+)", pings.communicate()[0])))
+        print(f"other traffic, round trip: median {trips[len(trips) // 2]} ms, 95 % {trips[len(trips) * 19 // 20]} ms")

@@ -245,7 +245,7 @@ impl Trainer for Scripts {
                     .filter(|(record, _)| self.false_records.contains(&record.id().root))
                     .count();
                 let Script { own, agreed, .. } = &mut self.scripts[node];
-                own.keep_starts(agreed, update.fragment);
+                own.keep_starts(agreed, Some(update.fragment));
                 update.apply(agreed, *is_undone, 1);
             }
         }

@@ -80,9 +80,9 @@ def test_weights_that_are_not_finite_stay_where_they_are_and_a_script_may_fail()
     assert float(out) > 0.85 and "IDENTICAL" in err
 
 
-def test_members_are_told_of_the_same_minibatches_and_of_an_early_end_and_their_last_steps_count():
+def test_members_are_told_of_the_same_minibatches_and_their_last_steps_count():
     _, err = local("--local-steps 8 --max-steps 100 --export out", "torch.manual_seed(step)", STEPS="30")
-    assert "trains on the same minibatches" in err and "and not the agreed one" in err
+    assert "trains on the same minibatches" in err and "ended with the run's last model" in err
     assert load_file("out/model.safetensors")["1.num_batches_tracked"] == 30
 
 

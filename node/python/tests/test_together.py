@@ -1,6 +1,8 @@
 """`with rumormill.together(model):` around loops with all that PyTorch offers. A run of one member needs no friend."""
 
 import copy
+import itertools
+import pickle
 import queue
 from concurrent.futures import ThreadPoolExecutor
 
@@ -79,7 +81,7 @@ def test_several_optimizers_make_one_step_and_later_steps_change_nothing():
     assert_is_exported(last)
 
 
-def test_a_step_that_the_scaler_skips_is_none_and_the_last_steps_are_sent():
+def test_a_step_that_the_scaler_skips_counts_and_the_last_steps_are_sent():
     model, scaler = make_model(), torch.amp.GradScaler("cpu")
     optimizer = torch.optim.AdamW(model.parameters(), 0.01)
     with rumormill.together(model, local_steps=500, group=1, **ALONE) as run:
@@ -91,7 +93,7 @@ def test_a_step_that_the_scaler_skips_is_none_and_the_last_steps_are_sent():
             scaler.scale(loss).backward()
             scaler.step(optimizer)
             scaler.update()
-        assert run.step == 100
+        assert run.step == 101
     assert_is_exported(model)
     assert accuracy(model) > 0.8
 
@@ -126,6 +128,45 @@ def test_the_modules_of_a_gan_are_found_without_its_loss_and_its_average():
     assert names == [f"maker.{name}" for name, _ in maker.named_parameters()]
     assert list(weights.trained)[:2] == ["critic.weight", "critic.bias"] and id(scale) in weights.ids
     assert not weights.ids & set(map(id, unshared[0].parameters()))
+
+
+def test_an_average_within_the_model_and_the_constants_of_a_quantized_layer_are_not_sent():
+    class Quantized(nn.Module):
+        def _save_to_state_dict(self, state, prefix, keep_vars):
+            state[prefix + "absmax"] = torch.ones(100)
+
+    model = nn.ModuleDict({"net": make_model(), "average": make_model(), "base": Quantized()})
+    weights = discover(torch.optim.Adam(model["net"].parameters()))
+    assert weights.names and all(name.startswith("net.") for name in weights.names)
+    assert list(weights.fixed) == ["base.absmax"]
+    assert {"average.0.weight", "base.absmax"} < set(weights.of_protocol_20().names)
+
+
+def test_a_look_shows_the_agreed_model_and_costs_no_step():
+    model = make_model()
+    optimizer = torch.optim.SGD(model.parameters(), 0.05)
+    with rumormill.together(model, local_steps=50, **ALONE) as run:
+        first = model[0].weight.clone()
+        for _ in itertools.takewhile(lambda _: run.step < 20, itertools.count()):
+            take_step(model, optimizer)
+        own = model[0].weight.clone()
+        assert not torch.equal(own, first) and torch.equal(model.eval()[0].weight, first)
+        model.zero_grad()
+        optimizer.step()
+        assert torch.equal(model[0].weight, own)
+        assert torch.equal(pickle.loads(pickle.dumps(model))[0].weight, first)
+
+
+@pytest.mark.filterwarnings("error:Dynamo does not know")
+def test_a_compiled_step_counts():
+    model = make_model()
+    optimizer = torch.optim.SGD(model.parameters(), 0.05)
+    optimizer.step = torch.compile(optimizer.step, backend="eager")
+    with rumormill.together(model, **ALONE) as run:
+        for _ in range(20):
+            take_step(model, optimizer)
+    assert run.step == 20
+    assert_is_exported(model)
 
 
 def test_lightning_needs_no_callback():
@@ -189,7 +230,7 @@ def test_a_frozen_tensor_that_changes_is_named(capsys):
         for _ in range(8):
             take_step(model, optimizer)
             model[3].weight.mul_(0.99)
-    assert "3.weight had no requires_grad at the start" in capsys.readouterr().err
+    assert "no optimizer trains 3.weight" in capsys.readouterr().err
 
 
 def test_mistakes_are_named_and_an_exception_passes():

@@ -1,7 +1,7 @@
 //! Runs of training scripts: their manifest, and the check that a member's script has the run's model.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use anyhow::{Context, Result, ensure};
 use rumormill::aggregation::Rule;
@@ -67,12 +67,8 @@ impl RunArgs {
         session: &Arc<Session>,
     ) -> Result<Prepared> {
         let description = &session.description;
-        let mut parameters =
-            session.first_values().context("cannot read the weights of your script")?;
-        let buffers = parameters.split_off(description.tensors().iter().map(TensorSpec::len).sum());
-        let base = State::from_base(description.tensors(), parameters)
-            .and_then(|base| base.widened().with_buffers(description.buffers(), &buffers))
-            .context("the model of your script")?;
+        let base = first_weights(session)?;
+        let buffers = base.layout().buffers().len() as u32;
         let sparse =
             Sparse::new(base.layout().sizes(), self.rounds.unwrap_or(ENDLESS_STEPS), false)
                 .fixed(self.local_steps.and_then(LocalStepsChoice::most), self.group);
@@ -95,15 +91,36 @@ impl RunArgs {
             continues: Some(Continuation::OF_FILE),
             ..Manifest::template()
         };
-        let manifest = manifest.with_sparse(Sparse {
-            buffers: buffers.len() as u32,
-            monna,
-            overlap,
-            ..sparse
-        });
+        let mut manifest = manifest.with_sparse(Sparse { buffers, monna, overlap, ..sparse });
+        let frozen = description.frozen_parameters().min(manifest.frozen_max()) as u32;
+        manifest.sparse.iter_mut().for_each(|sparse| sparse.frozen = frozen);
         manifest.check()?;
         Ok(Prepared::new(manifest, loaded, Shards::Public))
     }
+}
+
+/// The weights with which a script has started.
+fn first_weights(session: &Session) -> Result<State> {
+    let description = &session.description;
+    let mut parameters =
+        session.first_values().context("cannot read the weights of your script")?;
+    let buffers = parameters.split_off(description.tensors().iter().map(TensorSpec::len).sum());
+    State::from_base(description.tensors(), parameters)
+        .and_then(|base| base.widened().with_buffers(description.buffers(), &buffers))
+        .context("the model of your script")
+}
+
+/// A script's first weights, if they are the run's base model. Then it need not be fetched.
+pub(crate) fn own_base(session: &Session, run: &Manifest) -> Option<State> {
+    first_weights(session).ok().filter(|base| hex::encode(base.hash()) == run.base_hash)
+}
+
+/// Says what it means for validation rows if members' seeds differ.
+fn warn_of_seeds() {
+    eprintln!(
+        "note: the scripts begin with different weights, so their seeds differ, and all get the creator's weights. If they split the same \
+         data at random, each validates on rows that another trains on, and looks too good; split with a fixed seed"
+    );
 }
 
 impl Prepared {
@@ -161,6 +178,11 @@ fn check(session: &Session, run: &Manifest, base: &State) -> Result<()> {
         frozen_hash(session) == run.data_hash,
         "your script's frozen parameters or large buffers are not those of the run: same pretrained weights and precision? same seed for random ones?"
     );
+    let len = base.layout().buffers().start;
+    if first_weights(session).is_ok_and(|own| own.values()[..len] != base.values()[..len]) {
+        static TOLD: Once = Once::new();
+        TOLD.call_once(warn_of_seeds);
+    }
     Ok(())
 }
 

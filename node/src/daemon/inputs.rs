@@ -6,6 +6,7 @@ use libp2p::PeerId;
 use rumormill::base::id::{Height, NodeId};
 use rumormill::protocol::message::{Request, Response};
 use rumormill::protocol::{CatchUp, Entry, Input, Offence, Protocol};
+use rumormill::sparse::progress::Progress;
 use tracing::{debug, error, info, warn};
 
 use crate::daemon::Daemon;
@@ -18,6 +19,7 @@ use crate::daemon::report::api::{self, Answer, Call};
 use crate::daemon::sync::download::{FetchError, VerifiedCheckpoint};
 use crate::daemon::sync::{Checkpoints, DiskResult, Failed};
 use crate::net::{NetworkEvent, RequestId, ResponseToken};
+use crate::script::message::Said;
 use crate::storage::disk::Done;
 use crate::storage::identity::{name_of, node_of, peer_of};
 impl Daemon {
@@ -260,7 +262,13 @@ impl Daemon {
 
     pub(super) fn on_script(&mut self, event: ScriptEvent) -> Result<(), DaemonError> {
         let leaves = matches!(event, ScriptEvent::Left) && self.life.leaves_with_script;
+        let progress = match event {
+            ScriptEvent::Said(Said::Progress(stated)) => Some(stated.into()),
+            ScriptEvent::Said(Said::Exits) | ScriptEvent::Left => Some(Progress::EXITED),
+            _ => None,
+        };
         self.compute.trainer.tell_script(event);
+        progress.into_iter().try_for_each(|progress| self.feed(Input::Progress(progress)))?;
         if !leaves || self.protocol.is_finished() {
             return Ok(());
         }

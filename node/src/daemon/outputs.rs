@@ -72,6 +72,7 @@ impl Daemon {
             Output::TrainOn(steps) => {
                 self.compute.trainer.tell_script(ScriptEvent::Standstill(steps))
             }
+            Output::Pause(pause) => self.compute.trainer.tell_script(ScriptEvent::Paused(pause)),
             Output::Compare(comparison) => self.compute.grams.compare(*comparison),
             Output::Pass { .. } => unreachable!("this protocol was not told to pass frames"),
             Output::Send { to, bytes } => {

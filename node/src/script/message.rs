@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use rumormill::model::params::TensorSpec;
+use rumormill::sparse::progress::Progress;
 use rumormill::sparse::settings::{BUFFERS_MAX, SPARSE_PARAMETERS_MAX, TENSORS_MAX};
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,8 @@ pub(super) const LINE_LEN_MAX: u64 = 16 << 20;
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(tag = "do", rename_all = "lowercase")]
 pub enum Order<'a> {
+    /// Describe the model again, with the tensors that release 0.3.0 would share. The run is one of that release.
+    Describe,
     /// Write the first weights to `file`, and what only exports need to `fixed`.
     Open {
         /// The file through which weights pass.
@@ -45,13 +48,31 @@ pub enum Order<'a> {
         /// The number of values before it.
         offset: usize,
     },
+    /// The script has ended its loop, and the agreed model is in the file. It may go on from there.
+    Release {
+        /// The number of values before it.
+        offset: usize,
+        /// The steps of the run.
+        step: u64,
+        /// Whether the other scripts get the same model.
+        is_common: bool,
+        /// See [`Stream::frozen`].
+        frozen: u32,
+    },
     /// The run has ended for this script, and its last model is in the file.
     Finish {
         /// The number of values before it.
         offset: usize,
         /// The steps of the run.
         step: u64,
+        /// See [`Stream::frozen`].
+        #[serde(skip_serializing_if = "is_zero")]
+        frozen: u32,
     },
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// The parts of the file that a round of protocol 3 uses, each from its first value to its end, and how long the script trains on.
@@ -67,6 +88,10 @@ pub struct Stream {
     pub ahead: u16,
     /// The most steps from the last cut to the end of the run.
     pub left: u64,
+    /// The number of parameters, from the first one on, that the run does not train yet.
+    pub frozen: u32,
+    /// Whether the script may say that its loop has ended, and get [`Order::Release`].
+    pub releases: bool,
 }
 
 /// What a script says.
@@ -81,6 +106,44 @@ pub enum Said {
     Trained(Steps),
     /// It wants to see the agreed model.
     Agreed,
+    /// It goes on after [`Order::Release`].
+    Progress(Stated),
+    /// It exits after [`Order::Release`], and waits for [`Order::Finish`].
+    Exits,
+    /// Its last line.
+    Farewell(Farewell),
+}
+
+/// How far a script is ([`Progress`]).
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+pub struct Stated {
+    phase: u64,
+    done: u64,
+    left: Option<u64>,
+    frozen: u32,
+}
+
+impl From<Stated> for Progress {
+    fn from(Stated { phase, done, left, frozen }: Stated) -> Progress {
+        let (phase, done) =
+            (phase.try_into().unwrap_or(u8::MAX), done.try_into().unwrap_or(u32::MAX));
+        let left = left.and_then(|left| left.try_into().ok()).filter(|left| *left < u32::MAX);
+        Progress { phase, done, left, frozen, has_exited: false }
+    }
+}
+
+/// Which weights a script has held at its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(tag = "weights", rename_all = "lowercase")]
+pub enum Farewell {
+    /// The model with which the run has ended or paused.
+    Last,
+    /// An earlier agreed model.
+    Agreed,
+    /// Some that it has loaded after its last step.
+    Loaded,
+    /// Its own.
+    Own,
 }
 
 /// What a script has done in a round.
@@ -101,6 +164,11 @@ pub struct Steps {
     /// Whether it takes no more steps, and waits for the model of this round.
     #[serde(default)]
     pub last: bool,
+    /// How far it is.
+    pub progress: Option<Stated>,
+    /// Whether its loop has ended. It has written all weights, and waits for [`Order::Release`].
+    #[serde(default)]
+    pub arrives: bool,
 }
 
 /// A script's model.
@@ -110,6 +178,9 @@ pub struct Description {
     tensors: Vec<(String, Vec<usize>)>,
     #[serde(default)]
     buffers: Vec<(String, Vec<usize>)>,
+    /// How many of the tensors, from the first one on, it does not train yet.
+    #[serde(default)]
+    thawing: usize,
     /// A hash of the tensors that are not trained.
     #[serde(default)]
     pub frozen: String,
@@ -197,6 +268,11 @@ impl Description {
     /// The trained tensors, in the order of the file.
     pub fn tensors(&self) -> Vec<TensorSpec> {
         specs(&self.tensors)
+    }
+
+    /// The number of parameters, from the first one on, that it does not train yet.
+    pub fn frozen_parameters(&self) -> u64 {
+        values(&self.tensors[..self.thawing.min(self.tensors.len())])
     }
 
     /// The buffers. They follow the trained tensors.

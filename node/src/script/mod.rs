@@ -1,7 +1,7 @@
 //! Training scripts that keep their own loop, optimizer and data. `node/docs/reference/program-protocols.md` has what node and script say to each other.
 //!
 //! `process` starts the scripts of this machine. It gives them the Python `package` that hooks into their optimizers, and all but
-//! the first a `mirror` of the working directory. A `session` exchanges `message`s and weights with one script.
+//! the first a `mirror` of the working directory. A `shell` script keeps the hooks. A `session` exchanges `message`s and weights with one script.
 
 pub mod message;
 #[cfg(unix)]
@@ -11,5 +11,7 @@ mod package;
 #[cfg(unix)]
 pub(crate) mod process;
 mod session;
+#[cfg(unix)]
+mod shell;
 
 pub use session::Session;

@@ -16,17 +16,24 @@ const STARTUP: (&str, &str) =
 const FILES: &[(&str, &str)] = &files![
     "__init__.py",
     "_command.py",
+    "_copies.py",
     "_discover.py",
     "_fragments.py",
+    "_group.py",
+    "_hook_optimizers.py",
     "_launched.py",
+    "_length.py",
     "_link.py",
+    "_looks.py",
     "_member.py",
     "_model.py",
     "_numpy.py",
     "_observe.py",
     "_server.py",
+    "_steps.py",
     "_together.py",
     "_torch.py",
+    "_watch.py",
     "_weights.py"
 ];
 
@@ -48,10 +55,7 @@ mod tests {
         for entry in source.read_dir().unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
             let is_included = FILES.iter().any(|(included, _)| *included == name);
-            assert!(
-                is_included || name == "_hook_optimizers.py" || !name.ends_with(".py"),
-                "{name}"
-            );
+            assert!(is_included || !name.ends_with(".py"), "{name}");
         }
     }
 }

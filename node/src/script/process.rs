@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, getpgrp, kill_process, kill_process_group};
 use tempfile::TempDir;
 
-use super::{mirror, package};
+use super::{mirror, package, shell};
 
 /// The command that stands for the script which has started this program.
 pub(crate) const PARENT: &str = "-";
@@ -32,6 +32,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// Time after which the user is told that the script has not taken a step.
 const FIRST_STEP_WAIT: Duration = Duration::from_secs(60);
+
+/// Time after which the user is told that no Python has loaded the hooks. These create a file beside the socket.
+const HOOK_WAIT: Duration = Duration::from_secs(8);
 
 /// Number of lines that are shown of a script that has failed.
 const LAST_LINES: usize = 12;
@@ -77,6 +80,8 @@ pub(crate) fn start(
     let python = folder.join("python");
     package::write(&python)
         .with_context(|| format!("cannot write {}; set TMPDIR", python.display()))?;
+    let shell = shell::variables(words, &python, &folder.join("bin"))
+        .with_context(|| format!("cannot write to {}; set TMPDIR", folder.display()))?;
     let others = std::env::var_os("PYTHONPATH").filter(|paths| !paths.is_empty());
     let python = std::env::join_paths(
         [python].into_iter().chain(others.iter().flat_map(std::env::split_paths)),
@@ -86,6 +91,9 @@ pub(crate) fn start(
         let mut words = words.iter().map(|word| word.replace(PLACEHOLDER, &number.to_string()));
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words).env("PYTHONPATH", &python).env_remove("RUMORMILL_TICKET");
+        // The members of a run must shuffle differently, and those of `local` in the same way each time.
+        let shuffle = if count > 1 { number as u32 } else { std::process::id() };
+        command.envs(shell.iter().cloned()).env("RUMORMILL_SHUFFLE", shuffle.to_string());
         if count > 1 && std::env::var_os("OMP_NUM_THREADS").is_none() {
             command.env("OMP_NUM_THREADS", threads.to_string());
         }
@@ -100,6 +108,8 @@ pub(crate) fn start(
         let log = folder.join(format!("{number}.log"));
         let output = File::create(&log).with_context(|| log.display().to_string())?;
         command.current_dir(&mirror).env("PWD", mirror).stdin(Stdio::null());
+        // The mirror links to the project's environment. `uv run` would install the mirror there.
+        command.env("UV_NO_SYNC", "1");
         command.stdout(output.try_clone()?).stderr(output);
         Ok((command, Some(log)))
     };
@@ -137,7 +147,12 @@ impl Process {
             command.process_group(0);
         }
         let name = command.get_program().to_owned();
+        // This program does without huge pages, and a child would inherit that.
+        #[cfg(feature = "language")]
+        rumormill_language::memory::huge_pages(true);
         let spawned = command.env("RUMORMILL_SOCKET", &path).spawn();
+        #[cfg(feature = "language")]
+        rumormill_language::memory::huge_pages(false);
         let mut child =
             spawned.with_context(|| format!("cannot start {name:?}, the first word after --, which must be a program such as python"))?;
         let (pid, socket, code) = (Pid::from_child(&child), OnceLock::new(), OnceLock::new());
@@ -157,6 +172,7 @@ impl Process {
     /// Waits for the script's first step. `None` if it ends without one.
     pub(crate) fn connection(&self) -> Result<Option<UnixStream>> {
         let mut hint_at = Some(Instant::now() + FIRST_STEP_WAIT).filter(|_| self.log.is_none());
+        let mut hook_at = hint_at.map(|_| Instant::now() + HOOK_WAIT);
         let listener = self.listener.lock().take().context("a script connects once")?;
         while self.code().is_none() {
             match listener.accept() {
@@ -172,6 +188,14 @@ impl Process {
                     std::thread::sleep(PAUSE)
                 }
                 Err(error) => return Err(error).context("cannot wait for the script"),
+            }
+            if hook_at.take_if(|due| *due < Instant::now()).is_some()
+                && !self.path.with_extension("hooked").exists()
+            {
+                eprintln!(
+                    "warning: no Python of your command has loaded rumormill's hooks yet. If one runs, it trains alone: add to \
+                     PYTHONPATH instead of replacing it, and start Python without -E, -I and -S"
+                );
             }
             if hint_at.take_if(|due| *due < Instant::now()).is_some() {
                 eprintln!(

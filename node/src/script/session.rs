@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use rumormill::sparse::own_loop::WeightFile;
 use tokio::sync::mpsc;
 
-use super::message::{Description, LINE_LEN_MAX, Order, Said};
+use super::message::{Description, Farewell, LINE_LEN_MAX, Order, Said};
 use crate::program::new_file;
 
 /// Bytes that a node needs per parameter: the agreed model, the residual and the file take four each, and records the others.
@@ -22,6 +22,9 @@ const BYTES_PER_PARAMETER: usize = 14;
 
 /// Bytes of shared memory that are left to the workers of data loaders.
 const SHARED_MEMORY_SPARED: u64 = 1 << 30;
+
+/// Number of bytes that are written at once to make room in the file.
+const ZEROS: usize = 1 << 20;
 
 /// A script that has described its model, and written its first weights.
 pub struct Session {
@@ -35,7 +38,8 @@ pub struct Session {
     failure: Arc<OnceLock<String>>,
     /// Whether it needs the node no more: it has the last model, or has left.
     is_released: Arc<AtomicBool>,
-    has_seen_the_end: AtomicBool,
+    /// Set when its last line has come, or none will.
+    farewell: Arc<OnceLock<Option<Farewell>>>,
 }
 
 fn next_line(lines: &mut impl BufRead) -> Option<Result<Said, String>> {
@@ -52,7 +56,7 @@ fn send(to: &mut dyn Write, order: Order<'_>) -> io::Result<()> {
 
 impl Session {
     /// Hears the description of a script, and lets it write its weights. With this one, so many `nodes` must yet share
-    /// the `free` bytes of memory.
+    /// the `free` bytes of memory. A run that `is_released` has the tensors of release 0.3.0.
     /// `None` if the script ends before that.
     ///
     /// # Errors
@@ -63,11 +67,17 @@ impl Session {
         fixed: Option<&Path>,
         nodes: usize,
         free: Option<usize>,
+        is_released: bool,
     ) -> Result<Option<Session>> {
         let mut lines = BufReader::new(from);
         let mut hear =
             || next_line(&mut lines).transpose().map_err(|wrong| anyhow!("your script {wrong}"));
-        let description = match hear()? {
+        let mut first = hear()?;
+        if is_released && matches!(&first, Some(Said::Model(own)) if own.can_overlap()) {
+            let _ = send(&mut to, Order::Describe);
+            first = hear()?;
+        }
+        let description = match first {
             Some(Said::Model(description)) => description,
             Some(_) => bail!("your script must describe its model first"),
             None => return Ok(None),
@@ -85,8 +95,13 @@ impl Session {
         }
         // The name is removed as soon as the script has opened the file. So no `kill -9` leaves the file behind.
         let (file, path) = new_file((8 * dim * nodes) as u64 + SHARED_MEMORY_SPARED)
-            .and_then(|file| file.as_file().set_len(8 * dim as u64).map(|()| file.into_parts()))
-            .context("cannot make a temporary file for the weights; set TMPDIR")?;
+            .and_then(|mut file| {
+                // The script maps this half. On a full disk, a write to a hole in it would kill the script.
+                let zeros = vec![0; ZEROS.min(4 * dim)];
+                (0..4 * dim).step_by(ZEROS).try_for_each(|at| file.write_all(&zeros[..ZEROS.min(4 * dim - at)]))?;
+                file.as_file().set_len(8 * dim as u64).map(|()| file.into_parts())
+            })
+            .context("cannot make a temporary file for the weights; set TMPDIR to a folder with more room")?;
         // If the script has ended, its answer is missing.
         let _ = send(&mut to, Order::Open { file: &path, fixed });
         let Some(answer) = hear()? else { return Ok(None) };
@@ -100,22 +115,26 @@ impl Session {
             said: Mutex::new(Some(said)),
             failure: Arc::default(),
             is_released: Arc::default(),
-            has_seen_the_end: AtomicBool::new(false),
+            farewell: Arc::default(),
         };
         let (failure, is_released) =
             (Arc::clone(&session.failure), Arc::clone(&session.is_released));
+        let farewell = Arc::clone(&session.farewell);
         std::thread::spawn(move || {
             while let Some(said) = next_line(&mut lines) {
                 match said {
+                    Ok(Said::Farewell(own)) => _ = farewell.set(Some(own)),
                     // After the node's end, nobody listens.
                     Ok(said) => _ = heard.blocking_send(said),
                     Err(wrong) => {
                         failure.get_or_init(|| format!("your script {wrong}"));
+                        farewell.get_or_init(|| None);
                         return;
                     }
                 }
             }
             is_released.store(true, Ordering::Relaxed);
+            farewell.get_or_init(|| None);
         });
         Ok(Some(session))
     }
@@ -146,14 +165,10 @@ impl Session {
         Ok(values)
     }
 
-    /// Notes that the run has ended before the script.
-    pub fn see_the_end(&self) {
-        self.has_seen_the_end.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether the run has ended before the script, which so got the last model.
-    pub fn has_seen_the_end(&self) -> bool {
-        self.has_seen_the_end.load(Ordering::Relaxed)
+    /// Waits for the end of the script's lines, and returns its last one. The node must have ended.
+    pub fn farewell(&self) -> Option<Farewell> {
+        self.take_lines();
+        *self.farewell.wait()
     }
 
     /// Notes why the session cannot go on.

@@ -13,6 +13,7 @@ use crate::base::codec;
 use crate::sparse::fragment::Fragment;
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::Plan;
+use crate::sparse::progress::Stage;
 use crate::subspace::audit::Watch;
 use crate::subspace::outcome::SubspaceOutcome;
 use crate::subspace::pace::Pace;
@@ -91,6 +92,8 @@ impl<Context> Decode<Context> for Sparse20<SparseOutcome> {
             trust,
             references,
             habits,
+            outlook: None,
+            stage: Stage::Training,
         }))
     }
 }
@@ -134,8 +137,19 @@ impl Encode for HeightOutcome {
         }
         if let Some(attendance) = &self.attendance {
             (REFERENCES, attendance).encode(encoder)?;
-            if let Some(SparseOutcome { plan, next, references, habits, .. }) = sparse {
-                (plan.fragment, plan.ahead, next.fragment, next.ahead, references, habits)
+            if let Some(SparseOutcome { plan, next, references, habits, outlook, stage, .. }) =
+                sparse
+            {
+                (
+                    plan.fragment,
+                    plan.ahead,
+                    next.fragment,
+                    next.ahead,
+                    references,
+                    habits,
+                    outlook,
+                    stage,
+                )
                     .encode(encoder)?;
             }
         }
@@ -166,9 +180,19 @@ impl<Context> Decode<Context> for HeightOutcome {
         }
         let attendance = (next == REFERENCES).then(|| Decode::decode(decoder)).transpose()?;
         if attendance.is_some() {
-            if let Some(SparseOutcome { plan, next, references, habits, .. }) = &mut sparse {
-                (plan.fragment, plan.ahead, next.fragment, next.ahead, *references, *habits) =
-                    Decode::decode(decoder)?;
+            if let Some(SparseOutcome { plan, next, references, habits, outlook, stage, .. }) =
+                &mut sparse
+            {
+                (
+                    plan.fragment,
+                    plan.ahead,
+                    next.fragment,
+                    next.ahead,
+                    *references,
+                    *habits,
+                    *outlook,
+                    *stage,
+                ) = Decode::decode(decoder)?;
             }
             next = Decode::decode(decoder)?;
         }

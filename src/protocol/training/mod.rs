@@ -9,7 +9,7 @@ use super::run::Run;
 use crate::base::id::Round;
 use crate::base::keys::Scheme;
 use crate::run::manifest::Manifest;
-pub use sparse::Commitment;
+pub use sparse::{Commitment, Pause};
 use sparse::{SparseRules, SparseTraining};
 use subspace::{SubspaceRules, SubspaceTraining};
 

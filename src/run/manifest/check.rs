@@ -187,6 +187,11 @@ impl Manifest {
             "sparse.overlap",
             "needs protocol 21, monna, 64 parameters and no own rows: leave it out"
         );
+        require!(
+            u64::from(sparse.frozen) <= self.frozen_max(),
+            "sparse.frozen",
+            "needs a script, protocol 21, monna and 64 other parameters: leave it out"
+        );
         for (field, value, range) in sparse.fit.ranges() {
             let (low, high) = (range.start(), range.end());
             require!(range.contains(&value), field, "is {value}, must be between {low} and {high}");

@@ -277,6 +277,7 @@ impl Manifest {
             decay_from_permille: self.decay_from_permille,
             time_limit_s: self.time_limit_s(),
             has_own_files: self.schema.is_some(),
+            outlook: None,
             has_loss_reports: self.guard || self.validation_rows > 0,
         })
     }
@@ -359,6 +360,22 @@ impl Manifest {
     /// Whether each member trains in a loop of its own, with its own optimizer and data.
     pub fn has_scripts(&self) -> bool {
         self.model == SCRIPT
+    }
+
+    /// Whether scripts state how far they are ([`crate::sparse::progress`]).
+    pub fn has_progress(&self) -> bool {
+        self.has_scripts() && self.has_references()
+    }
+
+    /// Whether scripts sort their tensors into trained, frozen and buffers as release 0.3.0 did.
+    pub fn has_tensors_of_protocol_20(&self) -> bool {
+        self.has_scripts() && self.version == HARDENED_VERSION
+    }
+
+    /// The largest possible [`Sparse::frozen`].
+    pub fn frozen_max(&self) -> u64 {
+        let sparse = self.sparse.as_ref().filter(|_| self.has_progress());
+        sparse.map_or(0, |sparse| sparse.parameters().saturating_sub(OVERLAP_PARAMETERS_MIN))
     }
 
     /// Whether members report a loss and the time in each height.

@@ -61,6 +61,7 @@ impl<T: Trainer> Simulation<T> {
                     self.nodes[node].busy_until = self.nodes[node].busy_until.max(self.now);
                     self.trainer.train_on(node, steps);
                 }
+                Output::Pause(_) => unreachable!("simulated scripts do not state their lengths"),
                 Output::Compare(comparison) => {
                     let (life, result) = (self.nodes[node].life, Input::Compared(comparison.run()));
                     let due = self.now + self.compare_time.unwrap_or_default();

@@ -31,7 +31,7 @@ def discover(first: torch.optim.Optimizer) -> Weights:
             break
         chosen.append((min(places[value] for value in found), best))
         missing -= found
-    return Weights(named([root for _, root in sorted(chosen, key=lambda pair: pair[0])]), optimizers)
+    return Weights(named([root for _, root in sorted(chosen, key=lambda pair: pair[0])]), optimizers, are_all=True)
 
 
 def is_built(module: torch.nn.Module) -> bool:

@@ -5,12 +5,11 @@ With CUDA, the copies are asynchronous and pass through pinned memory. So a GPU 
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
-from itertools import accumulate
 from typing import NamedTuple
 
 import torch
 
-from ._weights import Weights
+from ._weights import Weights, assign, is_sharded, whole
 
 # These types round the weights that the node computes.
 ROUNDING = (torch.float16, torch.bfloat16)
@@ -25,30 +24,33 @@ class Part(NamedTuple):
     in_file: slice
 
     def values(self) -> torch.Tensor:
-        """A copy, if the tensor is not contiguous."""
-        return self.tensor.reshape(-1)[self.within]
+        """A copy, unless it is a view."""
+        return whole(self.tensor).reshape(-1)[self.within]
+
+    def is_view(self) -> bool:
+        return self.tensor.is_contiguous() and not is_sharded(self.tensor)
 
     def set(self, values: torch.Tensor) -> None:
-        flat = self.tensor.reshape(-1)
+        flat = whole(self.tensor).reshape(-1)
         flat[self.within].copy_(values)
-        if not self.tensor.is_contiguous():
-            self.tensor.copy_(flat.view(self.tensor.shape))
+        if not self.is_view():
+            assign(self.tensor, flat.view(self.tensor.shape))
 
 
 class Fragments:
     def __init__(self, weights: Weights) -> None:
-        self.weights, self.starts = weights, [0, *accumulate(weights.sizes)]
+        self.weights, self.starts = weights, weights.starts
         self.trained = len(weights.trained)
         # What rounding has taken from each tensor. It is no step, so the node gets it back.
         self.rounded: dict[int, torch.Tensor] = {}
 
     def parts(self, span: Sequence[int]) -> Iterator[Part]:
         first, end = span
-        tensors = self.weights.shared(with_buffers=end > self.starts[self.trained])
-        for place in range(bisect_right(self.starts, first) - 1, bisect_right(self.starts, end - 1)):
+        places = range(bisect_right(self.starts, first) - 1, bisect_right(self.starts, end - 1))
+        for place, tensor in zip(places, self.weights.shared(places), strict=True):
             start = self.starts[place]
             low, high = max(first, start), min(end, self.starts[place + 1])
-            yield Part(place, tensors[place], slice(low - start, high - start), slice(low, high))
+            yield Part(place, tensor, slice(low - start, high - start), slice(low, high))
 
     def merge(self, part: Part, file: torch.Tensor, adds: bool) -> None:
         """Adds the file's numbers to a part, or replaces it."""
@@ -62,10 +64,16 @@ class Fragments:
             exact = numbers + rounded + part.values().cpu() if adds else numbers
             rounded.copy_(exact - exact.to(tensor.dtype))
             part.set(exact.to(tensor.dtype))
-        elif adds and tensor.is_contiguous():
+        elif adds and part.is_view():
             part.values().add_(upload(numbers, tensor))
         else:
             part.set(part.values() + upload(numbers, tensor) if adds else numbers)
+
+    def note_rounding(self, file: torch.Tensor) -> None:
+        """Notes that the file's numbers have replaced all weights."""
+        for place, tensor in zip(self.rounded, self.weights.shared(list(self.rounded)), strict=True):
+            exact = file[self.starts[place] : self.starts[place + 1]]
+            self.rounded[place].copy_(exact - exact.to(tensor.dtype))
 
     def cut(self, span: Sequence[int], file: torch.Tensor) -> Callable[[], None] | None:
         """Writes these weights to the file. If a device still copies them, the returned function finishes that."""

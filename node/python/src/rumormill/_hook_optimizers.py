@@ -1,44 +1,198 @@
 """The command `rumormill` gives this file to a script's Python as `sitecustomize`.
 
-It hooks into PyTorch's optimizers as soon as the script imports them. Until their first step, nothing else is imported.
+It hooks into PyTorch as soon as the script imports it. Until an optimizer's first step, nothing else is imported.
+Older Pythons read this file, too, so that they can be refused.
 """
 
+from __future__ import annotations
+
+import functools
+import itertools
 import os
+import random
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import module_from_spec
 from types import ModuleType
 from typing import Any
 
-
-def before_step(optimizer: Any, *_: object) -> None:
-    from rumormill._launched import before_step
-
-    before_step(optimizer)
-
-
-def after_step(optimizer: Any, *_: object) -> None:
-    from rumormill._launched import after_step
-
-    after_step(optimizer)
+# A sampler's rows are shuffled anew in runs of this length.
+WINDOW = 1 << 20
+# The samplers that draw at random. Some do so only if their attribute `shuffle` is true.
+SAMPLERS = ("RandomSampler", "SubsetRandomSampler", "WeightedRandomSampler", "DistributedSampler")
 
 
-class OptimizerFinder:
-    """Finds the module of PyTorch's optimizers as usual, and adds the hooks when it has run."""
+class StepHooks:
+    """Calls two functions around each step of an optimizer, also one that a `GradScaler` skips."""
+
+    def __init__(self, before: Callable[[Any], None], after: Callable[[Any], None]) -> None:
+        self.before, self.after, self.calls = before, after, 0
+        self.call: Callable[[Any, bool], None] = self.count_and_call
+
+    def before_step(self, optimizer: Any, *_: object) -> None:
+        if not self.calls:
+            self.call = uncompiled(self.call)
+        self.call(optimizer, True)
+
+    def after_step(self, optimizer: Any, *_: object) -> None:
+        self.call(optimizer, False)
+
+    def count_and_call(self, optimizer: Any, is_before: bool) -> None:
+        self.calls += 1
+        (self.before if is_before else self.after)(optimizer)
+
+    def hook_optimizers(self, module: Any) -> None:
+        module.register_optimizer_step_pre_hook(self.before_step)
+        module.register_optimizer_step_post_hook(self.after_step)
+
+    def hook_scaler(self, module: Any) -> None:
+        """A script counts a skipped step like any other, and so does its schedule."""
+        if not (step := vars(module.GradScaler).get("step")):
+            return
+
+        @functools.wraps(step)
+        def counted(scaler: Any, optimizer: Any, *args: Any, **keys: Any) -> Any:
+            calls = self.calls
+            result = step(scaler, optimizer, *args, **keys)
+            if self.calls == calls:
+                self.before_step(optimizer)
+                self.after_step(optimizer)
+            return result
+
+        module.GradScaler.step = counted
+
+    def hook_fastai(self, module: Any) -> None:
+        """Its optimizers are not PyTorch's, but have the same `param_groups`."""
+        step = module.Optimizer.step
+
+        @functools.wraps(step)
+        def hooked(optimizer: Any, *args: Any, **keys: Any) -> None:
+            self.before_step(optimizer)
+            step(optimizer, *args, **keys)
+            self.after_step(optimizer)
+
+        module.Optimizer.step = hooked
+
+
+def is_compiling() -> bool:
+    """Before PyTorch 2.3, that cannot be asked."""
+    import torch
+
+    return hasattr(torch, "compiler") and hasattr(torch.compiler, "is_compiling") and torch.compiler.is_compiling()
+
+
+def uncompiled(function: Callable[[Any, bool], None]) -> Callable[[Any, bool], None]:
+    """`torch.compile` of a step must not trace the hooks."""
+    import torch
+
+    return torch.compiler.disable(function) if hasattr(torch, "compiler") else function
+
+
+def hook_samplers(module: Any, salt: Callable[[], int]) -> None:
+    """Gives this member its own order of rows, even if the script's seed is fixed.
+
+    No generator is touched, so no split is. A salt of zero keeps the script's order.
+    """
+
+    def reordered(draw: Callable[[Any], Iterator[int]]) -> Callable[[Any], Iterator[int]]:
+        @functools.wraps(draw)
+        def __iter__(sampler: Any) -> Iterator[int]:
+            rows, own = draw(sampler), salt()
+            return shuffled(rows, own) if own and getattr(sampler, "shuffle", True) else rows
+
+        return __iter__
+
+    for sampler in filter(None, map(vars(module).get, SAMPLERS)):
+        if sampler.__module__ == module.__name__:
+            sampler.__iter__ = reordered(sampler.__iter__)
+
+
+def shuffled(rows: Iterator[int], salt: int) -> Iterator[int]:
+    """The same rows and salt give the same order, so the ranks of a group stay in step."""
+    while window := list(itertools.islice(rows, WINDOW)):
+        random.Random(f"{salt} {window[:16]}").shuffle(window)
+        yield from window
+
+
+def refuse(reason: str) -> None:
+    sys.exit(f"error: {reason}")
+
+
+def watch_backward(autograd: Any, hooks: StepHooks) -> None:
+    """Refuses a script whose weights change from one backward pass to the next, without a step that the hooks see."""
+    backward, watched, seen = autograd.backward, list[Any](), list[Any]()
+
+    @functools.wraps(backward)
+    def watching(tensors: Any, *args: Any, **keys: Any) -> Any:
+        if hooks.calls:
+            autograd.backward = backward if autograd.backward is watching else autograd.backward
+            watched.clear()
+        elif not is_compiling():
+            from rumormill._torch import parameters_of
+
+            watched[:] = watched or itertools.islice(parameters_of(tensors) if hasattr(tensors, "grad_fn") else (), 1)
+            with suppress(RuntimeError):
+                sums = [float(value.detach().float().abs().sum()) for value in watched]
+                seen.extend(sums if sums != seen[-1:] else [])
+            if len(seen) > 4:
+                refuse(
+                    "your script changes its weights without `step` of a torch.optim.Optimizer, as Keras's optimizers "
+                    "do, so it would train alone; let an optimizer of PyTorch take its steps"
+                )
+        return backward(tensors, *args, **keys)
+
+    autograd.backward = watching
+
+
+def before_step(optimizer: Any) -> None:
+    """Imports the package, which takes the place of both functions."""
+    from rumormill import _launched
+
+    launched.before, launched.after = _launched.before_step, _launched.after_step
+    _launched.before_step(optimizer)
+
+
+launched = StepHooks(before_step, lambda optimizer: None)
+
+
+def hook_optimizers(module: ModuleType) -> None:
+    if sys.version_info < (3, 10):  # noqa: UP036
+        refuse("rumormill needs Python 3.10 or newer, but your script runs in an older one")
+    if not hasattr(module, "register_optimizer_step_pre_hook"):
+        refuse("rumormill needs PyTorch 2 or newer, but your script has an older one")
+    launched.hook_optimizers(module)
+
+
+def salt() -> int:
+    return int(os.environ.get("RUMORMILL_SHUFFLE", 0))
+
+
+# What is done to a module when it has run.
+HOOKED: dict[str, Callable[[ModuleType], None]] = {
+    "torch.optim.optimizer": hook_optimizers,
+    "torch.amp.grad_scaler": launched.hook_scaler,
+    "torch.cuda.amp.grad_scaler": launched.hook_scaler,
+    "torch.autograd": lambda module: watch_backward(module, launched),
+    "torch.utils.data.sampler": lambda module: hook_samplers(module, salt),
+    "torch.utils.data.distributed": lambda module: hook_samplers(module, salt),
+    "fastai.optimizer": launched.hook_fastai,
+}
+
+
+class Finder:
+    """Finds these modules as usual, and hooks into them."""
 
     def find_spec(self, name: str, path: Sequence[str] | None, _: object = None) -> ModuleSpec | None:
-        spec = PathFinder.find_spec(name, path) if name == "torch.optim.optimizer" else None
+        spec = PathFinder.find_spec(name, path) if name in HOOKED else None
         loader: Any = spec and spec.loader
         if loader is not None:
             run = loader.exec_module
 
             def run_and_hook(module: ModuleType) -> None:
                 run(module)
-                # PyTorch 1 has no such hooks. The node says so when the script ends.
-                if hasattr(module, "register_optimizer_step_pre_hook"):
-                    module.register_optimizer_step_pre_hook(before_step)
-                    module.register_optimizer_step_post_hook(after_step)
+                HOOKED[name](module)
 
             loader.exec_module = run_and_hook
         return spec
@@ -53,5 +207,8 @@ def run_hidden_file() -> None:
 
 
 if __name__ == "sitecustomize":
-    sys.meta_path.insert(0, OptimizerFinder())
+    sys.meta_path.insert(0, Finder())
+    # The node warns if this file is missing.
+    with suppress(KeyError, OSError):
+        open(os.path.splitext(os.environ["RUMORMILL_SOCKET"])[0] + ".hooked", "w").close()
     run_hidden_file()

@@ -10,14 +10,13 @@ import torch
 
 from ._command import Error
 from ._discover import discover
-from ._member import Member, is_first_rank, is_grouped
+from ._group import is_first_rank, is_grouped
+from ._member import Member
 
 # How long a script that has ended waits until its last steps count.
 LAST_ROUND_WAIT_S = 60
 
 member: Member | None = None
-# Some of the weights after the last step.
-stepped: torch.Tensor | None = None
 # Whether this process has used its node, or has found that it has none.
 is_spent = False
 has_warned = False
@@ -45,27 +44,26 @@ def before_step(optimizer: torch.optim.Optimizer) -> None:
             connection = connect()
         except (FileNotFoundError, ConnectionRefusedError):
             return warn_alone()
-        member = Member(discover(optimizer), connection)
-        if not is_grouped():
-            atexit.register(leave, member, os.getpid())
+        member = Member(discover(optimizer), connection, is_within_loop=True)
+        atexit.register(leave, member, os.getpid(), is_grouped())
     if member is not None and not member.before_step(optimizer):
         warn_alone()
 
 
 def after_step(optimizer: torch.optim.Optimizer) -> None:
-    global stepped
     if member is not None:
         member.after_step(optimizer)
-        stepped = member.sample()
 
 
-def leave(member: Member, process: int) -> None:
-    """Sends the last steps, unless the script has failed, or has loaded other weights since."""
-    if os.getpid() != process or hasattr(sys, "last_value") or member.is_finished or stepped is None:
+def leave(member: Member, process: int, has_ranks: bool) -> None:
+    """Sends the last steps, unless the script has failed. The other ranks of a group may be gone by now."""
+    if os.getpid() != process or hasattr(sys, "last_value"):
         return
-    if member.sample().tolist() == stepped.tolist():
+    holds = member.holds()
+    if not has_ranks and not member.is_finished:
         with suppress(Error, TimeoutError):
             member.leave(LAST_ROUND_WAIT_S)
+    member.close(holds)
 
 
 def warn_alone() -> None:

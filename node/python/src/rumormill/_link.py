@@ -2,6 +2,7 @@
 
 import json
 import mmap
+import os
 import select
 import socket
 import threading
@@ -12,6 +13,9 @@ from typing import Any
 import torch
 
 from ._command import Error
+from ._group import Group
+from ._watch import warn
+from ._weights import Weights
 
 
 class Link:
@@ -20,10 +24,9 @@ class Link:
     def __init__(self, connection: socket.socket, explain: Callable[[], str | None]) -> None:
         connection.settimeout(None)
         self.connection, self.explain = connection, explain
-        self.lines = connection.makefile("rb", buffering=0)
+        self.lines = bytearray()
         self.news = select.poll()
         self.news.register(connection, select.POLLIN)
-        self.numbers = torch.empty(0, device="cpu")
         self.speaker: threading.Thread | None = None
 
     def say(self, what: str, **keys: Any) -> None:
@@ -47,30 +50,93 @@ class Link:
             self.connection.sendall(json.dumps({"say": what, **keys}).encode() + b"\n")
 
     def has_order(self) -> bool:
-        return bool(self.news.poll(0))
+        return bool(self.lines or self.news.poll(0))
 
     def order(self) -> dict[str, Any]:
         """Waits for the node's next line."""
-        line = b""
-        with suppress(ConnectionError):
-            line = self.lines.readline()
-        if not line.endswith(b"\n"):
-            raise Error(self.explain() or "the node of this script has ended; its last lines are above")
-        return dict(json.loads(line))
-
-    def open(self, path: str) -> None:
-        with open(path, "r+b") as file:
-            self.numbers = torch.frombuffer(mmap.mmap(file.fileno(), 0), dtype=torch.float32)
-
-    def model(self, offset: int = 0) -> torch.Tensor:
-        """The numbers of one model. The file has room for two."""
-        return self.numbers[offset : offset + len(self.numbers) // 2]
+        while (end := self.lines.find(b"\n")) < 0:
+            more = b""
+            with suppress(ConnectionError):
+                more = self.connection.recv(1 << 16)
+            if not more:
+                raise Error(self.explain() or "the node of this script has ended; its last lines are above")
+            self.lines += more
+        order: dict[str, Any] = json.loads(self.lines[:end])
+        del self.lines[: end + 1]
+        return order
 
     def close(self) -> None:
         self.settle()
         # The workers of a data loader may have the socket, too.
         with suppress(OSError):
             self.connection.shutdown(socket.SHUT_RDWR)
-        self.lines.close()
         self.connection.close()
+
+
+class Channel:
+    """The node, as all ranks of a group see it. They hear an order after the same step, and each has a file."""
+
+    def __init__(self, connection: socket.socket | None, explain: Callable[[], str | None], group: Group) -> None:
+        self.link, self.group = Link(connection, explain) if connection else None, group
+        self.numbers = torch.empty(0, device="cpu")
+        # The orders that have come while the first rank waited for the agreed model.
+        self.heard: list[dict[str, Any]] = []
+
+    def open(self, weights: Weights) -> Weights:
+        """Describes the model, and writes its first weights. Returns them in the order that the run has."""
+        is_needed = self.link is not None or weights.is_sharded
+        self.say("model", protocol=3, **(weights.describe() if is_needed else {}))
+        order = self.hear(waits=True)
+        assert order
+        if order["do"] == "describe":
+            return self.open(weights.of_protocol_20())
+        if self.link:
+            with open(order["file"], "r+b") as file:
+                self.numbers = torch.frombuffer(mmap.mmap(file.fileno(), 0), dtype=torch.float32)
+        else:
+            self.numbers = torch.empty(2 * sum(weights.sizes), dtype=torch.float32, device="cpu")
+        if is_needed:
+            weights.write(self.model())
+            warn(order["fixed"] and weights.write_fixed(order["fixed"] if self.link else os.devnull))
+        self.say("opened")
+        return weights
+
+    def model(self, offset: int = 0) -> torch.Tensor:
+        """The numbers of one model. The file has room for two."""
+        return self.numbers[offset : offset + len(self.numbers) // 2]
+
+    def say(self, what: str, **keys: Any) -> None:
+        if self.link:
+            self.link.say(what, **keys)
+
+    def say_later(self, what: str, keys: Callable[[], dict[str, Any]]) -> None:
+        if self.link:
+            self.link.say_later(what, keys)
+
+    def hear(self, waits: bool) -> dict[str, Any] | None:
+        """The next order, if one is here or the member `waits`."""
+        if self.link and not self.heard and (waits or self.link.has_order()):
+            self.heard.append(self.link.order())
+        return self.group.share(self.heard.pop(0) if self.heard else None)
+
+    def ask_for_model(self, is_shared: bool) -> dict[str, Any]:
+        """Returns an order with the agreed model's offset. Other ranks get that model only if it `is_shared`."""
+        order: dict[str, Any] = {}
+        if self.link:
+            self.link.say("agreed")
+            while not any(heard["do"] in ("read", "finish") for heard in self.heard):
+                self.heard.append(self.link.order())
+            order = self.heard.pop() if self.heard[-1]["do"] == "read" else self.heard[-1]
+        if is_shared:
+            order = self.group.share(order)
+            self.group.spread(self.model(order["offset"]))
+        return order
+
+    def set_timeout(self, seconds: float | None) -> None:
+        if self.link:
+            self.link.connection.settimeout(seconds)
+
+    def close(self) -> None:
+        if self.link:
+            self.link.close()
         self.numbers = torch.empty(0, device="cpu")

@@ -2,12 +2,12 @@
 
 An order to train *merges* the last round's result into the weights. When the round has enough steps, the member *cuts*:
 it writes a fragment of its weights for the node. It then trains on until the next order comes, or up to a limit.
+After the last step of its loop, it *arrives*: it waits until the node *releases* it with the agreed model.
 """
 
 import math
 import random
 import socket
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -16,20 +16,17 @@ from typing import Any
 
 import numpy as np
 import torch
-import torch.distributed as dist
 
+from ._copies import replace_copies
 from ._fragments import Fragments
-from ._link import Link
-from ._observe import Minibatch, loss_of_caller
-from ._weights import Weights, optimized
-
-
-def is_grouped() -> bool:
-    return bool(dist.is_available() and dist.is_initialized() and dist.get_world_size() > 1)
-
-
-def is_first_rank() -> bool:
-    return not is_grouped() or dist.get_rank() == 0
+from ._group import Group
+from ._length import Length
+from ._link import Channel
+from ._looks import Looks
+from ._observe import loss_of_caller
+from ._steps import RANGE_STEPS, RangeTest, StepCounter
+from ._watch import Watch, warn
+from ._weights import Weights
 
 
 class Member:
@@ -40,28 +37,29 @@ class Member:
     """
 
     def __init__(
-        self, weights: Weights, connection: socket.socket | None, explain: Callable[[], str | None] = lambda: None
+        self,
+        weights: Weights,
+        connection: socket.socket | None,
+        explain: Callable[[], str | None] = lambda: None,
+        is_within_loop: bool = False,
     ) -> None:
         """Waits for the first round. In a `torchrun` group, the ranks without a connection follow the first one."""
         self.number, self.step, self.is_finished = 0, 0, False
-        self._weights, self._fragments, self._is_grouped = weights, Fragments(weights), is_grouped()
-        self._link = Link(connection, explain) if connection else None
-        self._counter, self._optimizers = StepCounter(), set[int]()
+        self._node = Channel(connection, explain, Group())
+        self._weights = weights = self._node.open(weights)
+        self._fragments, self._watch = Fragments(weights), Watch(weights)
+        self._counter, self._range_test, self._length = StepCounter(weights), RangeTest(), Length(is_within_loop)
+        self._looks = Looks(weights, self._fetch, self._may_look)
         # The calls that an exchange has yet to make. They remain if Ctrl-C interrupts it.
         self._pending_calls: list[Callable[[], None]] = []
-        # The orders that are heard, and not obeyed yet.
-        self._orders: list[dict[str, Any]] = []
-        self._round, self._watch, self._offset = Round(), Watch(weights), 0
+        self._round = Round()
         self._loss: torch.Tensor | float | None = None
-        if self._link:
-            self._link.say("model", protocol=3, **weights.describe())
-            order = self._link.order()
-            self._link.open(order["file"])
-            weights.write(self._link.model())
-            warn(order["fixed"] and weights.write_fixed(order["fixed"]))
-            self._link.say("opened")
-        self._hear(waits=True)
-        self._forget_other_gradients()
+        # The order that has brought an agreed model, as long as no step has counted since.
+        self._given: dict[str, Any] | None = None
+        # The steps of a search for the learning rate that is under way, and the steps after the run's end.
+        self._tested, self._undone = 0, 0
+        self._obey_next(waits=True)
+        weights.note_dormant()
         self._go_on()
         self._round.began, self._round.copying = time.monotonic(), 0.0
         own = f"{int(torch.randint(1 << 31, (), device='cpu'))} {self.number} {self.step}"
@@ -75,179 +73,237 @@ class Member:
 
     @contextmanager
     def agreed(self) -> Iterator[None]:
-        """Within this block, the model has the weights that all members agree on. Use it to evaluate or to save."""
+        """Within this block, the model has the weights that all members agree on, as it has after `eval()`."""
         self._resume()
-        if self.is_finished:
+        if self._given:
             yield
             return
-        began, own = time.monotonic(), [value.to("cpu", copy=True) for value in self._weights.shared()]
+        began = time.monotonic()
         try:
-            self._look()
+            self._looks.hide()
+            self._looks.show(partial(self._fetch, is_asked=True))
             yield
         finally:
             self._round.began += time.monotonic() - began
-            for value, kept in zip(self._weights.shared(), [] if self.is_finished else own, strict=False):
-                value.copy_(kept)
+            self._looks.hide()
 
     def before_step(self, optimizer: torch.optim.Optimizer) -> bool:
         """Returns whether the optimizer trains this member's model."""
-        is_ours = any(id(value) in self._weights.ids for value in optimized(optimizer))
-        (self._optimizers.add if is_ours else self._optimizers.discard)(id(optimizer))
-        self._counter.is_stepping |= is_ours
-        return is_ours
+        if not self._counter.enter(optimizer):
+            return False
+        if self._counter.depth == 1 and not self._is_testing(optimizer) and self._looks.hide():
+            self._looks.tell_once(
+                "your script has loaded weights in the middle of the run, which the other members cannot follow; "
+                "it goes on with those from before"
+            )
+        return True
 
     def after_step(self, optimizer: torch.optim.Optimizer) -> None:
-        if id(optimizer) not in self._optimizers:
+        steps = self._counter.leave(optimizer)
+        if steps is None or self._tested:
             return
         self._resume()
-        is_step = self._counter.counts(optimizer)
-        if self.is_finished:
-            return self._load()
-        if not is_step:
+        if self._given and (self.is_finished or not steps):
+            return self._undo(steps)
+        if not steps:
             return
+        now, length = self._round, self._length
         self._watch.count_step()
-        self._round.taken += 1
-        self.step += 1
-        self._go_on()
+        length.count(steps, self._counter.is_new)
+        now.taken, self.step, self._looks.lines.step = now.taken + steps, self.step + steps, self._watch.steps
+        if self._given:
+            self._given = None
+            self._node.say("progress", **self._progress())
+        arrives = self._node.group.share(length.left == 0) and now.releases
+        if not arrives or now.taken >= now.left:
+            self._go_on()
+        if arrives:
+            self._end_round("arrives")
 
     def leave(self, wait_s: float | None = None) -> None:
-        """Sends the last steps, and waits for the agreed model that has them."""
-        if self._link:
-            self._link.connection.settimeout(wait_s)
+        """Sends the last steps, and waits for the agreed model with them. Weights that the script has loaded stay."""
+        self._node.set_timeout(wait_s)
         self._resume()
+        self._report_undone()
+        loaded = self._weights.copy() if self._looks.has_loaded else None
+        self._looks.hide()
         if self.is_finished:
-            return self._load()
-        while not self._round.order and not self.is_finished:
-            self._obey_next(waits=True)
-        if not self.is_finished:
-            self._cut(last=True)
-        while not self.is_finished:
-            self._obey_next(waits=True)
+            self._load()
+        elif self._given:
+            self._node.say("exits")
+            while not self.is_finished:
+                if (order := self._node.hear(waits=True)) and order["do"] == "finish":
+                    self._take(order)
+        else:
+            self._end_round("last")
+        if loaded:
+            self._weights.restore(loaded)
+            self._looks.has_loaded = True
 
-    def sample(self) -> torch.Tensor:
-        """Some of the weights."""
-        return next(iter(self._weights.trained.values())).data.reshape(-1)[-16:].clone()
+    def holds(self) -> str:
+        """Which weights the model has, in the words of the protocol."""
+        if self._looks.has_loaded:
+            return "loaded"
+        if self._given:
+            return "last" if self.is_finished or self._given["is_common"] else "agreed"
+        return "own" if self._looks.shown is None else "agreed"
 
-    def close(self) -> None:
+    def close(self, holds: str | None = None) -> None:
+        if holds:
+            self._report_undone()
+            self._node.say("farewell", weights=holds)
+        self._looks.stop()
         self._watch.minibatch.close()
-        if self._link:
-            self._link.close()
+        self._node.close()
 
     def _go_on(self) -> None:
         """Merges and cuts what is due. Returns when the script may take a step."""
         now = self._round
         while not self.is_finished:
             if now.order and now.taken >= now.due:
-                self._cut(last=False)
-            elif now.order and self._is_grouped and not self._orders:
+                self._cut(None)
+            elif now.order and self._node.group.ranks is not None:
                 # Within a round, the node says nothing but that the run has ended.
                 return
             elif not self._obey_next(waits=not now.order and now.taken >= now.ahead):
                 return
 
-    def _cut(self, last: bool) -> None:
-        """Writes the round's fragment, or after the last step all weights, and tells the node."""
-        link, now, began, worked = self._link, self._round, time.monotonic(), time.thread_time()
+    def _end_round(self, reason: str) -> None:
+        """Sends all steps so far, and waits for an agreed model."""
+        while not self._round.order and not self._given:
+            self._obey_next(waits=True)
+        if not self._given:
+            self._cut(reason)
+        while not self._given:
+            self._obey_next(waits=True)
+
+    def _cut(self, reason: str | None) -> None:
+        """Writes the round's fragment, or for a `reason` all weights, and tells the node."""
+        node, now, began, worked = self._node, self._round, time.monotonic(), time.thread_time()
         assert now.order
-        if link:
-            self._watch.check_fixed(now.number)
+        self._weights.check_thawed()
+        if node.link or self._weights.is_sharded:
+            self._watch.check_unshared(now.number, is_last=reason is not None)
             seen = self._loss if self._loss is not None else loss_of_caller()
             loss = seen.detach().clone() if torch.is_tensor(seen) else seen
-            finish = self._fragments.cut([0, len(link.model())] if last else now.order["cut"], link.model())
+            span = [now.order["frozen"], len(node.model())] if reason else now.order["cut"]
+            finish = self._fragments.cut(span, node.model())
             now.copying += time.thread_time() - worked
-            report = {"steps": now.taken, "seconds": max(began - now.began, 0), "copying": now.copying, "last": last}
-            report["minibatch"] = self._watch.hash
+            report = {"steps": now.taken, "seconds": max(began - now.began, 0), "copying": now.copying}
+            report |= {"minibatch": self._watch.hash, **({reason: True} if reason else {})}
+            progress = self._progress(has_arrived=reason == "arrives")
 
             def keys() -> dict[str, Any]:
                 if finish:
                     finish()
                 value = math.nan if loss is None else float(loss)
-                return report | {"loss": value if math.isfinite(value) else None}
+                return report | {"loss": value if math.isfinite(value) else None, "progress": progress}
 
-            say = partial(link.say_later, "trained", keys) if finish else partial(link.say, "trained", **keys())
+            say = partial(node.say_later, "trained", keys) if finish else partial(node.say, "trained", **keys())
             self._pending_calls = [say]
         now.close()
         self._resume()
 
-    def _look(self) -> None:
-        """Loads the agreed model. Other orders that come meanwhile are obeyed after the next step."""
-        if self._link:
-            self._link.say("agreed")
-        heard = len(self._orders)
-        while not any(order["do"] in ("read", "finish") for order in self._orders[heard:]):
-            self._hear(waits=True)
-        self._show(self._orders.pop())
+    def _progress(self, has_arrived: bool = False) -> dict[str, Any]:
+        """A loop has no step left only when the member has arrived."""
+        length = self._length
+        left = 0 if has_arrived else length.left if length.left is None else max(length.left, 1)
+        return {"phase": length.phase, "done": length.done, "left": left, "frozen": self._weights.frozen()}
 
     def _obey_next(self, waits: bool) -> bool:
         """Obeys the node's next order. Returns False if there is none."""
-        if not self._orders and not self._hear(waits):
+        began, order = time.monotonic() if waits else 0, self._node.hear(waits)
+        if order is None:
             return False
-        order = self._orders.pop(0)
+        if waits:
+            self._round.began += time.monotonic() - began
         if order["do"] == "train":
             self._merge(order)
         elif order["do"] == "ahead":
-            self._round.ahead = order["steps"]
-        elif order["do"] == "finish":
-            self._show(order)
+            self._round.ahead, self._round.stands_still = order["steps"], True
+        else:
+            self._take(order)
         return True
 
-    def _hear(self, waits: bool) -> bool:
-        """Takes an order, if one is here or the member `waits`. The ranks of a group hear it after the same step."""
-        began, link = time.monotonic(), self._link
-        orders: list[Any] = [link.order() if link and (waits or link.has_order()) else None]
-        if self._is_grouped:
-            dist.broadcast_object_list(orders)
-        self._orders += filter(None, orders)
-        if waits:
-            self._round.began += time.monotonic() - began
-        return orders[0] is not None
-
     def _merge(self, order: dict[str, Any]) -> None:
-        link, now, began, worked = self._link, self._round, time.monotonic(), time.thread_time()
+        now, numbers, began, worked = self._round, self._node.model(), time.monotonic(), time.thread_time()
         now.open(order)
         self.number, self.step = order["member"], order["step"] + now.taken
-        parts = list(self._fragments.parts(order["merge"]))
-        if link:
-            self._pending_calls = [partial(self._fragments.merge, part, link.model(), order["add"]) for part in parts]
-        self._pending_calls += [partial(self._spread, [part.tensor for part in parts])]
+        self._node.group.spread(numbers[slice(*order["merge"])])
+        if now.number == 1 and not self._weights.are_near(numbers):
+            replace_copies(self._weights, numbers)
+        self._weights.thaw(order["frozen"])
+        parts = self._fragments.parts(order["merge"])
+        self._pending_calls = [partial(self._fragments.merge, part, numbers, order["add"]) for part in parts]
         self._resume()
+        torch.clear_autocast_cache()
         now.began += time.monotonic() - began
         now.copying += time.thread_time() - worked
 
-    def _show(self, order: dict[str, Any]) -> None:
-        """Loads the agreed model that comes with an order."""
-        self._offset, self.step = order["offset"], order.get("step", self.step)
-        self.is_finished = order["do"] == "finish"
+    def _take(self, order: dict[str, Any]) -> None:
+        """Loads the agreed model with which the node releases the script, or with which the run has ended."""
+        self._given, self.step, self.is_finished = order, order["step"], order["do"] == "finish"
+        self._round.ahead = 0
+        self._weights.thaw(order.get("frozen", 0))
+        self._node.group.spread(self._node.model(order["offset"]))
         self._pending_calls = [self._load]
         self._resume()
+
+    def _load(self) -> None:
+        assert self._given
+        numbers = self._node.model(self._given["offset"])
+        self._weights.read(numbers)
+        self._fragments.note_rounding(numbers)
 
     def _resume(self) -> None:
         while self._pending_calls:
             self._pending_calls[0]()
             del self._pending_calls[0]
 
-    def _forget_other_gradients(self) -> None:
-        """The first step would apply a gradient that was computed at the script's own first weights."""
-        offset = self._orders[0].get("offset", 0)
-        is_near = [self._link is None or self._weights.are_near(self._link.model(offset))]
-        if self._is_grouped:
-            dist.broadcast_object_list(is_near)
-        for value in [] if is_near[0] else self._weights.trained.values():
-            if value.grad is not None:
-                value.grad.zero_()
+    def _undo(self, steps: int) -> None:
+        if steps and not self._undone:
+            warn(
+                f"the run has ended after {self.step} steps, and your script's further steps leave the model as it is; "
+                "if this member is not slower than the others, make the run with a higher --max-steps, or with none"
+            )
+        self._undone += steps
+        self._load()
 
-    def _load(self) -> None:
-        if self._link:
-            self._weights.read(self._link.model(self._offset))
-        self._spread(self._weights.shared())
+    def _report_undone(self) -> None:
+        if self._undone > 1:
+            warn(f"{self._undone} steps of your script came after the run's end, and have changed nothing")
+        self._undone = 0
 
-    def _spread(self, changed: list[torch.Tensor]) -> None:
-        """Gives changed tensors to the other ranks of a group, and to autocast."""
-        for value in changed if self._is_grouped else []:
-            dense = value.contiguous()
-            dist.broadcast(dense, 0)
-            value.copy_(dense)
-        torch.clear_autocast_cache()
+    def _is_testing(self, optimizer: torch.optim.Optimizer) -> bool:
+        """Whether this step belongs to a search for the learning rate. The run gets none of those."""
+        tested, self._tested = self._tested, 0 if self._given else self._range_test.note(optimizer)
+        if self._tested and not tested:
+            self._looks.hide()
+            self._looks.keep()
+        elif tested and not self._tested:
+            if self._looks.has_loaded:
+                self._looks.hide()
+                self._round.taken = max(self._round.taken - RANGE_STEPS, 0)
+                self._length.begin_again()
+            else:
+                # The script keeps these steps, so they were a warm-up.
+                self._looks.forget()
+                self._round.taken += tested - RANGE_STEPS
+                self._length.done += tested - RANGE_STEPS
+        return self._tested > 0
+
+    def _may_look(self) -> bool:
+        """Without sharded weights, one rank may look while the others do not. So only the first one does."""
+        is_in_step = self._counter.depth > 0 or bool(self._pending_calls)
+        return not (self._given or is_in_step or self._tested) and bool(self._node.link or self._weights.is_sharded)
+
+    def _fetch(self, is_asked: bool = False) -> torch.Tensor | None:
+        """The numbers of the agreed model. A script that `is_asked` for them gets even a stale one."""
+        if self._round.stands_still and not is_asked:
+            self._looks.tell_once("the run stands still, so your script evaluates and saves its own weights meanwhile")
+            return None
+        order = self._node.ask_for_model(is_shared=is_asked or self._weights.is_sharded)
+        return self._node.model(order["offset"])
 
 
 class Round:
@@ -258,64 +314,21 @@ class Round:
         self.order: dict[str, Any] | None = None
         # With an order, the member cuts after `due` steps. Without one, it waits after `ahead` steps.
         self.number, self.taken, self.due, self.ahead = 0, 0, 0, 0
+        # The steps from the last cut to the end of the run.
+        self.left = 0
+        # Whether the node can release the script, and whether it has said that the run stands still.
+        self.releases, self.stands_still = False, False
         # When the steps began, if there had been no waits, and the CPU time in which weights were copied.
         self.began, self.copying = time.monotonic(), 0.0
 
     def open(self, order: dict[str, Any]) -> None:
         # Weights that replace the member's own undo its steps so far.
         due = order["steps"] + (0 if order["add"] else self.taken)
-        self.order, self.number, self.due = order, self.number + 1, min(due, order["left"])
+        self.order, self.number, self.due, self.left = order, self.number + 1, min(due, order["left"]), order["left"]
+        self.releases, self.stands_still = order["releases"], False
 
     def close(self) -> None:
         assert self.order
-        self.ahead = min(self.order["ahead"], self.order["left"] - self.taken)
+        self.left -= self.taken
+        self.ahead = min(self.order["ahead"], self.left)
         self.order, self.taken, self.began, self.copying = None, 0, time.monotonic(), 0.0
-
-
-class Watch:
-    """Looks for a script's mistakes, less and less often."""
-
-    def __init__(self, weights: Weights) -> None:
-        self.weights, self.minibatch, self.steps, self.has_warned = weights, Minibatch(), 0, False
-        # The hash of the last minibatch that was watched. All members watch those of the same steps.
-        self.hash = 0
-
-    def count_step(self) -> None:
-        self.minibatch.close()
-        self.hash, self.steps = self.minibatch.hash or self.hash, self.steps + 1
-        if is_watched(self.steps):
-            self.minibatch = Minibatch(list(self.weights.modules.values()))
-
-    def check_fixed(self, rounds: int) -> None:
-        if is_watched(rounds) and not self.has_warned:
-            self.has_warned = warn(self.weights.unshared_change())
-
-
-def is_watched(number: int) -> bool:
-    return number > 1 and number.bit_count() == 1
-
-
-class StepCounter:
-    """Counts the calls of the first optimizer. Another one takes its place if that is called twice in between."""
-
-    def __init__(self) -> None:
-        self.is_stepping = False
-        self.leader: int | None = None
-        self.others: set[int] = set()
-
-    def counts(self, optimizer: torch.optim.Optimizer) -> bool:
-        """Whether the call that ends now is a step. Of calls within each other, only the innermost one can be."""
-        was_stepping, self.is_stepping = self.is_stepping, False
-        if not was_stepping:
-            return False
-        if self.leader not in (None, id(optimizer)) and id(optimizer) not in self.others:
-            self.others.add(id(optimizer))
-            return False
-        self.leader, self.others = id(optimizer), set()
-        return True
-
-
-def warn(note: str | None) -> bool:
-    if note:
-        print(f"warning: {note}", file=sys.stderr)
-    return bool(note)

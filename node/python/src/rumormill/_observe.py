@@ -1,31 +1,94 @@
 """What can be seen of a training loop from outside, without slowing its steps: its loss, and a minibatch."""
 
 import inspect
+import itertools
+import linecache
+import os
+import re
+import sys
+import sysconfig
 import zlib
-from collections.abc import Iterator, Sequence
+from collections import ChainMap
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from types import FrameType
+from typing import Any, cast
 
 import torch
 from torch.nn.modules.module import register_module_forward_pre_hook
 
+from ._hook_optimizers import is_compiling
+
+PLUMBING = {"torch", "rumormill", "sitecustomize", "contextlib", "copy", "copyreg", "pickle"}
+# Python's own modules, and the programs of its environment.
+LIBRARIES = (sysconfig.get_path("stdlib") + os.sep, sysconfig.get_path("scripts") + os.sep, "<frozen")
+UNFREEZING = re.compile(
+    r"^[^#]*(\.requires_grad\s*=(?!=|\s*False)|requires_grad_\((?!False)|[Uu]nfreeze|\.fine_tune\(|Finetuning)"
+)
 # The usual names of the loss. The last one is that of Hugging Face's `Trainer`.
 LOSS_NAMES = ("loss", "train_loss", "tr_loss_step")
 # Number of values of each input that are hashed.
 SAMPLE = 4096
 
 
-def variables_of_callers() -> Iterator[tuple[str, Any]]:
-    """The variables of the functions that have led to this call, from the nearest one on, without this package's."""
+def is_plumbing(frame: FrameType) -> bool:
+    """Whether it is a function of PyTorch, of this package, or of Python's own copying."""
+    return frame.f_globals.get("__name__", "").partition(".")[0] in PLUMBING
+
+
+def frames_of_callers() -> Iterator[FrameType]:
+    """The functions that have led to this call, from the nearest one on."""
     frame = inspect.currentframe()
     while frame := frame and frame.f_back:
-        if frame.f_globals.get("__package__") != __package__:
-            yield from list(frame.f_locals.items())
+        if not is_plumbing(frame):
+            yield frame
+
+
+def is_library(frame: FrameType) -> bool:
+    return frame.f_code.co_filename.startswith(LIBRARIES) or "-packages" + os.sep in frame.f_code.co_filename
+
+
+def frames_of_script() -> list[FrameType]:
+    """The same from the outermost one on, without what has started the script, such as a notebook's kernel."""
+    frames = list(frames_of_callers())[::-1]
+    return list(itertools.dropwhile(is_library, frames)) or frames
+
+
+def locals_of(frame: FrameType) -> Mapping[str, Any]:
+    if not frame.f_code.co_flags & inspect.CO_OPTIMIZED or sys.version_info >= (3, 13) or sys.gettrace():
+        return frame.f_locals
+    # The frame would keep this snapshot, and with it tensors that the loop has deleted.
+    snapshot = frame.f_locals
+    own = dict(snapshot)
+    snapshot.clear()
+    return own
+
+
+def variables_of(frame: FrameType) -> Mapping[str, Any]:
+    return ChainMap(cast(dict[str, Any], locals_of(frame)), frame.f_globals)
+
+
+def variables_of_callers() -> Iterator[tuple[str, Any]]:
+    for frame in frames_of_callers():
+        yield from list(locals_of(frame).items())
 
 
 def loss_of_caller() -> torch.Tensor | None:
-    losses = (value for name, value in variables_of_callers() if name in LOSS_NAMES)
-    return next((value for value in losses if torch.is_tensor(value) and value.numel() == 1), None)
+    for frame in frames_of_callers():
+        code = frame.f_code
+        if not code.co_flags & inspect.CO_OPTIMIZED or not set(LOSS_NAMES).isdisjoint(
+            code.co_varnames + code.co_cellvars
+        ):
+            for value in map(locals_of(frame).get, LOSS_NAMES):
+                if torch.is_tensor(value) and value.numel() == 1:
+                    return value
+    return None
+
+
+def may_unfreeze() -> bool:
+    """Whether the script's own files have code that unfreezes parameters."""
+    files = {frame.f_code.co_filename for frame in frames_of_callers() if not is_library(frame)}
+    return any(UNFREEZING.search(line) for file in files for line in linecache.getlines(file))
 
 
 class Minibatch:
@@ -52,8 +115,3 @@ class Minibatch:
         if self.hook:
             self.hook.remove()
             self.hook = None
-
-
-def is_compiling() -> bool:
-    """Before PyTorch 2.3, that cannot be asked."""
-    return hasattr(torch, "compiler") and hasattr(torch.compiler, "is_compiling") and torch.compiler.is_compiling()

@@ -1,34 +1,41 @@
 """`with together(model):` makes the training loop within it a member of a run."""
 
 import os
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import torch
-from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
 from . import _launched
 from ._command import Error, Node
-from ._member import Member, is_first_rank, is_grouped
+from ._group import is_first_rank, is_grouped
+from ._hook_optimizers import StepHooks, hook_samplers
+from ._member import Member
 from ._weights import Weights
 
 # The members whose blocks are open, in any thread.
 members: list[Member] = []
 
 
-def before_step(optimizer: torch.optim.Optimizer, *_: object) -> None:
+def before_step(optimizer: torch.optim.Optimizer) -> None:
     for member in tuple(members):
         member.before_step(optimizer)
 
 
-def after_step(optimizer: torch.optim.Optimizer, *_: object) -> None:
+def after_step(optimizer: torch.optim.Optimizer) -> None:
     for member in tuple(members):
         member.after_step(optimizer)
 
 
-register_optimizer_step_pre_hook(before_step)
-register_optimizer_step_post_hook(after_step)
+hooks = StepHooks(before_step, after_step)
+hooks.hook_optimizers(sys.modules["torch.optim.optimizer"])
+for scalers in filter(None, map(sys.modules.get, ["torch.amp.grad_scaler", "torch.cuda.amp.grad_scaler"])):
+    hooks.hook_scaler(scalers)
+if not _launched.is_launched():
+    for samplers in "torch.utils.data.sampler", "torch.utils.data.distributed":
+        hook_samplers(sys.modules[samplers], lambda: members[-1].number if members else 0)
 
 
 @contextmanager
@@ -62,6 +69,8 @@ def together(
         stack.callback(members.remove, member)
         yield member
         member.leave()
+        if _launched.is_launched():
+            member.close(member.holds())
 
 
 def print_ticket(ticket: str) -> None:

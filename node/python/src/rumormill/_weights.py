@@ -1,24 +1,33 @@
 """The tensors of a script's model, by what a run does with them.
 
 * *Trained* parameters have `requires_grad`. Their pseudo-gradient is compressed.
+* *Dormant* parameters are frozen, but the script may train them later. They come first among the trained ones.
 * *Buffers*, such as the statistics of BatchNorm, travel whole. Matrices do so only if they are small.
+* A *copy* of the model that no optimizer holds, such as an average of its weights, is the member's own affair.
 * All others are *fixed*. They must be the same at all members, and only exports need them.
 """
 
 import hashlib
 import json
+import os
 import struct
-from collections.abc import Iterator, Mapping, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate
 from typing import Any
 
 import torch
 
+from ._command import Error
+from ._observe import may_unfreeze
 from ._torch import listed, plain_name, unwrapped
 
-__all__ = ["Weights", "optimized", "unwrapped"]
+__all__ = ["Weights", "assign", "is_sharded", "optimized", "unwrapped", "whole"]
 
 # With more bytes of fixed tensors, exports have only the others. That is so for the adapters of a large model.
 FIXED_BYTES_MAX = 1 << 30
+# With more frozen parameters, a node holds them only if the user asks for it.
+DORMANT_MAX = 1 << 28
 # The names of number types in safetensors files.
 DTYPES = {
     "torch.float64": "F64",
@@ -39,60 +48,149 @@ def optimized(optimizer: torch.optim.Optimizer) -> list[torch.Tensor]:
 
 
 class Weights:
-    """The tensors of some modules, by the prefix of their names, and those of some optimizers."""
+    """The tensors of some modules, by the prefix of their names, and those of some optimizers.
 
-    def __init__(self, modules: Mapping[str, torch.nn.Module], optimizers: Sequence[torch.optim.Optimizer]) -> None:
-        self.modules = modules
+    If these `are_all` optimizers of the script, parameters that none of them holds are not trained.
+    """
+
+    def __init__(
+        self,
+        modules: Mapping[str, torch.nn.Module],
+        optimizers: Sequence[torch.optim.Optimizer],
+        are_all: bool = False,
+        is_of_protocol_20: bool = False,
+    ) -> None:
+        self.modules, self.optimizers, self.is_inspected = modules, optimizers, False
+        layers = [layer for module in modules.values() for layer in module.modules()]
+        if any(type(layer).__name__ == "FullyShardedDataParallel" for layer in layers):
+            raise Error("FullyShardedDataParallel hides the model's parameters; shard it with `fully_shard` instead")
         tensors = self.state()
+        self.held = {id(value) for each in optimizers for value in optimized(each)}
         known = {id(value) for value in tensors.values()}
         loose = {id(value): value for each in optimizers for value in optimized(each) if id(value) not in known}
         tensors |= {f"parameter{number}": value for number, value in enumerate(loose.values())}
-        # A GAN's loop may switch off all parameters of the optimizer whose turn it is not.
-        resting = [each for each in optimizers if not any(value.requires_grad for value in optimized(each))]
-        paused = {id(value) for each in resting for value in optimized(each)}
-        self.trained: dict[str, torch.Tensor] = {}
-        self.fixed: dict[str, torch.Tensor] = {}
-        self.buffer_names: list[str] = []
-        self.tied: dict[str, str] = {}
-        first_names: dict[int, str] = {}
         for name, value in tensors.items():
             check(name, value)
-        matrices = sum(value.numel() for value in tensors.values() if value.dim() > 1 and may_travel(value))
+        # A GAN's loop may switch off all parameters of the optimizer whose turn it is not.
+        resting = [each for each in optimizers if not any(value.requires_grad for value in optimized(each))]
+        active = {id(value) for value in tensors.values() if value.requires_grad}
+        active |= {id(value) for each in resting for value in optimized(each)}
+        self.holders = {id(value): (own, name) for own in layers for name, value in own.named_buffers(recurse=False)}
+        dormant: set[int] = set()
+        if is_of_protocol_20:
+            may_be_buffer = {id(value) for value in tensors.values()}
+        else:
+            copies = copies_among(layers, self.held) if are_all else set()
+            tensors = {name: value for name, value in tensors.items() if id(value) not in copies}
+            dormant = (active - self.held if are_all else set()) | thawing(tensors.values(), active, layers)
+            active, may_be_buffer = active - dormant, set(self.holders)
+        self.sort(tensors, active, dormant, may_be_buffer)
+        self.ids = {id(value) for value in self.trained.values()}
+        # The modules through which the script can look at trained parameters.
+        self.layers = {id(own) for own in layers if any(id(value) in self.ids for value in own.parameters())}
+        self.is_sharded = any(map(is_sharded, tensors.values()))
+        self.sizes = [value.numel() for value in self.shared()]
+        self.starts = [0, *accumulate(self.sizes)]
+        # The number of tensors that the run does not train yet.
+        self.asleep = len(self.dormant)
+        self.samples = {name: sample(value) for name, value in (self.fixed | self.dormant).items()}
+
+    def sort(self, tensors: dict[str, torch.Tensor], active: set[int], dormant: set[int], buffers: set[int]) -> None:
+        self.dormant: dict[str, torch.Tensor] = {}
+        self.trained: dict[str, torch.Tensor] = {}
+        self.fixed: dict[str, torch.Tensor] = {}
+        self.buffers: dict[str, int] = {}
+        self.tied: dict[str, str] = {}
+        first_names: dict[int, str] = {}
+        travels = {id(value) for value in tensors.values() if id(value) in buffers and may_travel(value)}
+        matrices = sum(value.numel() for value in tensors.values() if value.dim() > 1 and id(value) in travels)
         has_room = matrices <= 4096 + sum(value.numel() for value in tensors.values() if value.requires_grad) // 100
         for name, value in tensors.items():
             if id(value) in first_names:
                 self.tied[name] = first_names[id(value)]
-            elif value.numel() and (value.requires_grad or id(value) in paused):
-                self.trained[name], first_names[id(value)] = value, name
-            elif (value.dim() < 2 or has_room) and may_travel(value):
-                self.buffer_names.append(name)
-                first_names[id(value)] = name
+            elif value.numel() and (id(value) in active or id(value) in dormant):
+                (self.trained if id(value) in active else self.dormant)[name], first_names[id(value)] = value, name
+            elif (value.dim() < 2 or has_room) and id(value) in travels:
+                self.buffers[name], first_names[id(value)] = id(value), name
             else:
                 self.fixed[name] = value
         if not self.trained:
             raise ValueError("no parameter of the model has requires_grad; set it for those that should learn")
-        self.ids = {id(value) for value in self.trained.values()}
-        self.samples = {name: sample(value) for name, value in self.fixed.items()}
-        self.sizes = [value.numel() for value in self.shared()]
+        self.trained = self.dormant | self.trained
+        self.names = [*self.trained, *self.buffers]
+
+    def of_protocol_20(self) -> "Weights":
+        """The same model, with the tensors that a run of release 0.3.0 shares."""
+        return Weights(self.modules, self.optimizers, is_of_protocol_20=True)
 
     def state(self) -> dict[str, torch.Tensor]:
         """The modules' `state_dict`, under the names that it has without wrappers."""
-        return {
-            prefix + plain_name(name): value
-            for prefix, module in self.modules.items()
-            for name, value in unwrapped(module).state_dict(keep_vars=True).items()
-            if torch.is_tensor(value)
-        }
+        self.is_inspected = True
+        try:
+            return {
+                prefix + plain_name(name): value
+                for prefix, module in self.modules.items()
+                for name, value in unwrapped(module).state_dict(keep_vars=True).items()
+                if torch.is_tensor(value)
+            }
+        finally:
+            self.is_inspected = False
 
-    def shared(self, with_buffers: bool = True) -> list[torch.Tensor]:
-        """The trained tensors and then the buffers, as real numbers. A module may replace its buffers at any time.
+    def shared(self, places: Sequence[int] | None = None) -> list[torch.Tensor]:
+        """The trained tensors and then the buffers, or some of them, as real numbers.
 
         Changes of `data` do not spoil a backward pass that is still to come, as that of a GAN's generator.
         """
-        names = self.buffer_names if with_buffers else []
-        state = self.state() if names else {}
-        values = [value.data for value in (*self.trained.values(), *(state[name] for name in names))]
-        return [torch.view_as_real(value) if value.is_complex() else value for value in values]
+        state: dict[str, torch.Tensor] = {}
+        values = []
+        for name in self.names if places is None else (self.names[place] for place in places):
+            if name in self.trained:
+                value = self.trained[name]
+            elif holder := self.holders.get(self.buffers[name]):
+                # A module may replace its buffers at any time.
+                value = getattr(*holder)
+            else:
+                value = (state := state or self.state())[name]
+            values.append(torch.view_as_real(value.data) if value.is_complex() else value.data)
+        return values
+
+    def hold(self, parameters: list[torch.Tensor]) -> frozenset[int]:
+        """Notes the parameters of an optimizer, and returns those that are shared."""
+        self.held.update(map(id, parameters))
+        self.check_thawed()
+        return frozenset(self.ids.intersection(map(id, parameters)))
+
+    def is_trained(self, value: torch.Tensor) -> bool:
+        return value.requires_grad and id(value) in self.held
+
+    def frozen(self) -> int:
+        """The number of parameters before the first one that the script trains."""
+        places = (place for place, value in enumerate(self.dormant.values()) if self.is_trained(value))
+        return self.starts[next(places, len(self.dormant))]
+
+    def note_dormant(self) -> None:
+        """Notes that the dormant parameters have got the run's numbers."""
+        self.samples |= {name: sample(value) for name, value in self.dormant.items()}
+
+    def thaw(self, frozen: int) -> None:
+        """Notes how many parameters the run does not train yet."""
+        self.asleep = min(self.asleep, bisect_right(self.starts, frozen) - 1)
+
+    def check_thawed(self) -> None:
+        if names := [name for name, value in self.fixed.items() if self.is_trained(value) and value.numel()]:
+            raise Error(
+                f"your script has unfrozen {listed(names)}, which this run cannot share, so its model would be wrong; "
+                "make a new run, with RUMORMILL_UNFREEZE=1 at all members"
+            )
+
+    def copy(self) -> list[torch.Tensor]:
+        """The tensors that the run trains, and the buffers."""
+        with torch.inference_mode(False):
+            return [whole(value).to("cpu", copy=True) for value in self.shared()[self.asleep :]]
+
+    def restore(self, copy: list[torch.Tensor]) -> None:
+        for value, kept in zip(self.shared()[-len(copy) :], copy, strict=True):
+            assign(value, kept)
 
     def parts(self, numbers: torch.Tensor) -> Iterator[tuple[torch.Tensor, torch.Tensor]]:
         """Each shared tensor with its part of the file's numbers."""
@@ -101,30 +199,33 @@ class Weights:
             yield value, part.view(value.shape)
 
     def describe(self) -> dict[str, Any]:
-        names, frozen = [*self.trained, *self.buffer_names], hashlib.sha256()
-        shapes = [(name, tuple(value.shape)) for name, value in zip(names, self.shared(), strict=True)]
+        frozen = hashlib.sha256()
+        shapes = [(name, tuple(value.shape)) for name, value in zip(self.names, self.shared(), strict=True)]
         for value in self.fixed.values():
             frozen.update(raw(value))
         return {
             "tensors": shapes[: len(self.trained)],
             "buffers": shapes[len(self.trained) :],
+            "thawing": len(self.dormant),
             "frozen": frozen.hexdigest(),
             "name": "+".join(type(unwrapped(module)).__name__ for module in self.modules.values()) or "tensors",
         }
 
     def write(self, numbers: torch.Tensor) -> None:
         for value, part in self.parts(numbers):
-            part.copy_(value)
+            part.copy_(whole(value))
 
     def read(self, numbers: torch.Tensor) -> None:
-        for value, part in self.parts(numbers):
+        """Dormant parameters stay as they are. The script may have changed them, as it does those of a teacher."""
+        for value, part in list(self.parts(numbers))[self.asleep :]:
             # The median of two counters may be no integer. It is cut off, as when an export is loaded.
-            value.copy_(part)
+            assign(value, part)
+        torch.clear_autocast_cache()
 
     def are_near(self, numbers: torch.Tensor) -> bool:
         """Whether the trained tensors have these numbers, apart from rounding."""
         pairs = list(self.parts(numbers))[: len(self.trained)]
-        return all(torch.allclose(value.cpu(), part.to(value.dtype), 1e-4, 1e-5) for value, part in pairs)
+        return all(torch.allclose(whole(value).cpu(), part.to(value.dtype), 1e-4, 1e-5) for value, part in pairs)
 
     def write_fixed(self, path: str) -> str | None:
         """Writes what only exports need, as a safetensors file. Returns a note if something is left out."""
@@ -144,21 +245,68 @@ class Weights:
         return f"exports lack the frozen {listed(lacking)}; load them with strict=False" if lacking else None
 
     def unshared_change(self) -> str | None:
-        """A note if the script has begun to change a fixed tensor."""
+        """A note if the script changes a tensor that it does not train."""
+        asleep = {
+            name: value for name, value in list(self.dormant.items())[: self.asleep] if not self.is_trained(value)
+        }
         state = self.fixed | (self.state() if self.fixed else {})
-        names = [name for name, first in self.samples.items() if sample(state[name]) != first]
-        if names:
-            return (
-                f"{listed(names)} had no requires_grad at the start, so their changes are neither shared nor exported"
-            )
-        return None
+        names = [name for name in self.fixed if sample(state[name]) != self.samples[name]]
+        names += [name for name, value in asleep.items() if sample(value) != self.samples[name]]
+        return (
+            f"no optimizer trains {listed(names)}, so their changes are neither shared nor exported" if names else None
+        )
+
+
+def is_sharded(value: torch.Tensor) -> bool:
+    return hasattr(value, "placements")
+
+
+def whole(value: Any) -> torch.Tensor:
+    """All ranks must ask for a sharded tensor."""
+    full: torch.Tensor = value.full_tensor() if is_sharded(value) else value
+    return full
+
+
+def assign(value: Any, numbers: torch.Tensor) -> None:
+    if is_sharded(value):
+        from torch.distributed.tensor import distribute_tensor
+
+        own = distribute_tensor(numbers.to(value.dtype), value.device_mesh, value.placements, src_data_rank=None)
+        value, numbers = value.to_local(), own.to_local()
+    value.copy_(numbers)
+
+
+def copies_among(layers: list[torch.nn.Module], held: set[int]) -> set[int]:
+    """The tensors of the modules that are built like one with all trained parameters, and have none of them."""
+
+    def build(layer: torch.nn.Module) -> object:
+        return [value.shape for value in layer.parameters()]
+
+    owned = {id(layer): held.intersection(map(id, layer.parameters())) for layer in layers}
+    trained = set[int]().union(*owned.values())
+    originals = [(type(layer), build(layer)) for layer in layers if trained and owned[id(layer)] == trained]
+    # A layer may be as large as a frozen one by chance.
+    originals = [
+        own for own in originals if not own[0].__module__.startswith("torch.") or own[0] is torch.nn.Sequential
+    ]
+    copies = [layer for layer in layers if not owned[id(layer)] and (type(layer), build(layer)) in originals]
+    return {id(value) for layer in copies for value in (*layer.parameters(), *layer.buffers())}
+
+
+def thawing(tensors: Iterable[torch.Tensor], active: set[int], layers: list[torch.nn.Module]) -> set[int]:
+    """The frozen parameters that the script may train later. Nodes hold these, and friends may have to fetch them."""
+    parameters = [value for value in tensors if type(value) is torch.nn.Parameter or is_sharded(value)]
+    frozen = [value for value in parameters if id(value) not in active and value.is_floating_point()]
+    asked = os.environ.get("RUMORMILL_UNFREEZE")
+    is_small = sum(value.numel() for value in frozen) <= DORMANT_MAX
+    has_adapters = any(hasattr(type(layer), "merge_and_unload") or hasattr(layer, "lora_A") for layer in layers)
+    may_thaw = asked == "1" if asked else bool(frozen) and is_small and not has_adapters and may_unfreeze()
+    return set(map(id, frozen)) if may_thaw else set()
 
 
 def check(name: str, value: torch.Tensor) -> None:
     if value.is_meta or torch.nn.parameter.is_lazy(value):
         raise ValueError(f"{name} has no numbers yet; load the model, and call a lazy one once, before it is shared")
-    if hasattr(value, "placements"):
-        raise TypeError(f"{name} is sharded; each rank needs the whole model, as with DistributedDataParallel")
 
 
 def may_travel(value: torch.Tensor) -> bool:
@@ -171,11 +319,12 @@ def may_travel(value: torch.Tensor) -> bool:
 
 def sample(value: torch.Tensor) -> bytes:
     """Some of a tensor's bytes."""
+    value = value.to_local() if hasattr(value, "to_local") else value
     return bytes(raw(value if value.is_sparse else value.detach().reshape(-1)[:: value.numel() // 64 | 1]))
 
 
 def raw(value: torch.Tensor) -> bytes | memoryview:
     """A tensor's bytes."""
-    dense = value.to_dense() if value.is_sparse else value
+    dense = value.to_dense() if value.is_sparse else whole(value)
     flat = dense.detach().reshape(-1).to("cpu", copy=True, memory_format=torch.contiguous_format)
     return flat.view(torch.uint8).numpy().data if value.numel() else b""

@@ -171,7 +171,11 @@ fn take_part(mut plan: Launch, destination: &Destination, args: &JoinArgs) -> Re
     plan.ticket.clone_from(&destination.ticket);
     let mut options = args.options.clone();
     options.peer.extend(destination.addresses.iter().cloned());
-    super::with_scripts(&settings.inputs, 1, options.json, |sessions| {
+    let run = plan.file.run.clone();
+    super::with_scripts(&settings.inputs, 1, options.json, Some(&run), |sessions| {
+        if let Some(session) = sessions.first() {
+            fetch::base_of_script(&mut plan, session, destination)?;
+        }
         plan.file.node.inputs.session = sessions.first().cloned();
         launch::run(plan, &options, None)
     })

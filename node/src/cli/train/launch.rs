@@ -188,9 +188,7 @@ async fn start(
         );
     }
     outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
-    let has_last_model =
-        plan.file.node.inputs.session.as_ref().is_some_and(|own| own.has_seen_the_end());
-    finish(args, &plan.file.run.model, has_last_model, &outcome).map(Some)
+    finish(args, &plan.file.run.model, &outcome).map(Some)
 }
 
 /// Loads the data and the model, and tells the user what was found in them.
@@ -359,8 +357,8 @@ fn colluders(args: &Options, identity: &Identity) -> Vec<NodeId> {
     all
 }
 
-/// Prints the last lines. A script `has_last_model` if it was still training when the run ended.
-fn finish(args: &Options, model: &str, has_last_model: bool, outcome: &NodeEnd) -> Result<u8> {
+/// Prints the last lines.
+fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
     let status = &outcome.status_report.status;
     let line = NodeSummary { index: args.index, ..outcome.status_report.line.clone() };
     let measure = Measure::new(model);
@@ -368,9 +366,6 @@ fn finish(args: &Options, model: &str, has_last_model: bool, outcome: &NodeEnd) 
     if args.json {
         crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;
     } else if let Some(steps) = status.steps {
-        if let Some(all) = steps.all.filter(|all| steps.done < *all && !has_last_model) {
-            eprintln!("warning: {}", super::ended_early(all));
-        }
         // Stdout is the script's.
         eprintln!(
             "the run is at {steps}; model {}, which `rumormill export` writes",

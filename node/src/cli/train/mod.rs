@@ -19,30 +19,31 @@ pub(crate) mod share;
 use std::sync::Arc;
 
 use anyhow::Result;
+use rumormill::run::manifest::Manifest;
 
 use crate::config::inputs::Inputs;
 use crate::script::Session;
 
-/// Does the work of a command with the sessions of `count` scripts, or with none if the command line names no script.
+/// Does the work of a command with the sessions of `count` scripts, or with none if the command line names no script. `run` is the run
+/// that they join, if it exists.
 fn with_scripts(
     inputs: &Inputs,
     count: usize,
     is_json: bool,
+    run: Option<&Manifest>,
     work: impl FnOnce(&[Arc<Session>]) -> Result<u8>,
 ) -> Result<u8> {
     if inputs.script.is_empty() {
         return work(&[]);
     }
     #[cfg(unix)]
-    return scripts::around(&inputs.script, count, is_json, work);
+    return scripts::around(
+        &inputs.script,
+        count,
+        is_json,
+        run.is_some_and(Manifest::has_tensors_of_protocol_20),
+        work,
+    );
     #[cfg(not(unix))]
     anyhow::bail!("scripts need Unix sockets; on Windows, use WSL")
-}
-
-/// Says what it means if a script ends before the run's `all` steps.
-fn ended_early(all: u64) -> String {
-    format!(
-        "the script has ended before the run's {all} steps, so a model that it has saved is its own, and not the agreed one; \
-         `rumormill export` has that, or give --max-steps the script's own number of steps"
-    )
 }

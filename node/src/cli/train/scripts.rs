@@ -14,21 +14,24 @@ use crate::config::prepared::cores;
 use crate::config::script::FIXED_NAME;
 use crate::console::refuse_if;
 use crate::script::Session;
+use crate::script::message::Farewell;
 use crate::script::process::{self, PARENT, Process};
 
 /// Starts `count` scripts, and does the work as soon as all are at their first step. Then waits for the scripts that need no node
 /// any more, and ends the others. Returns the first exit code that is not zero. If stdout `is_reserved`, no script writes to it.
+/// A run that `is_released` has the tensors of release 0.3.0.
 pub(crate) fn around(
     words: &[String],
     count: usize,
     is_reserved: bool,
+    is_released: bool,
     work: impl FnOnce(&[Arc<Session>]) -> Result<u8>,
 ) -> Result<u8> {
     let folder = process::new_folder()?;
     let fixed = folder.path().join(FIXED_NAME);
     if words == [PARENT] {
         refuse_if(count > 1, "`-- -` is one script; name its command for several nodes")?;
-        let session = open(process::parent()?, Some(&fixed), 1)?;
+        let session = open(process::parent()?, Some(&fixed), 1, is_released)?;
         return work(
             &[session.context("your script has ended before it has described its model")?],
         );
@@ -39,7 +42,9 @@ pub(crate) fn around(
     let done = watch(&processes, folder.path()).and_then(|()| {
         for (number, process) in processes.iter().enumerate() {
             let fixed = (number == 0).then_some(&*fixed);
-            let session = process.connection()?.map(|socket| open(socket, fixed, count - number));
+            let session = process
+                .connection()?
+                .map(|socket| open(socket, fixed, count - number, is_released));
             match session.transpose()?.flatten() {
                 Some(session) => sessions.push(session),
                 None => return without_step(process),
@@ -55,12 +60,35 @@ pub(crate) fn around(
     process::terminate(&Vec::from_iter(waiting.iter().map(|number| &*processes[*number])));
     let codes = Vec::from_iter(free.iter().map(|number| processes[*number].wait()));
     let own = done?;
+    if waiting.is_empty() {
+        let farewells = Vec::from_iter(sessions.iter().map(|session| session.farewell()));
+        last_line(&farewells).iter().for_each(|line| eprintln!("{line}"));
+    }
     Ok(codes.into_iter().find(|code| *code != 0).unwrap_or(own))
 }
 
+/// What is true of the scripts' own models. The node's lines are about the nodes'.
+fn last_line(farewells: &[Option<Farewell>]) -> Option<String> {
+    let first = (*farewells.first()?)?;
+    let are_alike = farewells.len() > 1 && farewells.iter().all(|own| *own == Some(Farewell::Last));
+    Some(match first {
+        Farewell::Last if are_alike => format!("all {} scripts have ended with the run's last model", farewells.len()),
+        Farewell::Last => "your script has ended with the run's last model".into(),
+        Farewell::Agreed => "your script has ended with an agreed model, but not with the run's last one; `rumormill export` writes that".into(),
+        Farewell::Loaded => "your script has ended with weights that it has loaded, such as its best checkpoint; `rumormill export` writes the run's last ones".into(),
+        Farewell::Own => "your script has ended with weights of its own; `rumormill export` writes the agreed ones".into(),
+    })
+}
+
 /// Opens the session of a script. The free memory must suffice for this number of `nodes`.
-fn open(socket: UnixStream, fixed: Option<&Path>, nodes: usize) -> Result<Option<Arc<Session>>> {
-    Ok(Session::open(socket.try_clone()?, socket, fixed, nodes, available())?.map(Arc::new))
+fn open(
+    socket: UnixStream,
+    fixed: Option<&Path>,
+    nodes: usize,
+    is_released: bool,
+) -> Result<Option<Arc<Session>>> {
+    Ok(Session::open(socket.try_clone()?, socket, fixed, nodes, available(), is_released)?
+        .map(Arc::new))
 }
 
 /// The exit code after a script that has taken no step.

@@ -72,7 +72,9 @@ pub(crate) fn run(args: &ShareArgs) -> Result<u8> {
         args.with_data && args.settings.shards == Shards::Own,
         "--shards own keeps each member's rows on its machine; leave --with-data out",
     )?;
-    super::with_scripts(&args.settings.inputs, 1, args.options.json, |sessions| {
+    // A file that cannot be read is reported below.
+    let run = RunFile::read(&args.run).ok().map(|file| file.run);
+    super::with_scripts(&args.settings.inputs, 1, args.options.json, run.as_ref(), |sessions| {
         share(&ShareArgs { settings: args.settings.with_session(sessions), ..args.clone() })
     })
 }

@@ -11,11 +11,13 @@ use rumormill::learner::{Change, Replica};
 use rumormill::model::direction::Basis;
 use rumormill::model::objective::Evaluation;
 use rumormill::model::params::State;
+use rumormill::protocol::Pause;
 use rumormill::run::manifest::Manifest;
-use rumormill::sparse::fragment::Fragment;
 use rumormill::sparse::job::{Job, LoopReport, Trained};
 use rumormill::sparse::member::{Member, OpenRound};
 use rumormill::sparse::own_loop::{self, Orders, OwnLoop, Unfit};
+use rumormill::sparse::progress::Progress;
+use rumormill::sparse::settings::ENDLESS_STEPS;
 use tracing::{info, warn};
 
 use crate::script::Session;
@@ -31,6 +33,8 @@ pub(crate) enum ScriptEvent {
     Standstill(u16),
     /// The run has ended after this number of steps.
     RunEnded(u64),
+    /// The run pauses, because the scripts have ended their loops.
+    Paused(Pause),
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -38,8 +42,20 @@ enum Phase {
     Training,
     /// The script has taken its last steps, and waits for the model that they are in. This number of fragments still lacks them.
     Leaving(u8),
+    /// The script has ended its loop, and waits for the run's pause. It has sent its residual in this number of further rounds.
+    Arrived(u8),
+    /// It has the agreed model, and may go on or exit.
+    Released,
+    /// It exits, and waits until the run knows that.
+    Exiting,
     Gone,
 }
+
+/// A script that has ended its loop waits for others for at most this number of rounds.
+const ARRIVED_ROUNDS_MAX: u8 = 16;
+
+/// After this number of steps, a script that does not know its length is told so.
+const LENGTH_KNOWN_AFTER: u64 = 200;
 
 pub(super) struct ScriptLearner {
     agreed: State,
@@ -61,6 +77,16 @@ pub(super) struct ScriptLearner {
     busy: Duration,
     /// Whether the script trains on while the run stands still.
     is_on_its_own: bool,
+    /// The number of parameters that the run does not train yet.
+    frozen: u32,
+    /// The run's step, while it pauses.
+    paused_at: Option<u64>,
+    /// Whether the script has begun another loop, and has had no round since.
+    is_going_on: bool,
+    /// Whether the run can pause.
+    has_progress: bool,
+    /// Whether the user is still to be told if the script's length is not known.
+    needs_length: bool,
 }
 
 impl Replica for ScriptLearner {
@@ -72,7 +98,8 @@ impl Replica for ScriptLearner {
         let began = Instant::now();
         for change in changes {
             if let Change::Sparse { update, .. } = change {
-                self.own.keep_starts(&self.agreed, update.fragment);
+                self.own.keep_starts(&self.agreed, Some(update.fragment));
+                self.frozen = self.frozen.min(update.fragment.frozen);
             }
         }
         Change::apply_records(changes, &self.basis, &mut self.agreed, self.threads);
@@ -80,12 +107,12 @@ impl Replica for ScriptLearner {
     }
 
     fn add(&mut self, beyond: &State) {
-        self.own.keep_starts(&self.agreed, Fragment::WHOLE);
+        self.own.keep_starts(&self.agreed, None);
         self.agreed.add(beyond);
     }
 
     fn replace(&mut self, state: State) {
-        self.own.keep_starts(&self.agreed, Fragment::WHOLE);
+        self.own.keep_starts(&self.agreed, None);
         self.agreed = state;
     }
 }
@@ -115,6 +142,11 @@ impl ScriptLearner {
             unfit: 0,
             busy: Duration::ZERO,
             is_on_its_own: false,
+            frozen: sparse.frozen,
+            paused_at: None,
+            is_going_on: false,
+            has_progress: manifest.has_progress(),
+            needs_length: manifest.has_progress() && sparse.steps == ENDLESS_STEPS,
         }
     }
 
@@ -132,25 +164,63 @@ impl ScriptLearner {
         if std::mem::take(&mut self.is_on_its_own) {
             info!("the run goes on, and your script takes part again");
         }
+        (self.paused_at, self.frozen) = (None, self.frozen.min(job.plan.fragment.frozen));
+        let fragments = job.plan.fragment.count();
+        if let Phase::Arrived(rounds) = self.phase
+            && rounds >= if job.is_pause_near { ARRIVED_ROUNDS_MAX } else { fragments - 1 }
+        {
+            self.release(job.plan.first_step, false);
+        }
         match self.phase {
             // Protocol 2 has no round without steps.
             Phase::Training if job.steps == 0 && !self.session.description.can_overlap() => {}
-            Phase::Training => {
+            Phase::Training | Phase::Released => {
                 self.hand_out(&job).unwrap_or_else(|error| self.fail(&error));
                 return None;
             }
-            Phase::Leaving(0) => self.finish(job.plan.first_step),
+            Phase::Leaving(0) | Phase::Exiting => self.finish(job.plan.first_step),
             Phase::Leaving(unsent) => {
-                self.phase = Phase::Leaving(unsent.min(job.plan.fragment.count()) - 1);
-                let is_behind = own_loop::is_behind(self.steps, &job, 0);
-                match self.own.flush(&self.agreed, &job, is_behind, &mut &*self.session) {
-                    Ok(trained) => return Some(trained),
-                    Err(error) => self.fail(&error),
-                }
+                self.phase = Phase::Leaving(unsent.min(fragments) - 1);
+                return self.flush(&job);
+            }
+            Phase::Arrived(rounds) => {
+                self.phase = Phase::Arrived(rounds + 1);
+                return self.flush(&Job { steps: 0, ..job });
             }
             Phase::Gone => {}
         }
         Some(self.own.member.open(&job).skipped())
+    }
+
+    /// Makes a record of the residual alone.
+    fn flush(&mut self, job: &Job) -> Option<Trained> {
+        let is_behind = own_loop::is_behind(self.steps, job, 0);
+        let flushed = self.own.flush(&self.agreed, job, is_behind, &mut &*self.session);
+        flushed.inspect_err(|error| self.fail(error)).ok()
+    }
+
+    /// Gives the agreed model to a script that has ended its loop.
+    fn release(&mut self, step: u64, is_common: bool) {
+        self.phase = Phase::Released;
+        // The next round may use the first half before the script has read the model.
+        let (offset, frozen) = (self.agreed.layout().dim(), self.frozen);
+        match self.own.release(&self.agreed, &mut &*self.session) {
+            Ok(()) => self.offer(offset, Order::Release { offset, step, is_common, frozen }),
+            Err(error) => self.fail(&error),
+        }
+    }
+
+    /// Goes on after a round of a pause.
+    fn pause(&mut self, Pause { step, is_over, knows_exit }: Pause) {
+        self.paused_at = Some(step);
+        match self.phase {
+            Phase::Arrived(_) => self.release(step, true),
+            Phase::Leaving(_) => self.finish(step),
+            Phase::Exiting if knows_exit => self.finish(step),
+            // A new script goes on with the run instead.
+            Phase::Training if is_over && self.steps > 0 && !self.is_going_on => self.finish(step),
+            _ => {}
+        }
     }
 
     /// Opens a round: writes what the script merges, and tells it.
@@ -164,9 +234,12 @@ impl ScriptLearner {
             cut: [cut.start, cut.end],
             ahead: job.ahead,
             left: job.steps_left.min(u32::MAX.into()),
+            frozen: self.frozen,
+            releases: self.has_progress,
         });
         let (steps, step, member) = (job.steps, job.plan.first_step, job.member);
         self.session.send(Order::Train { steps, step, member, stream });
+        self.is_going_on = false;
         (self.open, self.busy) = (Some(open), self.busy + began.elapsed());
         Ok(())
     }
@@ -180,9 +253,23 @@ impl ScriptLearner {
             }
             _ if self.phase == Phase::Gone => return None,
             ScriptEvent::RunEnded(step) => {
-                if self.phase == Phase::Training {
-                    self.session.see_the_end();
+                self.finish(step);
+                None
+            }
+            ScriptEvent::Paused(pause) => {
+                self.pause(pause);
+                if self.phase != Phase::Gone {
+                    return None;
                 }
+                None
+            }
+            ScriptEvent::Said(Said::Progress(_)) if self.phase == Phase::Released => {
+                (self.phase, self.is_going_on) = (Phase::Training, true);
+                return None;
+            }
+            ScriptEvent::Said(Said::Exits) if self.phase == Phase::Released => {
+                self.phase = Phase::Exiting;
+                let step = self.open.as_ref()?.job.plan.first_step;
                 self.finish(step);
                 None
             }
@@ -193,9 +280,11 @@ impl ScriptLearner {
             }
             ScriptEvent::Standstill(steps) => {
                 if self.phase == Phase::Training && self.session.description.can_overlap() {
-                    info!(
-                        "the run stands still, because members or voters are away or pause; your script trains on meanwhile"
-                    );
+                    let why = match self.paused_at {
+                        Some(_) => "a faster member has ended its training loop",
+                        None => "members or voters are away or pause",
+                    };
+                    info!("the run stands still, because {why}; your script trains on meanwhile");
                     self.session.send(Order::Ahead { steps });
                     self.is_on_its_own = true;
                 }
@@ -210,7 +299,7 @@ impl ScriptLearner {
         };
         let mut open = self.open.take()?;
         // Other fragments may lack the steps before the last cut.
-        let least = u16::from(open.job.plan.fragment != Fragment::WHOLE && self.steps > 0);
+        let least = u16::from(open.job.plan.fragment.count() > 1 && self.steps > 0);
         let steps =
             steps.map(|own| Steps { steps: own.steps.max(least * u16::from(own.last)), ..own });
         if steps.is_some_and(|steps| steps.last && steps.steps == 0) {
@@ -219,6 +308,12 @@ impl ScriptLearner {
         }
         let trained = steps.and_then(|steps| self.close(&mut open, steps));
         let trained = trained.unwrap_or_else(|| open.skipped());
+        // A script can end a round that the run has left behind.
+        match (self.phase, self.paused_at) {
+            (Phase::Arrived(_), Some(step)) => self.release(step, true),
+            (Phase::Leaving(_), Some(step)) => self.finish(step),
+            _ => {}
+        }
         Some((open.job, trained))
     }
 
@@ -232,15 +327,25 @@ impl ScriptLearner {
         self.loss = taken.loss.unwrap_or(self.loss);
         let can_overlap = self.session.description.can_overlap();
         let steps = if can_overlap { taken.steps } else { taken.steps.min(open.job.steps) };
-        if steps == 0 && (taken.last || open.job.steps > 0) {
+        if steps == 0 && !taken.arrives && (taken.last || open.job.steps > 0) {
             // A round in which no member reports a step would not end.
             return (!taken.last).then(|| Trained { steps: 1, ..open.skipped() });
         }
-        if taken.last {
-            self.phase = Phase::Leaving(open.job.plan.fragment.count() - 1);
-            open.job.cut = Fragment::WHOLE;
+        if taken.last || taken.arrives {
+            let unsent = open.job.plan.fragment.count() - 1;
+            self.phase = if taken.last { Phase::Leaving(unsent) } else { Phase::Arrived(0) };
+            open.job.cut = open.job.cut.whole();
         }
         self.steps += u64::from(steps);
+        let progress = taken.progress.map(Progress::from);
+        let is_unknown = progress.is_some_and(|own| own.left.is_none()) && !open.job.is_alone;
+        if is_unknown && self.steps >= LENGTH_KNOWN_AFTER && std::mem::take(&mut self.needs_length)
+        {
+            warn!(
+                "the length of your script's loop cannot be read, so members may end at different times, and the model may forget the \
+                 data of the first to end; make the run with --max-steps N, where N is the steps of the longest script"
+            );
+        }
         let (is_behind, began) =
             (own_loop::is_behind(self.steps, &open.job, steps), Instant::now());
         let closed = self.own.close(&self.agreed, open, steps, is_behind, &mut &*self.session);
@@ -249,6 +354,7 @@ impl ScriptLearner {
             node_s: (std::mem::take(&mut self.busy) + began.elapsed()).as_secs_f64(),
             copying_s: taken.copying,
             minibatch: taken.minibatch,
+            progress,
         });
         match closed.inspect_err(|error| self.fail(error)).ok()? {
             Ok(trained) => Some(Trained { own_loop, ..trained }),
@@ -266,7 +372,7 @@ impl ScriptLearner {
     /// Gives the script its last model. In an open round, the script may write to the first half of the file at any time.
     fn finish(&mut self, step: u64) {
         let offset = if self.open.is_some() { self.agreed.layout().dim() } else { 0 };
-        self.offer(offset, Order::Finish { offset, step });
+        self.offer(offset, Order::Finish { offset, step, frozen: self.frozen });
         self.phase = Phase::Gone;
     }
 

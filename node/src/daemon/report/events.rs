@@ -108,8 +108,8 @@ impl Reports {
                 plan.period()
             )),
             Event::SameMinibatches(member) => self.tell_once(&format!(
-                "{} trains on the same minibatches as this member, so it adds little; shuffle after \
-                 `torch.manual_seed(os.getpid())`, or with Hugging Face's Trainer set `data_seed=os.getpid()`",
+                "{} trains on the same minibatches as this member, so it adds little; give the DataLoader `shuffle=True`, or draw \
+                 minibatches with a seed of their own. Keep the seed that splits off validation rows the same at all members",
                 short_name(member)
             )),
             Event::CatchingUp { certified, target, from } => {

@@ -1,10 +1,11 @@
 //! Who is left out and why, in plain words: for the log, the page and the run's last lines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rumormill::base::id::{NodeId, Origin};
 use rumormill::protocol::{Protocol, RunState};
 use rumormill::run::attendance::{Finding, Standing};
+use rumormill::sparse::progress::{STRETCH_MAX, Stage};
 use serde::{Deserialize, Serialize};
 
 use crate::storage::identity::{name_of, short_name};
@@ -125,6 +126,9 @@ pub(super) struct Told {
     held: (u64, u64),
     /// The last height in which enough members sent records, and whether the user was told that too few have sent since.
     thin: (u64, bool),
+    /// The members that were named as short, or as having ended early.
+    short: BTreeSet<NodeId>,
+    ended: BTreeSet<NodeId>,
 }
 
 impl Told {
@@ -151,13 +155,49 @@ impl Told {
                 _ => {}
             }
         }
+        news.extend(self.of_lengths(protocol));
         let of_the_run = [self.of_a_hold(state), self.of_thin_rounds(state)];
         news.extend(of_the_run.into_iter().flatten().map(|text| (text, false)));
         news
     }
 
+    /// Names the scripts that are short, and those that end long before the others.
+    fn of_lengths(&mut self, protocol: &Protocol) -> Vec<(String, bool)> {
+        let (state, mut news) = (protocol.state(), Vec::new());
+        let Some(outlook) = state.outlook() else { return news };
+        for (origin, member) in state.roster().ids() {
+            let Some(own) = state.progress(origin) else { continue };
+            let (name, length) = (short_name(member), own.length().unwrap_or(0));
+            if outlook.paces(&own) && self.short.insert(*member) {
+                let who = if *member == protocol.id() {
+                    "your script".into()
+                } else {
+                    format!("the script of {name}")
+                };
+                let text = format!(
+                    "{who} has about {length} steps, and the longest one {}",
+                    outlook.length
+                );
+                news.push(match length.saturating_mul(STRETCH_MAX) < outlook.length {
+                    true => (format!("{text}. It ends far earlier, and the model may forget its data; give it more epochs"), true),
+                    false => (format!("{text}. So it takes fewer steps per round, and all end together"), false),
+                });
+            }
+            let has_trained = state.standing(origin).judged > 0 && *member != protocol.id();
+            if own.has_exited
+                && has_trained
+                && outlook.left > outlook.length / 10
+                && self.ended.insert(*member)
+            {
+                news.push((format!("the script of {name} has ended while the run has {} steps left; if its data differ from the others', the model may forget them", outlook.left), true));
+            }
+        }
+        news
+    }
+
     fn of_a_hold(&mut self, state: &RunState) -> Option<String> {
-        let plan = state.last_plan().filter(|plan| plan.steps > 0)?;
+        let plan =
+            state.last_plan().filter(|plan| plan.steps > 0 && state.stage() == Stage::Training)?;
         let step = plan.first_step + u64::from(plan.steps);
         self.held = (step, if step == self.held.0 { self.held.1 + 1 } else { 0 });
         (self.held.1 == STREAK_MIN).then(|| {

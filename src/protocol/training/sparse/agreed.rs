@@ -15,8 +15,9 @@ use crate::run::guard;
 use crate::run::manifest::Manifest;
 use crate::sparse::direction::Direction;
 use crate::sparse::monna::COMPARED_MIN;
-use crate::sparse::outcome::{Habit, SparseSettings};
+use crate::sparse::outcome::{Habit, SparseOutcome, SparseSettings};
 use crate::sparse::plan::{Plan, Planner};
+use crate::sparse::progress::{Outlook, Progress, Stage};
 use crate::sparse::settings::Sparse;
 use crate::sparse::update::{SENDERS_MAX, Update};
 
@@ -27,10 +28,11 @@ const ROUND_TRIPS_S: f64 = 0.05;
 pub(in crate::protocol) struct SparseRules;
 
 impl MethodRules for SparseRules {
-    fn shape(&self, _: &Manifest) -> Shape {
+    fn shape(&self, manifest: &Manifest) -> Shape {
+        let len = Commitment::len_max(manifest);
         Shape {
-            limits: SegmentLimits { rounds: 1, bytes_per_round: Commitment::LEN, report: 0 },
-            height_bytes: (SENDERS_MAX * Commitment::LEN) as u64,
+            limits: SegmentLimits { rounds: 1, bytes_per_round: len, report: 0 },
+            height_bytes: (SENDERS_MAX * len) as u64,
             // The state names the records that can be taken back.
             looked_back: 2,
             abstention: None,
@@ -113,8 +115,27 @@ impl MethodRules for SparseRules {
 impl RunState {
     /// The plan of the last certified round, if the run has the sparse method.
     pub fn last_plan(&self) -> Option<Plan> {
+        Some(self.last_sparse()?.plan)
+    }
+
+    fn last_sparse(&self) -> Option<&SparseOutcome> {
         let MethodOutcome::Sparse(last) = &self.last()?.method else { return None };
-        Some(last.plan)
+        Some(last)
+    }
+
+    /// What the scripts say about the rest of the run.
+    pub fn outlook(&self) -> Option<Outlook> {
+        self.last_sparse()?.outlook
+    }
+
+    /// Whether members train in the next round.
+    pub fn stage(&self) -> Stage {
+        self.last_sparse().map_or(Stage::Training, |last| last.stage)
+    }
+
+    /// The last statement of a member's script.
+    pub fn progress(&self, origin: Origin) -> Option<Progress> {
+        self.last_sparse()?.habits.get(origin.index())?.progress
     }
 }
 
@@ -145,10 +166,16 @@ impl<'a> Agreed<'a> {
         self.state.last_plan().map_or(0, |last| last.first_step + u64::from(last.steps))
     }
 
-    /// Whether members train in a round. They do not if it is undone by a rollback, if its plan has no steps, or if the run has
+    /// Whether the run pauses, because the scripts have ended their loops.
+    pub(super) fn is_paused(&self) -> bool {
+        self.state.stage().is_paused()
+    }
+
+    /// Whether members train in a round. They do not in a pause, if it is undone by a rollback, if its plan has no steps, or if the run has
     /// had all of its steps.
     pub(super) fn has_steps(&self, settings: &HeightSettings) -> bool {
         settings.sparse().plan.steps > 0
+            && !self.is_paused()
             && (!self.sparse.overlap || self.steps_done() < self.sparse.steps)
             && self.state.guard().is_none_or(|guard| guard.undoing(settings.height).is_none())
     }
@@ -171,7 +198,7 @@ impl<'a> Agreed<'a> {
     }
 
     /// Whether the run has reached this step, or a script that ends after it has finished.
-    fn is_near_end(&self, step: u64) -> bool {
+    pub(super) fn is_near_end(&self, step: u64) -> bool {
         step.max(self.steps_done()) as f64
             >= self.sparse.fit.finished_part * self.sparse.steps as f64
     }

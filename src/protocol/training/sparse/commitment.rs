@@ -2,9 +2,11 @@
 
 use crate::base::id::Origin;
 use crate::consensus::ledger::Ledger;
+use crate::run::manifest::Manifest;
 use crate::run::stopping::Report;
 use crate::sparse::monna::Ratings;
 use crate::sparse::plan::Timing;
+use crate::sparse::progress::Progress;
 use crate::sparse::update::SENDERS_MAX;
 
 /// A member's segment of a height.
@@ -22,11 +24,18 @@ pub struct Commitment {
     pub minibatch: u32,
     /// How it rates the records of the last round.
     pub ratings: Ratings,
+    /// How far its script is.
+    pub progress: Option<Progress>,
 }
 
 impl Commitment {
-    /// The number of its bytes.
+    /// The number of its bytes without `progress`.
     pub const LEN: usize = 32 + 2 + 12 + Report::LEN + 4 + SENDERS_MAX;
+
+    /// The most bytes that one has in a run.
+    pub(super) fn len_max(manifest: &Manifest) -> usize {
+        Commitment::LEN + if manifest.has_progress() { Progress::LEN } else { 0 }
+    }
 
     /// The commitment of a member, if the ledger has a whole one.
     pub(super) fn of(ledger: &Ledger, origin: Origin) -> Option<Commitment> {
@@ -44,13 +53,16 @@ impl Commitment {
             .chain(self.report.encode())
             .chain(self.minibatch.to_le_bytes())
             .chain(ratings)
+            .chain(self.progress.iter().flat_map(Progress::bytes))
             .collect()
     }
 
     /// `None` if the bytes have another size.
     pub fn decode(bytes: &[u8]) -> Option<Commitment> {
-        let (root, rest) =
-            <&[u8; Commitment::LEN]>::try_from(bytes).ok()?.split_first_chunk::<32>()?;
+        let (bytes, progress) = bytes.split_first_chunk::<{ Commitment::LEN }>()?;
+        let progress =
+            if progress.is_empty() { None } else { Some(Progress::from_bytes(progress)?) };
+        let (root, rest) = bytes.split_first_chunk::<32>()?;
         let (steps, rest) = rest.split_first_chunk()?;
         let [step_s, latency_s, byte_s] = rest.as_chunks().0.first_chunk()?.map(f32::from_le_bytes);
         Some(Commitment {
@@ -60,6 +72,7 @@ impl Commitment {
             report: Report::decode(&rest[12..])?,
             minibatch: u32::from_le_bytes(*rest[12 + Report::LEN..].first_chunk()?),
             ratings: Ratings(rest.last_chunk()?.map(u8::cast_signed)),
+            progress,
         })
     }
 }

@@ -15,6 +15,7 @@ use crate::sparse::gram::Products;
 use crate::sparse::monna::{Ratings, Sender, independent, weigh};
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::{Plan, Timing};
+use crate::sparse::progress::Stage;
 use crate::sparse::update::{SENDERS_MAX, Weight, gain};
 
 /// A decided round.
@@ -75,7 +76,7 @@ impl<'a> Decided<'a> {
 
     /// What the round means for later ones.
     pub(super) fn conclude(&self, products: &Products) -> Conclusion {
-        let Agreed { manifest, sparse, planner, state } = self.agreed;
+        let Agreed { manifest, sparse, mut planner, state } = self.agreed;
         let (height, planned) = (self.settings.height, self.settings.sparse().plan);
         let Weighed {
             outcome: mut own,
@@ -93,6 +94,11 @@ impl<'a> Decided<'a> {
         let (timings, reports): (Vec<Timing>, Vec<Report>) =
             heard.map(|sent| (sent.timing, sent.report)).unzip();
         let mut before = self.agreed.plan(height + 1);
+        if let Some(attendance) = attendance.as_ref().filter(|_| manifest.has_progress()) {
+            let frozen = self.look_ahead(&mut own, &state.duty(manifest, attendance));
+            before.fragment.frozen = before.fragment.frozen.min(frozen);
+            planner.outlook = own.outlook;
+        }
         let mut added = 0;
         if let Some(attendance) = &mut attendance {
             before.first_step = own.plan.first_step + u64::from(own.plan.steps);
@@ -168,6 +174,8 @@ impl<'a> Decided<'a> {
             trust,
             references: 0,
             habits,
+            outlook: None,
+            stage: Stage::Training,
         }
     }
 

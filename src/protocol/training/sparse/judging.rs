@@ -5,10 +5,13 @@ use crate::base::id::Origin;
 use crate::run::attendance::{Attendance, Duty, Finding, References, Standing};
 use crate::sparse::bounds::{self, Entry, Weighing};
 use crate::sparse::direction::{Cosines, Direction, has_output_bias};
+use crate::sparse::fit::Fit;
+use crate::sparse::fragment::Fragment;
 use crate::sparse::gram::Products;
 use crate::sparse::monna::{COMPARED_MIN, Sender, nth_largest};
 use crate::sparse::outcome::{Habit, SliceHabit, SparseOutcome};
 use crate::sparse::plan::Plan;
+use crate::sparse::progress::Progress;
 use crate::sparse::update::SENDERS_MAX;
 
 /// A round that is being judged.
@@ -19,6 +22,11 @@ struct Judging<'a> {
     duty: Duty,
     attendance: Attendance,
     outcome: SparseOutcome,
+}
+
+/// The part of the model in which a record of this fragment earns or loses trust.
+fn trusted(fit: &Fit, fragment: Fragment) -> Fragment {
+    if fit.fragment_trust > 0 { fragment } else { Fragment::WHOLE }
 }
 
 impl Decided<'_> {
@@ -75,7 +83,8 @@ impl Judging<'_> {
         let rated = round.agreed.state.last_plan().map(|last| last.fragment).unwrap_or_default();
         for origin in round.rated() {
             if let Some(rating) = round.rating(*origin, self.duty.faulty()) {
-                habits[origin.index()].rate(rated, rating as f32);
+                habits[origin.index()]
+                    .rate(trusted(&round.agreed.sparse.fit, rated), rating as f32);
             }
         }
         *trust = habits.iter().map(|habit| habit.of(plan.fragment).trust).collect();
@@ -241,7 +250,9 @@ impl Judging<'_> {
             if has_own_files { round.settings.sparse().plan.steps } else { bounded.steps };
         for (index, (origin, judged)) in senders.into_iter().zip(bounded.records).enumerate() {
             let norm = (judged.finding != Some(Finding::Long)).then(|| products.norm(index) as f32);
-            self.outcome.habits[origin.index()].note(fragment, judged.trust, norm);
+            let habit = &mut self.outcome.habits[origin.index()];
+            habit.note_trust(trusted(&round.agreed.sparse.fit, fragment), judged.trust);
+            habit.note_norm(fragment, norm.unwrap_or(0.0));
             self.note(origin, judged.finding);
             self.outcome.trust[origin.index()] = judged.trust;
             if self.duty.members.len() >= COMPARED_MIN {
@@ -293,7 +304,7 @@ impl Judging<'_> {
             true => nth_largest(leaders.iter().map(gained), references.faulty) as u16,
             false => whole,
         };
-        let counted = most.min(counted.into());
+        let counted = most.min(counted.into()) * u64::from(!self.only_sends(&leaders));
         let lags = self.duty.members.iter().filter(|_| has_scripts).filter_map(|&origin| {
             let lag = lag(origin).saturating_add(counted as i32 - i32::from(steps(origin)));
             (overlaps || steps(origin) > 0)
@@ -304,6 +315,16 @@ impl Judging<'_> {
         }
         let (plan, done) = (&mut self.outcome.plan, agreed.steps_done() + counted);
         plan.first_step = done.saturating_sub(whole.into());
+    }
+
+    /// Whether all these members' scripts had ended their loops before this round. Their records have only residuals.
+    fn only_sends(&self, members: &[Origin]) -> bool {
+        let has_arrived = |own: Option<Progress>| own.is_some_and(|own| own.has_arrived());
+        let sends = |origin: &Origin| {
+            has_arrived(self.outcome.habits[origin.index()].progress)
+                && has_arrived(self.round.commitment(*origin).and_then(|own| own.progress))
+        };
+        !members.is_empty() && members.iter().all(sends)
     }
 
     /// The members whose steps move the run on. A script that has ended during a standstill still sends its residual, and reports no time

@@ -5,7 +5,8 @@
 //! `worker`   `commitment`          `blobs`           `waiting`              `comparing`, `judging`, `conclusion`   `model`
 //! ```
 //!
-//! `agreed` has the rules that follow from the run's state. With `overlap`, members train on during all of this.
+//! `agreed` has the rules that follow from the run's state. With `overlap`, members train on during all of this. `script` and
+//! `outlook` let scripts of different lengths end together.
 
 mod agreed;
 mod commitment;
@@ -13,12 +14,16 @@ mod comparing;
 mod conclusion;
 mod judging;
 mod model;
+mod outlook;
 mod overlap;
+mod pace;
+mod script;
 mod waiting;
 mod worker;
 
 pub(super) use agreed::SparseRules;
 pub use commitment::Commitment;
+pub use script::Pause;
 
 use crate::base::id::{NodeId, Origin, Round};
 use crate::base::time::Time;
@@ -29,6 +34,7 @@ use crate::protocol::agreed::Conclusion;
 use crate::protocol::method::{Context, Method, Notice, Progress, View, Weights};
 use crate::protocol::{Event, Input, Output, Tempo};
 use crate::sparse::update::WHOLE_SHARE;
+use agreed::Agreed;
 use comparing::Comparing;
 use conclusion::Decided;
 use model::Model;
@@ -77,6 +83,8 @@ impl SparseTraining {
         self.worker.commit(node, self.waiting.exchange(node, now));
         self.waiting.commit(node, now);
         out.push(Output::Event(Event::Closed { round: Round(height), impatient: false }));
+        let agreed = Agreed::new(&node.run.rules.manifest, state);
+        out.extend(Pause::of(agreed, node.deciding.origin(&node.run.me)).map(Output::Pause));
         let rollback =
             state.guard().and_then(|guard| guard.last()).filter(|last| last.height == height);
         out.extend(rollback.map(|rollback| Output::Event(Event::RolledBack(rollback))));
@@ -100,7 +108,7 @@ impl SparseTraining {
         let step_s = plan
             .map(|plan| f64::from(plan.timing.step_s))
             .filter(|step_s| *step_s > 0.0)
-            .or(self.worker.step_s);
+            .or(self.worker.pace.step_s);
         plan.zip(step_s)
             .map_or(FIRST_ROUND_S, |(plan, step_s)| f64::from(plan.steps.max(1)) * step_s)
     }
@@ -118,6 +126,7 @@ impl Method for SparseTraining {
             Notice::Input(Input::Trained(trained)) => self.worker.on_trained(node, trained, now),
             Notice::Input(Input::Compared(gram)) => self.comparing.take(gram),
             Notice::Input(Input::Validated(loss)) => self.worker.on_validated(loss),
+            Notice::Input(Input::Progress(progress)) => self.worker.script.note_news(progress),
             Notice::Input(Input::StopMeasuring) => self.worker.is_on = false,
             Notice::Started => self.waiting.begin(now),
             Notice::Lost(height) => self.worker.lose(height),

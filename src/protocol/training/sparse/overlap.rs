@@ -26,7 +26,7 @@ pub(super) struct Overlap {
     claimed: u16,
     /// Whether its last cut had no new steps, because it has none left.
     pub(super) only_sends: bool,
-    /// Whether a round has been void since. Then it stops sending.
+    /// Whether a round near the run's end has been void since. Then it stops sending, and the next void round ends the run.
     is_done: bool,
     /// When the run stands still, and how many steps the script may then take after its last cut.
     standstill: Option<(Time, u16)>,
@@ -76,10 +76,16 @@ impl Overlap {
         (self.claimed, since_s)
     }
 
-    /// Notes that the last claim is in a certified round, and whether that has counted.
-    pub(super) fn settle(&mut self, has_counted: bool) {
+    /// Notes that the last claim is in the last certified round.
+    pub(super) fn settle(&mut self, agreed: Agreed<'_>) {
+        let has_counted = agreed.state.last_plan().is_some_and(|plan| plan.steps > 0);
         self.uncounted -= u64::from(std::mem::take(&mut self.claimed)) * u64::from(has_counted);
-        self.is_done |= self.only_sends && !has_counted;
+        self.is_done |= self.only_sends && !has_counted && agreed.is_near_end(0);
+    }
+
+    /// The script's steps that no commitment claims yet.
+    pub(super) fn backlog(&self) -> u64 {
+        self.uncounted - u64::from(self.claimed)
     }
 
     /// Notes that the member has its next job.

@@ -72,6 +72,8 @@ struct Arrivals {
     is_training: bool,
     /// Whether the run knows how long a step takes.
     is_timed: bool,
+    /// Whether some scripts take fewer steps, because they are short.
+    is_paced: bool,
     /// When a download last moved.
     moved_at: Time,
 }
@@ -122,7 +124,10 @@ impl Clock {
         let grace = Time::from_secs_f64(GRACE * passed_s + 2.0 * round_trip_s + slack_s);
         let patience =
             patience_min.max(Time::from_secs_f64(PATIENCE * round_s + 8.0 * round_trip_s));
-        self.grace_due = is_enough.then(|| self.grace_due.unwrap_or(now + grace));
+        // Short scripts are done early. That must not shorten the others' time.
+        let from =
+            now.max(self.since + Time::from_secs_f64(if round.is_paced { round_s } else { 0.0 }));
+        self.grace_due = is_enough.then(|| self.grace_due.unwrap_or(from + grace));
         self.grace_due.or(Some(match round.has_work || round.changes_members {
             true => self.arrived_at.max(round.moved_at) + patience,
             false => self.since + EMPTY_PATIENCE.max(patience),
@@ -173,7 +178,11 @@ impl Waiting {
             node.deciding.state().last_plan().filter(|_| node.run.rules.manifest.has_overlap());
         let step_s = plan.map_or(0.0, |plan| plan.timing.step_s.into());
         let times = Times {
-            lingering_s: if plan.is_some() { round_s } else { 0.0 },
+            lingering_s: if plan.is_some() && !node.deciding.state().stage().is_paused() {
+                round_s
+            } else {
+                0.0
+            },
             round_s,
             round_trip_s: node.neighbors.round_trip_s(),
             slack_s: if config.is_lockstep {
@@ -250,7 +259,12 @@ impl Waiting {
             expected: expected.clone().count(),
             recent: senders().filter(|origin| agreed.was_seen(*origin)).count(),
             has_awaited: self.awaited.iter().all(is_here),
-            has_work: !agreed.has_steps(settings) || has_records(),
+            has_work: if agreed.is_paused() {
+                here > 0
+            } else {
+                !agreed.has_steps(settings) || has_records()
+            },
+            is_paced: state.outlook().is_some_and(|outlook| outlook.round_steps_min > 1),
             changes_members,
             is_training,
             is_timed: round.plan.timing.step_s != 0.0,
@@ -314,6 +328,7 @@ mod tests {
         changes_members: false,
         is_training: false,
         is_timed: true,
+        is_paced: false,
         moved_at: Time::ZERO,
     };
 

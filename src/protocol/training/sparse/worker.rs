@@ -1,13 +1,12 @@
-//! This node's own rounds: how many steps it takes, and what it signs.
-//!
-//! A machine that is slower than the plan takes fewer steps. So does a node whose record has missed a round, perhaps on a slow
-//! line. Both are then done when the others are.
+//! This node's own rounds: the jobs of its trainer, and what it signs.
 
 use std::collections::BTreeMap;
 
 use super::Commitment;
 use super::agreed::{Agreed, SparseRules};
 use super::overlap::Overlap;
+use super::pace::Pace;
+use super::script::Script;
 use super::waiting::{Exchange, grace_min_s};
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
@@ -25,27 +24,16 @@ use crate::sparse::job::{Fate, Job, Trained};
 use crate::sparse::monna::COMPARED_MIN;
 use crate::sparse::plan::{Plan, Timing};
 
-/// A machine whose steps take up to this many times as long as planned still takes all of them.
-const SLOW: f64 = 1.2;
-
-/// A round of a member's own loop counts as at most this many times as slow as the last ones. It may have paused for an evaluation.
-const PAUSE_GROWTH_MAX: f64 = 1.5;
-
-/// After a missed round, a node takes this part of its steps. Each round in time gives it back a part of the whole.
-const AFTER_MISS: f64 = 0.75;
-const REGAINED: f64 = 0.0625;
-
 /// After this number of rounds without training, a member's residual and moments no longer fit the model. With overlap, rounds can be
 /// very short, so the run must also have gone on by this number of steps.
 const STALE_ROUNDS: u64 = 8;
 const STALE_STEPS: u64 = 40;
 
 /// With overlap, rounds last at least this multiple of the time in which a script copies weights.
-const ROUND_PER_COPY: f64 = 40.0;
+const ROUND_PER_COPY: f64 = 64.0;
 
-/// The run's time advances by at most this multiple of a round's steps and transfers, and some seconds. The rest was an outage.
-const ROUND_GROWTH_MAX: f64 = 4.0;
-const ROUND_SLACK_S: f64 = 5.0;
+/// A short script reports this multiple of its time for a step. So the run waits for a long script on a somewhat slower machine.
+const SHORT_SLOWDOWN: f64 = 2.0;
 
 /// A node that catches up needs two round trips for each height, and up to this time on a busy machine.
 const REPLAY_S: f64 = 0.2;
@@ -88,20 +76,13 @@ pub(super) struct Worker {
     /// The loss of the model after a number of heights. It is `None` while it is being measured.
     loss: Option<(u64, Option<f32>)>,
     known_loss: Option<(u64, f32)>,
-    /// Mean time of a step, in seconds.
-    pub(super) step_s: Option<f64>,
-    exchange: Option<Exchange>,
-    /// How long this node has encoded and added records in the last round of a member's own loop, in seconds.
-    overhead_s: f64,
-    /// The part of its steps that this node leaves out, so that its record is on time.
-    spared: f64,
+    pub(super) pace: Pace,
+    pub(super) script: Script,
     /// The last known norms of the others' records. They count while the others are there, even if these are too slow for any round.
     usual_norms: BTreeMap<Fragment, f32>,
     overlap: Overlap,
     /// Up to when the node's gradient rate is used up.
     paced_until: Time,
-    /// When it last reported the run's time.
-    reported_at: Option<Time>,
 }
 
 impl Worker {
@@ -116,7 +97,9 @@ impl Worker {
     pub(super) fn due(&self) -> Option<Time> {
         match self.task {
             Some(Task::Hold { until, .. }) => Some(until),
-            _ => self.overlap.due(),
+            _ => {
+                self.overlap.due().into_iter().chain(self.script.due().filter(|_| self.is_on)).min()
+            }
         }
     }
 
@@ -132,7 +115,8 @@ impl Worker {
         now: Time,
         out: &mut Vec<Output>,
     ) -> bool {
-        self.reported_at.get_or_insert(now);
+        self.pace.start(now);
+        self.script.note_time(now);
         if let Some(Task::Hold { trained, .. }) =
             self.task.take_if(|task| matches!(task, Task::Hold { until, .. } if *until <= now))
             && trained.round.0 == node.deciding.certified()
@@ -154,17 +138,6 @@ impl Worker {
         }
         self.stalled = begun.clone().err().flatten();
         begun.unwrap_or(false)
-    }
-
-    /// Notes that the steps of a round took this time.
-    fn time_steps(&mut self, trained: &Trained, seconds: f64) {
-        if trained.steps == 0 {
-            return;
-        }
-        let step_s = seconds.max(0.0) / f64::from(trained.steps);
-        let growth_max = if trained.own_loop.is_some() { PAUSE_GROWTH_MAX } else { f64::INFINITY };
-        let follow = |mean: f64| mean + (step_s.min(growth_max * mean.max(1e-6)) - mean) / 3.0;
-        self.step_s = Some(self.step_s.map_or(step_s, follow));
     }
 
     /// Begins the lowest open round. Returns whether it is done at once. The error is what this node waits for, if anything.
@@ -201,8 +174,16 @@ impl Worker {
         if run.rules.manifest.has_scripts() && node.neighbors.is_recalling() {
             return Err(Some("the other members are being asked how far the run is".into()));
         }
-        self.next_round = height + 1;
         let agreed = Agreed::new(&run.rules.manifest, deciding.state());
+        if agreed.is_paused() && !self.script.speaks(agreed, origin, ledger, run.follows) {
+            return Err(Some("the scripts have ended their loops".into()));
+        }
+        if !agreed.is_paused() && self.script.holds_back(node, agreed, ledger) {
+            return Err(Some(
+                "a member with a longer script pauses, and this one is to end with it".into(),
+            ));
+        }
+        self.next_round = height + 1;
         let steps_left = match agreed.sparse.overlap {
             true => self.overlap.steps_left(agreed, origin),
             false => Some(u64::MAX),
@@ -249,13 +230,15 @@ impl Worker {
             before.as_ref().is_some_and(|last| last.round + 1 == height && last.fate != Fate::Void);
         // A script's schedule counts its own steps, and own rows count by their steps. So such members leave none out unless others would wait long for them.
         let is_alone = is_alone(node, &round.senders);
-        let lag_s = self.step_s.unwrap_or(0.0) * f64::from(round.plan.steps) - round_s;
         let takes_all = run.config.is_lockstep
             || ((manifest.has_scripts() || manifest.schema.is_some())
-                && (is_alone || (lag_s < grace_min_s(manifest) && self.spared == 0.0)));
-        let steps = if takes_all { round.plan.steps } else { self.steps(&round.plan) };
+                && (is_alone || self.pace.fits(&round.plan, round_s + grace_min_s(manifest))));
+        let steps = if takes_all { round.plan.steps } else { self.pace.steps(&round.plan) };
+        let outlook = self.script.paced_by(node, agreed);
+        let steps = outlook
+            .map_or(steps, |outlook| steps.min(self.script.share(outlook, round.plan.steps)));
         let ahead = Overlap::ahead(agreed, me, &round.plan, steps);
-        let is_paced = matches!(run.config.clock, GradientClock::PerSecond(_));
+        let is_paced = outlook.is_some() || matches!(run.config.clock, GradientClock::PerSecond(_));
         let has_missed = before.as_ref().is_some_and(|last| last.round + 1 < height);
         Job {
             rated: is_fresh.then(|| rated(node, me)).flatten().unwrap_or_default(),
@@ -265,10 +248,14 @@ impl Worker {
             steps: steps_left.min(steps.into()) as u16,
             ahead: if is_paced { ahead.min(steps) } else { ahead },
             steps_left,
-            cut: if has_missed { Fragment::WHOLE } else { round.plan.fragment },
-            usual_norm: self.usual_norm(node, me, round.plan.fragment, steps),
+            cut: if has_missed { round.plan.fragment.whole() } else { round.plan.fragment },
+            usual_norm: self
+                .usual_norm(node, me, round.plan.fragment, steps)
+                .filter(|_| outlook.is_none()),
+            weight: outlook.map(|outlook| self.script.weight(outlook)),
             member: me.0,
             is_alone,
+            is_pause_near: self.script.is_pause_near(agreed, round.plan.steps),
             learning_rate: settings.learning_rate,
             sends: round.senders.contains(&me),
             last: before.map_or(Fate::Void, |last| last.fate),
@@ -292,12 +279,6 @@ impl Worker {
         self.usual_norms.get(&fragment).copied()
     }
 
-    fn steps(&self, plan: &Plan) -> u16 {
-        let speed = self.step_s.map(|own_s| f64::from(plan.timing.step_s) / own_s);
-        let speed = speed.filter(|speed| *speed > 0.0 && SLOW * speed < 1.0).unwrap_or(1.0);
-        ((f64::from(plan.steps) * speed * (1.0 - self.spared)).round() as u16).max(1)
-    }
-
     pub(super) fn on_trained(&mut self, node: Context<'_>, mut trained: Trained, now: Time) {
         let is_its_job =
             |task: &mut Task| matches!(task, Task::Train { job, .. } if job.round == trained.round);
@@ -319,18 +300,25 @@ impl Worker {
         let (until, idle_s) = if agreed.sparse.overlap {
             let own_loop = own_loop.filter(|own| own.seconds.is_finite());
             let steps_s = own_loop.map_or(took_s, |own| own.seconds).max(paced.as_secs_f64());
-            self.overhead_s = own_loop.map_or(0.0, |own| own.node_s);
-            self.time_steps(&trained, steps_s);
+            self.pace.overhead_s = own_loop.map_or(0.0, |own| own.node_s);
+            self.pace.time_steps(&trained, steps_s);
             let until = now.max(self.paced_until + paced);
             let since_cut_s;
             (trained.steps, since_cut_s) = self.overlap.cut(agreed, &job, &trained, until);
             (until, (since_cut_s - steps_s).max(0.0))
         } else {
             let until = now.max(since + paced);
-            self.overhead_s = own_loop.map_or(0.0, |own| (took_s - own.seconds).clamp(0.0, took_s));
-            self.time_steps(&trained, until.since(since).as_secs_f64() - self.overhead_s);
-            (until, self.overhead_s)
+            self.pace.overhead_s =
+                own_loop.map_or(0.0, |own| (took_s - own.seconds).clamp(0.0, took_s));
+            self.pace.time_steps(&trained, until.since(since).as_secs_f64() - self.pace.overhead_s);
+            (until, self.pace.overhead_s)
         };
+        self.script.note_round(own_loop.and_then(|own| own.progress));
+        if trained.record.is_some() {
+            // After the end of a script's loop, its residual counts for a step.
+            let least = job.weight.map_or(self.script.has_arrived().into(), |_| job.plan.steps);
+            trained.steps = trained.steps.max(least);
+        }
         self.stats.idle = self.stats.idle + Time::from_secs_f64(idle_s);
         (self.paced_until, self.task) = (until, Some(Task::Hold { until, trained }));
     }
@@ -349,32 +337,28 @@ impl Worker {
             (trained.record.map(|record| record.id().root), trained.steps, trained.ratings)
         });
         let (height, manifest) = (node.deciding.certified(), &node.run.rules.manifest);
-        let passed_s = now.since(self.reported_at.replace(now).unwrap_or(now)).as_secs_f64();
-        let elapsed_s = node.deciding.state().stopping(manifest).elapsed_s()
-            + passed_s.min(
-                ROUND_GROWTH_MAX
-                    * (round_s
-                        + self.overhead_s
-                        + self.exchange.map_or(0.0, |last| last.transfer_s))
-                    + ROUND_SLACK_S,
-            );
+        let agreed = Agreed::new(manifest, node.deciding.state());
+        let elapsed_s =
+            agreed.state.stopping(manifest).elapsed_s() + self.pace.passed_s(round_s, now);
         let loss = self
             .known_loss
             .filter(|(heights, _)| heights + 1 == height)
             .map_or(f32::NAN, |(_, loss)| loss);
         // Zero would mean that a time is not known.
-        let [latency_s, byte_s] = self.exchange.map_or([0.0; 2], |times| {
+        let [latency_s, byte_s] = self.pace.exchange.map_or([0.0; 2], |times| {
             let copies = if manifest.has_overlap() { ROUND_PER_COPY } else { 0.0 };
             let copy_s = copies * own_loop.copying_s - times.transfer_s;
-            let latency_s = (times.latency_s + self.overhead_s).max(replay_s(node)).max(copy_s);
+            let latency_s =
+                (times.latency_s + self.pace.overhead_s).max(replay_s(node)).max(copy_s);
             [latency_s, times.byte_s].map(|time| (time as f32).max(1e-12))
         });
-        let timing = Timing {
-            step_s: self.step_s.filter(|_| steps > 0 && !self.overlap.only_sends).unwrap_or(0.0)
-                as f32,
-            latency_s,
-            byte_s,
-        };
+        let step_s = self.pace.step_s.filter(|_| steps > 0 && !self.overlap.only_sends);
+        let slowdown = self.script.paced_by(node, agreed).map_or(1.0, |_| SHORT_SLOWDOWN);
+        let timing =
+            Timing { step_s: (slowdown * step_s.unwrap_or(0.0)) as f32, latency_s, byte_s };
+        let is_stated = manifest.has_progress() && !node.run.follows;
+        let progress =
+            is_stated.then(|| self.script.state(agreed, self.overlap.backlog(), now)).flatten();
         self.unsigned = Some((
             height,
             Commitment {
@@ -382,6 +366,7 @@ impl Worker {
                 steps,
                 timing,
                 ratings,
+                progress,
                 minibatch: own_loop.minibatch,
                 report: Report { loss, elapsed_s: elapsed_s as f32 },
             },
@@ -402,19 +387,10 @@ impl Worker {
         let is_free = self.lost < Some(height)
             && ledger.segment(origin).is_none()
             && !ledger.evidence().contains_key(&origin);
-        let (context, counts) = (run.rules.context(height), vec![Commitment::LEN as u16]);
+        let (context, bytes) = (run.rules.context(height), commitment.encode());
+        let counts = vec![bytes.len() as u16];
         is_free.then(|| {
-            (
-                origin,
-                Segment::sign(
-                    &context,
-                    &run.keys,
-                    Tag::default(),
-                    counts,
-                    commitment.encode(),
-                    true,
-                ),
-            )
+            (origin, Segment::sign(&context, &run.keys, Tag::default(), counts, bytes, true))
         })
     }
 
@@ -425,18 +401,14 @@ impl Worker {
         exchange: Option<Exchange>,
     ) {
         let (state, height) = (deciding.state(), deciding.certified() - 1);
-        self.exchange = exchange.or(self.exchange);
+        self.pace.exchange = exchange.or(self.pace.exchange);
         let Some(last) = &mut self.last else { return };
         if last.round == height {
             let me = deciding.origin(&run.me);
             let is_on_time = me.is_some_and(|origin| state.was_present(origin));
-            self.spared = if is_on_time {
-                (self.spared - REGAINED).max(0.0)
-            } else {
-                1.0 - AFTER_MISS * (1.0 - self.spared)
-            };
+            self.pace.note_round(is_on_time);
             if is_on_time {
-                self.overlap.settle(state.last_plan().is_some_and(|plan| plan.steps > 0));
+                self.overlap.settle(Agreed::new(&run.rules.manifest, state));
             }
             let counted = state.last().map_or(&[][..], |last| &last.sparse().counted);
             let finding = me.and_then(|origin| state.standing(origin).ongoing());

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use rumormill::base::id::Height;
 use rumormill::data::schema::Outline;
 use rumormill::data::source::{DIGITS, DataSource};
 use rumormill::data::summary::SUMMARY_LEN_MAX;
@@ -21,9 +22,12 @@ use crate::config::inputs::Inputs;
 use crate::config::language::look;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
+use crate::config::script::own_base;
 use crate::config::ticket::TicketLine;
 use crate::console::Unreachable;
-use crate::daemon::sync::download::keep_data;
+use crate::daemon::sync::download::{keep_data, path_of};
+use crate::script::Session;
+use crate::storage::checkpoint::write_base;
 
 /// Maximum length of a base model, in bytes.
 const BASE_LEN_MAX: u64 = 17 << 30;
@@ -52,9 +56,8 @@ pub(super) fn fetch(
         }
         check_weights(run.model.starts_with("language"), inputs)?;
         let (mut base, mut data) = (None, None);
-        if run.continues.is_some() {
-            let file = visit.download(&run, Part::Model, BASE_LEN_MAX).await?;
-            base = Some(file.context("the node that invites does not have the base model of its run")?);
+        if run.continues.is_some() && (!run.has_scripts() || inputs.script.is_empty()) {
+            base = Some(download_base(&mut visit, &run).await?);
         }
         if run.data != DIGITS && !run.has_own_rows() {
             // A machine that has the files needs only the settings by which they are read.
@@ -78,6 +81,35 @@ pub(super) fn fetch(
         check_data(&plan.file.run).map_err(|error| Unfit { misfit: Misfit::Data, error })?;
     }
     Ok(plan)
+}
+
+async fn download_base(visit: &mut Visit, run: &Manifest) -> Result<Vec<u8>> {
+    let file = visit.download(run, Part::Model, BASE_LEN_MAX).await?;
+    file.context("the node that invites does not have the base model of its run")
+}
+
+/// Gets the base model of a run with scripts, unless it is here. A script with the creator's seed has it already.
+pub(super) fn base_of_script(
+    plan: &mut Launch,
+    session: &Session,
+    destination: &Destination,
+) -> Result<()> {
+    let (run, path) = (&plan.file.run, path_of(&plan.directory, Height(0), Part::Model));
+    if plan.base.is_some() || path.exists() || !run.has_scripts() {
+        return Ok(());
+    }
+    if let Some(base) = own_base(session, run) {
+        std::fs::create_dir_all(&plan.directory)
+            .with_context(|| plan.directory.display().to_string())?;
+        return write_base(&path, run, &base).map(drop);
+    }
+    plan.base = Some(runtime()?.block_on(async {
+        let mut visit = destination.visit()?;
+        let base = download_base(&mut visit, run).await?;
+        visit.leave().await;
+        anyhow::Ok(base)
+    })?);
+    Ok(())
 }
 
 /// The manifest of the host's run. While that is not made yet, this sends a summary of this machine's rows, and waits.

@@ -10,7 +10,6 @@ use rumormill_topology::Topology;
 use super::args::{Cast, LocalArgs, edge_shares, gradients, identity, runtime};
 use super::report::Summary;
 use super::{Results, tasks};
-use crate::cli::train::ended_early;
 use crate::config::fault::cast;
 use crate::config::gradient::GradientChoice;
 use crate::config::method::statement;
@@ -70,11 +69,6 @@ pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session
     }
     // Stdout is the script's.
     eprint!("{}", summary.to_text());
-    if let Some(all) =
-        args.run.rounds.filter(|all| summary.pace.is_some_and(|pace| pace.steps < *all))
-    {
-        eprintln!("warning: {}", ended_early(all));
-    }
     Ok(summary.exit_code())
 }
 

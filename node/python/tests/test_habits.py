@@ -1,0 +1,181 @@
+"""Each habit of real scripts gives a model at least as good as alone, or the user is told why not."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import habits
+import pytest
+import torch
+from safetensors.torch import load_file
+from test_command import LOOP, NODE, are_equal, end, start
+
+HABITS = [sys.executable, habits.__file__]
+# Runs differ by chance.
+NOISE = 0.02
+
+
+def local(habit, flags="", code=0, **variables):
+    line = f"local --no-page --export out {flags}"
+    return end(start(line, *HABITS, habit, "{member}", os.getcwd(), **variables), code)[1]
+
+
+def accuracy(state):
+    model = habits.make_model()
+    model.load_state_dict(state)
+    return habits.accuracy(model)
+
+
+def saved():
+    return [torch.load(f"{member}.pt") for member in range(2)]
+
+
+def alone(habit):
+    return [habits.accuracy(habits.train(habit, member)) for member in range(2)]
+
+
+@pytest.mark.parametrize("habit", ["slow", "scaler", "range_test", "thaw"])
+def test_scripts_end_with_the_exported_model_without_a_flag(habit):
+    err = local(habit)
+    assert all(are_equal(own, load_file("out/model.safetensors")) for own in saved())
+    assert accuracy(saved()[0]) > max(alone(habit)) - NOISE
+    assert err.splitlines()[-1] == "all 2 scripts have ended with the run's last model" and "warning" not in err
+
+
+@pytest.mark.parametrize("flags", ["", "--max-steps 360"])
+def test_the_classes_of_a_short_script_stay_in_the_model(flags):
+    local("unequal_epochs", flags)
+    assert are_equal(*saved()) and accuracy(saved()[0]) > 0.75 > 0.55 > max(alone("unequal_epochs"))
+
+
+def test_friends_with_scripts_of_different_lengths_end_together():
+    script = [*HABITS, "unequal_epochs"]
+    maker = start(f"share {NODE} --data-dir a", *script, "1", ".")
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b"
+        errs = [end(start(join, *script, "0", "."))[1], end(maker)[1]]
+    finally:
+        maker.kill()
+    assert "your script has about 120 steps, and the longest one 360" in errs[1]
+    assert all(err.splitlines()[-1] == "your script has ended with the run's last model" for err in errs)
+    assert are_equal(*saved()) and accuracy(saved()[0]) > 0.7
+
+
+def test_the_best_checkpoint_is_an_agreed_model():
+    err = local("best", "--local-steps 5")
+    assert min(map(accuracy, saved())) > 0.75 > 0.55 > max(alone("best"))
+    assert "weights that it has loaded" in err.splitlines()[-1]
+
+
+def test_a_friends_average_does_not_keep_its_discarded_first_weights():
+    err = local("average")
+    first, second = (torch.cat([value.flatten() for value in own.values()]) for own in saved())
+    assert torch.cosine_similarity(first, second, 0) > 0.99 and "looks at the model in nearly every step" in err
+    assert min(map(accuracy, saved())) > min(alone("average")) - NOISE and "their seeds differ" in err
+
+
+def test_weights_that_a_member_loads_in_the_middle_do_not_reach_the_others():
+    local("reload")
+    assert accuracy(saved()[1]) > max(alone("plain")) - NOISE > alone("reload")[1]
+
+
+def test_undone_steps_are_reported():
+    err = local("plain", "--max-steps 100")
+    assert "the run has ended after 100 steps" in err and "200 steps of your script came after the run's end" in err
+
+
+def test_parameters_that_cannot_be_shared_must_not_thaw():
+    assert "RUMORMILL_UNFREEZE=1" in local("thaw", code=1, RUMORMILL_UNFREEZE="0")
+
+
+def test_a_fixed_seed_gives_the_same_split_and_other_minibatches():
+    source = f"""
+import sys, torch
+from torch.utils.data import DataLoader, random_split
+torch.manual_seed(0)
+model, (rows, held) = torch.nn.Linear(1, 80), random_split(range(100), [80, 20])
+optimizer, seen = torch.optim.SGD(model.parameters(), 0.1), []
+for x in DataLoader(rows, 8, True, generator=torch.Generator().manual_seed(1)):
+    seen += x.tolist()
+    model(x[:, None] / 100).square().mean().backward()
+    optimizer.step()
+torch.save(seen, {os.getcwd()!r} + f"/{{sys.argv[1]}}.pt")
+"""
+    _, err = end(start("local --no-page", sys.executable, "-c", source, "{member}"))
+    first, second = saved()
+    assert first[:8] != second[:8] and sorted(first) == sorted(second) and "seeds differ" not in err
+
+
+@pytest.mark.parametrize("line", ["export PYTHONPATH=.; exec python3", "PATH=$OLD:$PATH; PYTHONPATH=. python3"])
+def test_a_shell_script_may_replace_the_path_of_python(line):
+    Path("train.sh").write_text(f"{line} {LOOP[1]} saved.pt\n")
+    folder = str(Path(sys.executable).parent)
+    variables = {"OLD": folder, "PATH": f"{folder}:{os.environ['PATH']}", "STEPS": "20"}
+    _, err = end(start("local --no-page --nodes 1", "bash", "train.sh", **variables))
+    assert err.splitlines()[-1] == "your script has ended with the run's last model"
+
+
+def test_only_the_first_member_may_change_the_environment_of_uv():
+    note = f"open({os.getcwd()!r} + '/{{member}}', 'w').write(os.environ.get('UV_NO_SYNC', ''))"
+    end(start("local --no-page", *LOOP, "saved.pt", note, STEPS="2"))
+    assert [Path(name).read_text() for name in "01"] == ["", "1"]
+
+
+REFUSED = {
+    "without `step` of a torch.optim.Optimizer": "for value in model.parameters(): value.data -= 0.1 * value.grad",
+    "keeps a second copy of the weights": "type('ScheduleFree', (torch.optim.SGD,), {})(model.parameters()).step()",
+}
+
+
+@pytest.mark.parametrize("reason", REFUSED)
+def test_what_cannot_work_is_refused_at_once(reason):
+    loop = f"while True:\n model(torch.ones(100)).backward()\n {REFUSED[reason]}"
+    source = f"import torch\nmodel = torch.nn.Linear(100, 1)\n{loop}"
+    assert reason in end(start("local --no-page --nodes 1", sys.executable, "-c", source), 1)[1]
+
+
+def test_an_old_python_is_refused_before_it_trains():
+    hooks = Path(__file__).parents[1] / "src/rumormill/_hook_optimizers.py"
+    source = f"import runpy, sys\nhook = runpy.run_path({str(hooks)!r})['hook_optimizers']\n"
+    ended = subprocess.run([sys.executable, "-c", source + "sys.version_info = (3, 9); hook(sys)"], capture_output=True)
+    assert ended.returncode == 1 and b"Python 3.10 or newer" in ended.stderr
+
+
+GROUPS = {
+    "ZeRO-1": """
+from torch.distributed.optim import ZeroRedundancyOptimizer
+wrapped = torch.nn.parallel.DistributedDataParallel(model)
+optimizer = ZeroRedundancyOptimizer(model.parameters(), torch.optim.AdamW, lr=0.005)
+""",
+    "FSDP2": """
+from torch.distributed.fsdp import fully_shard
+wrapped = fully_shard(model, mesh=torch.distributed.init_device_mesh("cpu", (2,)))
+optimizer = torch.optim.AdamW(model.parameters(), 0.005)
+""",
+}
+
+
+@pytest.mark.parametrize("kind", GROUPS)
+def test_a_sharded_group_is_one_member(kind):
+    Path("ranks.py").write_text(f"""
+import sys, torch
+sys.path.append({str(Path(__file__).parent)!r})
+from habits import *
+torch.distributed.init_process_group("gloo")
+torch.manual_seed(0)
+model, rank = make_model(), torch.distributed.get_rank()
+{GROUPS[kind]}
+torch.manual_seed(rank)
+for step in range(120):
+    take_step(wrapped, optimizer, *draw(16))
+    wrapped.train(step % 50 > 0)
+state = {{name: getattr(value, "full_tensor", value.clone)() for name, value in model.state_dict().items()}}
+torch.save(state, f"{{rank}}.pt")
+""")
+    torchrun = [sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2", "ranks.py"]
+    end(start("local --no-page --nodes 1 --local-steps 1 --group 1 --export out", *torchrun))
+    torch.manual_seed(0)
+    first, exported = habits.make_model().state_dict(), load_file("out/model.safetensors")
+    assert all(are_equal(own, exported) for own in saved()) and accuracy(exported) > 0.85
+    assert all((exported[name] - value).abs().max() > 0.01 for name, value in first.items())
