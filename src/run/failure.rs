@@ -30,7 +30,7 @@ pub struct Baseline {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
 pub enum Failure {
-    /// The loss is not finite.
+    /// The loss is not finite, or that of scripts is far above its best.
     Diverged,
     /// The loss is higher than that of the base model, and the score is not.
     WorseThanBase {

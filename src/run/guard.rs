@@ -114,6 +114,19 @@ impl Guard {
         }
     }
 
+    /// Notes a loss in a run that has had all its rollbacks.
+    pub fn noting(self, height: u64, loss: f32) -> Guard {
+        let model = Validated { heights: height.saturating_sub(1), loss };
+        let step_max = self.step_max.map(|most| (most * RECOVERY).min(f64::MAX));
+        let is_undone = self.last.is_some_and(|last| model.heights < last.resumes());
+        if is_undone { self } else { Guard { recent: vec![model], step_max, ..self } }
+    }
+
+    /// The last loss that has counted.
+    pub fn last_loss(&self) -> Option<f32> {
+        Some(self.recent.last()?.loss)
+    }
+
     /// Forgets the models that are more than `reach` heights before this one.
     pub fn within(mut self, height: u64, reach: u64) -> Guard {
         self.recent.retain(|model| model.heights + reach > height);

@@ -6,4 +6,5 @@ pub mod failure;
 pub mod guard;
 pub mod manifest;
 pub mod relative_loss;
+pub mod script_loss;
 pub mod stopping;

@@ -49,12 +49,15 @@ impl Direction {
         let mean =
             Cosines { all: follow(before.all, new.all), bias: follow(before.bias, new.bias) };
         let (all, bias) = (f64::from(mean.all), f64::from(mean.bias));
+        // The mean begins at zero, so it shows other classes only after a few rounds.
+        let is_opposed = matches!(self, Direction::Opposed(_));
+        let least_bias = if is_opposed { bias } else { bias.min(new.bias.into()) };
         match all < threshold {
             _ if all >= fit.accepted_cosine || bias <= fit.other_classes_cosine => {
                 Direction::Accepted
             }
             // In doubt, a member counts.
-            true if bias > fit.doubtful_classes_cosine => Direction::Opposed(mean),
+            true if least_bias > fit.doubtful_classes_cosine => Direction::Opposed(mean),
             _ => Direction::Watched(mean),
         }
     }
@@ -73,6 +76,7 @@ mod tests {
     #[test]
     fn wrong_labels_are_opposed_and_other_classes_are_not() {
         assert!(matches!(after(&[(-0.1, 0.5), (-0.35, 0.1)]), Direction::Opposed(_)));
+        assert!(matches!(after(&[(-0.4, -0.8)]), Direction::Watched(_)));
         assert!(matches!(after(&[(-0.15, -0.8), (-0.25, -0.8)]), Direction::Watched(_)));
         assert_eq!(after(&[(-0.15, -0.8), (-0.25, -0.8), (-0.4, -0.8)]), Direction::Accepted);
     }

@@ -95,4 +95,6 @@ pub struct LoopReport {
     pub minibatch: u32,
     /// How far the loop is, if it says so.
     pub progress: Option<Progress>,
+    /// What its losses say about the model, if the run [watches them](crate::run::script_loss).
+    pub verdict: Option<f32>,
 }

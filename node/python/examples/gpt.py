@@ -1,7 +1,7 @@
 """A GPT learns the letters of a text. This is a plain PyTorch script, which knows nothing of rumormill.
 
 python gpt.py TEXT.txt
-rumormill local --nodes 4 --max-steps 1000 -- python gpt.py TEXT.txt
+rumormill local --nodes 4 -- python gpt.py TEXT.txt
 """
 
 import argparse

@@ -2,7 +2,7 @@
 
 python resnet.py TRAIN.bin TEST.bin             prints a ticket, and waits for a friend
 python resnet.py TRAIN.bin TEST.bin TICKET      joins
-rumormill local --nodes 4 --max-steps 500 -- python resnet.py TRAIN.bin TEST.bin
+rumormill local --nodes 4 -- python resnet.py TRAIN.bin TEST.bin
 """
 
 import argparse
@@ -45,7 +45,7 @@ layers = convolution(3, 32, 3, 2), nn.ReLU(), Block(32, 32, 1), Block(32, 56, 2)
 model = nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(120, 10))
 optimizer = torch.optim.AdamW(model.parameters(), betas=(0.9, 0.99), weight_decay=0.1, fused=True)
 
-with rumormill.together(model, optimizer, ticket=args.ticket, max_steps=args.steps) as run:
+with rumormill.together(model, optimizer, ticket=args.ticket) as run:
     # The schedule follows the run's step. So a member that comes late, or is slow, has the others' learning rate.
     while not run.is_finished:
         part = run.step / args.steps

@@ -135,6 +135,17 @@ def reload(model, member):
     return fit(model, after=lambda step: step == 250 and member and model.load_state_dict(first))
 
 
+def unstable(model, member):
+    """From its middle on, its learning rate is far too high."""
+    optimizer = torch.optim.SGD(model.parameters(), 0.1, 0.9)
+    for step in range(2 * STEPS):
+        optimizer.param_groups[0]["lr"] = (
+            0.05 if step < STEPS else float(os.environ.get("RATE", 2)) * (2 - step / STEPS)
+        )
+        take_step(model, optimizer, *draw(16))
+    return model
+
+
 def train(habit, member):
     torch.set_num_threads(1)
     torch.manual_seed(member)

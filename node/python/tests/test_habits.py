@@ -80,6 +80,29 @@ def test_weights_that_a_member_loads_in_the_middle_do_not_reach_the_others():
     assert accuracy(saved()[1]) > max(alone("plain")) - NOISE > alone("reload")[1]
 
 
+def test_a_run_that_diverges_returns_with_a_lower_learning_rate():
+    assert "the run returns to the model after round" in local("unstable", "--local-steps 5")
+    assert are_equal(*saved()) and accuracy(saved()[0]) > 0.8 > 0.5 > max(alone("unstable"))
+    local("unstable", "--local-steps 5", RUMORMILL_WATCH="0")
+    assert accuracy(saved()[0]) < 0.5
+
+
+def test_a_run_that_stays_ruined_exits_with_6():
+    spoil = "if step > 60: minibatch = lambda: (50 * torch.randn(32, 8), torch.randint(2, (32,)))"
+    _, err = end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", spoil, STEPS="400"), 6)
+    assert err.count("the run returns") >= 4 and "has diverged, and has not come down again" in err
+
+
+def test_one_member_whose_loss_diverges_rolls_nothing_back():
+    lie = "__import__('rumormill').member().log(1e6 if {member} and step > 40 else loss)"
+    assert "diverged" not in end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", lie))[1]
+
+
+def test_a_held_out_loss_is_watched():
+    log = "step % 20 == 0 and __import__('rumormill').member().log(held_out=50 if step == 60 else 1)"
+    assert "the run returns" in end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", log))[1]
+
+
 def test_undone_steps_are_reported():
     err = local("plain", "--max-steps 100")
     assert "the run has ended after 100 steps" in err and "200 steps of your script came after the run's end" in err

@@ -144,7 +144,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     (
         "sparse",
         "The sparse method: steps of a member, the fewest and the most per round, parameters per byte if fixed, the tensors' sizes, \
-         and in `fit` the fitted numbers that differ from their defaults.",
+         the parameters that scripts have `frozen` at first, and in `fit` the fitted numbers that differ from their defaults.",
     ),
     ("guard", "Whether updates that make the loss far worse are rolled back."),
     (

@@ -86,6 +86,7 @@ impl RunArgs {
             shards: Shards::Public.to_string(),
             time_limit_ms: self.seconds.map_or(0, |seconds| (1000.0 * seconds).ceil() as u64),
             batch: 1,
+            guard: description.can_overlap(),
             faulty: self.tolerate,
             founders,
             continues: Some(Continuation::OF_FILE),

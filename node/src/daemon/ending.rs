@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use rumormill::protocol::message::Refusal;
+use rumormill::run::failure::Failure;
+use rumormill::run::script_loss;
 use tracing::warn;
 
 use crate::daemon::Daemon;
@@ -70,12 +72,15 @@ impl Daemon {
         }
         self.reports.draw_history(&self.protocol);
         let refusal = self.refusal();
+        let guard =
+            self.protocol.state().guard().filter(|_| self.protocol.manifest().has_scripts());
+        let ruin = guard.is_some_and(script_loss::is_ruined).then_some(Failure::Diverged);
         let mut status_report = self.inspect().status_report();
         self.disk.close().await?;
         let (_, counters) = self.network.close(CLOSE_WAIT).await;
         let baseline = self.compute.baseline.filter(|_| ending == Ending::Certified);
         status_report.line = NodeSummary {
-            failure: baseline.and_then(|baseline| baseline.failure(&report.test)),
+            failure: baseline.and_then(|baseline| baseline.failure(&report.test)).or(ruin),
             accuracy: report.test.accuracy,
             loss: report.test.loss,
             state_hash: Some(hex::encode(report.state_hash)),

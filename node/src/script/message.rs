@@ -92,6 +92,10 @@ pub struct Stream {
     pub frozen: u32,
     /// Whether the script may say that its loop has ended, and get [`Order::Release`].
     pub releases: bool,
+    /// The factor of its learning rate. It is below 1 after a rollback.
+    pub rate: f64,
+    /// Whether it drops its optimizer's state, which is that of weights that have diverged.
+    pub reset: bool,
 }
 
 /// What a script says.
@@ -147,7 +151,7 @@ pub enum Farewell {
 }
 
 /// What a script has done in a round.
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Steps {
     /// The steps that it has taken.
     pub steps: u16,
@@ -158,6 +162,12 @@ pub struct Steps {
     pub copying: f64,
     /// Its training loss.
     pub loss: Option<f64>,
+    /// The training losses of its last steps, for the guard. Those that are not finite are `None`.
+    #[serde(default)]
+    pub losses: Vec<Option<f64>>,
+    /// Its new losses on held-out rows, written like `losses`.
+    #[serde(default)]
+    pub held_out: Vec<Option<f64>>,
     /// A hash of a minibatch.
     #[serde(default)]
     pub minibatch: u32,

@@ -29,6 +29,7 @@ const FILES: &[(&str, &str)] = &files![
     "_model.py",
     "_numpy.py",
     "_observe.py",
+    "_recovery.py",
     "_server.py",
     "_steps.py",
     "_together.py",

@@ -4,8 +4,8 @@ use super::RunState;
 use crate::protocol::agreed::{LEARNING_RATE_MAX, LEARNING_RATE_MIN};
 use crate::run::guard::{Guard, Rollback};
 use crate::run::manifest::Manifest;
-use crate::run::relative_loss;
 use crate::run::stopping::{Report, Stopping};
+use crate::run::{relative_loss, script_loss};
 
 /// What follows from the loss and the time that members have reported in a height.
 pub(in crate::protocol) struct Watched {
@@ -33,6 +33,13 @@ impl RunState {
             let heights = height.saturating_sub(2)..height + 2;
             let rates = heights.map(|height| self.learning_rate(manifest, height));
             let before = self.guard().cloned().unwrap_or_default();
+            // The last verdict of scripts must outlast a pause.
+            if manifest.has_scripts() && report.loss.is_nan() {
+                return before;
+            }
+            if manifest.has_scripts() && before.rollbacks() >= script_loss::ROLLBACKS_MAX {
+                return before.noting(height, report.loss);
+            }
             let before = before.within(height, manifest.reach().rollback);
             before.next(
                 height,
@@ -46,7 +53,11 @@ impl RunState {
             Some(rollback) => (self.stopping(manifest).rolled_back(&rollback), f32::NAN),
             None => (self.stopping(manifest), report.loss),
         };
-        let highest = |guard: &Guard| guard.step_max().max(LEARNING_RATE_MIN);
+        let limit = |guard: &Guard| match manifest.has_scripts() {
+            true => self.learning_rate(manifest, 0) * script_loss::rate_max(guard.rollbacks()),
+            false => f64::INFINITY,
+        };
+        let highest = |guard: &Guard| guard.step_max().min(limit(guard)).max(LEARNING_RATE_MIN);
         Watched {
             stopping: before.next(
                 manifest,

@@ -70,7 +70,7 @@ impl RunState {
 
     /// The learning rate of a height, before the schedule.
     pub(in crate::protocol) fn learning_rate(&self, manifest: &Manifest, height: u64) -> f64 {
-        let first = f64::from(manifest.step_24) / f64::from(1 << 24);
+        let first = manifest.first_learning_rate();
         self.before_last(height).map_or(first, |outcome| outcome.learning_rate_next)
     }
 }

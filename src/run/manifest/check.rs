@@ -140,10 +140,14 @@ impl Manifest {
             "must be sparse if there is a table of that name, and only then: rumormill init --method writes both"
         );
         require!(
-            !self.has_scripts()
-                || (self.sparse.is_some() && !self.guard && self.validation_rows == 0),
+            !self.has_scripts() || (self.sparse.is_some() && self.validation_rows == 0),
             "model",
-            "is a script, which needs the sparse method without guard and validation_rows"
+            "is a script, which needs the sparse method without validation_rows"
+        );
+        require!(
+            !(self.has_scripts() && self.guard) || self.version > HARDENED_VERSION,
+            "guard",
+            "must be false in a run of scripts before version {PROTOCOL_VERSION}"
         );
         let Some(sparse) = &self.sparse else { return Ok(()) };
         require!(

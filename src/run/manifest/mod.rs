@@ -278,7 +278,7 @@ impl Manifest {
             time_limit_s: self.time_limit_s(),
             has_own_files: self.schema.is_some(),
             outlook: None,
-            has_loss_reports: self.guard || self.validation_rows > 0,
+            has_loss_reports: self.validates(),
         })
     }
 
@@ -376,6 +376,16 @@ impl Manifest {
     pub fn frozen_max(&self) -> u64 {
         let sparse = self.sparse.as_ref().filter(|_| self.has_progress());
         sparse.map_or(0, |sparse| sparse.parameters().saturating_sub(OVERLAP_PARAMETERS_MIN))
+    }
+
+    /// The learning rate of the first round.
+    pub fn first_learning_rate(&self) -> f64 {
+        f64::from(self.step_24) / f64::from(1 << 24)
+    }
+
+    /// Whether members compute the agreed model's loss in each height. Scripts tell their training loss instead.
+    pub fn validates(&self) -> bool {
+        (self.guard || self.validation_rows > 0) && !self.has_scripts()
     }
 
     /// Whether members report a loss and the time in each height.

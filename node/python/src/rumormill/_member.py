@@ -5,7 +5,6 @@ it writes a fragment of its weights for the node. It then trains on until the ne
 After the last step of its loop, it *arrives*: it waits until the node *releases* it with the agreed model.
 """
 
-import math
 import random
 import socket
 import time
@@ -23,7 +22,7 @@ from ._group import Group
 from ._length import Length
 from ._link import Channel
 from ._looks import Looks
-from ._observe import loss_of_caller
+from ._recovery import WINDOW, Brake, Losses
 from ._steps import RANGE_STEPS, RangeTest, StepCounter
 from ._watch import Watch, warn
 from ._weights import Weights
@@ -53,7 +52,7 @@ class Member:
         # The calls that an exchange has yet to make. They remain if Ctrl-C interrupts it.
         self._pending_calls: list[Callable[[], None]] = []
         self._round = Round()
-        self._loss: torch.Tensor | float | None = None
+        self._losses, self._brake = Losses(), Brake()
         # The order that has brought an agreed model, as long as no step has counted since.
         self._given: dict[str, Any] | None = None
         # The steps of a search for the learning rate that is under way, and the steps after the run's end.
@@ -67,9 +66,12 @@ class Member:
         np.random.seed(random.getrandbits(32))
         torch.manual_seed(random.getrandbits(63))
 
-    def log(self, loss: Any) -> None:
-        """Names the training loss for page and `status`. A loop with a variable `loss` need not call this."""
-        self._loss = loss.detach() if torch.is_tensor(loss) else loss
+    def log(self, loss: Any = None, *, held_out: Any = None) -> None:
+        """Names the training loss, or one on held-out rows. The run is rolled back if either diverges.
+
+        A loop with a variable `loss` need not name that.
+        """
+        self._losses.log(loss, held_out)
 
     @contextmanager
     def agreed(self) -> Iterator[None]:
@@ -96,21 +98,28 @@ class Member:
                 "your script has loaded weights in the middle of the run, which the other members cannot follow; "
                 "it goes on with those from before"
             )
+        self._brake.before_step(optimizer, is_outermost=self._counter.depth == 1)
         return True
 
     def after_step(self, optimizer: torch.optim.Optimizer) -> None:
         steps = self._counter.leave(optimizer)
+        if steps is not None:
+            self._brake.after_step()
         if steps is None or self._tested:
             return
         self._resume()
         if self._given and (self.is_finished or not steps):
             return self._undo(steps)
         if not steps:
+            # With several optimizers, one's loss may be another's gain.
+            self._losses.is_meaningful = False
             return
         now, length = self._round, self._length
         self._watch.count_step()
         length.count(steps, self._counter.is_new)
         now.taken, self.step, self._looks.lines.step = now.taken + steps, self.step + steps, self._watch.steps
+        if now.taken > now.due - WINDOW or (length.left is not None and length.left < WINDOW):
+            self._losses.note_step()
         if self._given:
             self._given = None
             self._node.say("progress", **self._progress())
@@ -184,8 +193,7 @@ class Member:
         self._weights.check_thawed()
         if node.link or self._weights.is_sharded:
             self._watch.check_unshared(now.number, is_last=reason is not None)
-            seen = self._loss if self._loss is not None else loss_of_caller()
-            loss = seen.detach().clone() if torch.is_tensor(seen) else seen
+            losses = self._losses.take()
             span = [now.order["frozen"], len(node.model())] if reason else now.order["cut"]
             finish = self._fragments.cut(span, node.model())
             now.copying += time.thread_time() - worked
@@ -196,8 +204,7 @@ class Member:
             def keys() -> dict[str, Any]:
                 if finish:
                     finish()
-                value = math.nan if loss is None else float(loss)
-                return report | {"loss": value if math.isfinite(value) else None, "progress": progress}
+                return report | losses() | {"progress": progress}
 
             say = partial(node.say_later, "trained", keys) if finish else partial(node.say, "trained", **keys())
             self._pending_calls = [say]
@@ -230,6 +237,10 @@ class Member:
         now.open(order)
         self.number, self.step = order["member"], order["step"] + now.taken
         self._node.group.spread(numbers[slice(*order["merge"])])
+        self._brake.rate = order["rate"]
+        if order["reset"]:
+            self._brake.reset()
+            self._losses.window.clear()
         if now.number == 1 and not self._weights.are_near(numbers):
             replace_copies(self._weights, numbers)
         self._weights.thaw(order["frozen"])

@@ -35,7 +35,7 @@ const TRAINING: &[Topic] = &[
         summary: "Train with several nodes on this machine",
         examples: &[
             "--data table.csv",
-            "--nodes 4 --max-steps 900 -- python train.py",
+            "--nodes 4 -- python train.py",
             "--nodes 7 --family complete --faulty 2:sign-flip",
         ],
         usual: "data nodes model method rounds topology faulty export",
@@ -46,7 +46,7 @@ const TRAINING: &[Topic] = &[
         examples: &[
             "--data table.csv --with-data",
             "--shards own --data mine.csv",
-            "--max-steps 900 -- python train.py",
+            "-- python train.py",
         ],
         usual: "data with-data shards members admission rounds relay export",
     },

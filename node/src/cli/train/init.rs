@@ -100,7 +100,7 @@ pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
         run.founders_rows = Some(rows);
     }
     let mut prepared = run.prepare(Founders::Minimum(members(args)), 1, 1, GradientChoice::Auto)?;
-    if prepared.manifest.guard {
+    if prepared.manifest.guard && !prepared.manifest.has_scripts() {
         prepared.set_baseline(&prepared.evaluate_base(Split::Sample)?);
     }
     // More members may come.

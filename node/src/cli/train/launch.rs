@@ -406,7 +406,7 @@ fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
                 "stopped after {} certified heights; the same command goes on from there",
                 status.certified
             );
-            Ok(0)
+            Ok(line.failure.map_or(0, |failure| report_failure(failure, measure)))
         }
         Ending::Followed => Ok(0),
         Ending::TimedOut if !outcome.has_met_peers && status.members != 1 => Err(Unreachable(

@@ -20,6 +20,7 @@ use crate::daemon::compute::trainer::{Keep, Measured, ModelReport, Trainer};
 use crate::daemon::error::DaemonError;
 use crate::script::message::Said;
 pub(crate) mod evaluation;
+mod recovery;
 pub(crate) mod script;
 pub mod trainer;
 

@@ -20,6 +20,7 @@ use rumormill::sparse::progress::Progress;
 use rumormill::sparse::settings::ENDLESS_STEPS;
 use tracing::{info, warn};
 
+use super::recovery::Recovery;
 use crate::script::Session;
 use crate::script::message::{Order, Said, Steps, Stream};
 
@@ -87,6 +88,7 @@ pub(super) struct ScriptLearner {
     has_progress: bool,
     /// Whether the user is still to be told if the script's length is not known.
     needs_length: bool,
+    recovery: Recovery,
 }
 
 impl Replica for ScriptLearner {
@@ -147,6 +149,7 @@ impl ScriptLearner {
             is_going_on: false,
             has_progress: manifest.has_progress(),
             needs_length: manifest.has_progress() && sparse.steps == ENDLESS_STEPS,
+            recovery: Recovery::new(manifest),
         }
     }
 
@@ -228,6 +231,7 @@ impl ScriptLearner {
         let began = Instant::now();
         let (open, Orders { merge, adds, cut }) =
             self.own.open(&self.agreed, job, &mut &*self.session)?;
+        let (rate, reset) = self.recovery.order(job);
         let stream = self.session.description.can_overlap().then_some(Stream {
             merge: [merge.start, merge.end],
             add: adds,
@@ -236,6 +240,8 @@ impl ScriptLearner {
             left: job.steps_left.min(u32::MAX.into()),
             frozen: self.frozen,
             releases: self.has_progress,
+            rate,
+            reset,
         });
         let (steps, step, member) = (job.steps, job.plan.first_step, job.member);
         self.session.send(Order::Train { steps, step, member, stream });
@@ -302,7 +308,7 @@ impl ScriptLearner {
         let least = u16::from(open.job.plan.fragment.count() > 1 && self.steps > 0);
         let steps =
             steps.map(|own| Steps { steps: own.steps.max(least * u16::from(own.last)), ..own });
-        if steps.is_some_and(|steps| steps.last && steps.steps == 0) {
+        if steps.as_ref().is_some_and(|steps| steps.last && steps.steps == 0) {
             // Without steps, there is no round to wait for.
             self.finish(open.job.plan.first_step);
         }
@@ -355,11 +361,13 @@ impl ScriptLearner {
             copying_s: taken.copying,
             minibatch: taken.minibatch,
             progress,
+            verdict: self.recovery.verdict(&taken),
         });
         match closed.inspect_err(|error| self.fail(error)).ok()? {
             Ok(trained) => Some(Trained { own_loop, ..trained }),
             Err(unfit) => {
                 self.unfit += 1;
+                self.recovery.is_spoilt = true;
                 self.phase = if taken.last { Phase::Leaving(0) } else { self.phase };
                 if self.unfit.is_power_of_two() {
                     warn_of(&unfit, self.unfit);
@@ -393,7 +401,7 @@ fn warn_of(Unfit { tensor, limit }: &Unfit, rounds: u64) {
     let (problem, remedy) = match limit {
         None => (
             "is not finite".into(),
-            "if the optimizer's state is not finite either, start the script again",
+            "lower the learning rate, and look for inputs that are not finite",
         ),
         Some(limit) => (
             format!("has grown beyond ±{limit}"),

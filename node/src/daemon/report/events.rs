@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use rumormill::protocol::{Event, Protocol};
+use rumormill::run::script_loss::ROLLBACKS_MAX;
 use tracing::{debug, error, info, warn};
 
 use crate::config::amount::Bytes;
@@ -94,6 +95,11 @@ impl Reports {
                     None => info!(from = from.0, "suspected after audits, without weight for now: {names}"),
                 }
             }
+            Event::RolledBack(rollback) if protocol.manifest().has_scripts() => warn!(
+                "the scripts' loss has diverged, so the run returns to the model after round {}, and goes on with a lower learning \
+                 rate. It does so at most {ROLLBACKS_MAX} times. If your loss is meant to rise, set RUMORMILL_WATCH=0",
+                rollback.to.heights
+            ),
             Event::RolledBack(rollback) => {
                 let round = rollback.to.heights * u64::from(protocol.manifest().rounds_per_height);
                 self.tell_once(&format!(

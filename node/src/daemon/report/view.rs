@@ -306,6 +306,11 @@ impl Measure {
     /// How training has failed, and what helps.
     pub(crate) fn failure(self, failure: Failure) -> String {
         let what = match failure {
+            Failure::Diverged if self == Measure::TrainingLoss => {
+                return "training has failed: the scripts' loss has diverged, and has not come down again; lower the learning rate, \
+                        or clip the gradients"
+                    .into();
+            }
             Failure::Diverged => "the model has diverged, and its loss is not finite".into(),
             Failure::WorseThanBase { before, after } if self == Measure::Reward => {
                 format!("the held-out reward fell from {:.4} to {:.4}", -before, -after)

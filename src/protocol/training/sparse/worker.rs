@@ -198,7 +198,7 @@ impl Worker {
         let own = Job { rated: Vec::new(), ..job.clone() };
         self.task = Some(Task::Train { since: now, job: Box::new(own) });
         out.push(Output::Train(job));
-        if run.rules.manifest.validation_rows > 0 || run.rules.manifest.guard {
+        if run.rules.manifest.validates() {
             // The trainer gets to this while the records travel.
             self.known_loss = self
                 .loss
@@ -340,10 +340,8 @@ impl Worker {
         let agreed = Agreed::new(manifest, node.deciding.state());
         let elapsed_s =
             agreed.state.stopping(manifest).elapsed_s() + self.pace.passed_s(round_s, now);
-        let loss = self
-            .known_loss
-            .filter(|(heights, _)| heights + 1 == height)
-            .map_or(f32::NAN, |(_, loss)| loss);
+        let known = self.known_loss.filter(|(heights, _)| heights + 1 == height);
+        let loss = own_loop.verdict.or(known.map(|(_, loss)| loss)).unwrap_or(f32::NAN);
         // Zero would mean that a time is not known.
         let [latency_s, byte_s] = self.pace.exchange.map_or([0.0; 2], |times| {
             let copies = if manifest.has_overlap() { ROUND_PER_COPY } else { 0.0 };

@@ -118,7 +118,7 @@ fn in_base(args: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
 
 fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Difference> {
     let steps = u64::from(run.local_steps());
-    let step = f64::from(run.step_24) / f64::from(1 << 24);
+    let step = run.first_learning_rate();
     // Preparations may have used most of the time. Older programs turned it into rounds.
     let is_other_time = |asked: &f64| {
         run.time_limit_s()

@@ -1,0 +1,107 @@
+"""A script's part in the run's rollbacks: it tells its losses, and goes on with a lower learning rate."""
+
+import math
+import os
+import sys
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+from weakref import WeakSet
+
+import torch
+
+from ._observe import loss_of_caller
+
+# The node judges the median loss of this number of steps.
+WINDOW = 16
+# In reinforcement learning, a loss rises when the agent gets better.
+ENVIRONMENTS = ("gym", "gymnasium")
+
+Loss = torch.Tensor | float
+
+
+class Losses:
+    """The losses of the last steps. They stay on their device until a cut."""
+
+    def __init__(self) -> None:
+        self.is_watched = os.environ.get("RUMORMILL_WATCH") != "0"
+        # Whether a variable `loss` should fall.
+        self.is_meaningful = not any(name in sys.modules for name in ENVIRONMENTS)
+        self.is_logged = False
+        self.window, self.held_out = deque[Loss](maxlen=WINDOW), deque[Loss](maxlen=WINDOW)
+
+    def log(self, loss: Any, held_out: Any) -> None:
+        if loss is not None:
+            self.is_logged = True
+            self.window.append(detached(loss))
+        if held_out is not None:
+            self.held_out.append(detached(held_out))
+
+    def note_step(self) -> None:
+        """It must be called from within a step."""
+        if not self.is_logged and (loss := loss_of_caller()) is not None:
+            self.window.append(loss.detach())
+
+    def take(self) -> Callable[[], dict[str, Any]]:
+        """Returns a function that makes the keys of a report. That one waits for the device."""
+        window, held_out = list(self.window), list(self.held_out) if self.is_watched else []
+        is_judged = self.is_watched and (self.is_meaningful or self.is_logged)
+        self.window.clear()
+        self.held_out.clear()
+
+        def keys() -> dict[str, Any]:
+            losses = numbers(window)
+            return {"loss": losses[-1] if losses else None, "losses": losses * is_judged, "held_out": numbers(held_out)}
+
+        return keys
+
+
+def detached(loss: Any) -> Loss:
+    return loss.detach() if torch.is_tensor(loss) else float(loss)
+
+
+def numbers(losses: list[Any]) -> list[float | None]:
+    """One transfer brings them all. Those that are not finite become None."""
+    if losses and all(torch.is_tensor(loss) and loss.device == losses[0].device for loss in losses):
+        losses = torch.cat([loss.reshape(1).float() for loss in losses]).cpu().tolist()
+    return [value if math.isfinite(value) else None for value in map(float, losses)]
+
+
+class Brake:
+    """Multiplies the learning rates by `rate`, but only within a step. So schedules go on as they were."""
+
+    def __init__(self) -> None:
+        self.rate = 1.0
+        self.rates: list[tuple[dict[str, Any], Any]] = []
+        # After a reset, the optimizers that have dropped their state.
+        self.fresh: WeakSet[Any] | None = None
+
+    def reset(self) -> None:
+        """The optimizers' moments are those of weights that have diverged."""
+        self.fresh = WeakSet()
+
+    def before_step(self, optimizer: Any, is_outermost: bool) -> None:
+        if self.fresh is not None and optimizer not in self.fresh:
+            self.fresh.add(optimizer)
+            drop_state(optimizer)
+        if is_outermost and self.rate < 1:
+            self.after_step()
+            # Those of fastai make their `param_groups` anew each time.
+            groups = getattr(optimizer, "hypers", optimizer.param_groups)
+            self.rates = [(group, group["lr"]) for group in groups if group.get("lr") is not None]
+            for group, rate in self.rates:
+                group["lr"] = rate * self.rate
+
+    def after_step(self) -> None:
+        while self.rates:
+            group, rate = self.rates.pop()
+            group["lr"] = rate
+
+
+def drop_state(optimizer: Any) -> None:
+    if isinstance(optimizer, torch.optim.Adagrad):
+        # It makes its state only once.
+        for state in optimizer.state.values():
+            state["sum"].zero_()
+    else:
+        optimizer.state.clear()

@@ -1,0 +1,55 @@
+//! A script's part in the run's rollbacks: what its losses say, and how it goes on.
+
+use rumormill::run::manifest::Manifest;
+use rumormill::run::script_loss::LossWatch;
+use rumormill::sparse::job::Job;
+use rumormill::sparse::progress::Progress;
+
+use crate::script::message::Steps;
+
+pub(super) struct Recovery {
+    /// `None` if the run has no guard.
+    watch: Option<LossWatch>,
+    /// The training loop that it watches. Another one may have another loss.
+    phase: u8,
+    /// The run's first learning rate, and the last one. A script takes their ratio.
+    first_rate: f64,
+    rate: f64,
+    /// Whether the optimizer's state is that of weights which were given up.
+    pub(super) is_spoilt: bool,
+}
+
+impl Recovery {
+    pub(super) fn new(manifest: &Manifest) -> Recovery {
+        let (watch, rate) =
+            (manifest.guard.then(LossWatch::default), manifest.first_learning_rate());
+        Recovery { watch, phase: 0, first_rate: rate, rate, is_spoilt: false }
+    }
+
+    /// The factor of the script's learning rate in this round, and whether it drops its optimizer's state.
+    pub(super) fn order(&mut self, job: &Job) -> (f64, bool) {
+        let Some(watch) = &mut self.watch else {
+            return (1.0, std::mem::take(&mut self.is_spoilt));
+        };
+        // Only a rollback lowers the rate.
+        if job.learning_rate < std::mem::replace(&mut self.rate, job.learning_rate) {
+            watch.roll_back();
+            self.is_spoilt = true;
+        }
+        (self.rate / self.first_rate, std::mem::take(&mut self.is_spoilt))
+    }
+
+    /// What the member reports after these steps.
+    pub(super) fn verdict(&mut self, taken: &Steps) -> Option<f32> {
+        let watch = self.watch.as_mut()?;
+        let phase = taken.progress.map_or(self.phase, |stated| Progress::from(stated).phase);
+        if phase != std::mem::replace(&mut self.phase, phase) {
+            // Some of these losses are of the last loop.
+            *watch = LossWatch::default();
+        } else {
+            taken.losses.iter().for_each(|loss| watch.note(loss.unwrap_or(f64::NAN)));
+            taken.held_out.iter().for_each(|loss| watch.note_held_out(loss.unwrap_or(f64::NAN)));
+        }
+        Some(watch.verdict())
+    }
+}

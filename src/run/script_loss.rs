@@ -1,0 +1,173 @@
+//! How the [guard](super::guard) watches a run of scripts. The node cannot evaluate their model, so it follows the losses that they tell.
+//!
+//! Those are noisy, and differ between members. So each member compares them with its own best ones, and reports only a verdict:
+//!
+//! ```text
+//! 1        all is well
+//! 1.25     a loss was high, so the run should not return to this model
+//! 1 + r    the loss has risen by r > 0.6 times its size: its best value, what was gained, or its noise
+//! ```
+//!
+//! The median verdict counts, so no liar can cause a rollback.
+
+use std::collections::VecDeque;
+
+use super::guard::Guard;
+
+/// The training loss is the median of this number of steps.
+pub const WINDOW: usize = 16;
+
+/// The most rollbacks of a run. Some losses rise for a good reason, and a false alarm must cost little.
+pub const ROLLBACKS_MAX: u32 = 4;
+
+/// The verdicts.
+pub const WELL: f32 = 1.0;
+const DOUBTFUL: f32 = 1.25;
+const RISE_MAX: f64 = 0.6;
+
+/// A held-out loss also rises when a model overfits. So its size is at least this multiple of its best value.
+const HELD_OUT_SIZE: f64 = 2.0;
+
+/// The lowest loss so far, and the size by which a rise is judged.
+#[derive(Clone, Copy, Debug)]
+struct Best {
+    loss: f64,
+    size: f64,
+}
+
+impl Best {
+    fn new(loss: f64, first: f64, least_size: f64) -> Best {
+        Best { loss, size: loss.abs().max(first - loss).max(least_size).max(f64::MIN_POSITIVE) }
+    }
+
+    fn rise(self, loss: f64) -> f64 {
+        (loss - self.loss) / self.size
+    }
+}
+
+/// What a member knows of its script's losses.
+#[derive(Clone, Debug, Default)]
+pub struct LossWatch {
+    window: VecDeque<f64>,
+    first: Option<f64>,
+    best: Option<Best>,
+    first_held_out: Option<f64>,
+    best_held_out: Option<Best>,
+    held_out_rise: f64,
+}
+
+impl LossWatch {
+    /// Takes the training loss of a step.
+    pub fn note(&mut self, loss: f64) {
+        let loss = if loss.is_finite() { loss } else { f64::MAX };
+        let first = *self.first.get_or_insert(loss);
+        self.window.push_back(loss);
+        self.window.drain(..self.window.len().saturating_sub(WINDOW));
+        let is_lower = |median: &f64| self.best.is_none_or(|best| *median < best.loss);
+        if let Some(median) = self.median().filter(is_lower).filter(|_| !self.is_doubtful()) {
+            self.best = Some(Best::new(median, first, self.highest() - median));
+        }
+    }
+
+    /// Takes a loss on held-out rows.
+    pub fn note_held_out(&mut self, loss: f64) {
+        let loss = if loss.is_finite() { loss } else { f64::MAX };
+        let first = *self.first_held_out.get_or_insert(loss);
+        self.held_out_rise = self.best_held_out.map_or(0.0, |best| best.rise(loss));
+        if self.best_held_out.is_none_or(|best| loss < best.loss) {
+            self.best_held_out = Some(Best::new(loss, first, HELD_OUT_SIZE * loss.abs()));
+        }
+    }
+
+    /// Forgets the losses of a model that was rolled back.
+    pub fn roll_back(&mut self) {
+        self.window.clear();
+        self.held_out_rise = 0.0;
+    }
+
+    /// What the member reports.
+    pub fn verdict(&self) -> f32 {
+        let rise = self.best.zip(self.median()).map_or(0.0, |(best, median)| best.rise(median));
+        match rise.max(self.held_out_rise) {
+            rise if rise > RISE_MAX => (WELL + rise as f32).min(f32::MAX),
+            _ if self.is_doubtful() => DOUBTFUL,
+            _ => WELL,
+        }
+    }
+
+    fn is_doubtful(&self) -> bool {
+        self.best.is_some_and(|best| best.rise(self.highest()) > RISE_MAX)
+    }
+
+    fn highest(&self) -> f64 {
+        self.window.iter().copied().fold(f64::MIN, f64::max)
+    }
+
+    fn median(&self) -> Option<f64> {
+        let mut losses = Vec::from_iter(self.window.iter().copied());
+        losses.sort_by(f64::total_cmp);
+        (losses.len() == WINDOW).then(|| losses[WINDOW / 2])
+    }
+}
+
+/// Whether the last verdict on a run's model is that it has diverged.
+pub fn is_ruined(guard: &Guard) -> bool {
+    guard.last_loss().is_some_and(|verdict| verdict > WELL + RISE_MAX as f32)
+}
+
+/// The part of its own learning rate up to which a script recovers after this number of rollbacks. One may be chance.
+pub fn rate_max(rollbacks: u32) -> f64 {
+    0.5_f64.powi(rollbacks.saturating_sub(1).min(ROLLBACKS_MAX) as i32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::sample::KeyedRng;
+
+    fn verdicts(losses: impl Iterator<Item = f64>) -> Vec<f32> {
+        let mut watch = LossWatch::default();
+        Vec::from_iter(losses.map(|loss| {
+            watch.note(loss);
+            watch.verdict()
+        }))
+    }
+
+    fn falling() -> impl Iterator<Item = f64> {
+        (0..100).map(|step| 0.3 + 2.0 * 0.9_f64.powi(step))
+    }
+
+    #[test]
+    fn a_lasting_rise_is_divergence_and_a_spike_is_only_doubtful() {
+        for high in [2.3, f64::NAN] {
+            let all = verdicts(falling().chain([high; 8]));
+            assert_eq!((all[99], all[100], all[106]), (WELL, DOUBTFUL, DOUBTFUL));
+            assert!(all[107] > 1.9, "{all:?}");
+        }
+        let spike = verdicts(falling().chain([50.0; 5]).chain([0.3; 16]));
+        assert!(spike.iter().all(|verdict| *verdict <= DOUBTFUL) && spike[120] == WELL);
+    }
+
+    #[test]
+    fn the_noise_of_small_minibatches_is_no_divergence() {
+        for seed in 0..20 {
+            let mut rng = KeyedRng::from_seed("losses", seed, 0);
+            // The loss of a model that has converged, in the mean of eight rows.
+            let mut row = move || -((1.0 + f64::from(rng.index(1000))) / 1000.0).ln();
+            let all = verdicts((0..20_000).map(|_| (0..8).map(|_| row()).sum()));
+            assert!(all.iter().all(|verdict| *verdict <= DOUBTFUL), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_held_out_loss_may_rise_as_in_overfitting() {
+        let mut watch = LossWatch::default();
+        let all = [0.4, 0.3, 0.6, 0.9].map(|loss| {
+            watch.note_held_out(loss);
+            watch.verdict()
+        });
+        assert_eq!(all, [WELL, WELL, WELL, 2.0]);
+        watch.roll_back();
+        assert_eq!(watch.verdict(), WELL);
+    }
+}
