@@ -28,6 +28,9 @@ const RISE_MAX: f64 = 0.6;
 /// A held-out loss also rises when a model overfits. So its size is at least this multiple of its best value.
 const HELD_OUT_SIZE: f64 = 2.0;
 
+/// The lowest of many noisy losses is far below the usual ones. So its size is at least this multiple of the mean change from step to step.
+const NOISE_SIZE: f64 = 6.0;
+
 /// The lowest loss so far, and the size by which a rise is judged.
 #[derive(Clone, Copy, Debug)]
 struct Best {
@@ -51,6 +54,8 @@ pub struct LossWatch {
     window: VecDeque<f64>,
     first: Option<f64>,
     best: Option<Best>,
+    /// The sum of the changes from step to step while all was well, and their number.
+    changes: (f64, f64),
     first_held_out: Option<f64>,
     best_held_out: Option<Best>,
     held_out_rise: f64,
@@ -61,11 +66,17 @@ impl LossWatch {
     pub fn note(&mut self, loss: f64) {
         let loss = if loss.is_finite() { loss } else { f64::MAX };
         let first = *self.first.get_or_insert(loss);
+        let change = self.window.back().map(|last| (loss - last).abs());
         self.window.push_back(loss);
         self.window.drain(..self.window.len().saturating_sub(WINDOW));
-        let is_lower = |median: &f64| self.best.is_none_or(|best| *median < best.loss);
-        if let Some(median) = self.median().filter(is_lower).filter(|_| !self.is_doubtful()) {
-            self.best = Some(Best::new(median, first, self.highest() - median));
+        if self.is_doubtful() {
+            return;
+        }
+        if let Some(change) = change {
+            self.changes = (self.changes.0 + change, self.changes.1 + 1.0);
+        }
+        if let Some(median) = self.median().filter(|median| self.best.is_none_or(|best| *median < best.loss)) {
+            self.best = Some(Best::new(median, first, NOISE_SIZE * self.changes.0 / self.changes.1));
         }
     }
 
