@@ -31,10 +31,11 @@ PADDED = """    due = max(due, time.monotonic() - 3 * {step_s}) + {step_s}
 """
 END = 'print(f"longest step() {max(stalls[1:-1]):.2f} s, all {sum(stalls[1:]):.1f} s")\n'
 TORCHFT = """
-import torchft, torchft.coordination, torchft.local_sgd
+import socket, torchft, torchft.coordination, torchft.local_sgd
 if {member} == 0:
     lighthouse = torchft.coordination.LighthouseServer(bind="10.77.0.10:29510", min_replicas={members})
 address, patience = "10.77.0.1{member}", __import__("datetime").timedelta(seconds=600)
+socket.gethostname = lambda: address
 store = torch.distributed.TCPStore(address, 29500, is_master=True, wait_for_workers=False)
 manager = torchft.Manager(
     torchft.ProcessGroupGloo(patience), lambda state: None, dict, {members}, use_async_quorum=False, rank=0,

@@ -1,8 +1,10 @@
 """Each habit of real scripts gives a model at least as good as alone, or the user is told why not."""
 
 import os
+import shutil
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import habits
@@ -83,12 +85,13 @@ def test_weights_that_a_member_loads_in_the_middle_do_not_reach_the_others():
 def test_a_run_that_diverges_returns_with_a_lower_learning_rate():
     assert "the run returns to the model after round" in local("unstable", "--local-steps 5")
     assert are_equal(*saved()) and accuracy(saved()[0]) > 0.8 > 0.5 > max(alone("unstable"))
+    shutil.rmtree("out")
     local("unstable", "--local-steps 5", RUMORMILL_WATCH="0")
     assert accuracy(saved()[0]) < 0.5
 
 
 def test_a_run_that_stays_ruined_exits_with_6():
-    spoil = "if step > 60: minibatch = lambda: (50 * torch.randn(32, 8), torch.randint(2, (32,)))"
+    spoil = "if step > 60: minibatch = lambda *_: (50 * torch.randn(32, 8), torch.randint(2, (32,)))"
     _, err = end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", spoil, STEPS="400"), 6)
     assert err.count("the run returns") >= 4 and "has diverged, and has not come down again" in err
 
@@ -202,3 +205,36 @@ torch.save(state, f"{{rank}}.pt")
     first, exported = habits.make_model().state_dict(), load_file("out/model.safetensors")
     assert all(are_equal(own, exported) for own in saved()) and accuracy(exported) > 0.85
     assert all((exported[name] - value).abs().max() > 0.01 for name, value in first.items())
+
+
+def test_a_group_waits_for_a_friend_longer_than_its_own_timeout():
+    Path("ranks.py").write_text(f"""
+import datetime, sys, torch
+sys.path.append({str(Path(__file__).parent)!r})
+from habits import *
+torch.distributed.init_process_group("gloo")
+torch.distributed.barrier()
+torch.distributed.distributed_c10d._set_pg_timeout(datetime.timedelta(seconds=4))
+model = make_model()
+fit(torch.nn.parallel.DistributedDataParallel(model), 60)
+torch.save(model.state_dict(), "0.pt")
+""")
+    torchrun = [sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2", "ranks.py"]
+    maker = start(f"share {NODE} --data-dir a", *torchrun)
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b"
+        time.sleep(6)
+        end(start(join, *HABITS, "plain", "1", "."))
+        end(maker)
+    finally:
+        maker.kill()
+    assert accuracy(saved()[0]) > 0.5
+
+
+def test_a_model_on_another_device_is_read_only_in_a_few_steps():
+    script = [sys.executable, str(Path(__file__).with_name("card.py")), os.path.abspath("{member}.pt")]
+    out, _ = end(start("local --no-page --local-steps 20 --export out", *script))
+    model = torch.nn.Sequential(torch.nn.BatchNorm1d(8), *habits.make_model()).eval()
+    model.load_state_dict(load_file("out/model.safetensors"))
+    assert all(are_equal(own, model.state_dict()) for own in saved())
+    assert habits.accuracy(model) > 0.8 and int(out) < 25
