@@ -75,8 +75,11 @@ impl LossWatch {
         if let Some(change) = change {
             self.changes = (self.changes.0 + change, self.changes.1 + 1.0);
         }
-        if let Some(median) = self.median().filter(|median| self.best.is_none_or(|best| *median < best.loss)) {
-            self.best = Some(Best::new(median, first, NOISE_SIZE * self.changes.0 / self.changes.1));
+        if let Some(median) =
+            self.median().filter(|median| self.best.is_none_or(|best| *median < best.loss))
+        {
+            self.best =
+                Some(Best::new(median, first, NOISE_SIZE * self.changes.0 / self.changes.1));
         }
     }
 

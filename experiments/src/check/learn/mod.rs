@@ -250,6 +250,12 @@ mod tests {
     }
 
     #[test]
+    fn a_run_ends_when_two_of_three_scripts_have_finished_far_ahead_of_it() {
+        // They do so in the reference, where the fourth member is silent.
+        assert!(below("--scripts", 172) < WORST_POINTS);
+    }
+
+    #[test]
     fn honesty_in_other_fragments_earns_a_liar_no_trust() {
         let believed = evening("--members 4 --defect one-fragment --presence even", 8).believed;
         assert!(believed > 0.0 && believed < 0.2, "{believed}");

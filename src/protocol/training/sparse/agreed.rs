@@ -204,11 +204,14 @@ impl<'a> Agreed<'a> {
     }
 
     /// Whether the run is in its last rounds: a member has finished. It does not come back, so a void round ends the run. A script that
-    /// has finished far ahead of the run may lie about that, so it takes more of these than may lie.
+    /// has finished far ahead of the run may lie about that, so it takes more of these than may lie. If nobody may lie, the others go on
+    /// as long as their records can count.
     pub(super) fn is_ending(&self, attendance: &Attendance, duty: &Duty) -> bool {
         let finished = || attendance.members.iter().filter(|own| own.has_finished);
+        let works = |origin: Origin| !attendance.members[origin.index()].has_finished;
+        let is_stuck = || duty.references(works, |_, _| true).is_none();
         finished().any(|own| self.is_near_end(own.steps))
-            || (1..finished().count()).contains(&duty.faulty())
+            || (finished().count() > duty.faulty() && (duty.faulty() > 0 || is_stuck()))
     }
 
     /// What the run remembers of a member's records.
