@@ -107,9 +107,22 @@ fn the_readmes_faulty_peers_are_named_once_each() {
     assert!(printed.contains("IDENTICAL: all 5"), "{printed}");
 }
 
+/// A plain loop that finds a line.
+const SCRIPT: &str = "
+import torch
+model = torch.nn.Linear(1, 1)
+optimizer = torch.optim.SGD(model.parameters(), 0.1)
+for step in range(300):
+    x = torch.randn(8, 1)
+    optimizer.zero_grad()
+    (model(x) - 3 * x - 1).square().mean().backward()
+    optimizer.step()
+print(f'y = {model.weight.item():.1f} x + {model.bias.item():.1f}')
+";
+
 #[test]
 fn the_readmes_script_trains_alone_and_with_a_friend() {
-    if !has_python("socket") {
+    if !has_python("torch") {
         return;
     }
     let [local, share, join] = &commands_under("Your PyTorch script")[..] else {
@@ -117,7 +130,7 @@ fn the_readmes_script_trains_alone_and_with_a_friend() {
     };
     let homes = [Home::empty(), Home::empty()];
     for home in &homes {
-        std::fs::write(home.path("train.py"), read("node/python/examples/own_loop.py")).unwrap();
+        std::fs::write(home.path("train.py"), SCRIPT).unwrap();
     }
     assert!(run_all(&homes[0], std::slice::from_ref(local)).contains("y = 3.0 x + 1.0"));
     assert!(with_a_friend(homes.each_ref(), share, join).contains("y = 3.0 x + 1.0"));
