@@ -82,13 +82,23 @@ def test_weights_that_a_member_loads_in_the_middle_do_not_reach_the_others():
     assert accuracy(saved()[1]) > max(alone("plain")) - NOISE > alone("reload")[1]
 
 
-@pytest.mark.xfail(raises=subprocess.TimeoutExpired, reason="a known fault: such a run sometimes stands still")
 def test_a_run_that_diverges_returns_with_a_lower_learning_rate():
     assert "the run returns to the model after round" in local("unstable", "--local-steps 5")
     assert are_equal(*saved()) and accuracy(saved()[0]) > 0.8 > 0.5 > max(alone("unstable"))
     shutil.rmtree("out")
     local("unstable", "--local-steps 5", RUMORMILL_WATCH="0")
     assert accuracy(saved()[0]) < 0.5
+
+
+def test_a_run_goes_on_after_rounds_that_its_first_member_cannot_send():
+    spoil = "if not {member} and 40 < step < 70: model[0].bias.data += 1000"
+    out, err = end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", spoil, STEPS="200"))
+    assert "so its round is not sent (4 so far)" in err and float(out) > 0.9
+
+
+def test_a_run_returns_if_no_member_can_send_its_round():
+    spoil = "if 60 < step < 90: model[5].weight.data += 1000 * torch.randn(2, 64)"
+    assert "the run returns" in end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", spoil, STEPS="200"))[1]
 
 
 def test_a_run_that_stays_ruined_exits_with_6():

@@ -10,11 +10,10 @@ use crate::protocol::rules::{MethodRules, Rules};
 use crate::protocol::run_state::{RunState, Watched};
 use crate::run::attendance::Attendance;
 use crate::run::guard;
-use crate::run::stopping::Report;
 use crate::sparse::gram::Products;
 use crate::sparse::monna::{Ratings, Sender, independent, weigh};
 use crate::sparse::outcome::SparseOutcome;
-use crate::sparse::plan::{Plan, Timing};
+use crate::sparse::plan::Plan;
 use crate::sparse::progress::Stage;
 use crate::sparse::update::{SENDERS_MAX, Weight, gain};
 
@@ -91,8 +90,8 @@ impl<'a> Decided<'a> {
             false => self.weigh_as_they_come(products),
         };
         let heard = heard.into_iter().filter_map(|origin| self.commitment(origin));
-        let (timings, reports): (Vec<Timing>, Vec<Report>) =
-            heard.map(|sent| (sent.timing, sent.report)).unzip();
+        let timings = Vec::from_iter(heard.clone().filter(|_| !is_void).map(|sent| sent.timing));
+        let reports = Vec::from_iter(heard.map(|sent| sent.report));
         let mut before = self.agreed.plan(height + 1);
         if let Some(attendance) = attendance.as_ref().filter(|_| manifest.has_progress()) {
             let frozen = self.look_ahead(&mut own, &state.duty(manifest, attendance));

@@ -53,7 +53,7 @@ impl Decided<'_> {
             }
             None if has_steps => {
                 judging.explain_void();
-                (Vec::new(), 0)
+                judging.heard_in_void()
             }
             None => (judging.duty.members.clone(), judging.duty.faulty()),
         };
@@ -363,6 +363,14 @@ impl Judging<'_> {
         if direction == Direction::Accepted && self.duty.members.len() == 2 {
             habits[by.index()].direction = direction;
         }
+    }
+
+    /// The members whose losses count in a void round, and how many of them may lie. Scripts that have diverged have no records to
+    /// send, and need a rollback all the more.
+    fn heard_in_void(&self) -> (Vec<Origin>, usize) {
+        let trained = self.duty.references(|origin| self.steps(origin) > 0, |_, _| false);
+        let trained = trained.filter(|_| self.round.agreed.manifest.has_scripts());
+        trained.map(|trained| self.heard(&trained)).unwrap_or_default()
     }
 
     /// The members whose times and losses count, and how many of them may lie.
