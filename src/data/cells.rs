@@ -106,6 +106,22 @@ pub(super) fn plain_name(name: &str) -> String {
     name.nfc().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
+/// The unit in a name such as `load (kg)`.
+pub(super) fn unit_in_name(name: &str) -> Option<&str> {
+    let unit = name.split_once(['(', '['])?.1.trim_end().strip_suffix([')', ']'])?.trim();
+    Some(unit).filter(|unit| !unit.is_empty())
+}
+
+/// A warning if a column has another unit in a file than in the `run`.
+pub(super) fn other_unit(column: &str, own: Option<&str>, run: Option<&str>) -> Option<String> {
+    let plain = |unit: &str| unit.replace(['°', ' ', '.'], "").to_lowercase();
+    let (own, run) = own.zip(run).filter(|(own, run)| plain(own) != plain(run))?;
+    let [column, own, run] = [column, own, run].map(super::excerpt);
+    Some(format!(
+        "warning: column {column} is in {own} here, but the model's is in {run}; nothing is converted, so write it in {run}"
+    ))
+}
+
 /// A label in one form, so that `1`, `01`, `+1` and `1.0` are one class, and so are `true` and `True`. Accents have one code. Other numbers may be
 /// codes, such as versions, and stay as they are.
 pub fn canonical(label: &str) -> String {

@@ -16,9 +16,6 @@ pub(super) const FILE_LEN_MAX: u64 = 4 << 30;
 /// A file may be packed this often, as a workbook is in an archive in a download.
 const PACKINGS_MAX: usize = 2;
 
-/// Maximum depth of the folders of a Parquet dataset.
-const DEPTH_MAX: usize = 4;
-
 /// The bytes with which a Parquet file begins.
 const PARQUET: &[u8] = b"PAR1";
 
@@ -132,6 +129,8 @@ pub struct DataFile {
     pub bytes: Vec<u8>,
     /// The files of a folder, each with its path in the folder.
     parts: Vec<(PathBuf, Vec<u8>)>,
+    /// What people should know of the folder's other files.
+    note: Option<String>,
 }
 
 impl DataFile {
@@ -152,7 +151,7 @@ impl DataFile {
             }
             named => named,
         };
-        DataFile { format, bytes, parts: Vec::new() }
+        DataFile { format, bytes, parts: Vec::new(), note: None }
     }
 
     /// Reads a file, or a folder of Parquet files.
@@ -181,7 +180,8 @@ impl DataFile {
     fn of_parts(folder: &Path, look: Look<'_>) -> Result<DataFile, FileError> {
         let wrong = |problem: String| FileError::Parse { path: folder.into(), problem };
         let (mut parts, mut len) = (Vec::new(), 0);
-        for path in parquet_files(folder, look) {
+        let (files, note) = super::folder::table(folder, look).map_err(wrong)?;
+        for path in files {
             let failed = |source| FileError::Read { path: path.clone(), source };
             let Found::File(file) = look(&path).map_err(failed)? else { continue };
             let bytes = read_all(file).map_err(failed)?;
@@ -195,7 +195,9 @@ impl DataFile {
         }
         match parts.is_empty() {
             true => Err(wrong("is a folder without Parquet files; name a file in it".into())),
-            false => Ok(DataFile { format: Some(FileFormat::Parquet), bytes: Vec::new(), parts }),
+            false => {
+                Ok(DataFile { format: Some(FileFormat::Parquet), bytes: Vec::new(), parts, note })
+            }
         }
     }
 
@@ -214,7 +216,9 @@ impl DataFile {
                 sheet::workbook::read(&self.bytes, columns.sheet.as_deref())
             }
             _ if columns.sheet.is_some() => Err("this is no workbook; leave --sheet out".into()),
-            Some(FileFormat::Parquet) => sheet::parquet::read(&self.parts()),
+            Some(FileFormat::Parquet) => {
+                sheet::parquet::read(&self.parts(), self.note.clone(), columns.label.is_some())
+            }
             Some(FileFormat::Jsonl) => sheet::json::read(&self.bytes),
             format => Sheet::of_text(&self.bytes, format == Some(FileFormat::Tsv), of_numbers),
         }
@@ -229,27 +233,9 @@ impl DataFile {
         match self.format {
             Some(FileFormat::Jsonl) => sheet::json::objects(&self.bytes, take),
             Some(FileFormat::Parquet) => {
-                sheet::parquet::objects(&self.parts(), take).map(|()| None)
+                sheet::parquet::objects(&self.parts(), take).map(|()| self.note.clone())
             }
             _ => Err("conversations are in .jsonl, .json or .parquet files".into()),
         }
     }
-}
-
-/// The Parquet files in a folder and in its partitions, such as `year=2025`, in the order of their paths.
-pub fn parquet_files(folder: &Path, look: Look<'_>) -> Vec<PathBuf> {
-    let (mut open, mut files) = (vec![(folder.to_owned(), 0)], Vec::new());
-    while let Some((folder, depth)) = open.pop() {
-        let Ok(Found::Folder(paths)) = look(&folder) else { continue };
-        for path in paths {
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            if name.ends_with(".parquet") && !name.starts_with(['.', '_']) {
-                files.push(path);
-            } else if name.contains('=') && depth < DEPTH_MAX {
-                open.push((path, depth + 1));
-            }
-        }
-    }
-    files.sort();
-    files
 }

@@ -26,6 +26,20 @@ const ROWS_MIN: usize = 20;
 /// If `has_classes`, no class is held out as a whole. Of such a class, the row with the smallest hash stays in training.
 /// If a table has so few different rows that none is chosen, those with the largest hash are.
 pub fn split(raw: Raw, has_classes: bool) -> Option<(Raw, Raw)> {
+    let [train, test] = by_hash(&raw, has_classes)?;
+    Some((select(&raw, &train), select(&raw, &test)))
+}
+
+/// Splits a member's own rows. If [`split`] cannot, the last row is held out: the run may have been made with this member.
+pub(super) fn split_own(raw: &Raw, has_classes: bool) -> Option<(Raw, Raw)> {
+    let last = raw.labels.len().checked_sub(1).filter(|last| *last > 0)?;
+    let [train, test] =
+        by_hash(raw, has_classes).unwrap_or_else(|| [(0..last).collect(), vec![last]]);
+    Some((select(raw, &train), select(raw, &test)))
+}
+
+/// The rows to train on, and those to hold out.
+fn by_hash(raw: &Raw, has_classes: bool) -> Option<[Vec<usize>; 2]> {
     let rows = crate::base::progress::through("the choice of held-out rows", 0..raw.labels.len());
     let hashes: Vec<u64> = rows.map(|row| hash(&raw.values, row)).collect();
     let part = match &raw.values {
@@ -52,11 +66,7 @@ pub fn split(raw: Raw, has_classes: bool) -> Option<(Raw, Raw)> {
     let rows = |out: bool| -> Vec<usize> {
         (0..hashes.len()).filter(|&row| is_held(&hashes[row]) == out).collect()
     };
-    let (train, test) = (rows(false), rows(true));
-    if train.is_empty() || test.is_empty() {
-        return None;
-    }
-    Some((select(&raw, &train), select(&raw, &test)))
+    Some([rows(false), rows(true)]).filter(|parts| !parts.iter().any(Vec::is_empty))
 }
 
 /// Splits running text: its last fifth is held out. So both parts stay whole. A text of one row is not split.

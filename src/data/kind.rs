@@ -53,13 +53,15 @@ pub enum Kind {
     Words(Vec<String>),
     /// Texts, names, or more than [`WORDS_MAX`] different words. They become no features.
     Text,
+    /// The creator of a run has no values in it. So the other founders' rows decide what it holds.
+    Empty,
 }
 
 impl Kind {
     /// Number of features.
     pub fn features(&self) -> usize {
         match self {
-            Kind::Number | Kind::Answer | Kind::Date => 1,
+            Kind::Number | Kind::Answer | Kind::Date | Kind::Empty => 1,
             Kind::Words(words) if words.len() > 2 => words.len(),
             Kind::Words(_) => 1,
             Kind::Text => 0,
@@ -119,9 +121,10 @@ impl Column {
     pub(super) fn push(&self, cell: &str, typed: Option<f64>, out: &mut Vec<f64>) -> bool {
         let cell = if is_missing(cell) { "" } else { cell };
         let found = match &self.kind {
-            Kind::Number => typed
+            Kind::Number | Kind::Empty => typed
                 .or_else(|| number(cell, self.mark).map(|(number, _)| number))
-                .or_else(|| quantity(cell, self.mark)),
+                .or_else(|| quantity(cell, self.mark))
+                .or_else(|| answer(cell).map(f64::from)),
             Kind::Answer => answer(cell)
                 .map(f64::from)
                 .or_else(|| cell.parse().ok().filter(|bit| [0.0, 1.0].contains(bit))),
@@ -270,6 +273,11 @@ impl Clues {
         }
     }
 
+    /// The unit of its numbers, if they have one.
+    pub(super) fn unit(&self) -> Option<&str> {
+        self.units.first().filter(|_| self.units.len() == 1).map(String::as_str)
+    }
+
     /// The mark that the cells show without doubt.
     pub(super) fn mark(&self) -> Option<DecimalMark> {
         match [&self.only[0], &self.only[1]].map(|(count, _)| *count > 0) {
@@ -340,6 +348,9 @@ impl Clues {
             (Kind::Number, Some(cell)) if !cell.contains(':') => {
                 Some(format!("has limits such as {cell:?}, which count as their numbers"))
             }
+            (Kind::Text, Some(cell)) if cell.starts_with(['[', '{']) => Some(format!(
+                "is nested, with cells such as {cell:?}, so it is left out; give each of their elements a column of its own"
+            )),
             (Kind::Text, _) if 2 * self.strays > self.cells => None,
             (Kind::Text, Some(cell)) => {
                 Some(format!("has numbers, but also cells such as {cell:?}, so it is left out"))
@@ -441,7 +452,9 @@ impl Clues {
     ) -> Result<Column, Unclear> {
         let column = Column { kind: kind.clone(), ..Column::plain() };
         match (kind, self.judge(marks, separator)) {
+            (Kind::Empty, found) => found,
             (Kind::Number, Ok(found)) if found.kind == Kind::Number => Ok(found),
+            (Kind::Number, Ok(found)) if found.kind == Kind::Answer => Ok(column),
             (Kind::Number, _) if self.has_only_quantities() => self.as_numbers(marks, separator),
             (Kind::Number, Err(unclear)) => Err(unclear),
             // All cells are words, or one of the others does not fit.
@@ -467,14 +480,14 @@ pub(super) fn place_of(cell: &str, words: &[String]) -> Option<usize> {
 
 /// A word without what differs from one keyboard or program to the next: capitals, blanks, a full stop at the end, and the
 /// code of accents. Words of up to three letters are often codes, such as the genotypes `Aa` and `aa`. They keep their case.
-fn plain_word(word: &str) -> String {
+pub(super) fn plain_word(word: &str) -> String {
     let words: Vec<&str> = word.trim_end_matches('.').split_whitespace().collect();
     let plain: String = words.join(" ").nfkc().collect();
     if plain.chars().count() < 4 { plain } else { plain.to_lowercase() }
 }
 
 /// Whether a word says yes. Capitals do not matter.
-fn answer(cell: &str) -> Option<bool> {
+pub(super) fn answer(cell: &str) -> Option<bool> {
     ANSWERS.iter().find_map(|(yes, no)| match cell {
         _ if cell.eq_ignore_ascii_case(yes) => Some(true),
         _ if cell.eq_ignore_ascii_case(no) => Some(false),

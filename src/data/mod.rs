@@ -9,6 +9,8 @@
 //! test table, rows are held out by their hash. Features are scaled by statistics of the training rows alone. If members have rows of
 //! their own, a [`schema`] has these instead, from the founders' [`summary`]. [`source`] knows which files belong to a dataset.
 
+use std::collections::BTreeMap;
+
 use ndarray::{Array2, ArrayView1, Axis, Slice};
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +24,8 @@ pub mod conversation;
 pub mod digits;
 mod encoding;
 pub mod file;
+pub mod folder;
+pub mod founders;
 pub mod holdout;
 pub mod idx;
 pub mod kind;
@@ -35,7 +39,7 @@ pub mod tabular;
 pub mod text;
 
 pub use assembly::AssembleError;
-pub use classes::doubts as class_doubts;
+pub use classes::{doubts as class_doubts, respell};
 
 /// Maximum number of classes. With more, the labels are probably the target of a regression.
 pub const CLASSES_MAX: usize = 1000;
@@ -163,12 +167,20 @@ pub struct TableHead {
     /// What each column holds. Empty if all are numbers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kinds: Vec<kind::Kind>,
+    /// The units that stand in the cells of columns, by their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub units: BTreeMap<String, String>,
     /// Whether the indices of a LIBSVM file start at 0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub from_zero: bool,
 }
 
 impl TableHead {
+    /// The unit of a column: in its cells, or in brackets after its name.
+    fn unit<'a>(&'a self, name: &'a str) -> Option<&'a str> {
+        self.units.get(name).map(String::as_str).or_else(|| cells::unit_in_name(name))
+    }
+
     /// The names of the features. A column of words has several. Empty if the columns have no names.
     pub fn features(&self) -> Vec<String> {
         match self.kinds.is_empty() {
@@ -265,6 +277,11 @@ impl Dataset {
         };
         let about = [vec![about], notes].concat().join("; ");
         std::iter::once(about).chain(warnings).chain(doubts).collect()
+    }
+
+    /// Whether its training rows have only one of several classes, as a member's own rows may.
+    pub fn has_one_class(&self) -> bool {
+        self.classes > 1 && self.train.labels.windows(2).all(|pair| pair[0] == pair[1])
     }
 
     /// Number of rows of each class.

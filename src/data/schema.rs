@@ -17,7 +17,7 @@ use super::source::Content;
 use super::summary::{ColumnSummary, Moments, Summary};
 use super::{
     AssembleError, CELLS_MAX, Dataset, Features, Raw, Scaling, Table, TableHead, Values, excerpt,
-    holdout, listed,
+    holdout, listed, respell,
 };
 
 /// Two classes are *apart* if the founders keep less than this part of what the pooled rows say about their border.
@@ -78,6 +78,21 @@ impl Outline {
         }
     }
 
+    /// Marks the columns in which the creator has no values, by its summary.
+    pub(super) fn leave_open(&mut self, summary: &Summary) {
+        let is_empty = |column: &ColumnSummary| matches!(column, ColumnSummary::Numbers(own) if own.count == 0);
+        if self.scaling == Scaling::PerColumn && summary.columns.iter().any(is_empty) {
+            self.head.kinds.resize(summary.columns.len(), Kind::Number);
+            let empty = self
+                .head
+                .kinds
+                .iter_mut()
+                .zip(&summary.columns)
+                .filter(|(kind, own)| **kind == Kind::Number && is_empty(own));
+            empty.for_each(|(kind, _)| *kind = Kind::Empty);
+        }
+    }
+
     /// The number of columns in a summary, unless the table is sparse.
     pub(super) fn summarized(&self) -> usize {
         match self.scaling {
@@ -119,6 +134,9 @@ pub struct Schema {
     /// The same for the numbers to predict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<(f64, f64)>,
+    /// The names of some columns that may not mean the same at all [founders](super::founders).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub doubtful: Vec<String>,
 }
 
 impl Schema {
@@ -127,6 +145,8 @@ impl Schema {
     /// # Errors
     /// The founders have only one class together, or too many.
     pub fn settle(mut outline: Outline, summaries: &[Summary]) -> Result<Schema, AssembleError> {
+        let summaries = &mut super::classes::united(summaries.iter())[..];
+        close_open_columns(&mut outline.head.kinds, summaries);
         let rows = summaries.iter().map(|summary| summary.rows).sum();
         let labels = summaries
             .iter()
@@ -144,7 +164,7 @@ impl Schema {
             let (mut moments, mut words, mut bound) = (Vec::new(), Vec::new(), 1.0);
             for column in summaries.iter().filter_map(|summary| summary.columns.get(index)) {
                 match column {
-                    ColumnSummary::Numbers(own) => moments.push(*own),
+                    ColumnSummary::Numbers(own) | ColumnSummary::Dates(own) => moments.push(*own),
                     ColumnSummary::Words(own) => words.push(own),
                     ColumnSummary::Bound(own) => bound = own.max(bound),
                 }
@@ -163,7 +183,16 @@ impl Schema {
             scales.truncate(1);
         }
         let (full_rows, smoothing) = (full_rows(summaries), smoothing(&classes, summaries));
-        Ok(Schema { outline, rows, full_rows, classes, smoothing, scales, target })
+        Ok(Schema {
+            outline,
+            rows,
+            full_rows,
+            classes,
+            smoothing,
+            scales,
+            target,
+            doubtful: Vec::new(),
+        })
     }
 
     /// The part of a round's steps that a member with this many rows takes. So each row counts about the same, and a few rows are not
@@ -179,6 +208,7 @@ impl Schema {
             mean.is_finite() && (0.0..f64::INFINITY).contains(deviation)
         };
         self.outline.is_valid()
+            && !self.outline.head.kinds.contains(&Kind::Empty)
             && (SMOOTHING_MIN..=1.0).contains(&self.smoothing)
             && (1..=super::CLASSES_MAX).contains(&self.classes.len())
             && self.classes.iter().all(|(_, rows)| (1..=self.rows).contains(rows))
@@ -201,7 +231,8 @@ impl Schema {
             Some(test) => (train, self.with_known_classes(test, &class_names, &mut Vec::new())?),
             None => {
                 let rows = train.labels.len();
-                holdout::split(train, self.target.is_none()).ok_or(AssembleError::Holdout(rows))?
+                holdout::split_own(&train, self.target.is_none())
+                    .ok_or(AssembleError::Holdout(rows))?
             }
         };
         let is_compact = self.scales.len() == 1
@@ -253,10 +284,11 @@ impl Schema {
     /// Leaves out the rows of classes that no founder had.
     fn with_known_classes(
         &self,
-        raw: Raw,
+        mut raw: Raw,
         names: &[String],
         notes: &mut Vec<String>,
     ) -> Result<Raw, AssembleError> {
+        notes.extend(self.target.is_none().then(|| respell(&mut raw.labels, names)).flatten());
         let numbers = numbered(names);
         let is_known = |row: &usize| {
             self.target.is_some() || numbers.contains_key(&canonical(&raw.labels[*row]))
@@ -312,11 +344,14 @@ impl Schema {
                     && mean.abs() > UNUSUAL * deviation)
         };
         let columns = head.features().into_iter().zip(are_numbers).zip(values.columns());
-        let names = listed(
-            columns
-                .filter(|((_, is_number), column)| *is_number && is_unusual(*column))
-                .map(|((name, _), _)| excerpt(&name)),
+        let target = (
+            (head.label.clone().unwrap_or_else(|| "the labels".into()), true),
+            train.targets[..].into(),
         );
+        let unusual = columns
+            .chain([target])
+            .filter(|((_, is_number), column)| *is_number && is_unusual(*column));
+        let names = listed(unusual.map(|((name, _), _)| excerpt(&name)));
         (!names.is_empty()).then(|| format!("warning: the numbers in {names} are far from those of other members; do all have the same units?"))
     }
 
@@ -328,6 +363,34 @@ impl Schema {
             (smoothing + (1.0 - smoothing) * own * self.rows as f64 / *rows as f64).ln() as f32
         };
         self.classes.iter().zip(own).map(offset).filter(|_| self.classes.len() > 1).collect()
+    }
+}
+
+/// Gives each column that is empty at the creator the kind of the founder with the most values there. At founders with another kind, it
+/// is empty.
+fn close_open_columns(kinds: &mut Vec<Kind>, summaries: &mut [Summary]) {
+    let kind_of = |column: &ColumnSummary| match column {
+        ColumnSummary::Words(_) => Kind::Words(Vec::new()),
+        ColumnSummary::Dates(_) => Kind::Date,
+        _ => Kind::Number,
+    };
+    for (index, kind) in kinds.iter_mut().enumerate().filter(|(_, kind)| **kind == Kind::Empty) {
+        let columns = summaries.iter().filter_map(|own| own.columns.get(index));
+        *kind = columns
+            .filter(|own| own.values() > 0)
+            .max_by_key(|own| own.values())
+            .map_or(Kind::Number, kind_of);
+        for Summary { rows, columns, .. } in &mut *summaries {
+            if let Some(column) = columns.get_mut(index).filter(|own| kind_of(own) != *kind) {
+                *column = match kind {
+                    Kind::Words(_) => ColumnSummary::Words([(String::new(), *rows)].into()),
+                    _ => ColumnSummary::Numbers(Moments::default()),
+                };
+            }
+        }
+    }
+    if kinds.iter().all(|kind| *kind == Kind::Number) {
+        kinds.clear();
     }
 }
 

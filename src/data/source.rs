@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::cells::Columns;
-use super::file::{DataFile, FileError, FileFormat, Found, Look, format_of, parquet_files};
+use super::file::{DataFile, FileError, FileFormat, Found, Look, format_of};
+use super::folder::parquet_files;
 use super::schema::{Outline, Schema};
 use super::summary::Summary;
 use super::{
@@ -147,9 +148,10 @@ impl DataSource {
     /// # Errors
     /// See [`DataError`]; each names the file.
     pub fn outline(&self, look: Look<'_>) -> Result<(Outline, Summary), DataError> {
-        let (rows, _) = self.summarized().tables(None, look)?;
-        let outline = Outline::new(&rows, self.content, &self.columns);
-        let summary = Summary::new(&rows, &outline).map_err(|source| self.unfit(source))?;
+        let tables = self.summarized().tables(None, look)?;
+        let mut outline = Outline::new(&tables.0, self.content, &self.columns);
+        let summary = self.summary(&tables, &outline)?;
+        outline.leave_open(&summary);
         Ok((outline, summary))
     }
 
@@ -162,8 +164,17 @@ impl DataSource {
         outline: &Outline,
         look: Look<'_>,
     ) -> Result<(Summary, Vec<String>), DataError> {
-        let (rows, _) = self.summarized().tables_like(outline, true, look)?;
-        Ok((Summary::new(&rows, outline).map_err(|source| self.unfit(source))?, rows.notes))
+        let tables = self.summarized().tables_like(outline, true, look)?;
+        Ok((self.summary(&tables, outline)?, tables.0.notes))
+    }
+
+    /// A founder that could not train is refused here, before a run is made with it.
+    fn summary(&self, (rows, test): &Tables, outline: &Outline) -> Result<Summary, DataError> {
+        match rows.labels.len() {
+            few @ ..2 if test.is_none() => Err(AssembleError::Holdout(few)),
+            _ => Summary::new(rows, outline),
+        }
+        .map_err(|source| self.unfit(source))
     }
 
     /// Reads the rows of a file as they are, before some are held out. For a `model`, they have its columns.

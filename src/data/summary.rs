@@ -7,11 +7,11 @@ use ndarray::{Array2, ArrayView1};
 use serde::{Deserialize, Serialize};
 
 use super::assembly::{are_targets, different, targets};
-use super::cells::position;
+use super::cells::{other_unit, plain_name, position};
 use super::kind::{Kind, WORDS_MAX};
 use super::schema::Outline;
 use super::source::Content;
-use super::{AssembleError, CLASSES_MAX, ROWS_MAX, Raw, Scaling, TableHead, Values};
+use super::{AssembleError, CLASSES_MAX, ROWS_MAX, Raw, Scaling, Values, excerpt, listed};
 
 /// Maximum length of a summary's JSON, in bytes.
 pub const SUMMARY_LEN_MAX: usize = 1 << 20;
@@ -36,10 +36,35 @@ pub struct Summary {
 pub enum ColumnSummary {
     /// Numbers, dates, or yes and no.
     Numbers(Moments),
+    /// Dates, in a column that is [empty](Kind::Empty) at the run's creator.
+    Dates(Moments),
     /// The rows of each word.
     Words(BTreeMap<String, u64>),
     /// In a sparse table: the least power of two, from 1 on, that no magnitude exceeds.
     Bound(f64),
+}
+
+impl ColumnSummary {
+    /// The number of cells that are not missing.
+    pub(super) fn values(&self) -> u64 {
+        match self {
+            ColumnSummary::Numbers(own) | ColumnSummary::Dates(own) => own.count,
+            ColumnSummary::Words(words) => {
+                words.iter().filter(|(word, _)| !word.is_empty()).map(|(_, rows)| rows).sum()
+            }
+            ColumnSummary::Bound(_) => 1,
+        }
+    }
+
+    /// This summary of a column that holds `own`, for a run in which it holds `run`.
+    fn for_kind(self, own: &Kind, run: Option<&Kind>) -> ColumnSummary {
+        match (self, own, run) {
+            (ColumnSummary::Numbers(days), Kind::Date, Some(Kind::Empty)) => {
+                ColumnSummary::Dates(days)
+            }
+            (column, ..) => column,
+        }
+    }
 }
 
 /// How many numbers there are, and where. They are rounded to about a hundredth of the deviation.
@@ -114,28 +139,64 @@ impl Summary {
     }
 
     /// This summary of a file that was read by its `own` outline, for a run with another one. Columns are matched by their names.
-    /// Also returns the names of those that the file lacks, or has of another kind.
-    pub fn aligned(mut self, own: &Outline, run: &Outline) -> (Summary, Vec<String>) {
-        let (names, mut lacking) = (own.head.names.iter().collect(), Vec::new());
+    /// Those that the file lacks, or has of another kind, are empty. Also returns warnings about units.
+    ///
+    /// # Errors
+    /// The file lacks most columns, or its summary has another column as the labels.
+    pub fn aligned(
+        mut self,
+        own: &Outline,
+        run: &Outline,
+    ) -> Result<(Summary, Vec<String>), String> {
+        let (names, mut lacking, mut warnings) =
+            (own.head.names.iter().collect(), Vec::new(), Vec::new());
         if run.head.names.is_empty() {
-            return (self, lacking);
+            return Ok((self, warnings));
         }
-        let kind = |head: &TableHead, index: usize| {
-            discriminant(head.kinds.get(index).unwrap_or(&Kind::Number))
-        };
+        if let (Some(ours), Some(theirs)) = (&run.head.label, &own.head.label) {
+            let is_feature = |label: &str, of: &Outline| {
+                of.head.names.iter().any(|name| plain_name(name) == plain_name(label))
+            };
+            if plain_name(ours) != plain_name(theirs)
+                && (is_feature(ours, own) || is_feature(theirs, run))
+            {
+                let [ours, theirs] = [ours, theirs].map(|label| excerpt(label));
+                return Err(format!(
+                    "its labels are those of column {theirs:?}, but the run's are in {ours:?}; write it again with --label-column"
+                ));
+            }
+            warnings.extend(other_unit(theirs, own.head.unit(theirs), run.head.unit(ours)));
+        }
         let column = |(index, name): (usize, &String)| {
-            let place = position(name, &names)
-                .filter(|place| kind(&own.head, *place) == kind(&run.head, index));
-            place.and_then(|place| self.columns.get(place).cloned()).unwrap_or_else(|| {
-                lacking.push(name.clone());
-                match run.head.kinds.get(index) {
-                    Some(Kind::Words(_)) => ColumnSummary::Words(BTreeMap::new()),
+            let kind = run.head.kinds.get(index).unwrap_or(&Kind::Number);
+            let found = position(name, &names).and_then(|place| {
+                let (theirs, held) =
+                    (&own.head.names[place], own.head.kinds.get(place).unwrap_or(&Kind::Number));
+                warnings.extend(other_unit(theirs, own.head.unit(theirs), run.head.unit(name)));
+                let fits = discriminant(held) == discriminant(kind)
+                    || matches!(
+                        (held, kind),
+                        (_, Kind::Empty)
+                            | (Kind::Number | Kind::Answer, Kind::Number | Kind::Answer)
+                    );
+                Some(self.columns.get(place).filter(|_| fits)?.clone().for_kind(held, Some(kind)))
+            });
+            found.unwrap_or_else(|| {
+                lacking.push(excerpt(name));
+                match kind {
+                    Kind::Words(_) => ColumnSummary::Words(BTreeMap::new()),
                     _ => ColumnSummary::Numbers(Moments::default()),
                 }
             })
         };
         self.columns = run.head.names.iter().enumerate().map(column).collect();
-        (self, lacking)
+        match lacking.len() > run.head.names.len() / 2 {
+            true => Err(format!(
+                "most columns of the run are missing in it: {}",
+                listed(lacking.into_iter())
+            )),
+            false => Ok((self, warnings)),
+        }
     }
 
     /// Reads another founder's summary.
@@ -166,9 +227,14 @@ impl Summary {
                 (1.0..f64::INFINITY).contains(bound)
             }
             (Scaling::Global, ColumnSummary::Numbers(moments), _) => moments.is_valid(*rows),
-            (Scaling::PerColumn, ColumnSummary::Words(words), Some(Kind::Words(_))) => {
-                are_counts(words, 2 * WORDS_MAX + 1)
+            (Scaling::PerColumn, ColumnSummary::Dates(days), Some(Kind::Empty)) => {
+                days.is_valid(*rows)
             }
+            (
+                Scaling::PerColumn,
+                ColumnSummary::Words(words),
+                Some(Kind::Words(_) | Kind::Empty),
+            ) => are_counts(words, 2 * WORDS_MAX + 1),
             (Scaling::PerColumn, ColumnSummary::Numbers(moments), kind) => {
                 !matches!(kind, Some(Kind::Words(_))) && moments.is_valid(*rows)
             }
@@ -198,7 +264,8 @@ fn columns<T: Copy + Into<f64>>(
     let has_words = !kinds.is_empty();
     if outline.scaling != Scaling::Magnitude
         && !has_words
-        && (values.ncols() != outline.features || !outline.head.kinds.is_empty())
+        && (values.ncols() != outline.features
+            || !outline.head.kinds.iter().all(|kind| matches!(kind, Kind::Number | Kind::Empty)))
     {
         return Err(AssembleError::Features { found: values.ncols(), run: outline.features });
     }
@@ -244,7 +311,10 @@ fn columns<T: Copy + Into<f64>>(
                         .collect(),
                 )
             };
-            kinds.iter().map(column).collect()
+            let columns = kinds.iter().map(column).zip(kinds).enumerate();
+            columns
+                .map(|(index, (column, kind))| column.for_kind(kind, outline.head.kinds.get(index)))
+                .collect()
         }
     })
 }

@@ -205,7 +205,11 @@ impl Learner {
     /// # Panics
     /// If the run has another method.
     pub fn train(&mut self, job: &Job, objective: Option<&dyn Objective>) -> Trained {
-        let steps = (self.share * f64::from(job.steps)).ceil() as u16;
+        let due = self.share * f64::from(job.steps);
+        let steps = due.ceil() as u16;
+        let is_exact = self.sparse.as_ref().is_some_and(|own| own.member.fit.exact_shares > 0);
+        let part = if is_exact && steps > 0 { due / f64::from(steps) } else { 1.0 };
+        let job = &Job { learning_rate: part * job.learning_rate, ..job.clone() };
         let rows = self.rows.as_deref().map(Vec::as_slice);
         let drawn = self.draw(&job.owner, job.round, rows, steps.into());
         let seed = seed(&self.basis.draws, &job.owner, job.round);

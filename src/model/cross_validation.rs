@@ -7,11 +7,20 @@
 use std::sync::Arc;
 
 use crate::base::sample::KeyedRng;
-use crate::data::Dataset;
-use crate::model::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
+use crate::data::{Dataset, Features};
+use crate::model::objective::{
+    Evaluation, ModelSpec, Objective, Scratch, Split, TableModel, clipped,
+};
 
 /// Tables with fewer rows are small. They cannot spare rows for early stopping.
 pub const SMALL_TABLE: usize = 2000;
+
+/// The trials of a run's creator say nothing with fewer rows, and nothing about a hidden layer with less than one of this many rows.
+const TELLING_ROWS: usize = 100;
+const TELLING_PART: usize = 4;
+
+/// With more features, a table gets a larger hidden layer.
+pub const WIDE: usize = 256;
 
 /// The penalties that are tried, times the table's rows. 1 is the default of scikit-learn's logistic regression.
 const PENALTIES: [f64; 5] = [0.1, 0.5, 2.5, 15.0, 100.0];
@@ -45,13 +54,25 @@ fn clearly_lower(is_small: bool) -> f64 {
 /// rows, and that harms the larger model more.
 const RARE_MARGIN: f64 = 1.1;
 
+/// A table has outliers if a feature is this many standard deviations from its mean. Then a hidden layer gets clipped features, unless
+/// that raises the loss by this factor.
+const OUTLYING: f32 = 6.0;
+const CLIP_MARGIN: f64 = 1.1;
+
+/// A model without its penalty.
+#[derive(Default)]
+struct Shape {
+    hidden: Vec<usize>,
+    clips: bool,
+}
+
 /// The model that suits a table of numbers, and the accuracy or R² that its trial has reached on the held-out rows, if there was one.
 pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> (ModelSpec, Option<f64>) {
     let is_small = dataset.train.rows() < SMALL_TABLE;
     let usual_l2 = if is_small { 1.0 / dataset.train.rows() as f64 } else { 0.0 };
     let margin = if has_rare_class(dataset) { RARE_MARGIN } else { clearly_lower(is_small) };
-    let (hidden, trial) = best_model(dataset, margin, seed);
-    let spec = spec(dataset, hidden, trial.as_ref().map_or(usual_l2, |trial| trial.l2));
+    let (shape, trial) = best_model(dataset, margin, seed);
+    let spec = spec(dataset, shape, trial.as_ref().map_or(usual_l2, |trial| trial.l2));
     let score = |trial: Trial| {
         let model = TableModel::new(&spec, Arc::clone(dataset)).ok()?;
         Some(model.evaluate(&trial.params, Split::Test, &mut Scratch::default()).accuracy)
@@ -60,46 +81,64 @@ pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> (ModelSpec, Option<f64>) {
     (spec, score)
 }
 
-/// The model for members that have `rows` rows together, of which this dataset has a part. A small part cannot show what a hidden layer
-/// would learn from many rows, so these get one. A class that is rare here need not be so in the run.
+/// The model for members that have `rows` rows together, of which this dataset has a part. A small part, or one that lacks classes,
+/// cannot show what a hidden layer would learn from all rows, so these get one. A class that is rare here need not be so in the run.
 pub fn choose_for(dataset: &Arc<Dataset>, rows: usize, seed: u64) -> ModelSpec {
     let own = dataset.train.rows();
-    let margin = match (own < SMALL_TABLE, rows < SMALL_TABLE) {
-        (true, false) => f64::INFINITY,
-        (is_small, _) => clearly_lower(is_small),
+    let has_one_class = dataset.has_one_class();
+    let is_small_part =
+        (own < SMALL_TABLE && rows >= SMALL_TABLE) || TELLING_PART * own < rows.min(SMALL_TABLE);
+    let margin = if is_small_part { f64::INFINITY } else { clearly_lower(own < SMALL_TABLE) };
+    let (shape, trial) = match has_one_class || own < TELLING_ROWS.min(rows / 2) {
+        true => (Shape { hidden: usual_hidden(dataset), clips: false }, None),
+        false => best_model(dataset, margin, seed),
     };
-    let (hidden, trial) = best_model(dataset, margin, seed);
-    let usual_penalty = f64::from(rows < SMALL_TABLE);
-    spec(dataset, hidden, trial.map_or(usual_penalty, |trial| trial.l2 * own as f64) / rows as f64)
+    let usual_penalty = f64::from(rows < SMALL_TABLE || dataset.features <= WIDE);
+    spec(dataset, shape, trial.map_or(usual_penalty, |trial| trial.l2 * own as f64) / rows as f64)
 }
 
-/// The hidden layers of the better model, and its trial. A hidden layer must lower the loss to the part `margin`.
-fn best_model(dataset: &Arc<Dataset>, margin: f64, seed: u64) -> (Vec<usize>, Option<Trial>) {
-    let hidden = usual_hidden(dataset);
-    match best_penalty(dataset, &hidden, seed) {
-        None if dataset.train.rows() >= SMALL_TABLE || margin.is_infinite() => (hidden, None),
+/// The better model, and its trial. A hidden layer must lower the loss to the part `margin`.
+fn best_model(dataset: &Arc<Dataset>, margin: f64, seed: u64) -> (Shape, Option<Trial>) {
+    let (shape, deep) = best_deep_model(dataset, seed);
+    match deep {
+        None if dataset.train.rows() >= SMALL_TABLE || margin.is_infinite() => (shape, None),
         deep => match (best_penalty(dataset, &[], seed), deep) {
-            (Some(linear), Some(deep)) if deep.loss < margin * linear.loss => (hidden, Some(deep)),
-            (linear, _) => (Vec::new(), linear),
+            (Some(linear), Some(deep)) if deep.loss < margin * linear.loss => (shape, Some(deep)),
+            (linear, _) => (Shape::default(), linear),
         },
     }
 }
 
-fn usual_hidden(dataset: &Dataset) -> Vec<usize> {
-    vec![if dataset.features > 256 { 128 } else { 64 }]
+/// The better model with a hidden layer, and its trial.
+fn best_deep_model(dataset: &Arc<Dataset>, seed: u64) -> (Shape, Option<Trial>) {
+    let hidden = usual_hidden(dataset);
+    let plain = best_penalty(dataset, &hidden, seed);
+    let has_outliers = matches!(&dataset.train.features, Features::F32(all) if all.iter().any(|value| value.abs() > OUTLYING));
+    let clipped = (has_outliers && plain.is_some()).then(|| clipped(Arc::clone(dataset))).flatten();
+    match (clipped.and_then(|clipped| best_penalty(&clipped, &hidden, seed)), plain) {
+        (Some(clipped), Some(plain)) if clipped.loss < CLIP_MARGIN * plain.loss => {
+            (Shape { hidden, clips: true }, Some(clipped))
+        }
+        (_, plain) => (Shape { hidden, clips: false }, plain),
+    }
 }
 
-fn spec(dataset: &Dataset, hidden: Vec<usize>, l2: f64) -> ModelSpec {
+fn usual_hidden(dataset: &Dataset) -> Vec<usize> {
+    vec![if dataset.features > WIDE { 128 } else { 64 }]
+}
+
+fn spec(dataset: &Dataset, Shape { hidden, clips }: Shape, l2: f64) -> ModelSpec {
     // People read it in the model's name.
     let l2 = format!("{l2:.1e}").parse().expect("a number was written");
     match dataset.target {
-        Some(_) => ModelSpec::Regression { hidden, l2 },
-        None => ModelSpec::Mlp { hidden, l2 },
+        Some(_) => ModelSpec::Regression { hidden, l2, clips },
+        None => ModelSpec::Mlp { hidden, l2, clips },
     }
 }
 
 /// The held-out quality of the model that [`choose`] takes, after training on all training rows. `None` if that takes more than seconds.
-pub fn train_alone(dataset: &Arc<Dataset>, seed: u64) -> Option<Evaluation> {
+pub fn train_alone(dataset: &Dataset, seed: u64) -> Option<Evaluation> {
+    let dataset = &Arc::new(Dataset { logit_offsets: Vec::new(), ..dataset.clone() });
     let model = TableModel::new(&choose(dataset, seed).0, Arc::clone(dataset)).ok()?;
     let rows = KeyedRng::from_seed("rumormill v20 alone", seed, 0)
         .permutation(dataset.train.rows() as u32);
@@ -216,7 +255,7 @@ mod tests {
         let source =
             DataSource { data: "points.csv".into(), test: None, format: None, content, columns };
         let dataset = source.load(&|_| Ok(Found::bytes(text.clone().into_bytes()))).unwrap();
-        let ModelSpec::Mlp { hidden, l2 } = choose(&Arc::new(dataset), 1).0 else {
+        let ModelSpec::Mlp { hidden, l2, .. } = choose(&Arc::new(dataset), 1).0 else {
             panic!("classes")
         };
         (!hidden.is_empty(), l2)
@@ -226,6 +265,22 @@ mod tests {
     fn only_a_curved_border_gets_a_hidden_layer() {
         assert!(chosen(|[x, y, _]| x * y > 0.0).0);
         assert!(!chosen(|[x, y, noise]| x + y > noise).0);
+    }
+
+    #[test]
+    fn a_hidden_layer_gets_clipped_features_only_if_there_are_outliers() {
+        let clips = |far: f32| {
+            let mut rng = KeyedRng::from_seed("points", 1, 0);
+            let row = |row: usize| {
+                let [x, y] = [(); 2].map(|()| rng.symmetric(1.0));
+                format!("{},{y},{}\n", if row.is_multiple_of(100) { far } else { x }, x * y)
+            };
+            let text: String = (0..600).map(row).collect();
+            let raw =
+                crate::data::tabular::parse(text.as_bytes(), false, &Default::default()).unwrap();
+            choose(&Arc::new(Dataset::with_targets("points", raw, None).unwrap()), 1).0.clips()
+        };
+        assert_eq!([0.0, 20.0].map(clips), [false, true]);
     }
 
     #[test]

@@ -1,8 +1,9 @@
-//! What the final model of a run is compared with, on the held-out rows: the base model, and the creator's trials.
+//! What the final model of a run is compared with, on the held-out rows: the base model, the creator's trials, and a member's own model.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::data::Dataset;
 use crate::model::objective::Evaluation;
 
 /// The part by which a loss may exceed that of the base model, besides chance.
@@ -10,6 +11,18 @@ const RISE_MAX: f64 = 0.05;
 
 /// Accuracy or R² that a model may lack of the trials', besides chance.
 const SHORTFALL_MAX: f64 = 0.1;
+
+/// Accuracy or R² that a common model may lack of a member's own, besides chance.
+const ALONE_SHORTFALL_MAX: f64 = 0.02;
+
+/// Whether the `common` model is clearly worse on a member's held-out rows than a model of its rows `alone`, by accuracy or R².
+pub fn is_worse_than_alone(own: &Dataset, common: f64, alone: f64) -> bool {
+    // A model of one class is always right, and of no use.
+    let alone = if own.has_one_class() { 0.5 } else { alone };
+    // Twice the standard error of the difference, if the models err in different rows.
+    let errors = (2.0 - common - alone).min(2.0);
+    common < alone - ALONE_SHORTFALL_MAX - 2.0 * (errors / own.test.rows() as f64).sqrt()
+}
 
 /// What the creator of a run has measured on the held-out rows.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, Encode, Decode)]

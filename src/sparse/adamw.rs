@@ -3,16 +3,13 @@
 use multiversion::multiversion;
 
 use super::codec::ROUNDER;
+use super::fit::Fit;
 use crate::base::float::pow2_f64;
 use crate::model::params::{Layout, State};
 
 /// The decay of the gradient's mean, and that of its square.
 const BETA_1: f32 = 0.9;
 const BETA_2: f32 = 0.99;
-
-/// PyTorch's defaults.
-const EPSILON: f32 = 1e-8;
-const WEIGHT_DECAY: f32 = 0.01;
 
 /// The longest step of a parameter, in units of its state. [`ROUNDER`] works up to here.
 const STEP_MAX: f32 = 4_000_000.0;
@@ -35,7 +32,7 @@ pub struct AdamW {
 
 impl AdamW {
     /// Takes a step. The gradient must be finite.
-    pub fn step(&mut self, weights: &mut State, gradient: &[f32], rate: f64) {
+    pub fn step(&mut self, weights: &mut State, gradient: &[f32], rate: f64, fit: &Fit) {
         self.means.resize(gradient.len(), 0.0);
         self.squares.resize(gradient.len(), 0.0);
         self.steps = self.steps.saturating_add(1);
@@ -49,7 +46,8 @@ impl AdamW {
             let factors = [
                 (rate * pow2_f64(-lsb_log2)) as f32 * unbiased[0],
                 unbiased[1],
-                rate as f32 * WEIGHT_DECAY,
+                rate as f32 * fit.weight_decay as f32,
+                fit.adam_epsilon as f32,
             ];
             let (means, squares) =
                 (&mut self.means[range.clone()], &mut self.squares[range.clone()]);
@@ -64,15 +62,15 @@ fn step(
     gradient: &[f32],
     means: &mut [f32],
     squares: &mut [f32],
-    factors: [f32; 3],
+    factors: [f32; 4],
 ) {
-    let [rate, unbiased, decay] = factors;
+    let [rate, unbiased, decay, epsilon] = factors;
     // Moments of unused parameters would become subnormal numbers, which are slow.
     let flushed = |moment: f32| if moment.abs() < 1e-30 { 0.0 } else { moment };
     for (((value, grad), mean), square) in values.iter_mut().zip(gradient).zip(means).zip(squares) {
         *mean = flushed(BETA_1 * *mean + (1.0 - BETA_1) * grad);
         *square = flushed(BETA_2 * *square + (1.0 - BETA_2) * grad * grad);
-        let step = rate * *mean / ((unbiased * *square).sqrt() + EPSILON) + decay * *value as f32;
+        let step = rate * *mean / ((unbiased * *square).sqrt() + epsilon) + decay * *value as f32;
         let rounded =
             (step.clamp(-STEP_MAX, STEP_MAX) + ROUNDER).to_bits().wrapping_sub(ROUNDER.to_bits());
         *value = value.wrapping_sub(rounded as i32);
@@ -93,7 +91,7 @@ mod tests {
         for _ in 0..3 {
             let gradient: Vec<f32> =
                 weights.to_vec().iter().map(|weight| weight * weight).collect();
-            adamw.step(&mut weights, &gradient, 0.1);
+            adamw.step(&mut weights, &gradient, 0.1, &Fit::default());
         }
         for (found, expected) in weights.to_vec().into_iter().zip([0.701348, -0.796127, 0.0]) {
             assert!((found - expected).abs() < 1e-5, "{found} {expected}");

@@ -128,7 +128,7 @@ impl BuiltIn {
             && gradient.iter().fold(true, |all, grad| all & (grad.abs() < GRADIENT_MAX))
         {
             let factor = job.plan.rate_factor(&member.fit, part);
-            optimizer.step(weights, gradient, job.learning_rate * factor);
+            optimizer.step(weights, gradient, job.learning_rate * factor, &member.fit);
         }
     }
 }

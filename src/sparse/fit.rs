@@ -66,6 +66,12 @@ fit! {
     first_group_log2: u8 = 5, 0.0..=7.0;
     /// Steps in which the learning rate of a built-in model rises at the start, unless that is more than a tenth of the run.
     warmup_steps: u16 = 20, 0.0..=65535.0;
+    /// AdamW adds this to the size of a gradient before it divides by that. Smaller gradients take steps in proportion, as with SGD.
+    adam_epsilon: f64 = 1e-8, 1e-12..=1000.0;
+    /// AdamW's weight decay.
+    weight_decay: f64 = 0.01, 0.0..=1.0;
+    /// A member with few own rows takes a part of a round's steps, rounded up. With 1, it shortens them to make up for the rounding.
+    exact_shares: u8 = 0, 0.0..=1.0;
     /// The exponent `p` of the outer step is zero up to two to the power of this number of steps per byte.
     power_from_log2: u8 = 4, 0.0..=32.0;
     /// It would reach 1 after this number of further doublings.
@@ -85,6 +91,8 @@ fit! {
     trust_rate: f64 = 0.3, 0.001..=1.0;
     /// A member is left out if its trust is lower than the median by this part of the median.
     trust_margin: f64 = 0.5, 0.0..=10.0;
+    /// It must also be lower by this much. Honest members whose rows differ hardly agree, so their median trust is near zero.
+    trust_gap: f64 = 0.0, 0.0..=2.0;
     /// With 1, a member has a trust for each fragment. With 0, it has one for all.
     fragment_trust: u8 = 1, 0.0..=1.0;
     /// A record with less than this part of the median norm stands for less than a whole member. So it does not dilute the others.
@@ -100,6 +108,8 @@ fit! {
     script_own_part: f64 = 0.8, 0.0..=1.0;
     /// A script that is behind sends records of at most this multiple of the norm that its steps would have with the fastest member.
     behind_norm: f64 = 1.25, 0.1..=1000.0;
+    /// With overlap, that multiple is multiplied by this power of the part of the run's steps that the script has taken.
+    behind_power: f64 = 0.5, 0.0..=4.0;
     /// A member has finished if its script ends after this part of the run's steps. It still counts for the run's tolerance then.
     finished_part: f64 = 0.9, 0.0..=1e9;
     /// If nobody may lie, records are clipped to this multiple of the references' norm.

@@ -21,7 +21,7 @@ use crate::consensus::blob::Blob;
 pub struct Member {
     tensors: Vec<u64>,
     draws: RunId,
-    pub(super) fit: Fit,
+    pub(crate) fit: Fit,
     /// See [`Sparse::overlap`].
     pub(super) overlaps: bool,
     /// One number per parameter, from the first round on.

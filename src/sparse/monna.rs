@@ -102,7 +102,7 @@ pub fn trust(
     // Where honest records hardly agree, half of them could be below any threshold. So at most `faulty` are left out.
     let least =
         nth_largest(trust.iter().chain(absent).map(known), members.saturating_sub(faulty + 1));
-    let threshold = least.min(usual - fit.trust_margin * usual.abs());
+    let threshold = least.min(usual - fit.trust_gap.max(fit.trust_margin * usual.abs()));
     let is_left_out = trust.iter().map(|trust| known(trust) < threshold).collect();
     (trust, is_left_out)
 }

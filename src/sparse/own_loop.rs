@@ -22,7 +22,7 @@ use crate::model::params::{Layout, STATE_MAX, State, Tensor};
 const PIECE: usize = 1 << 15;
 
 /// A member is behind if it has taken less than this part of the run's steps.
-const BEHIND: f64 = 0.9;
+pub const BEHIND: f64 = 0.9;
 
 /// A merge rounds some weights of a piece, by less than this part of the largest one. That is no step.
 const ROUNDING: f32 = 4.0 * f32::EPSILON;

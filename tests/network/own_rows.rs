@@ -65,6 +65,95 @@ fn two_files_teach_all_classes_and_each_alone_does_not() {
     }
 }
 
+/// Rows whose class follows from `x` and `y` together. `row` writes one from these and its class, or leaves it out.
+fn diagonal(home: &Home, name: &str, first: usize, row: impl Fn(f64, f64, bool) -> Option<String>) {
+    let rows =
+        clusters(600, first).into_iter().filter_map(|([.., x, y], _)| row(x, y, x + y > 0.0));
+    std::fs::write(home.path(name), format!("x,y,fails\n{}\n", Vec::from_iter(rows).join("\n")))
+        .unwrap();
+}
+
+#[test]
+fn a_site_with_one_class_or_without_a_column_does_not_drag_the_model() {
+    let (home, plain) = (Home::new(), |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));
+    diagonal(&home, "mine.csv", 0, plain);
+    diagonal(&home, "new.csv", 600, plain);
+    diagonal(&home, "class.csv", 1200, |x, y, class| plain(x, y, class).filter(|_| class));
+    diagonal(&home, "column.csv", 1800, |x, _, class| Some(format!("{x:.3},,{class}")));
+    for [first, second] in [["mine", "class"], ["class", "mine"], ["mine", "column"]] {
+        let line = format!(
+            "local --json --no-page --shards own --data {first}.csv --data {second}.csv --test new.csv"
+        );
+        let ended = home.run(&line, 0);
+        assert!(number(&ended.json()["per_node"][0]["accuracy"]) > 0.93, "{ended:#?}");
+    }
+}
+
+#[test]
+fn a_member_is_warned_if_the_common_model_is_worse_than_its_own() {
+    let home = Home::new();
+    diagonal(&home, "mine.csv", 0, |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));
+    diagonal(&home, "other.csv", 600, |x, y, _| Some(format!("{x:.3},{y:.3},{}", x > y)));
+    let line = "local --no-page --shards own --data mine.csv --data";
+    let is_warned = |file: &str| {
+        run_command(&mut home.command(&format!("{line} {file}"))).stderr.contains("clearly worse")
+    };
+    assert_eq!(["other.csv", "mine.csv"].map(is_warned), [true, false]);
+}
+
+#[test]
+fn both_founders_hear_of_other_units_before_they_train() {
+    let home = Home::new();
+    diagonal(&home, "mine.csv", 0, |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));
+    diagonal(&home, "theirs.csv", 600, |x, y, class| {
+        Some(format!("{:.0},{y:.3},{class}", 100.0 * x))
+    });
+    let creator = start(&home, "share --shards own --data mine.csv --data-dir a");
+    let friend = start(
+        &home,
+        &format!("join {} --data theirs.csv --data-dir b", ticket_in(&creator.first_line())),
+    );
+    assert!(creator.wait_for("the numbers in x are about").contains("the friend with 600 rows"));
+    friend.wait_for("the founders' files differ in x");
+}
+
+#[test]
+fn a_founder_keeps_its_timeout_if_the_creator_is_gone() {
+    let home = friends();
+    let creator = start(&home, "share --shards own --data mine.csv --members 3 --data-dir a");
+    let join = format!(
+        "join {} --data theirs.jsonl --data-dir b --timeout 8",
+        ticket_in(&creator.first_line())
+    );
+    let friend = Running::start(&mut home.command(&join));
+    friend.wait_for("has a summary of your rows");
+    creator.signal("KILL");
+    let ended = friend.end();
+    assert!(ended.code == 4 && ended.stderr.contains("creator is gone"), "{ended:#?}");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_creator_works_on_nfs_and_on_a_drive_without_modes() {
+    for drive in ["NFS", "MODES"] {
+        let (home, source) =
+            (Home::new(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/drive.c"));
+        // Rust needs this compiler, too.
+        let built = home
+            .command_of("cc")
+            .args(["-shared", "-fPIC", "-o", "drive.so", "-D", drive, source])
+            .status();
+        assert!(built.unwrap().success());
+        let mut share = home
+            .command(&format!("share --data clean.csv --members 1 --rounds 40 --no-stay {FLAGS}"));
+        let ended = run_command(share.env("LD_PRELOAD", home.path("drive.so")));
+        assert!(
+            ended.code == 0 && ended.stderr.contains("keeps no modes") == (drive == "MODES"),
+            "{ended:#?}"
+        );
+    }
+}
+
 #[test]
 fn friends_end_with_one_model_and_read_what_it_has_brought() {
     let home = friends();

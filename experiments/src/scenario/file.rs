@@ -281,7 +281,7 @@ pub struct TaskKeys {
     pub format: Option<DataFormat>,
     /// The model: softmax, logistic[:L2] or mlp:H[,H2…].
     #[serde(deserialize_with = "text")]
-    #[default(ModelSpec::Mlp { hidden: vec![32], l2: 0.0 })]
+    #[default(ModelSpec::Mlp { hidden: vec![32], l2: 0.0, clips: false })]
     pub model: ModelSpec,
     /// Which training rows each node holds: public, iid or dirichlet:ALPHA.
     #[serde(deserialize_with = "text")]

@@ -159,6 +159,10 @@ impl Scripts {
 
     /// Whether a false record is far longer than every honest one, or liars are no minority of an update's references.
     fn is_unbounded(&self, update: &Update) -> bool {
+        // Empty records are all alike, whoever has sent them.
+        if update.records.iter().all(|(_, weight)| !weight.counts()) {
+            return false;
+        }
         let is_false = |id: BlobId| self.false_records.contains(&id.root);
         let norms = update.norms(&self.task.base.layout().sizes());
         let records = update.records.iter().zip(norms);

@@ -29,6 +29,8 @@ pub struct ModelTrainer {
     subject: LearningTask,
     manifest: Manifest,
     learners: Vec<Learner>,
+    /// The model on the rows of each node that has a file of its own, and their number.
+    own_rows: BTreeMap<usize, (Arc<dyn Objective>, usize)>,
     /// How each node lies, if it does.
     lies: Vec<Option<ValueAttack>>,
     /// The last round of each node that lies, with the sparse method.
@@ -78,6 +80,7 @@ impl ModelTrainer {
             subject,
             manifest: manifest.clone(),
             learners: Vec::new(),
+            own_rows: BTreeMap::new(),
             lies: Vec::new(),
             jobs: BTreeMap::new(),
             crowds: Crowds::default(),
@@ -93,9 +96,17 @@ impl ModelTrainer {
         trainer
     }
 
+    /// Gives a node a file of its own, before the run. `objective` is the model on these `rows`.
+    pub fn give_rows(&mut self, node: usize, objective: Arc<dyn Objective>, rows: usize) {
+        self.own_rows.insert(node, (objective, rows));
+        self.learners[node] = self.learner(node);
+    }
+
     /// A node at the base model.
     fn learner(&self, node: usize) -> Learner {
         let LearningTask { objective, population, base, .. } = &self.subject;
+        let own = self.own_rows.get(&node);
+        let (objective, population) = own.map_or((objective, population), |own| (&own.0, &own.1));
         let task = Task {
             objective: Arc::clone(objective),
             rows: self.pupils[node].rows.clone(),

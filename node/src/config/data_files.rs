@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use crate::config::language::look;
 use anyhow::{Context, Result, bail, ensure};
 use rumormill::base::codec;
-use rumormill::data::file::parquet_files;
 use rumormill::data::source::DIGITS;
 
 use crate::config::inputs::Inputs;
@@ -38,7 +37,7 @@ fn read(path: &Path) -> Result<DataFile> {
 
 /// The part of a folder that a run reads: Parquet files, or MNIST-style ones. Others stay at home.
 fn data_files(folder: &Path) -> Result<Vec<PathBuf>> {
-    let parts = parquet_files(folder, &look);
+    let (parts, _) = rumormill::data::folder::table(folder, &look).unwrap_or_default();
     ensure!(
         parts.iter().all(|part| part.parent() == Some(folder)),
         "--with-data: {} has partitions, which are not sent; pass it on in another way",

@@ -7,7 +7,7 @@ use rumormill::data::schema::Schema;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
 use rumormill::data::{Dataset, Features};
-use rumormill::model::cross_validation::{SMALL_TABLE, choose, choose_for};
+use rumormill::model::cross_validation::{SMALL_TABLE, WIDE, choose, choose_for};
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageTask};
@@ -111,8 +111,13 @@ const ENDLESS: u64 = 1 << 32;
 const VALIDATION_ROWS_MIN: usize = 16;
 
 impl Length {
-    /// The length of a run whose members have this number of `rows` together.
-    pub(super) fn new(args: &RunArgs, Loaded { spec, task, .. }: &Loaded, rows: usize) -> Length {
+    /// The length of a run whose members have this number of `rows` together. See [`super::method::for_sites`].
+    pub(super) fn new(
+        args: &RunArgs,
+        Loaded { spec, task, dataset, .. }: &Loaded,
+        rows: usize,
+        is_for_sites: bool,
+    ) -> Length {
         let has_reward = args.inputs.reward.is_some();
         let batch = args.batch.unwrap_or(match spec {
             // Within minutes, many small steps teach more than few large ones.
@@ -136,6 +141,16 @@ impl Length {
             ModelSpec::Cnn if args.seconds.is_some() => (rows / 5).min(2 * batch as usize),
             // Its penalty was chosen, so it can learn from all rows.
             _ if is_small && is_chosen(args) => 0,
+            // Sites pull the model toward themselves at first. Their validation losses would end the run then.
+            ModelSpec::Mlp { l2, .. } | ModelSpec::Regression { l2, .. }
+                if is_for_sites
+                    && is_chosen(args)
+                    && args.seconds.is_none()
+                    && *l2 > 0.0
+                    && dataset.features <= WIDE =>
+            {
+                0
+            }
             // An earlier model knows these rows by heart, so they would let no further round count.
             ModelSpec::Mlp { l2, .. } | ModelSpec::Regression { l2, .. }
                 if is_small && args.from.is_some() && *l2 > 0.0 =>

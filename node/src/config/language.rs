@@ -25,7 +25,7 @@ use crate::config::scorer::{Absent, RewardProgram, reward};
 use crate::console::usage;
 
 /// Opens what is at a path of this machine.
-pub(crate) fn look(path: &Path) -> std::io::Result<Found> {
+pub fn look(path: &Path) -> std::io::Result<Found> {
     match std::fs::metadata(path)?.is_dir() {
         true => Ok(Found::Folder(
             std::fs::read_dir(path)?.flatten().map(|entry| entry.path()).collect(),

@@ -6,6 +6,7 @@ use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::Layout;
 use rumormill::run::manifest::{Manifest, MethodKind};
 use rumormill::sparse::adamw::usual_rate;
+use rumormill::sparse::fit::Fit;
 use rumormill::sparse::settings::Sparse;
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 
@@ -23,6 +24,13 @@ const ROUND_ROWS_MAX: u32 = 1 << 22;
 /// The usual learning rates of AdamW for pretrained models: in all parameters, and in adapters.
 const FULL_TUNING_RATE: f64 = 1e-4;
 const ADAPTER_RATE: f64 = 2e-3;
+
+/// AdamW's epsilon at sites with own files, and the factor of the usual learning rate for each unit of it. A regression's last layer
+/// starts small, and so do its gradients. These were fitted to `rumormill-lab learn --sites`, like the gap of trust.
+const CLASSES_EPSILON: f64 = 0.1;
+const TARGETS_EPSILON: f64 = 0.03;
+const RATE_PER_EPSILON: f64 = 50.0;
+const SITES_TRUST_GAP: f64 = 0.3;
 
 impl RunArgs {
     /// The first given flag that the sparse method does not have.
@@ -108,6 +116,36 @@ impl RunArgs {
         Ok(Manifest { step_24: (rate * f64::from(1 << 24)).round() as u32, ..manifest }
             .with_sparse(sparse))
     }
+
+    /// Whether this run, with this named method, is one [`for_sites`]. A user who names AdamW's learning rate gets plain AdamW.
+    pub(super) fn is_for_sites(&self, method: Option<MethodKind>) -> Result<bool> {
+        let is_plain = |spec: ModelSpec| spec.is_built_in() && spec != ModelSpec::Cnn;
+        Ok(self.has_own_files()
+            && method.is_none_or(|method| method == MethodKind::Sparse)
+            && self.step == StepChoice::Auto
+            && is_plain(self.named_spec()?.0))
+    }
+}
+
+/// Lets the steps of members with own files add up to those of their pooled rows.
+///
+/// AdamW takes full steps along any gradient that keeps its sign, however small. So a site with one class, or without a column, would
+/// overrule all others. With a large epsilon, steps are in proportion to the gradient, as with SGD, and only large ones are limited.
+pub(super) fn for_sites(manifest: &mut Manifest) {
+    let (Some(schema), Some(sparse)) = (&manifest.schema, &mut manifest.sparse) else { return };
+    let adam_epsilon = if schema.target.is_some() { TARGETS_EPSILON } else { CLASSES_EPSILON };
+    manifest.step_24 =
+        (f64::from(manifest.step_24) * RATE_PER_EPSILON * adam_epsilon).round() as u32;
+    sparse.fit = Fit {
+        adam_epsilon,
+        weight_decay: 0.0,
+        exact_shares: 1,
+        trust_gap: SITES_TRUST_GAP,
+        // A record is now as long as its site is large, and no site can have a wrong learning rate.
+        accident_norm: 1e9,
+        long_norm: 1e9,
+        ..sparse.fit
+    };
 }
 
 /// The default method of a model. Files of the members' own differ, and the sparse method copes better with that.

@@ -68,7 +68,9 @@ impl RunArgs {
         }
         let method = self.named_method(choice)?;
         let choice = choice.within(method.unwrap_or_default())?;
-        let schema = self.schema()?;
+        let (mut schema, is_for_sites) = (self.schema()?, self.is_for_sites(method)?);
+        // Such steps need no adjusted logits, which would hide what a site's columns say about its classes.
+        schema.iter_mut().filter(|_| is_for_sites).for_each(|schema| schema.smoothing = 1.0);
         let (mut loaded, trial_score) = match program::session(&self.inputs)? {
             Some(session) => (program::load_new(self, &session)?, None),
             None => self.load_files(schema.as_ref())?,
@@ -79,16 +81,19 @@ impl RunArgs {
             loaded.task.base = loaded.task.base.widened();
         }
         let rows = schema.as_ref().map_or(loaded.task.population, |schema| schema.rows as usize);
-        let length = Length::new(self, &loaded, rows);
+        let length = Length::new(self, &loaded, rows, is_for_sites);
         let manifest = Manifest { schema, ..self.manifest(method, founders, &loaded, &length)? };
         // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
-        let usual =
-            Length::new(&RunArgs { rounds: None, seconds: None, ..self.clone() }, &loaded, rows);
+        let uncut = RunArgs { rounds: None, seconds: None, ..self.clone() };
+        let usual = Length::new(&uncut, &loaded, rows, is_for_sites);
         let is_short = self.seconds.is_some() || length.gradients < usual.gradients;
         let trial_score = trial_score.filter(|_| !is_short && choice != GradientChoice::Probe);
         let mut run = Prepared { trial_score, ..Prepared::new(manifest, loaded, self.shards) };
         if method == MethodKind::Sparse {
             run.manifest = self.with_sparse(run.manifest, &run.spec, run.task.base.layout())?;
+            if is_for_sites {
+                method::for_sites(&mut run.manifest);
+            }
             run.manifest.check()?;
             run.check_sparse(nodes)?;
             run.time_gradient(Gradient::Backprop)?;

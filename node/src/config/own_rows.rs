@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow};
+use rumormill::data::founders::{Founder, differences};
 use rumormill::data::schema::{Outline, Schema};
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DataSource;
 use rumormill::data::summary::Summary;
-use rumormill::data::{Dataset, excerpt, listed};
+use rumormill::data::{Dataset, listed};
 use rumormill::model::cross_validation::train_alone;
 use rumormill::model::objective::Evaluation;
 use serde::{Deserialize, Serialize};
@@ -20,13 +21,16 @@ use crate::config::prepared::{Prepared, model};
 use crate::config::run_args::RunArgs;
 use crate::config::task::TrainingTask;
 
+/// The number of differences between founders that are shown in full.
+const SHOWN: usize = 8;
+
 /// What the schema of a new run is settled from.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FoundersRows {
     /// The columns of the run's creator.
     pub outline: Outline,
-    /// The summaries of all founders.
-    pub summaries: Vec<Summary>,
+    /// All founders, with their summaries.
+    pub founders: Vec<Founder>,
 }
 
 /// What `rumormill look --summary` prints, and `rumormill init --summary` reads.
@@ -41,7 +45,7 @@ impl FoundersRows {
     /// Adds the summary of a file on this machine.
     pub(crate) fn add_rows(&mut self, source: &DataSource) -> Result<()> {
         let (summary, _) = busy("reading the data", || source.summarize(&self.outline, &look))?;
-        self.summaries.push(summary);
+        self.founders.push(founder(source.data.as_ref(), summary));
         Ok(())
     }
 
@@ -50,24 +54,35 @@ impl FoundersRows {
         let text = rumormill::data::decode(&std::fs::read(path)?).map_err(anyhow::Error::msg)?;
         let SummaryFile { outline, summary } = serde_json::from_str(&text)
             .context("this is no output of `rumormill look FILE --summary`")?;
-        let (summary, lacking) = summary.aligned(&outline, &self.outline);
-        let names = listed(lacking.iter().map(|name| excerpt(name)));
-        ensure!(
-            lacking.len() <= self.outline.head.names.len() / 2,
-            "most columns of the run are missing in it: {names}"
-        );
-        if !lacking.is_empty() {
-            eprintln!(
-                "warning: {} lacks these columns, or has them of another kind: {names}",
-                path.display()
-            );
-        }
+        let (summary, warnings) =
+            summary.aligned(&outline, &self.outline).map_err(anyhow::Error::msg)?;
+        warnings.iter().for_each(|warning| eprintln!("{}: {warning}", path.display()));
         let remedy = "write it with the run's --task and --label-column";
-        self.summaries.push(
-            summary.checked(&self.outline).map_err(|problem| anyhow!("{problem}; {remedy}"))?,
-        );
+        let summary =
+            summary.checked(&self.outline).map_err(|problem| anyhow!("{problem}; {remedy}"))?;
+        self.founders.push(founder(path, summary));
         Ok(())
     }
+
+    /// Settles the schema, and warns of what differs between the founders.
+    fn settle(self) -> Result<Schema> {
+        let summaries = Vec::from_iter(self.founders.iter().map(|founder| founder.summary.clone()));
+        let schema =
+            Schema::settle(self.outline, &summaries).context("the rows of all founders")?;
+        let mut shown = differences(&schema.outline, &self.founders);
+        let more =
+            listed(shown.split_off(SHOWN.min(shown.len())).into_iter().map(|found| found.column));
+        shown.iter().for_each(|found| eprintln!("warning: {}", found.text));
+        if !more.is_empty() {
+            eprintln!("warning: the founders' files also differ in {more}");
+        }
+        Ok(Schema { doubtful: shown.into_iter().map(|found| found.column).collect(), ..schema })
+    }
+}
+
+/// A founder that people know by this file.
+fn founder(file: &Path, summary: Summary) -> Founder {
+    Founder { name: file.file_name().unwrap_or_default().to_string_lossy().into_owned(), summary }
 }
 
 impl RunArgs {
@@ -80,7 +95,7 @@ impl RunArgs {
     pub(crate) fn own_rows(&self) -> Result<FoundersRows> {
         let source = self.inputs.source(&self.named_spec()?.0);
         let (outline, own) = busy("reading the data", || source.outline(&look))?;
-        Ok(FoundersRows { outline, summaries: vec![own] })
+        Ok(FoundersRows { outline, founders: vec![founder(source.data.as_ref(), own)] })
     }
 
     /// The schema of a new run, if its members bring files.
@@ -88,9 +103,7 @@ impl RunArgs {
         if !self.has_own_files() {
             return Ok(None);
         }
-        let FoundersRows { outline, summaries } =
-            self.founders_rows.clone().map_or_else(|| self.own_rows(), Ok)?;
-        Schema::settle(outline, &summaries).map(Some).context("the rows of all founders")
+        self.founders_rows.clone().map_or_else(|| self.own_rows(), Ok)?.settle().map(Some)
     }
 }
 
@@ -117,7 +130,6 @@ impl Prepared {
 pub(crate) fn alone(dataset: &Dataset, seed: u64) -> Option<Evaluation> {
     let is_table = dataset.features > 0
         && !matches!(dataset.train.features, rumormill::data::Features::Text(_));
-    let own =
-        is_table.then(|| Arc::new(Dataset { logit_offsets: Vec::new(), ..dataset.clone() }))?;
-    busy("training a model of these rows alone, for comparison", || train_alone(&own, seed))
+    let train = || train_alone(dataset, seed);
+    is_table.then(|| busy("training a model of these rows alone, for comparison", train))?
 }

@@ -203,14 +203,18 @@ impl RunArgs {
         let task =
             task.or(self.inputs.label_column.is_some().then_some(language::LanguageTask::Classify));
         let spec = self.language.spec(&self.inputs, task)?;
-        let model = self.model.clone().unwrap_or(ModelSpec::Mlp { hidden: vec![32], l2: 0.0 });
+        let model = self.model.clone().unwrap_or(ModelSpec::Mlp {
+            hidden: vec![32],
+            l2: 0.0,
+            clips: false,
+        });
         match (spec, &model, self.task) {
             (Some(spec), _, None | Some(TaskName::Language(_))) => Ok(spec),
-            (None, ModelSpec::Mlp { hidden, l2 }, Some(TaskName::Regression)) if !hidden.is_empty() => {
-                Ok(ModelSpec::Regression { hidden: hidden.clone(), l2: *l2 })
+            (None, ModelSpec::Mlp { hidden, l2, clips }, Some(TaskName::Regression)) if !hidden.is_empty() => {
+                Ok(ModelSpec::Regression { hidden: hidden.clone(), l2: *l2, clips: *clips })
             }
             (None, ModelSpec::Linear { l2 }, Some(TaskName::Regression)) => {
-                Ok(ModelSpec::Regression { hidden: Vec::new(), l2: *l2 })
+                Ok(ModelSpec::Regression { hidden: Vec::new(), l2: *l2, clips: false })
             }
             (None, model @ ModelSpec::Regression { .. }, _) => Ok(model.clone()),
             (None, model, None) => Ok(model.clone()),

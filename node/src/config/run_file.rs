@@ -191,6 +191,12 @@ impl RunFile {
             )
         })?;
         let mut file: RunFile = toml::from_str(&text).map_err(|error| {
+            if let Some(version) = later_version(&text) {
+                return anyhow!(
+                    "{} is for protocol {version}, which a later rumormill has; update the program",
+                    path.display()
+                );
+            }
             let found = || (error.span().map_or(0, |span| span.start), error.message().to_owned());
             let (place, message) = wrong_setting(&text).unwrap_or_else(found);
             let line = 1 + text.get(..place).unwrap_or_default().matches('\n').count();
@@ -370,6 +376,12 @@ fn wrong_setting(text: &str) -> Option<(usize, String)> {
     in_run.or(in_node).map(|(place, error)| (place, error.message().to_owned()))
 }
 
+/// The version of a run file, if this program is too old for it.
+fn later_version(text: &str) -> Option<i64> {
+    let version = text.parse::<toml::Table>().ok()?.get("run")?.get("version")?.as_integer();
+    version.filter(|version| *version > Manifest::template().version.into())
+}
+
 fn render_section(section: &toml::Table, comments: &[(String, String)], text: &mut String) {
     for (key, comment) in comments {
         if let Some(value) = section.get(key) {
@@ -414,6 +426,15 @@ mod tests {
                 assert!(comments.iter().any(|(known, _)| known == key), "{name}.{key}");
             }
         }
+    }
+
+    #[test]
+    fn a_file_of_a_later_program_asks_for_an_update() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "[run]\nversion = 99\nnews = true").unwrap();
+        assert!(
+            RunFile::read(file.path()).unwrap_err().to_string().ends_with("update the program")
+        );
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! The tensors have the names and the layout of a `torch.nn.Sequential`: an output's weights are a row, and only layers
 //! with parameters have names. A perceptron `mlp:32` is `Sequential(Linear, ReLU, Linear)`, so its tensors are
 //! `0.weight`, `0.bias`, `2.weight` and `2.bias`. The metadata say how to scale a row, and what the outputs mean.
+//!
+//! A model with `:clip` has one more `Linear` and `ReLU` in front, which clip its features. So all exports are used alike.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +18,7 @@ use rumormill::model::safetensors::{Announced, Dtype, header};
 use serde_json::{Value, json};
 
 use crate::storage::file::write_atomically;
-use crate::storage::onnx;
+use crate::storage::{clip, onnx};
 
 /// Where a model comes from.
 #[derive(Clone, Debug, Default)]
@@ -85,7 +87,10 @@ pub fn write_onnx(
 ) -> Result<()> {
     let has_probabilities = !matches!(origin.model.parse(), Ok(ModelSpec::Linear { .. }));
     let metadata = metadata(origin, dataset, state)?.into_iter();
-    write_atomically(path, onnx::encode(dataset, &laid_out(state)?, has_probabilities, metadata))
+    write_atomically(
+        path,
+        onnx::encode(dataset, &layers(origin, state)?, has_probabilities, metadata),
+    )
 }
 
 /// Writes a model with everything that is needed to use it.
@@ -101,7 +106,7 @@ pub fn write(path: &Path, origin: &Provenance, dataset: &Dataset, state: &State)
 
 /// The bytes of this file.
 pub(super) fn encode(origin: &Provenance, dataset: &Dataset, state: &State) -> Result<Vec<u8>> {
-    let tensors = laid_out(state)?;
+    let tensors = layers(origin, state)?;
     let mut metadata = metadata(origin, dataset, state)?;
     // The Python libraries look for this.
     metadata.insert("format".into(), "pt".into());
@@ -151,6 +156,24 @@ fn scaling(dataset: &Dataset) -> (Value, Value) {
             (json!(scales), json!(offsets))
         }
     }
+}
+
+/// The tensors of a model's files.
+fn layers(origin: &Provenance, state: &State) -> Result<Vec<(String, ArrayD<f32>)>> {
+    let tensors = laid_out(state)?;
+    if !origin.model.parse().is_ok_and(|spec: ModelSpec| spec.clips()) {
+        return Ok(tensors);
+    }
+    let mut values = tensors.into_iter().map(|(_, values)| values);
+    let (weight, bias) = values.next().zip(values.next()).context("the model has no layer")?;
+    let front = clip::unfolded((weight, bias.into_dimensionality()?))?;
+    let all = front.into_iter().flat_map(|(weight, bias)| [weight, bias.into_dyn()]).chain(values);
+    Ok(all
+        .enumerate()
+        .map(|(index, values)| {
+            (format!("{}.{}", index / 2 * 2, ["weight", "bias"][index % 2]), values)
+        })
+        .collect())
 }
 
 fn laid_out(state: &State) -> Result<Vec<(String, ArrayD<f32>)>> {

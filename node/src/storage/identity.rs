@@ -11,8 +11,9 @@ use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, ensure};
 use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey, ed25519};
 use rumormill::base::id::NodeId;
@@ -126,10 +127,18 @@ impl Identity {
         if let Some(mode) =
             open_to_others(&file).map_err(failed)?.filter(|mode| !(is_credential && *mode == 0o440))
         {
-            bail!(
+            ensure!(
+                keeps_no_modes(folder_of(path)),
                 "the identity {shown} is accessible to other users (mode {mode:03o}); if none of them has read it, \
                  run chmod 600 {shown}"
             );
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| {
+                eprintln!(
+                    "warning: the drive of {shown} keeps no modes, so other users of this machine may read this secret key; if there \
+                     are any, work on another drive"
+                );
+            });
         }
         let mut text = Vec::new();
         file.take(FILE_LEN_MAX).read_to_end(&mut text).map_err(failed)?;
@@ -248,6 +257,12 @@ pub(super) fn private_file() -> OpenOptions {
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options
+}
+
+/// Whether even a new private file in this folder is open to others, as on FAT, or on a Windows drive in WSL.
+fn keeps_no_modes(folder: &Path) -> bool {
+    let file = tempfile::NamedTempFile::new_in(folder);
+    file.and_then(|file| open_to_others(file.as_file())).is_ok_and(|mode| mode.is_some())
 }
 
 /// The permission bits, if they give other users access.

@@ -1,6 +1,7 @@
 //! What a node keeps on disk.
 
 pub mod checkpoint;
+mod clip;
 pub mod disk;
 pub mod export;
 pub mod exported;

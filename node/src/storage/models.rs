@@ -38,6 +38,9 @@ pub struct About {
     pub quality: String,
     /// When the run ended, in seconds since 1970.
     pub ended: u64,
+    /// Counts the runs in the order in which they ended, because a clock can be wrong. Those of older programs have 0.
+    #[serde(default)]
+    pub number: u64,
     /// Whether training has failed. Then the model is used only if it is named.
     #[serde(default)]
     pub has_failed: bool,
@@ -146,8 +149,13 @@ impl RunFolder {
     /// # Errors
     /// The system refused.
     pub fn finish(&self, about: About) -> Result<()> {
+        let last = self.path.parent().and_then(|all| ended(all).into_iter().next());
+        let number = last.map_or(0, |last| last.about.number).saturating_add(1);
         let ended = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        write_atomically(&self.path.join(ABOUT), serde_json::to_vec(&About { ended, ..about })?)?;
+        write_atomically(
+            &self.path.join(ABOUT),
+            serde_json::to_vec(&About { ended, number, ..about })?,
+        )?;
         self.path.parent().into_iter().for_each(remove_old);
         Ok(())
     }
@@ -216,7 +224,9 @@ fn ended(all: &Path) -> Vec<KeptModel> {
     // Several runs may end within a second.
     let written =
         |run: &KeptModel| run.path.join(ABOUT).metadata().and_then(|file| file.modified()).ok();
-    runs.sort_by_cached_key(|run| std::cmp::Reverse((run.about.ended, written(run), run.name())));
+    runs.sort_by_cached_key(|run| {
+        std::cmp::Reverse((run.about.number, run.about.ended, written(run), run.name()))
+    });
     runs
 }
 
@@ -307,6 +317,16 @@ mod tests {
         remove(&["my-table"]).unwrap();
         assert!(remove(&["my-table"]).is_err());
         assert_eq!(kept(home).len(), 2);
+    }
+
+    #[test]
+    fn the_last_run_comes_first_although_the_clock_was_ahead_before() {
+        let home = tempfile::tempdir().unwrap();
+        ended_run(home.path(), "early.csv");
+        let KeptModel { path, about, .. } = kept(home.path()).remove(0);
+        let ahead = About { ended: about.ended + 7200, ..about };
+        std::fs::write(path.join(ABOUT), serde_json::to_vec(&ahead).unwrap()).unwrap();
+        assert_eq!(ended_run(home.path(), "late.csv"), kept(home.path())[0].name());
     }
 
     #[test]

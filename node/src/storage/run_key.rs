@@ -69,7 +69,9 @@ pub fn take(run: &Path, manifest: &Manifest) -> Result<Option<RunKey>> {
         }
         return Ok(None);
     };
-    let file = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    // NFS locks only a file that is open for writing. Elsewhere, the key may be read-only.
+    let file = File::options().write(true).open(&path).or_else(|_| File::open(&path));
+    let file = file.with_context(|| format!("cannot read {}", path.display()))?;
     match file.try_lock() {
         Ok(()) => Ok(Some(RunKey { keys, _file: file })),
         Err(TryLockError::WouldBlock) => Ok(None),

@@ -7,6 +7,7 @@ use anyhow::{Result, bail, ensure};
 use ndarray::{Array1, Array2, ArrayView2, Ix2};
 use rumormill::data::kind::Kind;
 use rumormill::data::{Dataset, Features, TableHead};
+use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::Layout;
 
 use super::export::as_in_pytorch;
@@ -18,6 +19,10 @@ use super::exported::{Exported, Layer};
 /// The dataset has other columns than the model, or the model is of another kind.
 pub fn parameters(earlier: &Exported, dataset: &Dataset, layout: &Layout) -> Result<Vec<f32>> {
     let mut layers = earlier.layers.clone();
+    if earlier.model.parse().is_ok_and(|spec: ModelSpec| spec.clips()) && layers.len() > 2 {
+        let first = super::clip::folded(&layers[1])?;
+        layers.splice(..2, [first]);
+    }
     let last = layers.len() - 1;
     let inputs = inputs(earlier, dataset)?;
     // Images of the same kind have nearly the same scale, so a convolution stays as it is.
@@ -272,6 +277,18 @@ mod tests {
             let wider = base_model(&format!("{model}0"), &second);
             let wrong = parameters(&earlier, &second, wider.layout()).unwrap_err();
             assert!(wrong.to_string().contains(model), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn an_export_clips_its_features_and_can_be_continued() {
+        let rows = dataset(0..60, Content::Targets);
+        let [earlier, again] = continued("regression:4:clip", &rows, &rows);
+        let plain = exported("regression:4", &rows, &base_model("regression:4", &rows));
+        for model in [&earlier, &again] {
+            assert_eq!(said(model, &[1.0, 25.0]), said(&plain, &[1.0, 25.0]));
+            let bound = (3.0 - plain.offset[1]) / plain.scale[1];
+            assert_eq!(said(model, &[1.0, 300.0]), said(&plain, &[1.0, bound]));
         }
     }
 

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::data::file::Found;
+use crate::data::founders::{Founder, differences};
 use crate::data::source::DataSource;
 
 /// Sixty rows with these names, and what `row` writes for each number.
@@ -149,4 +150,171 @@ fn numbers_and_names_stay_at_home_if_the_creator_calls_them_words() {
     let sent =
         serde_json::to_string(&source().summarize(&outline, &look(&friend)).unwrap().0).unwrap();
     assert!(!sent.contains("770") && !sent.contains("Secret"), "{sent}");
+}
+
+/// The schema of these founders, which is the same in the opposite order, and what they are told before training.
+fn compared(files: [&str; 2], content: Content) -> (Schema, String) {
+    let source = DataSource { content, ..source() };
+    let [(schema, told), (reversed, told_reversed)] = [[0, 1], [1, 0]].map(|[first, second]| {
+        let (outline, own) = source.outline(&look(files[first])).unwrap();
+        let (other, notes) = source.summarize(&outline, &look(files[second])).unwrap();
+        let summaries = [own, other.checked(&outline).unwrap()];
+        let schema = Schema::settle(outline, &summaries).unwrap();
+        assert!(
+            schema.is_valid()
+                && files.iter().all(|file| source.load_own(&schema, &look(file)).is_ok())
+        );
+        let founder = |(summary, index): (Summary, usize)| Founder {
+            name: ["ours", "theirs"][index].into(),
+            summary,
+        };
+        let founders = Vec::from_iter(summaries.into_iter().zip([first, second]).map(founder));
+        let found = differences(&schema.outline, &founders).into_iter().map(|found| found.text);
+        (
+            schema,
+            Vec::from_iter(
+                found.chain(notes.into_iter().filter(|note| note.starts_with("warning"))),
+            ),
+        )
+    });
+    assert_eq!(
+        (&schema.classes, &schema.scales, told.len()),
+        (&reversed.classes, &reversed.scales, told_reversed.len())
+    );
+    (schema, told.join("\n"))
+}
+
+fn with_labels(labels: &[&str]) -> String {
+    table("size,kind", |row| format!("{},{}", row * 7 % 60, labels[row % labels.len()]))
+}
+
+#[test]
+fn answers_in_another_code_are_the_same_classes() {
+    for code in [["1", "0"], ["Y", "N"], ["TRUE", "FALSE"], ["Yes", "No"]] {
+        let files = [with_labels(&["yes", "no"]), with_labels(&code)];
+        let (schema, told) = compared([&files[0], &files[1]], Content::Classes);
+        assert_eq!(
+            (&schema.classes[..], &*told),
+            (&[("no".into(), 60), ("yes".into(), 60)][..], "")
+        );
+        let [ours, theirs] = files.map(|file| source().load_own(&schema, &look(&file)).unwrap());
+        assert_eq!(ours.train.labels, theirs.train.labels, "{code:?}");
+    }
+}
+
+#[test]
+fn labels_that_may_differ_stay_apart_and_are_named() {
+    for (ours, theirs, classes, is_named) in [
+        (&["0", "1"][..], &["1", "2"][..], 3, true),
+        (&["0", "1"], &["-1", "+1"], 3, true),
+        (&["t", "y", "n"], &["y", "n"], 3, false),
+        (&["Aa", "bb"], &["aa", "bb"], 3, true),
+        (&["Apple", "pear"], &["apple"], 2, false),
+    ] {
+        let (schema, told) = compared([&with_labels(ours), &with_labels(theirs)], Content::Classes);
+        assert_eq!(
+            (schema.classes.len(), told.contains("classes differ")),
+            (classes, is_named),
+            "{theirs:?}: {told}"
+        );
+    }
+}
+
+#[test]
+fn other_units_codes_and_words_are_named_with_both_sides() {
+    let file = |name: &str, cell: &dyn Fn(usize) -> String| {
+        table(&format!("{name},size,kind"), |row| format!("{},{},{}", cell(row), row % 7, row % 2))
+    };
+    let load = |name, factor, unit: &str| {
+        file(name, &|row| format!("{}{unit}", factor * (50 + row * 7 % 60)))
+    };
+    let gaps =
+        file("load", &|row| if row % 10 == 0 { "-999".into() } else { (50 + row).to_string() });
+    let words = |words: [&str; 2]| file("sex", &|row| words[row / 30].into());
+    for (ours, theirs, says) in [
+        (
+            load("load (kg)", 1, ""),
+            load("load (lb)", 1, ""),
+            "is in lb here, but the model's is in kg",
+        ),
+        (load("load", 1, " kg"), load("load", 1, " lb"), "is in lb here, but the model's is in kg"),
+        (
+            load("load", 1, ""),
+            load("load", 3, ""),
+            "79.5 ± 17.3 at ours, but 238.5 ± 52.0 at theirs",
+        ),
+        (load("load", 1, ""), gaps, "-999 in load"),
+        (words(["m", "f"]), words(["male", "female"]), r#""female", "male" at theirs"#),
+    ] {
+        let (outline, own) = source().outline(&look(&ours)).unwrap();
+        let (other, notes) = source().summarize(&outline, &look(&theirs)).unwrap();
+        let schema = Schema::settle(outline, &[own.clone(), other.clone()]).unwrap();
+        let founders = [("ours", own), ("theirs", other)]
+            .map(|(name, summary)| Founder { name: name.into(), summary });
+        let found = differences(&schema.outline, &founders).into_iter().map(|found| found.text);
+        let told = Vec::from_iter(found.chain(notes)).join("\n");
+        assert!(told.contains(says), "{says}: {told}");
+    }
+    assert_eq!(
+        compared([&load("load (kg)", 1, ""), &load("load", 1, " KG")], Content::Classes).1,
+        ""
+    );
+}
+
+#[test]
+fn cents_beside_euros_are_named() {
+    let cost = |factor| table("size,cost", |row| format!("{},{}", row % 7, factor * (50 + row)));
+    let (_, told) = compared([&cost(1), &cost(100)], Content::Targets);
+    assert!(told.starts_with("the numbers to predict, cost, are about 79.5"), "{told}");
+}
+
+#[test]
+fn the_first_file_does_not_decide_what_a_column_holds() {
+    let file = |cells: &[&str]| {
+        table("size,seal,kind", |row| {
+            format!("{},{},{}", row % 7, cells[row % cells.len()], row % 2)
+        })
+    };
+    for (ours, theirs, features) in [
+        (&["1", "0"][..], &["yes", "no"][..], 2),
+        (&["true", "false"], &["Y", "N"], 2),
+        (&[""], &["brass", "steel", "nylon"], 5),
+        (&[""], &["2026-01-02", "2026-03-04"], 2),
+    ] {
+        let (schema, _) = compared([&file(ours), &file(theirs)], Content::Classes);
+        assert!(
+            schema.scales.len() == features && schema.scales.iter().all(|scale| scale.1 > 0.0),
+            "{theirs:?}"
+        );
+    }
+}
+
+#[test]
+fn a_column_of_another_kind_is_empty_at_that_member() {
+    let ids = |prefix: &str| {
+        table("id,size,kind", |row| format!("{prefix}{},{},{}", 3 * row, row % 7, row % 2))
+    };
+    let notes =
+        source().load_own(&settled(&ids(""), &[&ids("P-0")]), &look(&ids("P-0"))).unwrap().notes;
+    assert!(
+        notes.iter().any(|note| note.contains("(id) has no numbers here, but the run has")),
+        "{notes:?}"
+    );
+}
+
+#[test]
+fn a_small_founder_trains_or_is_refused_before_the_run_is_made() {
+    let (outline, _) = source().outline(&look(&creator())).unwrap();
+    assert!(source().summarize(&outline, &look("size,city,kind\n1,Oslo,a")).is_err());
+    let alike = "size,city,kind\n1,Oslo,a\n1,Oslo,a\n1,Oslo,b";
+    let own = source().load_own(&settled(&creator(), &[alike]), &look(alike)).unwrap();
+    assert_eq!((own.train.rows(), own.test.rows()), (2, 1));
+}
+
+#[test]
+fn a_summary_with_other_labels_is_refused() {
+    let (run, _) = source().outline(&look(&creator())).unwrap();
+    let theirs = table("kind,size,city", |row| format!("a,{row},{}", ["Oslo", "Rome"][row % 2]));
+    let (own, summary) = source().outline(&look(&theirs)).unwrap();
+    assert!(summary.aligned(&own, &run).unwrap_err().contains("--label-column"));
 }

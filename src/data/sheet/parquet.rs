@@ -1,18 +1,20 @@
 //! Apache Parquet: one file, or the parts of a dataset. A folder such as `year=2025` gives its parts one more column.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
-use parquet::basic::{LogicalType, TimeUnit};
+use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::FileMetaData;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
+use parquet::schema::types::{Type, TypePtr};
 use serde_json::Value as Json;
 
 use super::grid::{Grid, Value, check_size};
 use super::{Object, Sheet, guarded, json};
+use crate::data::{excerpt, listed};
 
 const DAY_US: i64 = 86_400_000_000;
 
@@ -25,10 +27,14 @@ const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 /// The files, each with its path in their folder.
 type Parts<'a> = [(&'a Path, &'a [u8])];
 
-/// The table of these files.
-pub(in crate::data) fn read(parts: &Parts<'_>) -> Result<Sheet<'static>, String> {
+/// The table of these files, with a `note` about their folder. The user may have said which column `has_labels`.
+pub(in crate::data) fn read(
+    parts: &Parts<'_>,
+    note: Option<String>,
+    has_labels: bool,
+) -> Result<Sheet<'static>, String> {
     let (mut grid, mut has_index) = (Grid::default(), false);
-    rows(parts, &mut |mut cells, line| {
+    let intervals = rows(parts, &mut |mut cells, line| {
         has_index |= cells.extract_if(.., |(name, _)| name.starts_with(INDEX)).count() > 0;
         let columns = grid.columns(cells.iter().map(|(name, _)| name.as_str()));
         for (column, (_, field)) in columns.into_iter().zip(&cells) {
@@ -37,9 +43,26 @@ pub(in crate::data) fn read(parts: &Parts<'_>) -> Result<Sheet<'static>, String>
         grid.end_row(line);
         Ok(true)
     })?;
+    let names = |names: BTreeSet<String>| {
+        Some(listed(names.iter().map(|name| excerpt(name)))).filter(|names| !names.is_empty())
+    };
+    let folders = parts
+        .iter()
+        .filter(|_| !has_labels)
+        .flat_map(|(path, _)| partition(path))
+        .map(|(name, _)| name);
+    let folders = names(folders.collect()).map(|names| {
+        format!("the names of folders give the columns {names}, and --label-column can name one as the labels")
+    });
+    let intervals = names(intervals).map(|names| {
+        format!("warning: columns of the type INTERVAL are left out: {names}; write them as numbers, such as seconds")
+    });
     let parts = (parts.len() > 1).then(|| format!("{} Parquet files", parts.len()));
     let index = has_index.then(|| "the index of pandas has no name, and is left out".into());
-    Ok(Sheet::of_grid(grid, parts.into_iter().chain(index).collect()))
+    Ok(Sheet::of_grid(
+        grid,
+        [parts, index, folders, intervals, note].into_iter().flatten().collect(),
+    ))
 }
 
 /// Passes each row to `take` as an object, with its number, until that returns `false`.
@@ -50,15 +73,17 @@ pub(in crate::data) fn objects(
     rows(parts, &mut |cells, line| {
         take(cells.into_iter().map(|(name, field)| (name, as_json(&field))).collect(), line)
     })
+    .map(drop)
 }
 
 type Cells = Vec<(String, Field)>;
 
+/// Returns the names of the columns with intervals, which the library cannot read.
 fn rows(
     parts: &Parts<'_>,
     take: &mut dyn FnMut(Cells, usize) -> Result<bool, String>,
-) -> Result<(), String> {
-    let mut line = 0;
+) -> Result<BTreeSet<String>, String> {
+    let (mut line, mut intervals) = (0, BTreeSet::new());
     for (path, bytes) in parts {
         let damaged = |error| match path.as_os_str().is_empty() {
             true => format!("this is no whole Parquet file: {error}"),
@@ -76,16 +101,23 @@ fn rows(
                 return Err(damaged(ParquetError::General("a column lies outside of it".into())));
             }
             let about = reader.metadata().file_metadata();
-            let fields = about.schema().get_fields();
+            let leaves = about.schema_descr().columns().iter();
+            let unread = leaves.filter(|leaf| leaf.converted_type() == ConvertedType::INTERVAL);
+            intervals.extend(unread.filter_map(|leaf| leaf.path().parts().first().cloned()));
+            let mut fields = about.schema().get_fields().to_vec();
+            fields.retain(|field| !intervals.contains(field.name()));
+            let read = Type::group_type_builder(about.schema().name()).with_fields(fields.clone());
+            let read =
+                (!intervals.is_empty()).then(|| read.build()).transpose().map_err(damaged)?;
             check_size(line as u64 + about.num_rows().max(0) as u64, fields.len())?;
             let mut partition = partition(path);
             partition.retain(|(name, _)| fields.iter().all(|field| field.name() != name));
-            let ranks = ranks(about, &partition);
+            let ranks = ranks(about, &fields, &partition);
             // The library takes times in nanoseconds, as pandas writes them, for plain numbers.
             let are_nanoseconds = Vec::from_iter(fields.iter().map(|field| {
                 matches!(field.get_basic_info().logical_type_ref(), Some(LogicalType::Timestamp(time)) if time.unit == TimeUnit::NANOS)
             }));
-            for row in reader.get_row_iter(None).map_err(damaged)? {
+            for row in reader.get_row_iter(read).map_err(damaged)? {
                 let mut cells = row.map_err(damaged)?.into_columns();
                 for ((_, field), _) in cells.iter_mut().zip(&are_nanoseconds).filter(|(_, is)| **is)
                 {
@@ -110,7 +142,7 @@ fn rows(
             break;
         }
     }
-    Ok(())
+    Ok(intervals)
 }
 
 /// The cells that the folders of a part give to each of its rows.
@@ -124,7 +156,7 @@ fn partition(path: &Path) -> Cells {
 }
 
 /// A text in which `%20` stands for a blank, as in URLs.
-fn unescaped(text: &str) -> String {
+pub(in crate::data) fn unescaped(text: &str) -> String {
     let mut parts = text.split('%');
     let mut bytes = Vec::from(parts.next().unwrap_or_default());
     for part in parts {
@@ -139,7 +171,7 @@ fn unescaped(text: &str) -> String {
 /// Numbers that sort the columns of a file, and then those of its `partition`, so that the labels stay last.
 ///
 /// pandas notes the order of its columns, and writes its index after them. The index and other partitions come first.
-fn ranks(about: &FileMetaData, partition: &Cells) -> Vec<usize> {
+fn ranks(about: &FileMetaData, fields: &[TypePtr], partition: &Cells) -> Vec<usize> {
     let noted = about.key_value_metadata().into_iter().flatten().find(|pair| pair.key == "pandas");
     let noted: Json = noted.and_then(|pair| pair.value.as_ref()?.parse().ok()).unwrap_or_default();
     let list = |key| noted[key].as_array().into_iter().flatten();
@@ -148,7 +180,7 @@ fn ranks(about: &FileMetaData, partition: &Cells) -> Vec<usize> {
     let mut known: BTreeMap<&str, usize> = columns.collect();
     known.extend(index);
     let rank = |name: &str, otherwise| known.get(name).copied().unwrap_or(otherwise);
-    let own = about.schema().get_fields().iter().map(|field| rank(field.name(), usize::MAX));
+    let own = fields.iter().map(|field| rank(field.name(), usize::MAX));
     own.chain(partition.iter().map(|(name, _)| rank(name, 0))).collect()
 }
 

@@ -1,10 +1,11 @@
 //! Typed files, whole and damaged. `node/python/tests/test_files.py` has those that other programs write.
 
+use std::collections::BTreeSet;
 use std::io::{Cursor, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use parquet::data_type::DoubleType;
+use parquet::data_type::{DoubleType, FixedLenByteArrayType};
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::parser::parse_message_type;
 use zip::ZipWriter;
@@ -99,4 +100,103 @@ fn rows_without_any_value_are_named() {
     let text = r#"[{"a": 1, "kind": "x"}, {"a": null, "kind": null}, {}]"#;
     let sheet = super::json::read(text.as_bytes()).unwrap();
     assert_eq!(sheet.notes, ["rows without any value are left out: 2"]);
+}
+
+/// The number of rows in a folder with these files, and its notes. A file without a text is one of Parquet, with two rows.
+fn folder(files: &[(&str, &str)]) -> Result<(usize, String), String> {
+    let look = |path: &Path| match files.iter().find(|(name, _)| Path::new(name) == path) {
+        Some((_, text)) => {
+            Ok(Found::bytes(if text.is_empty() { parquet() } else { text.as_bytes().into() }))
+        }
+        None => {
+            let below = |(name, _): &(&str, &str)| {
+                Some(path.join(Path::new(name).strip_prefix(path).ok()?.iter().next()?))
+            };
+            let paths = BTreeSet::from_iter(files.iter().filter_map(below));
+            (!paths.is_empty())
+                .then(|| Found::Folder(Vec::from_iter(paths)))
+                .ok_or(std::io::ErrorKind::NotFound.into())
+        }
+    };
+    let file = DataFile::open(Path::new("t"), &look).map_err(|error| error.to_string())?;
+    let sheet = file.sheet(&Columns::default(), true)?;
+    Ok((sheet.rows().count() - 1, sheet.notes.join("\n")))
+}
+
+#[test]
+fn a_delta_table_has_only_the_files_of_its_last_version() {
+    let with = |version: &str, actions: &str| {
+        let first = ("t/_delta_log/00.json", r#"{"add": {"path": "old%201.parquet"}}"#);
+        folder(&[
+            ("t/old 1.parquet", ""),
+            ("t/new.parquet", ""),
+            first,
+            (&format!("t/_delta_log/{version}.json"), actions),
+        ])
+    };
+    let (add, remove) =
+        (r#"{"add": {"path": "new.parquet"}}"#, r#"{"remove": {"path": "old%201.parquet"}}"#);
+    assert_eq!(
+        [with("01", add), with("01", &format!("{remove}\n{add}"))].map(|read| read.unwrap().0),
+        [4, 2]
+    );
+    for (version, actions, says) in [
+        ("07", add, "does not go back"),
+        ("01", r#"{"add": {"path": "../other.parquet"}}"#, "lacks"),
+        ("01", r#"{"add": {"path": "new.parquet", "deletionVector": {}}}"#, "deletion vectors"),
+        ("01", "{", "cannot be read"),
+    ] {
+        assert!(with(version, actions).unwrap_err().contains(says), "{says}");
+    }
+}
+
+#[test]
+fn partitions_and_folders_that_are_left_out_are_named() {
+    let (rows, notes) =
+        folder(&[("t/kind=a/0.parquet", ""), ("t/kind=b/0.parquet", ""), ("t/2025/0.parquet", "")])
+            .unwrap();
+    assert!(
+        rows == 4
+            && notes.contains("the columns kind, and --label-column")
+            && notes.contains("left out: 2025"),
+        "{notes}"
+    );
+}
+
+#[test]
+fn a_column_of_intervals_is_left_out() {
+    let schema = parse_message_type(
+        "message table { required fixed_len_byte_array(12) took (INTERVAL); required double y; }",
+    );
+    let mut file =
+        SerializedFileWriter::new(Vec::new(), Arc::new(schema.unwrap()), Arc::default()).unwrap();
+    let mut rows = file.next_row_group().unwrap();
+    let mut column = rows.next_column().unwrap().unwrap();
+    column.typed::<FixedLenByteArrayType>().write_batch(&[vec![1; 12].into()], None, None).unwrap();
+    column.close().unwrap();
+    let mut column = rows.next_column().unwrap().unwrap();
+    column.typed::<DoubleType>().write_batch(&[1.5], None, None).unwrap();
+    column.close().unwrap();
+    rows.close().unwrap();
+    let file = DataFile::new(file.into_inner().unwrap(), None);
+    assert_eq!(table(&file.bytes).unwrap(), "y 1.5");
+    assert!(
+        file.sheet(&Columns::default(), true).unwrap().notes[0]
+            .contains("INTERVAL are left out: took")
+    );
+}
+
+#[test]
+fn a_nested_column_is_named() {
+    let rows = String::from_iter(
+        (0..9).map(|row| format!("{{\"x\": 1, \"vector\": [{row}, 2], \"kind\": 0}}\n")),
+    );
+    let raw =
+        crate::data::tabular::read(&DataFile::new(rows.into(), None), &Columns::default(), None)
+            .unwrap();
+    assert!(
+        raw.notes.iter().any(|note| note.starts_with("warning: column 2 (vector) is nested")),
+        "{:?}",
+        raw.notes
+    );
 }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use csv::StringRecord;
 use ndarray::Array2;
 
-use super::cells::{Columns, Missing, is_missing};
+use super::cells::{Columns, Missing, is_missing, other_unit, unit_in_name};
 use super::file::{DataFile, FileFormat};
 use super::kind::{Clues, Column, DecimalMark, Kind, Unclear};
 use super::sheet::{Sheet, repeats};
@@ -89,6 +89,8 @@ struct TableReader<'a> {
     len: usize,
     /// The decimal marks that columns show.
     marks: Vec<DecimalMark>,
+    /// The units that stand in cells, by the place of their column.
+    units: BTreeMap<usize, String>,
     notes: Vec<String>,
 }
 
@@ -134,6 +136,7 @@ impl<'a> TableReader<'a> {
             choice,
             len: usize::MAX,
             marks,
+            units: BTreeMap::new(),
             notes,
         })
     }
@@ -194,6 +197,7 @@ impl<'a> TableReader<'a> {
         let mut plain = self.plain()?;
         self.leave_out_totals(&mut plain);
         let columns = self.judge(&plain)?;
+        self.note_other_units();
         let kinds: Vec<Kind> = columns.iter().map(kind_of).collect();
         let width: usize = kinds.iter().map(Kind::features).sum();
         let rows = plain.labels.len();
@@ -216,7 +220,9 @@ impl<'a> TableReader<'a> {
         if self.choice.has_names && !self.sheet.has_names {
             self.notes.push("the first line names the columns".into());
         }
+        let trains = self.trains();
         raw.notes = self.notes;
+        raw.notes.extend(trains.then(|| tidy::codes_for_missing(&raw)).flatten());
         if self.model.is_none() {
             tidy::columns(&mut raw);
         }
@@ -345,7 +351,28 @@ impl<'a> TableReader<'a> {
                 None => evidence.judge(&self.marks, separator),
             };
             let index = self.choice.features[column];
+            let is_foreign = match (&found, self.choice.kinds.get(column)) {
+                (Ok(found), run) => found.kind == Kind::Text && run == Some(&Kind::Empty),
+                (Err(_), run) => {
+                    run.is_none_or(|kind| *kind == Kind::Number)
+                        && evidence
+                            .judge(&self.marks, separator)
+                            .is_ok_and(|own| own.kind != Kind::Number)
+                }
+            };
+            if is_foreign && self.model.is_some() && self.trains() {
+                self.notes.push(format!(
+                    "warning: column {}{} has no numbers here, but the run has numbers there, so it counts as empty in all rows; \
+                     write it as the run's creator does",
+                    index + 1,
+                    self.name(index)
+                ));
+                (self.choice.features[column], columns[column]) = (ABSENT, Some(Column::plain()));
+                continue;
+            }
             let found = found.map_err(|unclear| self.unclear(unclear, index))?;
+            let unit = evidence.unit().filter(|_| found.kind == Kind::Number);
+            self.units.extend(unit.map(|unit| (index, unit.to_owned())));
             if let Some(doubt) = evidence.doubt(&found.kind).filter(|_| self.model.is_none()) {
                 self.notes.push(format!(
                     "warning: column {}{} {doubt}",
@@ -357,6 +384,21 @@ impl<'a> TableReader<'a> {
         }
         self.note_columns(&columns);
         Ok(columns)
+    }
+
+    /// Warns of columns whose units are not those of the model.
+    fn note_other_units(&mut self) {
+        let Some(ModelInput { head, .. }) = self.model else { return };
+        let features = head.names.iter().zip(&self.choice.features);
+        let warning = |(name, index): (&String, &usize)| {
+            let own =
+                Some(cell(&self.names, *index)).filter(|_| self.choice.has_names).unwrap_or(name);
+            let unit = self.units.get(index).map(String::as_str).or_else(|| unit_in_name(own));
+            other_unit(own, unit, head.unit(name))
+        };
+        let label = head.label.iter().zip(&self.choice.label);
+        let warnings = Vec::from_iter(features.chain(label).filter_map(warning));
+        self.notes.extend(warnings);
     }
 
     fn unclear(&self, unclear: Unclear, index: usize) -> TableError {
@@ -384,7 +426,7 @@ impl<'a> TableReader<'a> {
             Kind::Words(_) => Some("read as words"),
             Kind::Date => Some("read as dates"),
             Kind::Text => Some("left out, with too many different words"),
-            Kind::Number | Kind::Answer => None,
+            Kind::Number | Kind::Answer | Kind::Empty => None,
         };
         for kind in [Kind::Words(Vec::new()), Kind::Date, Kind::Text]
             .iter()
@@ -577,9 +619,11 @@ impl<'a> TableReader<'a> {
             }
             None => (Vec::new(), kinds),
         };
+        let units = self.units.iter().filter(|_| self.choice.has_names);
         TableHead {
             names,
             label,
+            units: units.map(|(index, unit)| (name(*index), unit.clone())).collect(),
             kinds: if is_plain { vec![] } else { kinds },
             ..TableHead::default()
         }

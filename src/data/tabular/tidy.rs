@@ -16,6 +16,9 @@ const SUMMED_MIN: usize = 8;
 const TOTALS: [&str; 8] =
     ["total", "totals", "grand total", "sum", "summe", "gesamt", "ergebnis", "totale"];
 
+/// What often stands for a missing number, with either sign.
+const CODES: [f64; 5] = [99.0, 999.0, 9999.0, 99_999.0, 999_999.0];
+
 /// Whether the `last` row of a table has totals: half of its numbers are the sums of their columns, or its first cell says so.
 ///
 /// `values` are the features, row by row. `is_single` tells whether no other row has the last one's cell in a column.
@@ -95,6 +98,33 @@ pub(super) fn columns(raw: &mut Raw) {
             "warning: column {name} only counts the rows; if it is no measurement, leave it out with --ignore-columns"
         ));
     }
+}
+
+/// Warns of numbers such as -999, if several rows have one that is far from all others of its column.
+pub(super) fn codes_for_missing(raw: &Raw) -> Option<String> {
+    let Values::Numbers(values) = &raw.values else { return None };
+    let mut codes = vec![None; values.ncols()];
+    for row in values.rows() {
+        let found = codes.iter_mut().zip(row).filter(|(_, value)| CODES.contains(&value.abs()));
+        found.for_each(|(code, value)| {
+            *code = Some(*value).filter(|value| value.abs() > code.map_or(0.0, f64::abs)).or(*code)
+        });
+    }
+    let names = raw.head.features();
+    let named = |(index, code): (usize, Option<f64>)| {
+        let (code, column) = (code?, values.column(index));
+        let rows = column.iter().filter(|value| **value == code).count();
+        let others = || column.iter().copied().filter(|value| *value != code);
+        let (low, high) = (others().reduce(f64::min)?, others().reduce(f64::max)?);
+        let name =
+            names.get(index).map_or_else(|| format!("column {}", index + 1), |name| excerpt(name));
+        (rows > 1 && low < high && (low - code).max(code - high) > high - low)
+            .then(|| format!("{code} in {name}"))
+    };
+    let found = listed(codes.into_iter().enumerate().filter_map(named));
+    (!found.is_empty()).then(|| {
+        format!("warning: some numbers are far from all others: {found}; if they stand for missing values, empty these cells")
+    })
 }
 
 /// Whether all numbers are whole and different.

@@ -28,8 +28,8 @@ mod spec;
 mod table_model;
 
 pub use confusion::Confusion;
-pub use spec::{DEPTH_MAX, HIDDEN_MAX, ModelSpec, ModelSpecError, SCRIPT};
-pub use table_model::{BuildError, Sparse, TableModel};
+pub use spec::{CLIP, DEPTH_MAX, HIDDEN_MAX, ModelSpec, ModelSpecError, SCRIPT};
+pub use table_model::{BuildError, Sparse, TableModel, clipped};
 
 /// Maximum number of parameters: 1 GiB as `f32`.
 pub const PARAMETERS_MAX: usize = 1 << 28;

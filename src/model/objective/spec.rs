@@ -34,6 +34,8 @@ pub enum ModelSpec {
         hidden: Vec<usize>,
         /// The factor of the penalty `L2/2 · |weights|²`, at least zero.
         l2: f64,
+        /// Whether scaled features are clipped to ±[`CLIP`]. Its name then ends with `:clip`.
+        clips: bool,
     },
     /// `regression[::L2]`, or `regression:H[,H2…][:L2]` with hidden layers: predicts a number.
     Regression {
@@ -41,6 +43,8 @@ pub enum ModelSpec {
         hidden: Vec<usize>,
         /// The factor of the penalty `L2/2 · |weights|²`, at least zero.
         l2: f64,
+        /// Whether scaled features are clipped to ±[`CLIP`]. Its name then ends with `:clip`.
+        clips: bool,
     },
     /// `language:…`: a pretrained transformer, whose weights are in a folder.
     Language(LanguageSpec),
@@ -53,6 +57,10 @@ pub enum ModelSpec {
     Script,
 }
 
+/// A model that clips its features does so at this number of standard deviations. A hidden layer extrapolates wildly beyond the rows
+/// that it has learned from, so a few outliers would outweigh all other rows.
+pub const CLIP: f32 = 3.0;
+
 /// The name of [`ModelSpec::Script`].
 pub const SCRIPT: &str = "script";
 
@@ -60,6 +68,14 @@ impl ModelSpec {
     /// Whether it is one of the small models for tables and images.
     pub fn is_built_in(&self) -> bool {
         !matches!(self, ModelSpec::Language(_) | ModelSpec::Program { .. } | ModelSpec::Script)
+    }
+
+    /// Whether it clips its features to ±[`CLIP`].
+    pub fn clips(&self) -> bool {
+        matches!(
+            self,
+            ModelSpec::Mlp { clips: true, .. } | ModelSpec::Regression { clips: true, .. }
+        )
     }
 
     /// Whether there are layers between the rows and the output. The loss of a model without them is convex.
@@ -116,9 +132,11 @@ impl FromStr for ModelSpec {
             None => (text, None),
         };
         match (word, rest) {
-            ("softmax", l2) => {
-                Ok(ModelSpec::Mlp { hidden: Vec::new(), l2: l2.map_or(Ok(0.0), penalty)? })
-            }
+            ("softmax", l2) => Ok(ModelSpec::Mlp {
+                hidden: Vec::new(),
+                l2: l2.map_or(Ok(0.0), penalty)?,
+                clips: false,
+            }),
             ("program", None | Some("score")) => {
                 Ok(ModelSpec::Program { has_score: rest.is_some() })
             }
@@ -133,10 +151,14 @@ impl FromStr for ModelSpec {
                 Some((l2, "no-bias")) => Ok(ModelSpec::Logistic { l2: penalty(l2)?, bias: false }),
                 Some(_) => Err(ModelSpecError::Unknown(text.to_owned())),
             },
-            ("mlp", Some(rest)) => layers(rest).map(|(hidden, l2)| ModelSpec::Mlp { hidden, l2 }),
-            ("regression", None) => Ok(ModelSpec::Regression { hidden: Vec::new(), l2: 0.0 }),
+            ("mlp", Some(rest)) => {
+                layers(rest).map(|(hidden, l2, clips)| ModelSpec::Mlp { hidden, l2, clips })
+            }
+            ("regression", None) => {
+                Ok(ModelSpec::Regression { hidden: Vec::new(), l2: 0.0, clips: false })
+            }
             ("regression", Some(rest)) => {
-                layers(rest).map(|(hidden, l2)| ModelSpec::Regression { hidden, l2 })
+                layers(rest).map(|(hidden, l2, clips)| ModelSpec::Regression { hidden, l2, clips })
             }
             _ => Err(ModelSpecError::Unknown(text.to_owned())),
         }
@@ -148,12 +170,13 @@ fn penalty(text: &str) -> Result<f64, ModelSpecError> {
     l2.ok_or_else(|| ModelSpecError::Penalty(text.to_owned()))
 }
 
-/// Reads `H[,H2…][:L2]` or `:L2`.
-fn layers(text: &str) -> Result<(Vec<usize>, f64), ModelSpecError> {
-    match text.split_once(':') {
-        None => Ok((hidden_sizes(text)?, 0.0)),
-        Some(("", l2)) => Ok((Vec::new(), penalty(l2)?)),
-        Some((sizes, l2)) => Ok((hidden_sizes(sizes)?, penalty(l2)?)),
+/// Reads `H[,H2…][:L2][:clip]` or `:L2`.
+fn layers(text: &str) -> Result<(Vec<usize>, f64, bool), ModelSpecError> {
+    let clipped = text.strip_suffix(":clip");
+    match clipped.unwrap_or(text).split_once(':') {
+        None => Ok((hidden_sizes(clipped.unwrap_or(text))?, 0.0, clipped.is_some())),
+        Some(("", l2)) if clipped.is_none() => Ok((Vec::new(), penalty(l2)?, false)),
+        Some((sizes, l2)) => Ok((hidden_sizes(sizes)?, penalty(l2)?, clipped.is_some())),
     }
 }
 
@@ -184,7 +207,8 @@ impl fmt::Display for ModelSpec {
             ModelSpec::Logistic { l2: 0.0, bias: true } => f.write_str("logistic"),
             ModelSpec::Logistic { l2, bias: true } => write!(f, "logistic:{l2:?}"),
             ModelSpec::Logistic { l2, bias: false } => write!(f, "logistic:{l2:?}:no-bias"),
-            ModelSpec::Mlp { hidden, l2 } | ModelSpec::Regression { hidden, l2 } => {
+            ModelSpec::Mlp { hidden, l2, clips } | ModelSpec::Regression { hidden, l2, clips } => {
+                let clip = if *clips { ":clip" } else { "" };
                 let sizes = hidden.iter().map(usize::to_string).collect::<Vec<_>>().join(",");
                 let name = match self {
                     ModelSpec::Mlp { .. } if hidden.is_empty() => "softmax".into(),
@@ -192,9 +216,9 @@ impl fmt::Display for ModelSpec {
                     _ => format!("regression:{sizes}"),
                 };
                 if *l2 == 0.0 {
-                    f.write_str(name.trim_end_matches(':'))
+                    write!(f, "{}{clip}", name.trim_end_matches(':'))
                 } else {
-                    write!(f, "{name}:{l2:?}")
+                    write!(f, "{name}:{l2:?}{clip}")
                 }
             }
         }
@@ -224,6 +248,8 @@ mod tests {
             "mlp:8,4:6.7e-6",
             "regression::0.3",
             "regression:8:0.3",
+            "regression:8:0.3:clip",
+            "mlp:8,4:clip",
             "language:classify;head=linear",
         ] {
             assert_eq!(name.parse::<ModelSpec>().unwrap().to_string(), name);

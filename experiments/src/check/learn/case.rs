@@ -31,7 +31,7 @@ const LIES: [FaultKind; 9] = {
 };
 
 /// Model seconds after which a run has failed.
-const LIMIT_S: f64 = 86_400.0;
+pub(super) const LIMIT_S: f64 = 86_400.0;
 
 /// A run to be tried.
 pub(super) struct Case {
@@ -65,6 +65,11 @@ pub(super) struct Ended {
 struct Flags {
     #[command(flatten)]
     run: RunArgs,
+}
+
+/// The settings that these flags of `rumormill local` give.
+pub(super) fn run_args(flags: &[String]) -> Result<RunArgs> {
+    Ok(Flags::try_parse_from(["rumormill".to_owned()].iter().chain(flags))?.run)
 }
 
 impl Case {
@@ -121,7 +126,7 @@ impl Case {
 
     /// Makes the run, with the daemon's own code and defaults.
     pub(super) fn prepare(&self) -> Result<Prepared> {
-        let args = Flags::try_parse_from(["rumormill".to_owned()].iter().chain(&self.flags))?.run;
+        let args = run_args(&self.flags)?;
         let args = if self.is_defended { args.defended() } else { args };
         let choice = if self.gradient == Gradients::Probe {
             GradientChoice::Probe

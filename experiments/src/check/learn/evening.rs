@@ -55,8 +55,8 @@ pub(crate) struct Variation {
     /// With --scripts: the rules of protocol 20, whose medians are those of whoever has sent.
     #[arg(long, requires = "scripts")]
     pub(crate) no_references: bool,
-    /// With --scripts: other fitted numbers, to switch a bound off, such as: long_norm=1e9,accident_norm=1e9
-    #[arg(long, requires = "scripts", value_parser = |text: &str| toml::from_str::<Fit>(&text.replace(',', "\n")))]
+    /// With --scripts or --sites: other fitted numbers, to switch a bound off, such as: long_norm=1e9,accident_norm=1e9
+    #[arg(long, requires = "kind", value_parser = |text: &str| toml::from_str::<Fit>(&text.replace(',', "\n")))]
     pub(crate) fit: Option<Fit>,
 }
 

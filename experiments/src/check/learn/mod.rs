@@ -2,11 +2,14 @@
 //!
 //! A seed draws a table and a network (`case`), which trains with the daemon's defaults. The same model is then trained in one
 //! place (`reference`), and both are evaluated on fresh rows. A *point* is a hundredth of accuracy or of R².
-//! With `--scripts`, a seed draws an `evening` of friends instead.
+//! With `--scripts`, a seed draws an `evening` of friends instead, and with `--sites` members with rows of their own.
 
 mod case;
 pub(crate) mod evening;
 mod reference;
+mod rivals;
+mod site;
+mod sites;
 mod table;
 
 use std::path::PathBuf;
@@ -20,7 +23,7 @@ use crate::support::program::sibling_program;
 use case::Case;
 use evening::{Compared, Evening, Variation};
 
-/// No run may end more than this number of points below its reference.
+/// No run may end more than this number of points below its reference, unless it says so.
 const WORST_POINTS: f64 = 5.0;
 
 /// This share of all runs must end within this number of points.
@@ -46,8 +49,14 @@ pub struct LearnArgs {
     #[arg(long, conflicts_with = "sockets")]
     no_guard: bool,
     /// Simulate members with scripts, who pause, sleep, err or lie. No run may end 2 points below the same one with the bad members silent.
-    #[arg(long, conflicts_with_all = ["sockets", "no_guard", "flags"])]
+    #[arg(long, group = "kind", conflicts_with_all = ["sockets", "no_guard", "flags"])]
     scripts: bool,
+    /// Simulate 2 to 8 sites with rows of their own, which differ in size, classes, columns and ranges. The reference has all their rows.
+    #[arg(long, group = "kind", conflicts_with_all = ["sockets", "no_guard"])]
+    sites: bool,
+    /// With --sites: also train with this method.
+    #[arg(long, requires = "sites", value_enum)]
+    rival: Option<rivals::Rival>,
     #[command(flatten)]
     variation: Variation,
     /// CSV file for all runs.
@@ -67,6 +76,10 @@ struct Row {
     below: f64,
     /// Whether bad members were outvoted in every round.
     is_bounded: bool,
+    /// Whether the run has reported a failure, or warned of its result.
+    is_told: bool,
+    /// Points by which a rival is below the reference.
+    rival_below: Option<f64>,
 }
 
 fn chance(rng: &mut KeyedRng, probability: f64) -> bool {
@@ -88,7 +101,11 @@ impl LearnArgs {
             true => (self.from..self.from.saturating_add(self.seeds)).collect(),
             false => self.only.clone(),
         };
-        let header = if self.scripts { evening::HEADER } else { HEADER };
+        let header = match (self.scripts, self.sites) {
+            (true, _) => evening::HEADER,
+            (_, true) => sites::HEADER,
+            _ => HEADER,
+        };
         eprintln!("{header}");
         let row = |seed: &u64| {
             let row =
@@ -113,13 +130,28 @@ impl LearnArgs {
             println!("{unbounded} runs have rounds in which bad members were not outvoted");
             return Ok(unbounded == 0 && below.iter().all(|below| *below <= USUAL_POINTS));
         }
-        Ok(is_good(&below))
+        let untold = rows.iter().filter(|row| row.below > WORST_POINTS && !row.is_told).count();
+        println!("{untold} runs are more than {WORST_POINTS} points below, and do not say so");
+        let rivals = Vec::from_iter(rows.iter().filter_map(|row| row.rival_below));
+        if !rivals.is_empty() {
+            print!("\nthe rival:\n{}", distribution(&rivals));
+        }
+        Ok(untold == 0 && is_usually_near(&below))
     }
 
     fn row(&self, seed: u64, program: Option<&std::path::Path>) -> Result<Row> {
         if self.scripts {
             let Compared { line, ended, below } = Evening::draw(seed, &self.variation).compare()?;
-            return Ok(Row { line, below, is_bounded: ended.unbounded_rounds == 0 });
+            return Ok(Row {
+                line,
+                below,
+                is_bounded: ended.unbounded_rounds == 0,
+                is_told: false,
+                rival_below: None,
+            });
+        }
+        if self.sites {
+            return sites::row(seed, self);
         }
         let case = Case::draw(seed, &self.flags)?;
         let mut run = case.prepare()?;
@@ -148,14 +180,19 @@ impl LearnArgs {
             ended.has_failed.to_string(),
             format!("{:.4},{reference:.4},{below:.2}", ended.score),
         ];
-        Ok(Row { line: cells.join(","), below, is_bounded: true })
+        Ok(Row {
+            line: cells.join(","),
+            below,
+            is_bounded: true,
+            is_told: ended.has_failed,
+            rival_below: None,
+        })
     }
 }
 
-fn is_good(below: &[f64]) -> bool {
-    let within = |points: f64| below.iter().filter(|below| **below <= points).count();
-    within(WORST_POINTS) == below.len()
-        && within(USUAL_POINTS) as f64 >= (USUAL_SHARE * below.len() as f64).floor()
+fn is_usually_near(below: &[f64]) -> bool {
+    let near = below.iter().filter(|below| **below <= USUAL_POINTS).count();
+    near as f64 >= (USUAL_SHARE * below.len() as f64).floor()
 }
 
 /// How many runs ended how far below their references.
@@ -209,6 +246,25 @@ mod tests {
                 ["", off].map(|off| below(&format!("--scripts {flags} {off}"), seed));
             assert!(with < USUAL_POINTS && without > WORST_POINTS, "{seed}: {with} {without}");
         }
+    }
+
+    #[test]
+    fn sites_that_differ_learn_as_much_as_their_pooled_rows_unless_adamw_evens_out_their_steps() {
+        // In 20, one of three sites has a single class.
+        let [with, without] = ["", "-- --method sparse --step 0.0125"]
+            .map(|off| below(&format!("--sites {off}"), 20));
+        assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
+    }
+
+    #[test]
+    fn a_friend_at_a_tenth_of_the_speed_costs_less_with_shorter_records() {
+        let all = |off: &str| {
+            (0..16)
+                .map(|seed| below(&format!("--scripts --members 2 --slow-friends 10 {off}"), seed))
+                .sum()
+        };
+        let [with, without]: [f64; 2] = ["", "--fit behind_power=0.0"].map(all);
+        assert!(with < 0.0 && without > with + 2.0, "{with} {without}");
     }
 
     fn evening(flags: &str, seed: u64) -> evening::Ended {
@@ -285,8 +341,8 @@ mod tests {
     }
 
     #[test]
-    fn one_far_run_or_too_many_mediocre_ones_fail_a_sweep() {
-        let with = |bad: &[f64]| is_good(&[&[0.0; 38][..], bad].concat());
-        assert_eq!([with(&[4.0, 4.0]), with(&[4.0; 4]), with(&[5.5, 0.0])], [true, false, false]);
+    fn too_many_mediocre_runs_fail_a_sweep() {
+        let with = |bad: &[f64]| is_usually_near(&[&[0.0; 38][..], bad].concat());
+        assert_eq!([with(&[4.0, 4.0]), with(&[4.0; 4])], [true, false]);
     }
 }

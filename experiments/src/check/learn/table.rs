@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::ops::Range;
 
 use rumormill::base::sample::KeyedRng;
 
@@ -42,15 +43,20 @@ pub(super) struct Table {
     outliers: f64,
 }
 
-fn normal(rng: &mut KeyedRng) -> f64 {
+pub(super) fn normal(rng: &mut KeyedRng) -> f64 {
     (-2.0 * rng.unit_f64().max(f64::MIN_POSITIVE).ln()).sqrt()
         * (std::f64::consts::TAU * rng.unit_f64()).cos()
 }
 
 impl Table {
     pub(super) fn draw(rng: &mut KeyedRng) -> Table {
-        let rows = log_uniform(rng, 100.0, 20_000.0).round() as usize;
-        let count = log_uniform(rng, 2.0, 200.0).round() as usize;
+        Table::draw_within(rng, 100.0..20_000.0, 2.0..200.0)
+    }
+
+    /// Draws a table with so many rows and columns.
+    pub(super) fn draw_within(rng: &mut KeyedRng, rows: Range<f64>, columns: Range<f64>) -> Table {
+        let [rows, count] = [rows, columns]
+            .map(|within| log_uniform(rng, within.start, within.end).round() as usize);
         let words = if chance(rng, 0.4) { 0.2 } else { 0.0 };
         let column = |_| {
             let scale = log_uniform(rng, 1e-3, 1e6);
@@ -83,6 +89,16 @@ impl Table {
         self.columns.len()
     }
 
+    /// Number of columns, from the first one on, on which the label depends.
+    pub(super) fn relevant(&self) -> usize {
+        self.columns.len().min(RELEVANT_MAX)
+    }
+
+    /// The names of the columns, with that of the label.
+    pub(super) fn names(&self) -> Vec<String> {
+        (0..self.columns.len()).map(|column| format!("x{column}")).chain(["label".into()]).collect()
+    }
+
     /// Number of classes. `None` if the label is a number.
     pub(super) fn classes(&self) -> Option<usize> {
         Some(self.signals.len()).filter(|count| *count > 1)
@@ -90,31 +106,34 @@ impl Table {
 
     /// The training rows and the fresh ones, as CSV files.
     pub(super) fn files(&self, rng: &mut KeyedRng) -> [String; 2] {
-        let names: String = (0..self.columns.len()).map(|column| format!("x{column},")).collect();
-        let mut training: Vec<_> = (0..self.rows).map(|_| self.row(rng)).collect();
+        let names = self.names().join(",");
+        let mut training: Vec<_> = (0..self.rows).map(|_| self.row(rng, |_| {})).collect();
         // There must be two classes.
         while training.iter().all(|(_, label)| *label == training[self.rows - 1].1) {
-            training[0] = self.row(rng);
+            training[0] = self.row(rng, |_| {});
         }
         let known: BTreeSet<&String> = training.iter().map(|(_, label)| label).collect();
         let is_known =
             |(_, label): &(String, String)| self.classes().is_none() || known.contains(label);
-        let fresh: Vec<_> =
-            std::iter::repeat_with(|| self.row(rng)).filter(is_known).take(FRESH_ROWS).collect();
+        let fresh: Vec<_> = std::iter::repeat_with(|| self.row(rng, |_| {}))
+            .filter(is_known)
+            .take(FRESH_ROWS)
+            .collect();
         [&training, &fresh].map(|rows| {
             rows.iter()
-                .fold(format!("{names}label\n"), |text, (cells, label)| text + cells + label + "\n")
+                .fold(format!("{names}\n"), |text, (cells, label)| text + cells + label + "\n")
         })
     }
 
-    /// The cells of a row, each with its comma, and its label.
-    fn row(&self, rng: &mut KeyedRng) -> (String, String) {
+    /// The cells of a row, each with its comma, and its label. Both follow from normal numbers, after these were `moved`.
+    pub(super) fn row(&self, rng: &mut KeyedRng, moved: impl Fn(&mut [f64])) -> (String, String) {
         let shared = self.common.sqrt() * normal(rng);
-        let values: Vec<f64> = self
+        let mut values: Vec<f64> = self
             .columns
             .iter()
             .map(|_| shared + (1.0 - self.common).sqrt() * normal(rng))
             .collect();
+        moved(&mut values);
         let mut cells = String::new();
         for (column, &value) in self.columns.iter().zip(&values) {
             let far = if chance(rng, self.outliers) { 20.0 } else { 1.0 };

@@ -4,7 +4,7 @@ use super::*;
 
 fn args(out: Option<PathBuf>, resume: bool) -> CompareArgs {
     let flags = "--nodes 4 --links lan --liars 0 --methods fedavg,backprop --seconds 5 --batch 16";
-    let model = ModelSpec::Mlp { hidden: Vec::new(), l2: 0.0 };
+    let model = ModelSpec::Mlp { hidden: Vec::new(), l2: 0.0, clips: false };
     CompareArgs { model, out, resume, ..crate::support::arguments(flags) }
 }
 
@@ -55,7 +55,7 @@ fn in_equal_steps_all_methods_with_adamw_beat_one_machine() {
         folder.path().join("out"),
         Fixed { steps: Some(200), local_steps: Some(5), group: Some(4) },
     );
-    let model = ModelSpec::Mlp { hidden: vec![32], l2: 0.0 };
+    let model = ModelSpec::Mlp { hidden: vec![32], l2: 0.0, clips: false };
     run(&CompareArgs {
         methods: Vec::new(),
         rates: vec![1],

@@ -138,7 +138,10 @@ fn described(raw: &Raw, apart: &BTreeSet<usize>, content: Content) -> String {
                 format!("from {} to {}", range.0, range.1)
             };
             let holds = match kind {
-                Kind::Number => format!("numbers {}", range()),
+                Kind::Number if values.column(first).iter().all(|value| value.is_nan()) => {
+                    "no values".into()
+                }
+                Kind::Number | Kind::Empty => format!("numbers {}", range()),
                 Kind::Date => format!("dates, as days since 1970 {}", range()),
                 Kind::Answer => "yes and no".into(),
                 Kind::Words(words) => {

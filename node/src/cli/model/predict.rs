@@ -97,7 +97,10 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
         Some(bytes) => Ok(Found::bytes(bytes.clone())),
         None => look(path),
     };
-    let (predictions, labels) = predictions(&model, args, &look)?;
+    let (predictions, mut labels) = predictions(&model, args, &look)?;
+    let respelled =
+        (!model.classes.is_empty()).then(|| rumormill::data::respell(&mut labels, &model.classes));
+    respelled.flatten().inspect(|note| eprintln!("{note}"));
     let kept = kept(args, predictions.len(), &look)?;
     let mut lines = Lines::default();
     let names = ["prediction", "probability"].into_iter();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
 use rumormill::data::{Dataset, excerpt};
+use rumormill::run::failure::is_worse_than_alone;
 use rumormill::run::manifest::Manifest;
 
 use crate::config::own_rows;
@@ -57,5 +58,13 @@ pub(super) fn tell(
         measure.quality(score, loss),
         beside.unwrap_or_default()
     );
+    if alone.as_ref().is_some_and(|alone| is_worse_than_alone(dataset, score, alone.accuracy)) {
+        eprintln!(
+            "warning: the common model is clearly worse on the rows of {} than a model of these rows alone. Likely causes: other units or \
+             codes than the other members have, labels that mean something else, or classes that are far more common here. Compare \
+             `rumormill look FILE` with theirs; `rumormill local --data FILE` trains a model of your own",
+            excerpt(&dataset.name)
+        );
+    }
     alone.map(|alone| alone.accuracy)
 }

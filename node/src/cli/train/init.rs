@@ -84,6 +84,10 @@ pub(crate) fn check_out(args: &InitArgs) -> Result<()> {
             key_path.display()
         );
     }
+    // Founders must not wait for a run that cannot be written.
+    tempfile::tempfile_in(crate::storage::file::folder_of(&args.out)).with_context(|| {
+        format!("cannot write {}; go to a folder in which you may write", args.out.display())
+    })?;
     Ok(())
 }
 

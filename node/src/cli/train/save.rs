@@ -124,6 +124,7 @@ impl Keeper {
             model: run.model.clone(),
             quality,
             ended: 0,
+            number: 0,
             has_failed: model.failure.is_some(),
             unfinished_run: goes_on.then(|| run.run_id().to_string()),
             held_out: (self.is_local && !has_scripts)

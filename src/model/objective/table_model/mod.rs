@@ -32,7 +32,8 @@ use self::convolution::{Convolutions, NetworkSizes};
 use self::goal::Goal;
 use self::layer::Layer;
 use super::{
-    Evaluation, ModelSpec, Objective, PARAMETERS_MAX, Scratch, Split, TensorSpec, mean_in_parts,
+    CLIP, Evaluation, ModelSpec, Objective, PARAMETERS_MAX, Scratch, Split, TensorSpec,
+    mean_in_parts,
 };
 use crate::base::sample::KeyedRng;
 use crate::data::{Dataset, Features, Table};
@@ -75,12 +76,32 @@ pub enum BuildError {
     /// A model of classes for numbers to predict, or the other way round.
     #[error("the model {0} does not fit --task regression, which has the models linear and mlp:H")]
     Goal(String),
+    /// Features that cannot be clipped.
+    #[error("only a table of up to {CLIPPED_MAX} features can be clipped; leave :clip out")]
+    Clip,
     /// A language model without its weights.
     #[error("a language model needs the folder of its weights; name it with --weights")]
     Weights,
     /// The model of a program.
     #[error("only its own program (--program) has this model and its labels")]
     Program,
+}
+
+/// An export clips its features with a layer of its own, whose size is the square of their number.
+const CLIPPED_MAX: usize = 1024;
+
+/// A table with its features clipped to ±[`CLIP`]. `None` for images, and for very wide tables.
+pub fn clipped(mut dataset: Arc<Dataset>) -> Option<Arc<Dataset>> {
+    if dataset.features > CLIPPED_MAX || !matches!(dataset.train.features, Features::F32(_)) {
+        return None;
+    }
+    let Dataset { train, test, .. } = Arc::make_mut(&mut dataset);
+    for table in [train, test] {
+        if let Features::F32(values) = &mut table.features {
+            values.mapv_inplace(|value| value.clamp(-CLIP, CLIP));
+        }
+    }
+    Some(dataset)
 }
 
 impl TableModel {
@@ -104,11 +125,13 @@ impl TableModel {
             ModelSpec::Cnn => {
                 return TableModel::convolutional(dataset, convolution::PUBLISHED)?.checked();
             }
-            ModelSpec::Mlp { hidden, l2 } | ModelSpec::Regression { hidden, l2 } => {
+            ModelSpec::Mlp { hidden, l2, .. } | ModelSpec::Regression { hidden, l2, .. } => {
                 (&hidden[..], *l2)
             }
             ModelSpec::Linear { l2 } | ModelSpec::Logistic { l2, .. } => (&[][..], *l2),
         };
+        let dataset =
+            if spec.clips() { clipped(dataset).ok_or(BuildError::Clip)? } else { dataset };
         let mut model = TableModel { spec: spec.clone(), ..TableModel::mlp(dataset, hidden, l2) };
         if let ModelSpec::Logistic { .. } = spec {
             model.layers[0].outputs = 1;
@@ -119,7 +142,7 @@ impl TableModel {
     /// A network with hidden layers of these sizes, possibly none, and a penalty of `l2/2 · |weights|²`.
     pub fn mlp(dataset: Arc<Dataset>, hidden: &[usize], l2: f64) -> TableModel {
         let layers = layer::stack(0, &[&[dataset.features], hidden, &[dataset.classes]].concat());
-        let spec = ModelSpec::Mlp { hidden: hidden.into(), l2 };
+        let spec = ModelSpec::Mlp { hidden: hidden.into(), l2, clips: false };
         TableModel { spec, dataset, convolutions: None, layers, l2 }
     }
 

@@ -9,6 +9,7 @@ use super::agreed::Agreed;
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::sparse::job::{Job, Trained};
+use crate::sparse::own_loop::BEHIND;
 use crate::sparse::plan::Plan;
 
 /// The run stands still if a round takes this multiple of its planned time, and at least this number of seconds.
@@ -17,6 +18,9 @@ const STANDSTILL_S: f64 = 2.0;
 
 /// The same limit while no times are known, in seconds.
 const FIRST_STANDSTILL_S: f64 = 30.0;
+
+/// A script counts as having taken at least this part of the run's steps. Shorter records would look like an accident.
+const TAKEN_MIN: f64 = 0.1;
 
 /// A member's steps that the run does not know of yet.
 #[derive(Default)]
@@ -46,6 +50,30 @@ impl Overlap {
     pub(super) fn ahead(agreed: Agreed<'_>, me: Origin, plan: &Plan, steps: u16) -> u16 {
         let lead = u16::try_from(agreed.habit(me).lag.min(0).unsigned_abs()).unwrap_or(u16::MAX);
         plan.ahead.saturating_sub(lead).max(steps.min(plan.ahead))
+    }
+
+    /// The factor by which a script that is behind shortens its records further. Its momentum is that of much older models, because the
+    /// run does not wait for its steps. That takes a majority that is on schedule, or members would shorten each other without end.
+    pub(super) fn lag_factor(agreed: Agreed<'_>, me: Origin) -> f32 {
+        let (state, step) = (agreed.state, agreed.steps_done().max(1) as f64);
+        let part = |origin: Origin| {
+            let habit = agreed.habit(origin);
+            habit
+                .progress
+                .filter(|own| own.done > 0)
+                .map_or(step - f64::from(habit.lag), |own| own.done.into())
+                / step
+        };
+        let counts = |origin: &Origin| {
+            *origin != me && agreed.was_seen(*origin) && !state.standing(*origin).is_left_out()
+        };
+        let others = Vec::from_iter(state.roster().ids().map(|(origin, _)| origin).filter(counts));
+        let punctual = others.iter().filter(|origin| part(**origin) >= BEHIND).count();
+        let are_enough = 2 * punctual > others.len() + usize::from(others.len() > 1);
+        match agreed.sparse.overlap && are_enough {
+            true => part(me).clamp(TAKEN_MIN, 1.0).powf(agreed.sparse.fit.behind_power) as f32,
+            false => 1.0,
+        }
     }
 
     /// Notes the cut of a job. Returns the steps that the member claims, and the seconds since its last cut.

@@ -251,7 +251,8 @@ impl Worker {
             cut: if has_missed { round.plan.fragment.whole() } else { round.plan.fragment },
             usual_norm: self
                 .usual_norm(node, me, round.plan.fragment, steps)
-                .filter(|_| outlook.is_none()),
+                .filter(|_| outlook.is_none())
+                .map(|norm| norm * Overlap::lag_factor(agreed, me)),
             weight: outlook.map(|outlook| self.script.weight(outlook)),
             member: me.0,
             is_alone,

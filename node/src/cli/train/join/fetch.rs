@@ -8,6 +8,7 @@ use rumormill::base::id::Height;
 use rumormill::data::schema::Outline;
 use rumormill::data::source::{DIGITS, DataSource};
 use rumormill::data::summary::SUMMARY_LEN_MAX;
+use rumormill::data::{excerpt, listed};
 use rumormill::protocol::message::{Misfit, Part, Request, Response};
 use rumormill::run::manifest::Manifest;
 
@@ -37,6 +38,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// How long a creator may take to make its run, once all founders are there.
 const MAKING_WAIT: Duration = Duration::from_secs(600);
+
+/// After this time without its answer, a friend is told.
+const SILENCE: Duration = Duration::from_secs(5);
 
 /// Fetches the run from its node. `is_recent` becomes whether that node speaks the present protocol.
 pub(super) fn fetch(
@@ -121,7 +125,13 @@ async fn manifest(
 ) -> Result<Manifest> {
     let (mut summary, mut told, since) = (None, None, Instant::now());
     loop {
-        let mut answer = visit.ask(&Request::Manifest).await?;
+        let mut answer = match told {
+            Some(_) => {
+                ask_again(visit, timeout.map(|timeout| timeout.saturating_sub(since.elapsed())))
+                    .await?
+            }
+            None => visit.ask(&Request::Manifest).await?,
+        };
         if let Response::Gathering { outline: Some(outline), .. } = &answer {
             *is_recent = true;
             let (of, summary) = match &summary {
@@ -138,6 +148,19 @@ async fn manifest(
             Response::Manifest(manifest) => {
                 manifest.check()?;
                 *is_recent = manifest.is_hardened();
+                let doubtful = manifest
+                    .schema
+                    .iter()
+                    .filter(|_| told.is_some())
+                    .flat_map(|schema| &schema.doubtful);
+                let names = listed(doubtful.map(|name| excerpt(name)));
+                if !names.is_empty() {
+                    eprintln!(
+                        "warning: the founders' files differ in {names}, maybe by units or codes; the run's creator is shown how, and \
+                         `rumormill look {}` shows yours",
+                        inputs.data
+                    );
+                }
                 return Ok(*manifest);
             }
             Response::Gathering { missing, .. } if told.replace(missing) != Some(missing) => {
@@ -160,6 +183,26 @@ async fn manifest(
             )
         );
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Asks a creator that was waiting for founders. It does not answer while it makes its run, so only the time that is `left` ends the wait.
+async fn ask_again(visit: &mut Visit, left: Option<Duration>) -> Result<Response> {
+    let silence = async {
+        let mut late =
+            std::pin::pin!(tokio::time::sleep(left.unwrap_or(Duration::MAX).max(2 * PAUSE)));
+        if tokio::time::timeout(SILENCE, &mut late).await.is_err() {
+            eprintln!(
+                "the run's creator does not answer: it is making the run, or it is gone; waiting for it"
+            );
+            late.await;
+        }
+    };
+    tokio::select! {
+        answer = visit.ask(&Request::Manifest) => answer,
+        () = silence => bail!(Unreachable(
+            "the run's creator is gone, or has not made its run in time; ask whether it still waits, and join again".into()
+        )),
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use libp2p::PeerId;
 use rumormill::base::id::NodeId;
+use rumormill::data::founders::Founder;
 use rumormill::data::summary::Summary;
 use rumormill::protocol::message::{Request, Response};
 use rumormill::run::manifest::Manifest;
@@ -156,7 +157,12 @@ impl Gathering {
             }
         }
         network.close(Duration::from_secs(1)).await;
-        self.rows.summaries.extend(self.friends.into_values().flatten());
+        let summaries = self.friends.into_values().flatten();
+        let named = |summary: Summary| Founder {
+            name: format!("the friend with {} rows", summary.rows),
+            summary,
+        };
+        self.rows.founders.extend(summaries.map(named));
         Ok(Some(self.rows).filter(|_| !is_stopped))
     }
 }
