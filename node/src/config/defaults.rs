@@ -7,7 +7,7 @@ use rumormill::data::schema::Schema;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
 use rumormill::data::{Dataset, Features};
-use rumormill::model::cross_validation::{SMALL_TABLE, WIDE, choose, choose_for};
+use rumormill::model::cross_validation::{SMALL_TABLE, choose, choose_for};
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageTask};
@@ -114,7 +114,7 @@ impl Length {
     /// The length of a run whose members have this number of `rows` together. See [`super::method::for_sites`].
     pub(super) fn new(
         args: &RunArgs,
-        Loaded { spec, task, dataset, .. }: &Loaded,
+        Loaded { spec, task, .. }: &Loaded,
         rows: usize,
         is_for_sites: bool,
     ) -> Length {
@@ -143,11 +143,7 @@ impl Length {
             _ if is_small && is_chosen(args) => 0,
             // Sites pull the model toward themselves at first. Their validation losses would end the run then.
             ModelSpec::Mlp { l2, .. } | ModelSpec::Regression { l2, .. }
-                if is_for_sites
-                    && is_chosen(args)
-                    && args.seconds.is_none()
-                    && *l2 > 0.0
-                    && dataset.features <= WIDE =>
+                if is_for_sites && is_chosen(args) && args.seconds.is_none() && *l2 > 0.0 =>
             {
                 0
             }

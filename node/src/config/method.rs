@@ -2,6 +2,8 @@
 
 use anyhow::{Result, bail};
 use rumormill::aggregation::Rule;
+use rumormill::data::schema::Schema;
+use rumormill::model::cross_validation::WIDE;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::Layout;
 use rumormill::run::manifest::{Manifest, MethodKind};
@@ -31,6 +33,10 @@ const CLASSES_EPSILON: f64 = 0.1;
 const TARGETS_EPSILON: f64 = 0.03;
 const RATE_PER_EPSILON: f64 = 50.0;
 const SITES_TRUST_GAP: f64 = 0.3;
+
+/// Such sites adjust their logits only in part. In full, that would hide what a site's columns say about its classes. Without it, MoNNA's
+/// clipping would let the classes of small sites count as much as those of large ones.
+pub(super) const SITES_SMOOTHING: f64 = 0.3;
 
 impl RunArgs {
     /// The first given flag that the sparse method does not have.
@@ -117,10 +123,15 @@ impl RunArgs {
             .with_sparse(sparse))
     }
 
-    /// Whether this run, with this named method, is one [`for_sites`]. A user who names AdamW's learning rate gets plain AdamW.
-    pub(super) fn is_for_sites(&self, method: Option<MethodKind>) -> Result<bool> {
+    /// Whether this run, with this named method, is one [`for_sites`]. Images learn more with plain AdamW. A user who names its learning
+    /// rate gets that, too.
+    pub(super) fn is_for_sites(
+        &self,
+        method: Option<MethodKind>,
+        schema: Option<&Schema>,
+    ) -> Result<bool> {
         let is_plain = |spec: ModelSpec| spec.is_built_in() && spec != ModelSpec::Cnn;
-        Ok(self.has_own_files()
+        Ok(schema.is_some_and(|schema| schema.outline.features <= WIDE)
             && method.is_none_or(|method| method == MethodKind::Sparse)
             && self.step == StepChoice::Auto
             && is_plain(self.named_spec()?.0))

@@ -68,9 +68,11 @@ impl RunArgs {
         }
         let method = self.named_method(choice)?;
         let choice = choice.within(method.unwrap_or_default())?;
-        let (mut schema, is_for_sites) = (self.schema()?, self.is_for_sites(method)?);
-        // Such steps need no adjusted logits, which would hide what a site's columns say about its classes.
-        schema.iter_mut().filter(|_| is_for_sites).for_each(|schema| schema.smoothing = 1.0);
+        let mut schema = self.schema()?;
+        let is_for_sites = self.is_for_sites(method, schema.as_ref())?;
+        if let Some(schema) = schema.as_mut().filter(|_| is_for_sites) {
+            schema.smoothing = schema.smoothing.max(method::SITES_SMOOTHING);
+        }
         let (mut loaded, trial_score) = match program::session(&self.inputs)? {
             Some(session) => (program::load_new(self, &session)?, None),
             None => self.load_files(schema.as_ref())?,

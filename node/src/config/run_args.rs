@@ -24,7 +24,7 @@ pub struct RunArgs {
     /// chat (answer in conversations) (default: what the data file holds)
     #[arg(long, conflicts_with = "program")]
     pub task: Option<TaskName>,
-    /// Model: `softmax[:L2]`, `linear[:L2]`, `logistic[:L2[:no-bias]]`, `mlp:H[,H2…][:L2]` or `cnn`. L2 is a penalty on the
+    /// Model: `softmax[:L2]`, `linear[:L2]`, `logistic[:L2[:no-bias]]`, `mlp:H[,H2…][:L2][:clip]` or `cnn`. L2 is a penalty on the
     /// weights. --task regression has linear and mlp [default: the best of several, on rows that are taken out of the training rows]
     #[arg(long, conflicts_with_all = ["weights", "program"])]
     pub model: Option<ModelSpec>,
