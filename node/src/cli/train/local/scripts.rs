@@ -31,6 +31,8 @@ pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session
         Vec::from_iter((0..sessions.len()).map(|index| identity(args.run.seed, index)));
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
     let mut first = args.run.prepare(founders, sessions.len(), 0, GradientChoice::Auto)?;
+    // These links are known to be fast. In a short script, large groups in the first rounds would cost more than a second member brings.
+    first.manifest.sparse.iter_mut().for_each(|sparse| sparse.fit.first_group_log2 = 0);
     let faults = &cast(&args.faulty, topology, &first.manifest).map_err(usage)?;
     first.manifest.lab = !args.faulty.is_empty();
     let (gradients, shares) =
