@@ -269,18 +269,18 @@ mod tests {
 
     #[test]
     fn a_hidden_layer_gets_clipped_features_only_if_there_are_outliers() {
-        let clips = |far: f32| {
-            let mut rng = KeyedRng::from_seed("points", 1, 0);
-            let row = |row: usize| {
-                let [x, y] = [(); 2].map(|()| rng.symmetric(1.0));
-                format!("{},{y},{}\n", if row.is_multiple_of(100) { far } else { x }, x * y)
+        let clips = |far: f64| {
+            let row = |row: u32| {
+                let [x, y] =
+                    [2.0, 3.0].map(|of: f64| 2.0 * (f64::from(row) * of.sqrt()).fract() - 1.0);
+                format!("{},{y},{}\n", if row.is_multiple_of(37) { far * x } else { x }, x * y + x)
             };
             let text: String = (0..600).map(row).collect();
             let raw =
                 crate::data::tabular::parse(text.as_bytes(), false, &Default::default()).unwrap();
             choose(&Arc::new(Dataset::with_targets("points", raw, None).unwrap()), 1).0.clips()
         };
-        assert_eq!([0.0, 20.0].map(clips), [false, true]);
+        assert_eq!([1.0, 10.0].map(clips), [false, true]);
     }
 
     #[test]

@@ -137,7 +137,7 @@ fn a_founder_keeps_its_timeout_if_the_creator_is_gone() {
 fn the_creator_works_on_nfs_and_on_a_drive_without_modes() {
     for drive in ["NFS", "MODES"] {
         let (home, source) =
-            (Home::new(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/drive.c"));
+            (Home::new(), concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures/drive.c"));
         // Rust needs this compiler, too.
         let built = home
             .command_of("cc")

@@ -388,9 +388,9 @@ def test_keys_of_a_conversation_count_or_are_named():
 
 def test_predict_names_labels_that_the_model_does_not_know():
     write_csv("train.csv", [NAMES, *ROWS])
-    write_csv("test.csv", [NAMES, *([*row[:2], row[2] + "."] for row in ROWS)])
+    write_csv("test.csv", [NAMES, *([*row[:2], row[2] + "er"] for row in ROWS)])
     run(f"{LOCAL} --data train.csv")
-    assert 'does not know their labels: "long.", "short."' in run("predict --data test.csv").stderr
+    assert 'does not know their labels: "longer", "shorter"' in run("predict --data test.csv").stderr
     assert "test.csv: label" in refusal(f"{LOCAL} --data train.csv --test test.csv")
 
 
