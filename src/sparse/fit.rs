@@ -82,6 +82,9 @@ fit! {
     dense_group_log2: u8 = 2, 0.0..=7.0;
     /// The largest `p` with dense groups, in eighths. These have a gain of their own.
     dense_power_8_max: u8 = 3, 0.0..=8.0;
+    /// With overlap, `N^p` is at most two to the power of this many eighths. Members send a number again before they have merged it, so
+    /// it can be added that often.
+    overlap_overshoot_8: u8 = 12, 0.0..=32.0;
     /// The gain of a dense update grows up to this number of independent records. With 10, training on MNIST is unstable.
     gain_records_max: f64 = 4.0, 1.0..=16.0;
     /// In each block, a robust update clips a record to this multiple of the median norm. Otherwise, an attacker could spend its whole

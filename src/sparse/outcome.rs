@@ -120,12 +120,16 @@ impl SparseOutcome {
         blob: impl Fn(&BlobId) -> Option<Blob>,
     ) -> Option<Update> {
         let records = self.counted.iter().map(|(_, id, weight)| Some((blob(id)?, *weight)));
+        let members = self.counted.iter().filter(|(_, _, weight)| weight.counts()).count();
+        let doublings = members.max(2).next_power_of_two().ilog2() as u8;
+        let most =
+            if sparse.overlap { sparse.fit.overlap_overshoot_8 / doublings } else { u8::MAX };
         Some(Update {
             draws,
             round,
             fragment: self.plan.fragment,
             group_log2: self.plan.group_log2,
-            power_8: self.plan.power_8(&sparse.fit),
+            power_8: self.plan.power_8(&sparse.fit).min(most),
             gain: self.gain,
             block_clip: self.is_robust.then_some(sparse.fit.block_clip as f32),
             references: self.references.into(),
