@@ -13,7 +13,7 @@ use super::{excerpt, listed};
 const DEPTH_MAX: usize = 4;
 
 /// The folder in which Delta Lake notes which files belong to its table.
-const DELTA_LOG: &str = "_delta_log";
+pub const DELTA_LOG: &str = "_delta_log";
 
 /// The Parquet files in a folder and in its partitions, such as `year=2025`, in the order of their paths.
 pub(super) fn parquet_files(folder: &Path, look: Look<'_>) -> Vec<PathBuf> {

@@ -65,6 +65,14 @@ pub fn differences(outline: &Outline, founders: &[Founder]) -> Vec<Difference> {
     found.map(|(column, text)| Difference { column, text }).collect()
 }
 
+/// Whether one founder has more than twice the rows of the median one, or some lack a class. Clipping all to the median costs accuracy then.
+pub fn are_uneven(founders: &[Founder]) -> bool {
+    let mut rows = Vec::from_iter(founders.iter().map(|founder| founder.summary.rows));
+    rows.sort_unstable();
+    let classes = BTreeSet::from_iter(founders.iter().map(|own| own.summary.classes.len()));
+    classes.len() > 1 || rows.last().is_some_and(|most| *most > 2 * rows[rows.len() / 2])
+}
+
 /// Founders may lack classes. But if none has all, they may as well have other codes for the same ones.
 fn other_classes(founders: &[(&str, &BTreeMap<String, u64>)]) -> Option<String> {
     let set = |classes: &BTreeMap<String, u64>| {

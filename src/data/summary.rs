@@ -46,7 +46,7 @@ pub enum ColumnSummary {
 
 impl ColumnSummary {
     /// The number of cells that are not missing.
-    pub(super) fn values(&self) -> u64 {
+    pub fn values(&self) -> u64 {
         match self {
             ColumnSummary::Numbers(own) | ColumnSummary::Dates(own) => own.count,
             ColumnSummary::Words(words) => {

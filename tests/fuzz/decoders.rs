@@ -39,7 +39,7 @@ pub struct Target {
 }
 
 /// All decoders of bytes from peers or files, except files that only the node itself uses.
-pub const TARGETS: [Target; 17] = [
+pub const TARGETS: [Target; 18] = [
     Target { name: "frame", check: frame, samples: || trained().frames },
     Target { name: "request", check: request, samples: requests },
     Target { name: "response", check: response, samples: || trained().responses },
@@ -61,6 +61,7 @@ pub const TARGETS: [Target; 17] = [
     Target { name: "idx", check: idx_file, samples: idx_files },
     Target { name: "csv", check: csv_table, samples: csv_files },
     Target { name: "table", check: any_table, samples: json_files },
+    Target { name: "delta", check: delta_log, samples: || vec![DELTA_ACTIONS.into()] },
     Target { name: "summary", check: summary, samples: summaries },
     Target { name: "libsvm", check: |bytes| drop(libsvm::parse(bytes)), samples: libsvm_files },
     Target { name: "gguf", check: gguf, samples: gguf_files },
@@ -73,6 +74,22 @@ pub fn target(name: &str) -> &'static Target {
 }
 
 const NODES: u64 = 4;
+
+const DELTA_ACTIONS: &str = r#"{"metaData": {"configuration": {"delta.columnMapping.mode": "none"}}}
+{"add": {"path": "a%201.parquet"}} {"add": {"path": "b.parquet"}} {"remove": {"path": "b.parquet"}}"#;
+
+/// Whatever the log of a Delta table says, only files of its folder are read.
+fn delta_log(bytes: &[u8]) {
+    let files = ["t/a 1.parquet", "t/b.parquet"].map(std::path::PathBuf::from);
+    let found = rumormill::data::folder::table("t".as_ref(), &|path| {
+        Ok(match path.to_str() {
+            Some("t") => Found::Folder(files.to_vec()),
+            Some("t/_delta_log") => Found::Folder(vec![path.join("00.json")]),
+            _ => Found::bytes(bytes.to_vec()),
+        })
+    });
+    assert!(found.unwrap_or_default().0.iter().all(|path| files.contains(path)));
+}
 
 /// A decoded frame must stay the same after encoding and decoding.
 fn frame(bytes: &[u8]) {

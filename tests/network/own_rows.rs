@@ -90,6 +90,26 @@ fn a_site_with_one_class_or_without_a_column_does_not_drag_the_model() {
 }
 
 #[test]
+fn the_order_of_the_files_changes_neither_columns_nor_model() {
+    let home = Home::new();
+    diagonal(&home, "all.csv", 0, |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));
+    diagonal(&home, "new.csv", 600, |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));
+    let rows =
+        clusters(700, 1200).into_iter().map(|([.., x, y], _)| format!("{x:.3},{}\n", x + y > 0.0));
+    std::fs::write(home.path("lacks.csv"), format!("x,fails\n{}", String::from_iter(rows)))
+        .unwrap();
+    let models = [["all", "lacks"], ["lacks", "all"]].map(|[first, second]| {
+        let line = format!(
+            "local --json --no-page --shards own --data {first}.csv --data {second}.csv --test new.csv"
+        );
+        let ended = home.run(&line, 0);
+        assert!(number(&ended.json()["per_node"][0]["accuracy"]) > 0.93, "{ended:#?}");
+        ended.stderr.split_once("edges; ").unwrap().1.split(' ').next().unwrap().to_owned()
+    });
+    assert_eq!(models[0], models[1]);
+}
+
+#[test]
 fn a_member_is_warned_if_the_common_model_is_worse_than_its_own() {
     let home = Home::new();
     diagonal(&home, "mine.csv", 0, |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));
@@ -99,6 +119,18 @@ fn a_member_is_warned_if_the_common_model_is_worse_than_its_own() {
         run_command(&mut home.command(&format!("{line} {file}"))).stderr.contains("clearly worse")
     };
     assert_eq!(["other.csv", "mine.csv"].map(is_warned), [true, false]);
+}
+
+#[test]
+fn four_founders_that_differ_are_told_what_the_defense_costs() {
+    let home = friends();
+    let is_told = |more: &str| {
+        let files = "--data all.csv --data all.csv --data all.csv --data";
+        let line = format!("local --no-page --rounds 20 --shards own {files} {more}");
+        home.run(&line, 0).stderr.contains("differ much in size or classes")
+    };
+    let cases = ["mine.csv", "all.csv", "mine.csv --method sparse --selection mean"];
+    assert_eq!(cases.map(is_told), [true, false, false]);
 }
 
 #[test]

@@ -42,7 +42,7 @@ pub enum Defect {
     Reverse,
     /// It marks an eighth of its rows, and gives them one label.
     Backdoor,
-    /// It reverses its records of the last fragment, and is honest in the others.
+    /// It reverses every second number in its records of the last fragment, and is honest in the others.
     OneFragment,
     /// It only follows the run.
     Silent,
@@ -280,8 +280,8 @@ impl Trainer for Scripts {
                 return trained;
             };
             let member = &script.own.member;
-            let reversed =
-                Vec::from_iter(member.residual(job.plan.fragment).iter().map(|value| -value));
+            let values = member.residual(job.plan.fragment).iter().zip([-1.0, 1.0].iter().cycle());
+            let reversed = Vec::from_iter(values.map(|(value, sign)| value * sign));
             let bytes = member.codec(job).encode(&reversed).expect("as large as the true ones");
             *record = Blob::new(job.round.0, [&bytes, &record.bytes()[bytes.len()..]].concat());
         }

@@ -456,3 +456,17 @@ def test_a_file_that_declares_too_much_is_refused_unread():
     assert "more than 4294967296 bytes" in refusal("look large.zip")
     pq.write_table(pa.table({f"c{column}": pa.nulls(1 << 20) for column in range(257)}), "large.parquet")
     assert "more than 268435456 cells" in refusal("look large.parquet")
+
+
+def test_a_released_run_on_a_delta_table_keeps_its_deleted_rows():
+    Path("t/_delta_log").mkdir(parents=True)
+    for name in "old", "new":
+        frame().to_parquet(f"t/{name}.parquet")
+    Path("t/_delta_log").rename("log")
+    run("init --members 1 --rounds 8 --model softmax --data t")
+    Path("log/00.json").write_text('{"add": {"path": "new.parquet"}}')
+    Path("log").rename("t/_delta_log")
+    node = "node --no-page --no-mdns --listen 127.0.0.1:0 --data-dir"
+    assert "run.data_hash" in refusal(f"{node} a")
+    Path("run.toml").write_text(Path("run.toml").read_text().replace("version = 21", "version = 20"))
+    assert "certified" in run(f"{node} b").stdout

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::language::look;
 use anyhow::{Context, Result, bail, ensure};
 use rumormill::base::codec;
+use rumormill::data::file::Look;
 use rumormill::data::source::DIGITS;
 
 use crate::config::inputs::Inputs;
@@ -36,8 +36,8 @@ fn read(path: &Path) -> Result<DataFile> {
 }
 
 /// The part of a folder that a run reads: Parquet files, or MNIST-style ones. Others stay at home.
-fn data_files(folder: &Path) -> Result<Vec<PathBuf>> {
-    let (parts, _) = rumormill::data::folder::table(folder, &look).unwrap_or_default();
+fn data_files(folder: &Path, look: Look<'_>) -> Result<Vec<PathBuf>> {
+    let (parts, _) = rumormill::data::folder::table(folder, look).unwrap_or_default();
     ensure!(
         parts.iter().all(|part| part.parent() == Some(folder)),
         "--with-data: {} has partitions, which are not sent; pass it on in another way",
@@ -62,13 +62,13 @@ fn data_files(folder: &Path) -> Result<Vec<PathBuf>> {
 ///
 /// # Errors
 /// A file cannot be read, or they are too long together.
-pub fn pack(inputs: &Inputs) -> Result<Option<Vec<u8>>> {
+pub fn pack(inputs: &Inputs, look: Look<'_>) -> Result<Option<Vec<u8>>> {
     if inputs.data == DIGITS {
         return Ok(None);
     }
     let data = Path::new(&inputs.data);
     let is_folder = data.is_dir();
-    let files = if is_folder { data_files(data)? } else { vec![data.to_owned()] };
+    let files = if is_folder { data_files(data, look)? } else { vec![data.to_owned()] };
     let test = inputs.test.as_ref().map(PathBuf::from);
     let sizes = files.iter().chain(&test).filter_map(|path| path.metadata().ok());
     let size: u64 = sizes.map(|file| file.len()).sum();
@@ -167,6 +167,7 @@ pub fn unpack(bytes: &[u8], folder: &Path, inputs: &mut Inputs) -> Result<bool> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::language::look;
     use rumormill::data::kind::DecimalMark;
     use rumormill::data::source::DataFormat;
 
@@ -180,7 +181,7 @@ mod tests {
         }
         let data = home.to_string_lossy().into_owned();
         let ours = Inputs { data, format: Some(DataFormat::Idx), ..Inputs::default() };
-        let bytes = pack(&ours).unwrap().expect("own data");
+        let bytes = pack(&ours, &look).unwrap().expect("own data");
         let mut theirs = Inputs::default();
         let friend = folder.path().join("friend");
         unpack(&bytes, &friend, &mut theirs).unwrap();
@@ -195,7 +196,7 @@ mod tests {
             assert!(unpack(&codec::encode(&evil), &friend, &mut theirs).is_err(), "{name}");
         }
         assert!(unpack(b"garbage", &friend, &mut theirs).is_err());
-        assert_eq!(pack(&Inputs::default()).unwrap(), None);
+        assert_eq!(pack(&Inputs::default(), &look).unwrap(), None);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use rumormill::data::Dataset;
 use rumormill::data::file::{FileFormat, Found, format_of};
+use rumormill::data::folder::DELTA_LOG;
 use rumormill::data::source::holds_conversations;
 use rumormill::model::objective::language::{
     ANSWER, Head, LanguageSpec, LanguageTask, SAMPLES, parse_labels,
@@ -13,6 +14,7 @@ use rumormill::model::objective::language::{
 use rumormill::model::objective::reward::Reward;
 use rumormill::model::objective::{ModelSpec, Objective};
 use rumormill::model::params::State;
+use rumormill::run::manifest::{HARDENED_VERSION, Manifest};
 
 #[cfg(feature = "language")]
 use rumormill::data::{Features, conversation::Example};
@@ -31,6 +33,15 @@ pub fn look(path: &Path) -> std::io::Result<Found> {
             std::fs::read_dir(path)?.flatten().map(|entry| entry.path()).collect(),
         )),
         false => Ok(Found::File(Box::new(File::open(path)?))),
+    }
+}
+
+/// How the data of a run are looked at. Released programs knew no Delta tables, so their runs have all files of such a folder.
+pub(crate) fn look_for(run: &Manifest) -> impl Fn(&Path) -> std::io::Result<Found> + use<> {
+    let is_released = run.version <= HARDENED_VERSION;
+    move |path| match is_released && path.ends_with(DELTA_LOG) {
+        true => Err(std::io::ErrorKind::NotFound.into()),
+        false => look(path),
     }
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
-use rumormill::data::founders::{Founder, differences};
+use rumormill::data::founders::{Founder, are_uneven, differences};
 use rumormill::data::schema::{Outline, Schema};
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DataSource;
@@ -12,6 +12,7 @@ use rumormill::data::summary::Summary;
 use rumormill::data::{Dataset, listed};
 use rumormill::model::cross_validation::train_alone;
 use rumormill::model::objective::Evaluation;
+use rumormill::sparse::monna::COMPARED_MIN;
 use serde::{Deserialize, Serialize};
 
 use crate::config::busy::busy;
@@ -103,7 +104,18 @@ impl RunArgs {
         if !self.has_own_files() {
             return Ok(None);
         }
-        self.founders_rows.clone().map_or_else(|| self.own_rows(), Ok)?.settle().map(Some)
+        let rows = self.founders_rows.clone().map_or_else(|| self.own_rows(), Ok)?;
+        if rows.founders.len() >= COMPARED_MIN
+            && self.selection.is_none()
+            && are_uneven(&rows.founders)
+        {
+            eprintln!(
+                "warning: the founders differ much in size or classes. To withstand a liar, no member counts more than the median one, \
+                 so the model can end several points below one of all rows together. If all trust each other, make the run with \
+                 --method sparse --selection mean"
+            );
+        }
+        rows.settle().map(Some)
     }
 }
 

@@ -17,7 +17,7 @@ use rumormill::run::manifest::{DataMode, Manifest, OLDEST_VERSION};
 use serde::{Deserialize, Serialize};
 
 use crate::config::busy::busy;
-use crate::config::language::look;
+use crate::config::language::look_for;
 use crate::config::node_settings::{self, NodeSettings};
 use crate::config::prepared::{Loaded, Prepared, model};
 use crate::config::task::TrainingTask;
@@ -253,7 +253,7 @@ impl RunFile {
     /// # Errors
     /// It cannot be read, or does not fit the run's data.
     pub fn other_data(&self, data: &str, format: Option<DataFormat>) -> Result<Dataset> {
-        let ours = self.source()?;
+        let (ours, look) = (self.source()?, look_for(&self.run));
         let source = match Path::new(data).is_file() {
             true => DataSource { test: Some(data.into()), format: format.or(ours.format), ..ours },
             false => DataSource { data: data.into(), test: None, format, ..ours },
@@ -267,7 +267,7 @@ impl RunFile {
 
     /// Loads the dataset.
     fn load(&self) -> Result<Dataset> {
-        let source = self.source()?;
+        let (source, look) = (self.source()?, look_for(&self.run));
         if let Some(schema) = &self.run.schema {
             return Ok(source.load_own(schema, &look)?);
         }

@@ -1,11 +1,13 @@
 //! Tables of numbers and words, with a label in one column.
 //!
-//! [`choice`] finds the columns of a [`Sheet`], and [`kind`](super::kind) what each holds. The label is in the last column, unless
+//! [`choice`] finds the columns of a [`Sheet`], [`kinds`] what each holds, and [`gaps`] what is missing. The label is in the last column, unless
 //! [`Columns::label`] names another one. Numbers are `f64` until the columns are standardized. So dates, time stamps and
 //! identifiers lose nothing. [`tidy`] finds rows and columns that are no data.
 
 mod choice;
 mod error;
+mod gaps;
+mod kinds;
 #[cfg(test)]
 mod tests;
 mod tidy;
@@ -15,7 +17,7 @@ use std::collections::BTreeMap;
 use csv::StringRecord;
 use ndarray::Array2;
 
-use super::cells::{Columns, Missing, is_missing, other_unit, unit_in_name};
+use super::cells::{Columns, is_missing};
 use super::file::{DataFile, FileFormat};
 use super::kind::{Clues, Column, DecimalMark, Kind, Unclear};
 use super::sheet::{Sheet, repeats};
@@ -304,146 +306,6 @@ impl<'a> TableReader<'a> {
         plain.odd.iter_mut().for_each(|odd| *odd = odd.filter(|row| *row < self.len));
     }
 
-    /// What each column of features holds. `None` stands for plain numbers.
-    fn judge(&mut self, plain: &Plain) -> Result<Vec<Option<Column>>, TableError> {
-        let separator = self.sheet.separator();
-        // Between commas, only another column or the user can make a point separate thousands.
-        let may_be_open = separator != b','
-            || self.columns.decimal.is_some()
-            || plain.odd.iter().any(Option::is_some);
-        let needs_look = |&index: &usize| {
-            plain.odd[index].is_some()
-                || (may_be_open && plain.points[index] == (true, true))
-                || self.choice.kinds.get(index).is_some_and(|kind| *kind != Kind::Number)
-        };
-        let looked_at: Vec<usize> = (0..plain.odd.len()).filter(needs_look).collect();
-        let mut columns = vec![None; plain.odd.len()];
-        let mut evidence = vec![Clues::default(); looked_at.len()];
-        for (row, cells) in self.rows().take_while(|_| !looked_at.is_empty()).enumerate() {
-            self.sheet.report("the check of other cells", &cells);
-            for (evidence, &column) in evidence.iter_mut().zip(&looked_at) {
-                let index = self.choice.features[column];
-                evidence.add(row, cell(&cells, index), self.sheet.number(&cells, index).is_some());
-            }
-        }
-        if self.columns.decimal.is_none() {
-            self.marks = evidence.iter().filter_map(Clues::mark).collect();
-            // A point in a date or a text is the last hint, and none between semicolons, where decimal commas are usual.
-            let any_counts = self.marks.is_empty() && !b",;".contains(&separator);
-            let mut points = plain.points.iter().zip(&plain.odd);
-            let has_point = points
-                .any(|(points, odd)| *points == (true, false) && (odd.is_none() || any_counts));
-            self.marks.extend(has_point.then_some(DecimalMark::Point));
-        }
-        let learns_words =
-            self.model.is_some_and(|model| model.purpose == Purpose::Member { learns_words: true });
-        for (evidence, &column) in evidence.iter().zip(&looked_at) {
-            let found = match self.choice.kinds.get(column) {
-                Some(Kind::Words(known)) if learns_words => evidence.judge_as(
-                    &Kind::Words(evidence.with_words(known, &self.marks, separator)),
-                    &self.marks,
-                    separator,
-                ),
-                Some(kind) => evidence.judge_as(kind, &self.marks, separator),
-                None if self.model.is_some() => {
-                    evidence.judge_as(&Kind::Number, &self.marks, separator)
-                }
-                None => evidence.judge(&self.marks, separator),
-            };
-            let index = self.choice.features[column];
-            let is_foreign = match (&found, self.choice.kinds.get(column)) {
-                (Ok(found), run) => found.kind == Kind::Text && run == Some(&Kind::Empty),
-                (Err(_), run) => {
-                    run.is_none_or(|kind| *kind == Kind::Number)
-                        && evidence
-                            .judge(&self.marks, separator)
-                            .is_ok_and(|own| own.kind != Kind::Number)
-                }
-            };
-            if is_foreign && self.model.is_some() && self.trains() {
-                self.notes.push(format!(
-                    "warning: column {}{} has no numbers here, but the run has numbers there, so it counts as empty in all rows; \
-                     write it as the run's creator does",
-                    index + 1,
-                    self.name(index)
-                ));
-                (self.choice.features[column], columns[column]) = (ABSENT, Some(Column::plain()));
-                continue;
-            }
-            let found = found.map_err(|unclear| self.unclear(unclear, index))?;
-            let unit = evidence.unit().filter(|_| found.kind == Kind::Number);
-            self.units.extend(unit.map(|unit| (index, unit.to_owned())));
-            if let Some(doubt) = evidence.doubt(&found.kind).filter(|_| self.model.is_none()) {
-                self.notes.push(format!(
-                    "warning: column {}{} {doubt}",
-                    index + 1,
-                    self.name(index)
-                ));
-            }
-            columns[column] = Some(found);
-        }
-        self.note_columns(&columns);
-        Ok(columns)
-    }
-
-    /// Warns of columns whose units are not those of the model.
-    fn note_other_units(&mut self) {
-        let Some(ModelInput { head, .. }) = self.model else { return };
-        let features = head.names.iter().zip(&self.choice.features);
-        let warning = |(name, index): (&String, &usize)| {
-            let own =
-                Some(cell(&self.names, *index)).filter(|_| self.choice.has_names).unwrap_or(name);
-            let unit = self.units.get(index).map(String::as_str).or_else(|| unit_in_name(own));
-            other_unit(own, unit, head.unit(name))
-        };
-        let label = head.label.iter().zip(&self.choice.label);
-        let warnings = Vec::from_iter(features.chain(label).filter_map(warning));
-        self.notes.extend(warnings);
-    }
-
-    fn unclear(&self, unclear: Unclear, index: usize) -> TableError {
-        let (column, name) = (index + 1, self.name(index));
-        let has_no_digit = |row: StringRecord| {
-            !row.iter().any(|cell| cell.starts_with(|first: char| first.is_ascii_digit()))
-        };
-        match unclear {
-            Unclear::Stray(0, _)
-                if self.choice.has_names && self.rows().next().is_some_and(has_no_digit) =>
-            {
-                TableError::Names(self.line(0))
-            }
-            Unclear::Stray(row, cell) => {
-                TableError::Number { line: self.line(row), column, name, cell: excerpt(&cell) }
-            }
-            Unclear::Open(cell) => TableError::Mark { column, name, cell: excerpt(&cell) },
-            Unclear::Dates(cell) => TableError::Date { column, name, cell: excerpt(&cell) },
-        }
-    }
-
-    /// Says which columns are more or less than a number.
-    fn note_columns(&mut self, columns: &[Option<Column>]) {
-        let says = |kind: &Kind| match kind {
-            Kind::Words(_) => Some("read as words"),
-            Kind::Date => Some("read as dates"),
-            Kind::Text => Some("left out, with too many different words"),
-            Kind::Number | Kind::Answer | Kind::Empty => None,
-        };
-        for kind in [Kind::Words(Vec::new()), Kind::Date, Kind::Text]
-            .iter()
-            .filter(|_| self.model.is_none())
-        {
-            let is_such = |column: &Option<Column>| {
-                column.as_ref().is_some_and(|column| says(&column.kind) == says(kind))
-            };
-            let found =
-                columns.iter().zip(&self.choice.features).filter(|(column, _)| is_such(column));
-            let names = self.listed(found.map(|(_, index)| *index));
-            self.notes.extend(
-                says(kind).filter(|_| !names.is_empty()).map(|says| format!("{says}: {names}")),
-            );
-        }
-    }
-
     /// The features of all rows.
     fn values(&mut self, plain: Plain, columns: &[Option<Column>]) -> (Vec<f64>, Vec<String>) {
         let Plain { values, labels, .. } = plain;
@@ -518,91 +380,6 @@ impl<'a> TableReader<'a> {
             }
         }
         Ok(())
-    }
-
-    /// Treats missing values as the user wants it, and says so.
-    fn without_gaps(
-        &mut self,
-        mut values: Vec<f64>,
-        kinds: &[Kind],
-        labels: &mut Vec<String>,
-    ) -> Result<Vec<f64>, TableError> {
-        let places = kinds.iter().zip(&self.choice.features);
-        let places = Vec::from_iter(
-            places.flat_map(|(kind, index)| std::iter::repeat_n(*index, kind.features())),
-        );
-        let (width, missing, trains) = (places.len(), self.columns.missing, self.trains());
-        // Without any value in a column, no row would be left.
-        let counts = |feature: usize| {
-            places[feature] != ABSENT
-                && (missing != Missing::Drop
-                    || values.iter().skip(feature).step_by(width).any(|value| !value.is_nan()))
-        };
-        let counts = Vec::from_iter((0..width).map(counts));
-        let needs_labels = self.choice.label.is_some()
-            && !self.predicts()
-            && (trains || labels.iter().any(|label| !label.is_empty()));
-        let (mut kept, mut filled, mut left_out) =
-            (0, BTreeMap::<usize, usize>::new(), BTreeMap::<&str, (usize, usize)>::new());
-        for row in 0..labels.len() {
-            let cells = &values[row * width..][..width];
-            let mut gaps = (0..width)
-                .filter(|feature| cells[*feature].is_nan() && counts[*feature])
-                .peekable();
-            let is_blank =
-                cells.iter().all(|value| value.is_nan()) && width > 1 && labels.len() > 2;
-            let is_unlabeled = needs_labels && labels[row].is_empty();
-            let why = match (missing, gaps.peek()) {
-                _ if is_blank && trains => "without any feature",
-                (Missing::Error, Some(gap)) if !is_blank => {
-                    return Err(TableError::Missing {
-                        line: self.line(row),
-                        column: places[*gap] + 1,
-                    });
-                }
-                (Missing::Error, _) if is_unlabeled => {
-                    let column = self.choice.label.map_or(0, |index| index + 1);
-                    return Err(TableError::Label { line: self.line(row), column });
-                }
-                (Missing::Drop, Some(_)) => "with missing values",
-                _ if is_unlabeled => "without a label",
-                _ => {
-                    gaps.for_each(|gap| *filled.entry(places[gap]).or_default() += 1);
-                    values.copy_within(row * width..(row + 1) * width, kept * width);
-                    labels.swap(row, kept);
-                    kept += 1;
-                    continue;
-                }
-            };
-            left_out.entry(why).or_insert((0, row)).0 += 1;
-        }
-        let unlabeled = left_out.get("without a label").map_or(0, |(rows, _)| *rows);
-        if let Some(index) = self.choice.label.filter(|_| unlabeled > kept) {
-            if kept == 0 {
-                return Err(TableError::Unlabeled(index + 1));
-            }
-            self.notes.push(format!(
-                "warning: most rows have no label in column {}{}; --label-column names another one",
-                index + 1,
-                self.name(index)
-            ));
-        }
-        values.truncate(kept * width);
-        labels.truncate(kept);
-        for (why, (rows, first)) in left_out {
-            self.notes.push(format!(
-                "rows {why} that are left out: {rows}, the first in line {}",
-                self.line(first)
-            ));
-        }
-        if !filled.is_empty() {
-            let (cells, columns) =
-                (filled.values().sum::<usize>(), self.listed(filled.keys().copied()));
-            self.notes.push(format!(
-                "empty cells that take their column's mean: {cells}, in {columns} (see --missing)"
-            ));
-        }
-        Ok(values)
     }
 
     /// The names of the columns, and what they hold. Texts are left out if they have names.

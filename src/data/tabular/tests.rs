@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::data::cells::Missing;
 
 fn raw(text: &str, columns: &Columns) -> Result<Raw, TableError> {
     parse(text.as_bytes(), false, columns)

@@ -100,11 +100,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     let identities: Vec<Identity> =
         (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
-    let mut settings = RunArgs {
-        method: method(args)?,
-        founders_rows: own_rows::summaries(args)?,
-        ..args.run.clone()
-    };
+    let mut settings = RunArgs { method: method(args)?, ..own_rows::with_founders(args)? };
     if args.algorithm == AlgorithmName::Justonebyte {
         settings.staleness = Some(1);
     }
@@ -114,6 +110,9 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     }
     let processes = if args.processes { identities.len() } else { 0 };
     let mut prepared = settings.prepare(founders, identities.len(), processes, required(args))?;
+    if settings.inputs.data != args.run.inputs.data {
+        prepared = prepared.for_rows(&args.run.inputs)?;
+    }
     let faults = match cast(&args.faulty, &topology, &prepared.manifest) {
         Ok(faults) => faults,
         Err(problem) => return Err(usage(problem)),

@@ -21,7 +21,7 @@ impl Reports {
                 if manifest.compares_members() && !manifest.has_references() {
                     self.tell_once(
                         "this run has the rules of release 0.3.0 or older: while the others pause, one member can spoil the model. A new \
-                         run has no such hole, and `rumormill continue` makes one from this run's model",
+                         run has no such hole",
                     );
                 }
             }

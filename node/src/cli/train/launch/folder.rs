@@ -10,6 +10,7 @@ use crate::cli::common::directory::{check_owner, check_run_file, keep_run_file, 
 use crate::cli::common::rows;
 use crate::cli::train::options::Options;
 use crate::config::data_files;
+use crate::config::language::look_for;
 use crate::config::prepared::Prepared;
 use crate::config::run_file::RunFile;
 use crate::config::script::FIXED_NAME;
@@ -81,7 +82,7 @@ pub(super) fn keep_files(plan: &Launch, prepared: &Prepared) -> Result<()> {
     }
     // Only files that fit the run replace the last copy.
     let shared = match (shares_data, file.run.has_own_rows()) {
-        (true, _) => data_files::pack(&file.node.inputs)?,
+        (true, _) => data_files::pack(&file.node.inputs, &look_for(&file.run))?,
         (false, false) => data_files::pack_settings(&file.node.inputs)?,
         (false, true) => None,
     };

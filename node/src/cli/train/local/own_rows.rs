@@ -1,7 +1,10 @@
 //! `local --shards own`: each node has a file of its own.
 
+use std::cmp::Reverse;
+
 use anyhow::Result;
 use rumormill::data::excerpt;
+use rumormill::data::founders::Founder;
 use rumormill::data::shard::Shards;
 use rumormill::model::objective::Split;
 
@@ -10,6 +13,7 @@ use crate::cli::train::gain;
 use crate::config::inputs::Inputs;
 use crate::config::own_rows::FoundersRows;
 use crate::config::prepared::Prepared;
+use crate::config::run_args::RunArgs;
 use crate::console::refuse_if;
 use crate::daemon::report::summary::NodeSummary;
 
@@ -45,16 +49,36 @@ pub(super) fn check(args: &LocalArgs, nodes: usize) -> Result<()> {
     )
 }
 
-/// The summaries of all nodes' files. The first one has the run's columns.
-pub(super) fn summaries(args: &LocalArgs) -> Result<Option<FoundersRows>> {
+/// The settings with which the run is made, with the summaries of all files. The file with the most columns and rows stands for the
+/// creator, so the order of `--data` changes nothing. Only the label is named by the first one.
+pub(super) fn with_founders(args: &LocalArgs) -> Result<RunArgs> {
     if !args.run.has_own_files() {
-        return Ok(None);
+        return Ok(args.run.clone());
     }
-    let mut rows = args.run.own_rows()?;
-    for inputs in inputs(args).iter().skip(1) {
+    let (first, mut files) = (args.run.own_rows()?, inputs(args));
+    let with = |inputs: &Inputs| {
+        let mut run = args.run.clone();
+        *run.inputs = inputs.clone();
+        run
+    };
+    let as_creator = |inputs: &Inputs| {
+        let label_column = inputs.label_column.clone().or(first.outline.head.label.clone());
+        with(&Inputs { label_column, ..inputs.clone() }).own_rows().ok()
+    };
+    let size = |(_, own): &(usize, FoundersRows)| {
+        let Founder { name, summary } = &own.founders[0];
+        let columns = summary.columns.iter().filter(|column| column.values() > 0).count();
+        (Reverse(columns), Reverse(summary.rows), name.clone())
+    };
+    let others = files.iter().enumerate().skip(1).filter(|_| !first.outline.content.is_text());
+    let others = Vec::from_iter(others.filter_map(|(index, own)| Some((index, as_creator(own)?))));
+    let all = [(0, first)].into_iter().chain(others);
+    let (creator, mut rows) = all.min_by_key(size).expect("the first one is there");
+    let run = with(&files.remove(creator));
+    for inputs in files {
         rows.add_rows(&inputs.source(&args.run.spec()?))?;
     }
-    Ok(Some(rows))
+    Ok(RunArgs { founders_rows: Some(rows), ..run })
 }
 
 /// The run as each node has it. `first` is that of the first node.
