@@ -41,6 +41,17 @@ pub(crate) fn report(as_json: bool, object: &impl serde::Serialize, text: &str) 
     Ok(0)
 }
 
+/// Asks the user a question, whose usual answer is no. `None` without a terminal.
+pub(crate) fn confirm(question: &str) -> Result<Option<bool>> {
+    if !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+        return Ok(None);
+    }
+    eprint!("{question} [y/N] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).context("cannot read the answer")?;
+    Ok(Some(["y", "yes"].iter().any(|yes| answer.trim().eq_ignore_ascii_case(yes))))
+}
+
 /// A time span for people, such as `3 min 20 s`.
 pub(crate) fn span(seconds: f64) -> String {
     let seconds = seconds.round() as u64;

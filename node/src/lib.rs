@@ -8,6 +8,7 @@
 //! | [`net`] | libp2p: links, frames, requests |
 //! | [`program`] | programs of the user that compute a model |
 //! | [`script`] | training scripts that keep their own loop |
+//! | [`project`] | the command and the files that a run's creator shares |
 //! | [`config`] | the run file and flags become a model, data and settings |
 //! | [`daemon`] | a node: one loop around a `Protocol` value |
 //! | [`cli`] | a file per command |
@@ -18,5 +19,6 @@ mod console;
 pub mod daemon;
 pub mod net;
 pub mod program;
+pub mod project;
 pub mod script;
 pub mod storage;

@@ -8,6 +8,7 @@
 //! | invited members | vote once they have worked for an hour ([`VoteRule::trial`]) |
 //! | strangers | vote only if a member that leaves hands them its vote |
 //! | one or two members with a vote | the most senior one decides alone, until there are four |
+//! | the first three members, with [`VoteRule::early`] | decide together after minutes; the vote of one that is away rests soon |
 //! | a member that is away | keeps its vote, so the others may wait for it |
 //! | after a day without it ([`VoteRule::lapse`]) | its vote rests until it is back, if at least four others vote |
 //! | a member that leaves for good | gives its vote up, or hands it to another member |
@@ -37,6 +38,12 @@ const STEP_MAX: u64 = 3_600;
 /// others before there are as many.
 const VOTERS_MIN: usize = 4;
 
+/// With [`VoteRule::early`], this number of members decide together, so that any one of them can be away.
+pub const EARLY_VOTERS: usize = 3;
+
+/// The vote of one of these rests after this multiple of [`VoteRule::early`]. Otherwise, the run would need both others for good.
+pub const EARLY_LAPSE: u64 = 5;
+
 /// Number of Byzantine voters that so many voters tolerate: fewer than a third, and at most `tolerance`.
 pub fn faulty_of(voters: usize, tolerance: Option<u16>) -> usize {
     let third = voters.saturating_sub(1) / 3;
@@ -56,6 +63,9 @@ pub struct VoteRule {
     pub trial: u64,
     /// Seconds without records after which a vote rests.
     pub lapse: u64,
+    /// Seconds that the first [`EARLY_VOTERS`] members of the roster work before they vote. Later ones need the whole trial, so a ticket
+    /// that leaks later takes no run over. Zero turns this off.
+    pub early: u64,
     /// Whether a vote lasts when its member stops. In runs of version 15, it does not.
     pub lasts: bool,
 }
@@ -245,7 +255,13 @@ impl Voters {
         for index in (0..self.electors.len()).rev() {
             let origin = self.electors[index];
             let work = self.candidates.get(&origin);
-            let rests = work == Some(&None) && self.electors.len() > VOTERS_MIN;
+            let is_away = |work: &Option<Tenure>| {
+                work.is_none_or(|work| self.time - work.last > EARLY_LAPSE * rule.early)
+            };
+            let rests = match self.electors.len() {
+                EARLY_VOTERS => rule.early > 0 && work.is_some_and(is_away),
+                len => work == Some(&None) && len > VOTERS_MIN,
+            };
             if (work.is_none() || rests) && self.electors.len() > 1 && changes < most {
                 self.electors.remove(index);
                 changes += 1;
@@ -268,16 +284,28 @@ impl Voters {
             self.electors = vec![*heir];
             return;
         }
-        let time = self.time;
-        new.retain(|(since, member)| time - since >= rule.trial || self.gone.contains_key(member));
+        let (time, is_few) = (self.time, self.electors.len() < EARLY_VOTERS);
+        let is_early = rule.early > 0 && is_few;
+        let trial = |member: &Origin| match is_early && member.index() < EARLY_VOTERS {
+            true => rule.early.min(rule.trial),
+            false => rule.trial,
+        };
+        new.retain(|(since, member)| {
+            time - since >= trial(member) || self.gone.contains_key(member)
+        });
+        let least = if is_early { EARLY_VOTERS } else { VOTERS_MIN };
         let room = match self.electors.len() {
-            3.. => most.saturating_sub(changes),
-            few if few + new.len() >= VOTERS_MIN => VOTERS_MIN - few,
+            _ if !is_few => most.saturating_sub(changes),
+            few if few + new.len() >= least => least - few,
             _ => 0,
         };
         for (_, origin) in new.into_iter().take(room) {
             self.electors.push(origin);
             self.gone.remove(&origin);
+        }
+        if is_early && room > 0 {
+            // A creator that is back is the senior again.
+            self.electors.sort_unstable();
         }
     }
 }
@@ -286,7 +314,8 @@ impl Voters {
 mod tests {
     use super::*;
 
-    pub(super) const RULE: VoteRule = VoteRule { trial: 3_600, lapse: 86_400, lasts: true };
+    pub(super) const RULE: VoteRule =
+        VoteRule { trial: 3_600, lapse: 86_400, early: 0, lasts: true };
 
     pub(crate) fn origins(numbers: &[u16]) -> Vec<Origin> {
         numbers.iter().copied().map(Origin).collect()
@@ -375,6 +404,33 @@ mod tests {
         run.invite(&[2, 3]);
         assert_eq!(run.work(500, &[0, 1, 2]).voting(), [0]);
         assert_eq!(run.work(62, &[0, 1, 2, 3]).voting(), [0, 1, 2, 3]);
+    }
+
+    /// A run of `share`: two founders, and these later friends.
+    fn early(invited: &[u16]) -> Run {
+        let mut run = Run(Run::founded(2).0, VoteRule { early: 120, ..RULE });
+        run.work(9, &[0, 1]).invite(invited);
+        run
+    }
+
+    #[test]
+    fn the_first_three_decide_within_minutes_and_later_ones_wait_for_an_hour() {
+        let (mut run, all) = (early(&[2, 3, 4]), [0, 1, 2, 3, 4]);
+        assert_eq!(run.work(2, &all).voting(), [0]);
+        assert_eq!(run.work(1, &all).voting(), [0, 1, 2]);
+        assert_eq!(run.work(50, &all).voting(), [0, 1, 2]);
+        // The place of a friend that leaves gives no other one an early vote.
+        assert_eq!(run.leave(&all, 1).work(3, &all).voting(), [0]);
+        assert_eq!(run.work(10, &all).voting(), [0, 2, 3, 4]);
+    }
+
+    #[test]
+    fn three_friends_can_go_to_bed_one_after_the_other() {
+        let (mut run, all) = (early(&[2]), [0, 1, 2]);
+        assert_eq!(run.work(5, &all).work(9, &[1, 2]).voting(), all);
+        assert_eq!(run.work(3, &[1, 2]).voting(), [1]);
+        assert_eq!(run.work(300, &[1]).work(1, &all).voting(), all);
+        assert_eq!(run.work(12, &[0, 2]).voting(), [0]);
     }
 
     #[test]

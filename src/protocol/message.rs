@@ -15,6 +15,7 @@ use crate::consensus::simplex::{View, VoteKind, VoteSignature};
 use crate::consensus::tally::VoteRequest;
 use crate::consensus::ticket::Pass;
 use crate::run::manifest::Manifest;
+use crate::run::name::SignedName;
 
 /// A frame of the exchange protocol.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -209,6 +210,18 @@ pub enum Request {
     Summary(String),
     /// This node cannot join. The receiver tells its user.
     Unfit(Misfit),
+    /// The receiver is to keep these names, and to pass them on. Runs of released protocols have no such requests.
+    Names(Vec<SignedName>),
+    /// A piece of the list of files that [`Manifest::code`] names. The answer is a [`Response::Checkpoint`].
+    Listing {
+        /// The first byte wanted.
+        offset: u64,
+    },
+    /// A piece of these files, which follow each other in one stream. The answer is a [`Response::Checkpoint`].
+    Project {
+        /// The first byte wanted.
+        offset: u64,
+    },
 }
 
 /// Why a node does not fit a run. Only its own user learns the details, because they may show its rows.

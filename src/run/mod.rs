@@ -2,9 +2,11 @@
 
 pub mod attendance;
 pub mod continuation;
+pub mod credit;
 pub mod failure;
 pub mod guard;
 pub mod manifest;
+pub mod name;
 pub mod relative_loss;
 pub mod script_loss;
 pub mod stopping;

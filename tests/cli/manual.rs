@@ -28,7 +28,9 @@ fn commands_under(heading: &str) -> Vec<String> {
 /// A line of the README as a user's shell runs it, in the folder of `home`.
 fn shell(home: &Home, line: &str) -> Command {
     let program = Path::new(env!("CARGO_BIN_EXE_rumormill")).parent().unwrap();
-    let path = format!("{}:{}", program.display(), std::env::var("PATH").unwrap());
+    // A uv that fails stands for none, so that no test downloads PyTorch.
+    let _ = std::fs::create_dir(home.path(".bin")).and_then(|()| std::os::unix::fs::symlink("/bin/false", home.path(".bin/uv")));
+    let path = format!("{}:{}:{}", program.display(), home.path(".bin").display(), std::env::var("PATH").unwrap());
     let mut command = home.command_of("sh");
     // Some systems know Python only as python3.
     command.arg("-c").arg(format!("exec {}", line.replace("-- python ", "-- python3 ")));
@@ -49,10 +51,15 @@ fn run_all(home: &Home, lines: &[String]) -> String {
 }
 
 /// Runs a line with `share`, and a friend's line with its ticket. Returns what the friend prints.
-fn with_a_friend(homes: [&Home; 2], share: &str, join: &str) -> String {
-    let maker = Running::start(&mut shell(homes[0], share));
+fn with_a_friend(home: &Home, share: &str, join: &str) -> String {
+    let maker = Running::start(&mut shell(home, share));
     let line = maker.first_line();
-    let printed = run_all(homes[1], &[join.replace("TICKET", line.rsplit(' ').next().unwrap())]);
+    let mut join = join.replace("TICKET", line.rsplit(' ').next().unwrap());
+    if share.contains("--with-code") {
+        // This stands for the friend's answer. Without uv, the tests' own Python runs the script.
+        join += &format!(" --trust {}", maker.wait_for("--trust").rsplit(' ').next().unwrap());
+    }
+    let printed = run_all(home, &[join]);
     // The maker of a run without scripts stays for late friends.
     if !share.contains(" -- ") {
         maker.wait_for("all rounds are certified");
@@ -107,44 +114,29 @@ fn the_readmes_faulty_peers_are_named_once_each() {
     assert!(printed.contains("IDENTICAL: all 5"), "{printed}");
 }
 
-/// A plain loop that finds a line.
-const SCRIPT: &str = "
-import torch
-model = torch.nn.Linear(1, 1)
-optimizer = torch.optim.SGD(model.parameters(), 0.1)
-for step in range(300):
-    x = torch.randn(8, 1)
-    optimizer.zero_grad()
-    (model(x) - 3 * x - 1).square().mean().backward()
-    optimizer.step()
-print(f'y = {model.weight.item():.1f} x + {model.bias.item():.1f}')
-";
-
 #[test]
 fn the_readmes_script_trains_alone_and_with_a_friend() {
     if !has_python("torch") {
         return;
     }
-    let [local, share, join] = &commands_under("Your PyTorch script")[..] else {
-        panic!("not three")
-    };
-    let homes = [Home::empty(), Home::empty()];
-    for home in &homes {
-        std::fs::write(home.path("train.py"), SCRIPT).unwrap();
+    let (home, lines) = (Home::empty(), commands_under("Your PyTorch script"));
+    let [before @ .., share, join] = &lines[..] else { panic!("no commands") };
+    for printed in [run_all(&home, before), with_a_friend(&home, share, join)] {
+        let loss = printed.split_once("held-out loss ").expect(&printed).1;
+        assert!(loss[..5].parse::<f64>().unwrap() < 2.0, "{printed}");
     }
-    assert!(run_all(&homes[0], std::slice::from_ref(local)).contains("y = 3.0 x + 1.0"));
-    assert!(with_a_friend(homes.each_ref(), share, join).contains("y = 3.0 x + 1.0"));
 }
 
 #[test]
-fn the_readmes_friends_keep_their_rows() {
+fn the_readmes_friends_keep_their_rows_in_a_folder_that_has_another_run() {
     let [share, join, predict] = &commands_under("Your own rows")[..] else { panic!("not three") };
-    let homes = [Home::new(), Home::new()];
-    std::fs::rename(homes[0].path("clean.csv"), homes[0].path("mine.csv")).unwrap();
-    std::fs::rename(homes[1].path("clean.csv"), homes[1].path("theirs.csv")).unwrap();
-    std::fs::rename(homes[1].path("noisy.csv"), homes[1].path("new.csv")).unwrap();
-    assert!(with_a_friend(homes.each_ref(), share, join).contains("its rows alone has"));
-    assert!(run_all(&homes[1], std::slice::from_ref(predict)).contains("second,"));
+    let home = Home::empty();
+    run_all(&home, &["rumormill init".into(), "rumormill example".into()]);
+    assert!(with_a_friend(&home, share, join).contains("its rows alone has"));
+    assert!(run_all(&home, std::slice::from_ref(predict)).contains("yes,"));
+    std::fs::write(home.path("train.py"), "mine").unwrap();
+    assert!(home.run("example", 0).stderr.contains("train.py exists"));
+    assert_eq!(std::fs::read(home.path("train.py")).unwrap(), b"mine");
 }
 
 #[test]

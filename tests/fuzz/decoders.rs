@@ -541,7 +541,10 @@ fn requests() -> Vec<Vec<u8>> {
     let checkpoint = Request::Checkpoint { certified: 16, part: Part::Model, offset: 1 << 20 };
     let (history, headers) = (Request::History { from: 300 }, Request::Headers { from: 2 });
     let here = Request::Here { process: 1 << 40 };
-    let all = [Request::Manifest, Request::Founders, history, headers, checkpoint, here];
+    let name = rumormill::run::name::SignedName::new(&Keys::simulated(1), "Köln".into(), 0);
+    let (names, project) = (Request::Names(vec![name]), Request::Project { offset: 1 << 20 });
+    let all =
+        [Request::Manifest, Request::Founders, history, headers, checkpoint, here, names, project];
     all.iter().map(Request::encode).collect()
 }
 

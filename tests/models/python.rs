@@ -52,6 +52,12 @@ fn loops_train_together() {
 }
 
 #[test]
+fn friends_join_with_one_line_and_see_what_they_gave() {
+    pytest("tests/test_project.py", "pytest, torch");
+    pytest("tests/test_friends.py", "pytest, safetensors, torch");
+}
+
+#[test]
 fn files_of_other_programs_are_read() {
     pytest("tests/test_files.py", "pytest, openpyxl, pandas, pyarrow, xlsxwriter");
 }

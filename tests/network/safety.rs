@@ -107,7 +107,7 @@ fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other()
     );
     let ticket = creator.first_line().trim().strip_prefix("rumormill join ").unwrap().to_owned();
     creator.wait_for("nodes without the ticket learn nothing");
-    assert!(creator.said("withstands no Byzantine member"), "{}", creator.log());
+    assert!(creator.said("cannot outvote a lying member yet"), "{}", creator.log());
 
     let peer = address(&creator);
     let refused = start("join", &path("stranger"), &[&peer]).end();
@@ -123,7 +123,7 @@ fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other()
 
     let friends =
         ["b", "c", "d"].map(|name| start("join", &path(name), &[&[&*ticket], &PACED[..]].concat()));
-    creator.wait_for("1 Byzantine member in its updates, by MoNNA and audits");
+    creator.wait_for("withstands 1 lying member, by MoNNA and audits");
     let status = |name: &str| run(&["status", "--json", "--data-dir", text(&path(name))]).json();
     friends[2].wait_for("this node is a member");
     crate::support::wait_until("the friends to meet", || {

@@ -27,7 +27,8 @@ common, own = (torch.randn(2 * size, generator=torch.manual_seed(seed)) / 1e4 fo
 noise = common + own
 for step in range(steps):
     began = time.monotonic()
-    for piece, value in enumerate(model):
+    # Members with the same first weights need not fetch them.
+    for piece, value in enumerate(model if step else []):
         value.data += noise[(step + piece) * 997 % size :][:size]
     time.sleep(max(0, began + step_s - time.monotonic()))
     began = time.monotonic()

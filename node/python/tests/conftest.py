@@ -1,6 +1,7 @@
 import os
 
 import pytest
+from friends import Person
 
 # PEFT would ask the hub about the tests' own tiny model.
 os.environ["HF_HUB_OFFLINE"] = "1"
@@ -11,3 +12,14 @@ def own_folder(tmp_path, monkeypatch):
     """Runs and models of a test stay in its own folder."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+
+
+@pytest.fixture
+def person():
+    """Makes people. Their commands end with the test."""
+    people = []
+    yield lambda name, **variables: people.append(Person(name, **variables)) or people[-1]
+    for each in people:
+        for command in each.commands:
+            command.kill()
+        each.run("stop --all")

@@ -37,6 +37,8 @@ enum Command {
     Look(Box<model::look::LookArgs>),
     Share(Box<train::share::ShareArgs>),
     Join(Box<train::join::JoinArgs>),
+    /// Write a script and tables with which you can try the other commands. No file is overwritten
+    Example,
     Init(Box<train::init::InitArgs>),
     Node(Box<train::node::NodeArgs>),
     Start(admin::start::StartArgs),
@@ -153,6 +155,7 @@ pub fn main() -> ExitCode {
         Command::Look(args) => model::look::run(args),
         Command::Share(args) => train::share::run(args),
         Command::Join(args) => train::join::run(args),
+        Command::Example => train::example::run(),
         Command::Init(args) => train::init::run(args),
         Command::Node(args) => train::node::run(args),
         Command::Start(args) => admin::start::run(args),
@@ -251,6 +254,9 @@ fn mistake(rendered: &str) -> String {
         if rendered.contains(&format!("unexpected argument '{flag}'")) {
             return format!("error: there is no {flag}; {hint} (see --help)");
         }
+    }
+    if rendered.contains("'--with-data' cannot be used with '[SCRIPT]") {
+        return "error: --with-data is for tables; --with-code sends a script, and --include PATH its data".into();
     }
     if rendered.contains("unexpected argument 'python") {
         return "error: put -- before the script's command, as in `rumormill local -- python train.py`".into();

@@ -14,7 +14,7 @@ use rumormill::model::objective::language::{
 use rumormill::model::objective::reward::Reward;
 use rumormill::model::objective::{ModelSpec, Objective};
 use rumormill::model::params::State;
-use rumormill::run::manifest::{HARDENED_VERSION, Manifest};
+use rumormill::run::manifest::Manifest;
 
 #[cfg(feature = "language")]
 use rumormill::data::{Features, conversation::Example};
@@ -38,7 +38,7 @@ pub fn look(path: &Path) -> std::io::Result<Found> {
 
 /// How the data of a run are looked at. Released programs knew no Delta tables, so their runs have all files of such a folder.
 pub(crate) fn look_for(run: &Manifest) -> impl Fn(&Path) -> std::io::Result<Found> + use<> {
-    let is_released = run.version <= HARDENED_VERSION;
+    let is_released = run.is_released();
     move |path| match is_released && path.ends_with(DELTA_LOG) {
         true => Err(std::io::ErrorKind::NotFound.into()),
         false => look(path),

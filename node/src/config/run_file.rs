@@ -130,6 +130,12 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ),
     ("trial_s", "Seconds that an invited member works before it votes."),
     ("lapse_s", "Seconds without records after which a member loses its vote."),
+    (
+        "early_s",
+        "Seconds after which the first three members decide together; 0: they wait for a fourth one, and for trial_s.",
+    ),
+    ("code", "BLAKE3 hash of the list of files, with the command, that friends may fetch and run."),
+    ("tickets_of", "The earlier run whose tickets count for this one."),
     ("lab", "Whether faults may be injected."),
     (
         "audit_permille",

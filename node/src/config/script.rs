@@ -52,8 +52,13 @@ impl RunArgs {
         ];
         let flag = own.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag));
         if let Some(flag) = flag.or(self.subspace_flag(GradientChoice::Auto)) {
+            let more = if flag == "--from" {
+                ". `share --train-on` goes on from the last run's model"
+            } else {
+                ""
+            };
             return Err(usage(format!(
-                "{flag} is not for a script, which has its own model, data and optimizer; leave it out, or put it after the script"
+                "{flag} is not for a script, which has its own model, data and optimizer; leave it out, or put it after the script{more}"
             )));
         }
         ensure!(self.rounds != Some(0), usage("--max-steps is 0, must be at least 1"));
@@ -180,7 +185,10 @@ fn check(session: &Session, run: &Manifest, base: &State) -> Result<()> {
         "your script's frozen parameters or large buffers are not those of the run: same pretrained weights and precision? same seed for random ones?"
     );
     let len = base.layout().buffers().start;
-    if first_weights(session).is_ok_and(|own| own.values()[..len] != base.values()[..len]) {
+    let is_first_run = run.continues == Some(Continuation::OF_FILE);
+    if is_first_run
+        && first_weights(session).is_ok_and(|own| own.values()[..len] != base.values()[..len])
+    {
         static TOLD: Once = Once::new();
         TOLD.call_once(warn_of_seeds);
     }

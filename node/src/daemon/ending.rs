@@ -11,6 +11,7 @@ use crate::daemon::Daemon;
 use crate::daemon::compute::trainer::Quality;
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::address_book::AddressBook;
+use crate::daemon::report::members;
 use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::setup::{Ending, NodeEnd};
 
@@ -53,7 +54,9 @@ impl Daemon {
                 }
             });
         }
-        let report = self.compute.take_report(&self.protocol);
+        self.save_members();
+        let members = members::exported(&members::contributions(&self.protocol, &self.names));
+        let report = self.compute.take_report(&self.protocol, members);
         let missing = match ending {
             Ending::Certified => String::new(),
             _ => self.protocol.missing(),

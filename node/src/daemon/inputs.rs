@@ -89,6 +89,7 @@ impl Daemon {
         answer: Option<Vec<u8>>,
     ) -> Result<(), DaemonError> {
         if self.presence.on_twin(&self.protocol, id, answer.as_deref())?
+            || self.names.on_answer(id, answer.as_deref())
             || self.peers.on_shown(id, answer.as_deref())
             || self.peers.on_addresses(
                 &self.protocol,
@@ -140,6 +141,16 @@ impl Daemon {
                 self.peers.tell_refused(&node, misfit);
                 Response::Nothing
             }
+            Ok(Request::Names(names)) => {
+                self.names.hear(&self.protocol, names);
+                Response::Nothing
+            }
+            Ok(Request::Listing { offset }) => {
+                return self.sync.read_project(&mut self.disk, (true, offset), peer, token);
+            }
+            Ok(Request::Project { offset }) => {
+                return self.sync.read_project(&mut self.disk, (false, offset), peer, token);
+            }
             // The schema is settled.
             Ok(Request::Summary(_)) => Response::Nothing,
             Ok(Request::Addresses) => self.peers.member_addresses(&self.protocol),
@@ -183,7 +194,8 @@ impl Daemon {
         let Some(peer) = peer_of(node) else { return Ok(()) };
         self.peers.links.insert(node, peer);
         self.feed(Input::Connected(node))?;
-        self.presence.on_present(&self.protocol, &mut self.network, node);
+        self.presence.on_present(&self.protocol, &mut self.network, &self.names, node);
+        self.names.meet(&node);
         Ok(())
     }
 
@@ -261,6 +273,13 @@ impl Daemon {
     }
 
     pub(super) fn on_script(&mut self, event: ScriptEvent) -> Result<(), DaemonError> {
+        let will_return = self.compute.script.as_ref().is_some_and(|script| script.will_return());
+        if matches!(event, ScriptEvent::Left) && will_return {
+            // The member stays one, with its vote, as if its machine had failed.
+            self.life.stop.close();
+            self.compute.trainer.tell_script(event);
+            return Ok(());
+        }
         let leaves = matches!(event, ScriptEvent::Left) && self.life.leaves_with_script;
         let progress = match event {
             ScriptEvent::Said(Said::Progress(stated)) => Some(stated.into()),
@@ -332,7 +351,7 @@ impl Daemon {
 
     /// Begins to give up this node's vote for good. The node stops afterwards.
     fn leave(&mut self, to: Option<&str>) -> Result<(), String> {
-        let heir = to.map(|name| heir(&self.protocol, name)).transpose()?;
+        let heir = to.map(|name| heir(&self.protocol, &self.names, name)).transpose()?;
         if !self.protocol.can_leave() {
             return Err(
                 "this node has no vote, or no other member is there to take it over; Ctrl-C stops the node".into(),

@@ -19,11 +19,13 @@ use tracing::{error, info, warn};
 use crate::daemon::compute::Compute;
 use crate::daemon::error::DaemonError;
 use crate::daemon::fault::Faults;
+use crate::daemon::peers::names::Names;
 use crate::daemon::peers::presence::Attendance;
 use crate::daemon::peers::private_runs::{Door, unix_s};
 use crate::daemon::peers::{Peering, Peers};
 use crate::daemon::report::api::{Call, Handle, ProgressUpdate};
 use crate::daemon::report::history::History;
+use crate::daemon::report::members;
 use crate::daemon::report::status::Reports;
 use crate::daemon::report::status_report::Inspector;
 use crate::daemon::setup::{Ending, NodeEnd, Setup};
@@ -72,6 +74,7 @@ pub struct Daemon {
     sync: StateSync,
     peers: Peers,
     presence: Attendance,
+    names: Names,
     faults: Faults,
     throttle: Throttle,
     reports: Reports,
@@ -162,6 +165,7 @@ impl Daemon {
                 layout,
                 sync::retention::retained(setup.retain_heights, &setup.manifest),
                 protocol.certified(),
+                setup.project,
             ),
             faults: Faults::new(setup.lab, keys.clone()),
             peers: Peers::new(
@@ -170,6 +174,7 @@ impl Daemon {
                 directory,
             ),
             presence: Attendance::new(process),
+            names: Names::new(directory, &keys, setup.name),
             throttle: Throttle::new(setup.limits, directory),
             reports: Reports::new(progress, history, setup.gradient_s, directory),
             compute,
@@ -232,7 +237,7 @@ impl Daemon {
         let was_finished = self.protocol.is_finished();
         if was_finished {
             warn!(
-                "this run has ended before, so nothing is trained; for a new run, name a new file, as in `share --run new.toml`"
+                "this run has ended before, so nothing is trained; its creator can go on from its model with `share --train-on`, or name a new file for a new run, as in `share --run new.toml`"
             );
         }
         self.throttle()?;
@@ -302,7 +307,10 @@ impl Daemon {
     /// Lets each part do what is due.
     fn do_chores(&mut self) -> Result<(), DaemonError> {
         self.reports.report_progress(&self.protocol, &self.network, &mut self.disk);
-        self.compute.report_if_finished(&self.protocol);
+        self.reports.tell_deciding(&self.protocol, &self.names);
+        let has_finished = self.compute.report_if_finished(&self.protocol, || {
+            members::exported(&members::contributions(&self.protocol, &self.names))
+        });
         self.reports.follow_history(
             &self.protocol,
             &mut self.disk,
@@ -310,7 +318,10 @@ impl Daemon {
             self.life.started.elapsed(),
         );
         let pause = self.throttle.checkpoint_pause(4 * self.sync.layout.dim());
-        self.sync.checkpoint_if_due(&self.protocol, &self.compute.trainer, pause);
+        if self.sync.checkpoint_if_due(&self.protocol, &self.compute.trainer, pause) || has_finished
+        {
+            self.save_members();
+        }
         self.sync.name_model_if_due(&self.protocol, &mut self.disk);
         self.sync.compact_if_due(&self.protocol, &mut self.disk);
         for node in self.peers.admit_waiting(&self.protocol) {
@@ -324,8 +335,19 @@ impl Daemon {
         }
         self.peers.save_peers_if_due(&mut self.disk);
         self.peers.seek_again(&self.protocol, &mut self.network);
-        self.presence.note_absences(&self.protocol);
+        self.presence.note_absences(&self.protocol, &self.names);
+        self.names.spread(&self.protocol, &self.peers.links, &mut self.network, &mut self.disk);
         self.throttle()
+    }
+
+    /// Keeps the table of members for `peers` and `export`, which may be asked when the node has ended.
+    fn save_members(&mut self) {
+        let Some(kept) = self.sync.checkpoints.as_ref().filter(|_| self.protocol.certified() > 0)
+        else {
+            return;
+        };
+        let table = serde_json::to_string(&self.inspect().status_report().members);
+        self.disk.save(kept.directory.join(members::FILE_NAME), table.unwrap_or_default());
     }
 
     fn throttle(&mut self) -> Result<(), DaemonError> {
@@ -385,6 +407,7 @@ impl Daemon {
             sync,
             peers,
             presence,
+            names,
             faults,
             throttle,
             reports,
@@ -398,6 +421,7 @@ impl Daemon {
             sync,
             peers,
             presence,
+            names,
             faults,
             throttle,
             reports,

@@ -148,7 +148,7 @@ impl Daemon {
     }
 
     fn on_event(&mut self, event: &Event) -> Result<(), DaemonError> {
-        self.reports.log_event(&self.protocol, self.life.started.elapsed(), event);
+        self.reports.log_event(&self.protocol, &self.names, self.life.started.elapsed(), event);
         if matches!(event, Event::Started { .. } | Event::Joined { .. }) {
             self.compute.take_shard(&self.protocol)?;
         }

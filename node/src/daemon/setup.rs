@@ -22,6 +22,7 @@ use crate::daemon::report::history::HistoryFiles;
 use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::sync::{Checkpoints, Next};
 use crate::net::NetworkConfig;
+use crate::project::Project;
 use crate::storage::checkpoint::CheckpointDelta;
 use crate::storage::identity::Identity;
 use crate::storage::log::{Logged, Store};
@@ -87,6 +88,10 @@ pub struct Setup {
     pub directory: Option<PathBuf>,
     /// File for the list of founders, if this node has the run's key.
     pub start_file: Option<PathBuf>,
+    /// A new name for this node.
+    pub name: Option<String>,
+    /// The project that friends may fetch from it.
+    pub project: Option<Arc<Project>>,
 }
 
 impl Setup {
@@ -129,6 +134,8 @@ impl Setup {
             limits: Limits::default(),
             directory: None,
             start_file: None,
+            name: None,
+            project: None,
         }
     }
 }

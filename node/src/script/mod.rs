@@ -15,3 +15,12 @@ mod session;
 mod shell;
 
 pub use session::Session;
+
+/// Where a script runs that is not the user's own.
+#[derive(Clone, Debug)]
+pub(crate) struct Workplace {
+    /// Its working directory.
+    pub(crate) folder: std::path::PathBuf,
+    /// The virtual environment of its Python, if it has one.
+    pub(crate) environment: Option<std::path::PathBuf>,
+}

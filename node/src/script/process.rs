@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, getpgrp, kill_process, kill_process_group};
 use tempfile::TempDir;
 
-use super::{mirror, package, shell};
+use super::{Workplace, mirror, package, shell};
 
 /// The command that stands for the script which has started this program.
 pub(crate) const PARENT: &str = "-";
@@ -72,6 +72,7 @@ pub(crate) struct Process {
 /// script goes to stderr.
 pub(crate) fn start(
     words: &[String],
+    place: Option<&Workplace>,
     count: usize,
     threads: usize,
     is_reserved: bool,
@@ -80,7 +81,10 @@ pub(crate) fn start(
     let python = folder.join("python");
     package::write(&python)
         .with_context(|| format!("cannot write {}; set TMPDIR", python.display()))?;
-    let shell = shell::variables(words, &python, &folder.join("bin"))
+    let environment = place.and_then(|place| place.environment.as_ref());
+    let mut path = Vec::from_iter(environment.map(|environment| environment.join("bin")));
+    path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
+    let shell = shell::variables(words, &python, &folder.join("bin"), &path)
         .with_context(|| format!("cannot write to {}; set TMPDIR", folder.display()))?;
     let others = std::env::var_os("PYTHONPATH").filter(|paths| !paths.is_empty());
     let python = std::env::join_paths(
@@ -91,6 +95,12 @@ pub(crate) fn start(
         let mut words = words.iter().map(|word| word.replace(PLACEHOLDER, &number.to_string()));
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words).env("PYTHONPATH", &python).env_remove("RUMORMILL_TICKET");
+        if let Some(Workplace { folder, .. }) = place {
+            command.current_dir(folder).env("PWD", folder);
+        }
+        if let Some(environment) = environment {
+            command.env("VIRTUAL_ENV", environment).env("PATH", std::env::join_paths(&path)?);
+        }
         // The members of a run must shuffle differently, and those of `local` in the same way each time.
         let shuffle = if count > 1 { number as u32 } else { std::process::id() };
         command.envs(shell.iter().cloned()).env("RUMORMILL_SHUFFLE", shuffle.to_string());

@@ -40,6 +40,8 @@ pub struct Session {
     is_released: Arc<AtomicBool>,
     /// Set when its last line has come, or none will.
     farewell: Arc<OnceLock<Option<Farewell>>>,
+    /// Whether it is started again after a crash.
+    pub(crate) is_restarted: bool,
 }
 
 fn next_line(lines: &mut impl BufRead) -> Option<Result<Said, String>> {
@@ -116,6 +118,7 @@ impl Session {
             failure: Arc::default(),
             is_released: Arc::default(),
             farewell: Arc::default(),
+            is_restarted: false,
         };
         let (failure, is_released) =
             (Arc::clone(&session.failure), Arc::clone(&session.is_released));
@@ -169,6 +172,11 @@ impl Session {
     pub fn farewell(&self) -> Option<Farewell> {
         self.take_lines();
         *self.farewell.wait()
+    }
+
+    /// Whether it has ended without a last line, and is started again.
+    pub(crate) fn will_return(&self) -> bool {
+        self.is_restarted && self.farewell.get() == Some(&None)
     }
 
     /// Notes why the session cannot go on.

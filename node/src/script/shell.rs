@@ -5,7 +5,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const LAUNCHERS: [&str; 4] = ["python", "python3", "torchrun", "accelerate"];
 
@@ -22,16 +22,17 @@ export PATH="${rest%:}" PYTHONPATH="$RUMORMILL_HOOKS${PYTHONPATH:+:$PYTHONPATH}"
 exec "${0##*/}" "$@"
 "#;
 
-/// The variables for a command, if it is a shell or a script of one. `hooks` is the folder for `PYTHONPATH`, and `programs` a new one.
+/// The variables for a command, if it is a shell or a script of one. `hooks` is the folder for `PYTHONPATH`, and `programs` a new one
+/// for the front of `path`.
 pub(super) fn variables(
     words: &[String],
     hooks: &Path,
     programs: &Path,
+    path: &[PathBuf],
 ) -> io::Result<Vec<(OsString, OsString)>> {
     if !words.first().is_some_and(|word| word.ends_with("sh")) {
         return Ok(Vec::new());
     }
-    let path = Vec::from_iter(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     std::fs::create_dir(programs)?;
     let mut variables = vec![("RUMORMILL_HOOKS".into(), hooks.into())];
     for name in LAUNCHERS {
@@ -42,7 +43,8 @@ pub(super) fn variables(
         variables
             .push((format!("BASH_FUNC_{name}%%").into(), FUNCTION.replace("NAME", name).into()));
     }
-    let path = std::env::join_paths([programs.to_owned()].into_iter().chain(path));
+    let path =
+        std::env::join_paths([programs].into_iter().chain(path.iter().map(PathBuf::as_path)));
     variables.push(("PATH".into(), path.map_err(io::Error::other)?));
     Ok(variables)
 }

@@ -187,15 +187,19 @@ pub(crate) fn write_base(path: &Path, run: &Manifest, base: &State) -> Result<Pa
     std::fs::canonicalize(path).with_context(|| path.display().to_string())
 }
 
-/// Reads such a base model. It has the tensors of `layout`, with LSBs of its own.
+/// Reads such a base model. It has the tensors of `layout`, with LSBs of its own. A file with the run's `base_hash` may name another
+/// run, because editing `run.toml` before the start changes the run's identity.
 pub(crate) fn read_base(path: &Path, run: &Manifest, layout: &Layout) -> Result<State> {
     let open = || File::open(path).with_context(|| format!("cannot read {}", path.display()));
-    let own_layout = TensorsFile::open(open()?).ok().and_then(|file| {
-        let lsbs: Result<Vec<i32>, _> =
-            file.about("lsb_log2")?.split(' ').map(str::parse).collect();
+    let file = TensorsFile::open(open()?).ok();
+    let about = |key: &str| file.as_ref()?.about(key);
+    let own_layout = about("lsb_log2").and_then(|lsbs| {
+        let lsbs: Result<Vec<i32>, _> = lsbs.split(' ').map(str::parse).collect();
         layout.with_lsbs(&lsbs.ok()?)
     });
-    let read = decode(open()?, run.run_id(), own_layout.as_ref().unwrap_or(layout));
+    let named = about("run").filter(|_| about("state_hash") == Some(&run.base_hash));
+    let named = named.and_then(|id| hex::FromHex::from_hex(id).ok()).map_or(run.run_id(), RunId);
+    let read = decode(open()?, named, own_layout.as_ref().unwrap_or(layout));
     Ok(read.with_context(|| path.display().to_string())?.state)
 }
 

@@ -31,6 +31,8 @@ pub struct Provenance {
     pub model: String,
     /// For a script: the file of the tensors that are not trained.
     pub fixed: Option<PathBuf>,
+    /// What each member has given, as JSON, if that is known.
+    pub members: Option<String>,
 }
 
 impl Provenance {
@@ -42,7 +44,8 @@ impl Provenance {
             ("rumormill_round", self.round.to_string()),
             ("rumormill_state_hash", hex::encode(state.hash())),
         ];
-        entries.map(|(key, value)| (key.to_owned(), value)).into()
+        let members = self.members.clone().map(|members| ("rumormill_members", members));
+        entries.into_iter().chain(members).map(|(key, value)| (key.to_owned(), value)).collect()
     }
 
     /// Whether only a program of the user knows the model's layers.

@@ -122,6 +122,23 @@ pub(crate) fn newest(directory: &Path) -> PathBuf {
     newest
 }
 
+/// The data directory in which this one began, if it is that of a followed run.
+pub(crate) fn oldest(directory: &Path) -> &Path {
+    let is_followed =
+        |folder: &Path| folder.ends_with(NEXT) && folder.with_file_name("run.toml").exists();
+    directory.ancestors().find(|folder| !is_followed(folder)).unwrap_or(directory)
+}
+
+/// The bytes that are free on the disk of a folder, if the system tells.
+pub(crate) fn free_bytes(folder: &Path) -> Option<u64> {
+    #[cfg(unix)]
+    return rustix::fs::statvfs(folder)
+        .ok()
+        .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+    #[cfg(not(unix))]
+    None
+}
+
 #[cfg(test)]
 mod tests {
     use anyhow::bail;

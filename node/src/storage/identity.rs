@@ -310,8 +310,12 @@ impl DirectoryLock {
 
 /// The end of a node's libp2p name, which is enough for people and for `rumormill leave --to`.
 pub(crate) fn short_name(node: &NodeId) -> String {
-    let name = name_of(node);
-    format!("…{}", &name[name.len() - SHORT_LEN.min(name.len())..])
+    ending(&name_of(node))
+}
+
+/// The end of a libp2p name, by which people tell nodes apart.
+pub(crate) fn ending(name: &str) -> String {
+    format!("…{}", name.get(name.len().saturating_sub(SHORT_LEN)..).unwrap_or(name))
 }
 
 /// Number of characters in a short name.

@@ -7,6 +7,7 @@ mod released;
 use crate::base::id::{Origin, Round};
 use crate::consensus::ledger::SegmentLimits;
 use crate::run::attendance::Attendance;
+use crate::run::credit::Credit;
 use crate::run::guard::Guard;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::Stopping;
@@ -74,6 +75,8 @@ pub(super) struct HeightOutcome {
     pub(super) distrusted: Vec<Origin>,
     /// What is known about the members' work, if the run has references.
     pub(super) attendance: Option<Attendance>,
+    /// What each member has given so far, by origin. Runs of released protocols have none.
+    pub(super) credits: Vec<Credit>,
     pub(super) method: MethodOutcome,
 }
 
@@ -108,6 +111,7 @@ impl HeightOutcome {
         }
         let standing = self.attendance.as_mut().and_then(|own| own.members.get_mut(place.index()));
         standing.map(std::mem::take);
+        self.credits.get_mut(place.index()).map(std::mem::take);
     }
 
     /// Whether these numbers are possible in a run with this number of members.
@@ -122,7 +126,7 @@ impl HeightOutcome {
             && self.distrusted.windows(2).all(|pair| pair[0] < pair[1])
             && self.distrusted.last().is_none_or(|last| last.index() < roster_len)
             && (0.0..=LEARNING_RATE_MAX).contains(&self.learning_rate_next)
-            && self.present.len() <= roster_len
+            && self.present.len().max(self.credits.len()) <= roster_len
             && match (&self.method, &manifest.sparse) {
                 (MethodOutcome::Subspace(own), None) => own.is_plausible(roster_len),
                 (MethodOutcome::Sparse(own), Some(sparse)) => own.is_plausible(sparse, roster_len),

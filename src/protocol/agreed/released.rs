@@ -33,6 +33,9 @@ const SPARSE: f64 = -4.0;
 /// The section of runs with references. With the sparse method, it ends with the fields that protocol 20 lacks.
 const REFERENCES: f64 = -5.0;
 
+/// The section with the members' credits.
+const CREDITS: f64 = -6.0;
+
 /// The fields of the sparse method that protocol 20 has. All its records are references.
 struct Sparse20<T>(T);
 
@@ -153,6 +156,9 @@ impl Encode for HeightOutcome {
                     .encode(encoder)?;
             }
         }
+        if !self.credits.is_empty() {
+            (CREDITS, &self.credits).encode(encoder)?;
+        }
         (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
     }
 }
@@ -196,6 +202,10 @@ impl<Context> Decode<Context> for HeightOutcome {
             }
             next = Decode::decode(decoder)?;
         }
+        let mut credits = Vec::new();
+        if next == CREDITS {
+            (credits, next) = Decode::decode(decoder)?;
+        }
         first.lengths.squares = next;
         (first.audits, distrusted, first.reputation) = Decode::decode(decoder)?;
         let present = Vec::from_iter(first.quotas.iter().map(|quota| *quota > 0));
@@ -212,6 +222,7 @@ impl<Context> Decode<Context> for HeightOutcome {
             guard,
             distrusted,
             attendance,
+            credits,
             method,
         })
     }
@@ -240,6 +251,7 @@ mod tests {
             guard: None,
             distrusted: vec![Origin(1)],
             attendance: None,
+            credits: Vec::new(),
             method: MethodOutcome::Subspace(own),
         }
     }
@@ -266,7 +278,8 @@ mod tests {
         );
         let guarded =
             HeightOutcome { guard: Some(Guard::default().next(3, 0.5, 1.0, 1.0)), ..new.clone() };
-        for new in [new, guarded] {
+        let credits = vec![crate::run::credit::Credit { steps: 7, left_out: 1 }];
+        for new in [HeightOutcome { credits, ..new.clone() }, new, guarded] {
             assert_eq!(codec::decode::<HeightOutcome, 512>(&codec::encode(&new)), Ok(new));
         }
     }

@@ -6,6 +6,7 @@
 use super::RunState;
 use crate::base::id::{Height, Origin};
 use crate::run::attendance::{Attendance, Duty, Standing};
+use crate::run::credit::Credit;
 use crate::run::manifest::Manifest;
 
 /// Strangers come and go, and anybody can be many of them. So they stay on duty for only this number of seconds.
@@ -21,6 +22,14 @@ impl RunState {
     pub fn standing(&self, origin: Origin) -> Standing {
         let known = self.attendance().and_then(|known| known.members.get(origin.index()));
         known.copied().unwrap_or_default()
+    }
+
+    /// What each member has given so far, by origin. It is empty in runs of released protocols.
+    pub fn credits(&self, manifest: &Manifest) -> Vec<Credit> {
+        let mut credits = self.last().map(|last| last.credits.clone()).unwrap_or_default();
+        credits
+            .resize(if manifest.is_released() { 0 } else { self.roster.len() }, Credit::default());
+        credits
     }
 
     /// The largest number of heights that the run can have by now.

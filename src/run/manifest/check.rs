@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::released::{HARDENED_VERSION, JSON_LEN_MAX, LOCAL_STEPS_VERSION, VERSIONS};
 use super::{
     Admission, DataMode, Founders, HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, MODEL_LEN_MAX, Manifest,
-    MethodKind, OLDEST_VERSION, PROTOCOL_VERSION, SEGMENT_LEN_MAX, SLOTS_MAX, Subspace, is_default,
+    MethodKind, OLDEST_VERSION, PROTOCOL_VERSION, SEGMENT_LEN_MAX, SLOTS_MAX, Subspace, digest,
+    is_default,
 };
 use crate::consensus::roster::{FOUNDERS_MAX, ROSTER_LEN_MAX};
 use crate::sparse::settings::{
@@ -61,6 +62,16 @@ impl Manifest {
             "version",
             "must be at least {HARDENED_VERSION} for method, guard and baseline"
         );
+        require!(
+            !self.is_released()
+                || (self.early_s, &self.code, &self.tickets_of) == (0, &None, &None),
+            "version",
+            "must be above {HARDENED_VERSION} for early_s, code and tickets_of"
+        );
+        for (field, hash) in [("code", &self.code), ("tickets_of", &self.tickets_of)] {
+            let is_hash = hash.as_deref().is_none_or(|hash| digest(hash).is_some());
+            require!(is_hash, field, "must be 64 hexadecimal digits");
+        }
         require!(
             self.baseline.is_none_or(|baseline| baseline.is_valid()),
             "baseline",
@@ -254,7 +265,7 @@ impl Manifest {
                     "is closed, so founders must name the members: founders = {{ members = [\"NODE ID\", …] }}"
                 );
                 require!(
-                    !is_invited || n < 2 || self.has_own_rows(),
+                    !is_invited || n < 2 || self.has_own_rows() || !self.is_released(),
                     "admission",
                     "is invited, so the run begins with one node: the others join with their tickets"
                 );

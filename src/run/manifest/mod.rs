@@ -139,6 +139,16 @@ pub struct Manifest {
     pub trial_s: u32,
     /// Seconds without records after which a member's vote lapses, in the run's time.
     pub lapse_s: u32,
+    /// Seconds after which the first three members decide together ([`VoteRule::early`](crate::consensus::voters::VoteRule::early)).
+    /// Zero turns this off.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub early_s: u32,
+    /// The hash of the project that friends may fetch and run: its command and its files, hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
+    /// The [`Manifest::ticket_id`] of an earlier run with the same key, hexadecimal. Its tickets count for this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tickets_of: Option<String>,
     /// Whether faults may be injected at run time.
     pub lab: bool,
     /// The run whose model this run continues from, if there is one.
@@ -221,6 +231,9 @@ impl Manifest {
             admission: Admission::Open,
             trial_s: 3_600,
             lapse_s: 86_400,
+            early_s: 0,
+            code: None,
+            tickets_of: None,
             lab: false,
             continues: None,
             method: MethodKind::Subspace,
@@ -333,7 +346,9 @@ impl Manifest {
     pub fn ticket_id(&self) -> RunId {
         match self.key.filter(|_| self.has_own_rows()) {
             Some(key) => Manifest::ticket_id_of(&key),
-            None => self.run_id(),
+            None => {
+                self.tickets_of.as_deref().and_then(digest).map_or_else(|| self.run_id(), RunId)
+            }
         }
     }
 
@@ -430,6 +445,11 @@ impl Manifest {
     pub fn faulty_of(&self, roster_len: usize) -> usize {
         crate::consensus::voters::faulty_of(roster_len, self.faulty)
     }
+}
+
+/// The bytes of a hexadecimal hash.
+fn digest(text: &str) -> Option<[u8; 32]> {
+    hex::FromHex::from_hex(text).ok()
 }
 
 /// Shortens a peer's value for logs, and removes control characters.

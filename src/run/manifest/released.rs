@@ -132,6 +132,11 @@ impl Manifest {
         serde_json::to_string(self).expect("all keys are text")
     }
 
+    /// Whether a released program has made the run. Nodes of such programs may take part, so it has no names and no credits.
+    pub fn is_released(&self) -> bool {
+        self.version <= HARDENED_VERSION
+    }
+
     /// Whether new members take the places of those that left.
     pub fn reuses_places(&self) -> bool {
         self.version > OLDEST_VERSION
@@ -165,7 +170,7 @@ impl Manifest {
     /// How members get a vote, and how they lose it.
     pub fn vote_rule(&self) -> VoteRule {
         let (trial, lapse) = (self.trial_s.into(), self.lapse_s.into());
-        VoteRule { trial, lapse, lasts: self.version > OLDEST_VERSION }
+        VoteRule { trial, lapse, early: self.early_s.into(), lasts: self.version > OLDEST_VERSION }
     }
 
     /// Number of slots with which all assignments of a round begin. Only older runs have any.

@@ -16,11 +16,12 @@ use crate::simulator::bookkeeper::Bookkeeper;
 use crate::simulator::network::{Action, Simulation, founders};
 
 /// A run of 20 to 60 heights on a complete graph. The first `members` nodes are its founders.
-fn long_run(n: usize, members: usize, seed: u64, rng: &mut KeyedRng) -> Simulation<Bookkeeper> {
+fn long_run(n: usize, members: usize, early_s: u32, seed: u64, rng: &mut KeyedRng) -> Simulation<Bookkeeper> {
     let manifest = Manifest {
         rounds_per_height: 2,
         rounds: 2 * u64::from(20 + rng.index(41)),
         trial_s: 3,
+        early_s,
         admission: Admission::Open,
         key: Some(Keys::simulated(RUN_KEY).id()),
         founders: founders(0..members),
@@ -50,7 +51,7 @@ fn shuffled(n: usize, rng: &mut KeyedRng) -> Vec<usize> {
 pub(super) fn evenings(seed: u64) -> Result<(), String> {
     let mut rng = KeyedRng::from_seed("rumormill v1 evenings", seed, 0);
     let n = 2 + rng.index(6) as usize;
-    let mut network = long_run(n, n, seed, &mut rng);
+    let mut network = long_run(n, n, 0, seed, &mut rng);
     network.start_all();
     let mut now = Time::from_millis(500) + ms(&mut rng, 3_000);
     let evenings = 1 + rng.index(3);
@@ -75,20 +76,26 @@ pub(super) fn evenings(seed: u64) -> Result<(), String> {
 }
 
 /// Friends with tickets join the creator of a run, earn votes, and go. Up to two of them may go for good, because the creator
-/// decides alone. Of three or more, one may.
+/// decides alone. Of three or more, one may. With early votes, one may, or else all come back, and the creator is away, too.
 ///
 /// # Errors
 /// A description of the problem, if the run does not end as it should.
 pub(super) fn friends(seed: u64) -> Result<(), String> {
     let mut rng = KeyedRng::from_seed("rumormill v1 friends", seed, 0);
     let n = 2 + rng.index(5) as usize;
-    let mut network = long_run(n, 1, seed, &mut rng);
+    let (is_early, sleeps) = (seed % 2 == 1, seed % 4 == 3);
+    let mut network = long_run(n, 1, is_early.into(), seed, &mut rng);
     let run = network.manifest.run_id();
     let guest =
         Guest::new(&run, &Keys::simulated(RUN_KEY), Keys::simulated(TICKET_KEY), Terms::lasting(8));
     network.nodes.iter_mut().for_each(|node| node.config.guest = Some(guest.clone()));
     network.plan(Time::ZERO, Action::Start(0));
-    let gone_for_good = if n <= 3 { n - 1 } else { 1 };
+    if sleeps {
+        let now = Time::from_millis(2_000) + ms(&mut rng, 8_000);
+        network.plan(now, Action::Crash { node: 0, lost_tail: 0 });
+        network.plan(now + Time::from_millis(1) + ms(&mut rng, 30_000), Action::Start(0));
+    }
+    let gone_for_good = if n <= 3 && !is_early { n - 1 } else { usize::from(!sleeps) };
     let order: Vec<usize> = shuffled(n, &mut rng).into_iter().filter(|node| *node > 0).collect();
     for (index, &node) in order.iter().enumerate() {
         let mut now = ms(&mut rng, 4_000);
@@ -109,7 +116,7 @@ pub(super) fn friends(seed: u64) -> Result<(), String> {
 /// A description of the problem, if the run does not end as it should.
 pub(super) fn restored(seed: u64) -> Result<(), String> {
     let mut rng = KeyedRng::from_seed("rumormill v1 restored", seed, 0);
-    let mut network = long_run(2, 2, seed, &mut rng);
+    let mut network = long_run(2, 2, 0, seed, &mut rng);
     network.start_all();
     let mut now = Time::from_millis(500) + ms(&mut rng, 3_000);
     for _ in 0..1 + rng.index(3) {
@@ -138,7 +145,7 @@ pub(super) fn restored(seed: u64) -> Result<(), String> {
 pub(super) fn copies(seed: u64) -> Result<(), String> {
     let mut rng = KeyedRng::from_seed("rumormill v1 copies", seed, 0);
     let n = 3 + rng.index(4) as usize;
-    let mut network = long_run(n, n, seed, &mut rng);
+    let mut network = long_run(n, n, 0, seed, &mut rng);
     network.start_all();
     let node = rng.index(n as u32) as usize;
     let mut now = Time::from_millis(300) + ms(&mut rng, 3_000);

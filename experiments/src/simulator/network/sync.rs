@@ -103,6 +103,9 @@ impl<T: Trainer> Simulation<T> {
             | Request::Pass(_)
             | Request::Summary(_)
             | Request::Unfit(_)
+            | Request::Names(_)
+            | Request::Listing { .. }
+            | Request::Project { .. }
             | Request::Addresses => Response::Nothing,
             Request::Founders => {
                 Response::Founders(self.protocol(other).state().founding().cloned())

@@ -7,6 +7,7 @@ After the last step of its loop, it *arrives*: it waits until the node *releases
 
 import random
 import socket
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -26,6 +27,10 @@ from ._recovery import WINDOW, Brake, Losses
 from ._steps import RANGE_STEPS, RangeTest, StepCounter
 from ._watch import Watch, warn
 from ._weights import Weights
+
+# A script that comes after this number of the run's steps is told that its schedule begins anew.
+LATE_STEPS = 100
+LATE_NOTE = "your script begins its own schedule, unless it resumes from a checkpoint or follows `run.step`"
 
 
 class Member:
@@ -241,6 +246,8 @@ class Member:
         if order["reset"]:
             self._brake.reset()
             self._losses.window.clear()
+        if now.number == 1 and order["step"] >= LATE_STEPS and self._node.link:
+            print(f"note: the run is at step {order['step']}; {LATE_NOTE}", file=sys.stderr)
         if now.number == 1 and not self._weights.are_near(numbers):
             replace_copies(self._weights, numbers)
         self._weights.thaw(order["frozen"])

@@ -51,7 +51,9 @@ class Losses:
 
         def keys() -> dict[str, Any]:
             losses = numbers(window)
-            return {"loss": losses[-1] if losses else None, "losses": losses * is_judged, "held_out": numbers(held_out)}
+            finite = [loss for loss in losses if loss is not None]
+            mean = sum(loss / len(finite) for loss in finite) if finite else None
+            return {"loss": mean, "losses": losses * is_judged, "held_out": numbers(held_out)}
 
         return keys
 

@@ -13,14 +13,14 @@ use crate::cli::Cli;
 use crate::cli::common::directory::home;
 use crate::cli::train::save::NAME_FILE;
 use crate::config::run_file::RunFile;
-use crate::storage::file::{NEXT, create_private_folder, newest, write_secret};
+use crate::storage::file::{create_private_folder, newest, oldest, write_secret};
 use crate::storage::running;
 
 /// The folder of the notes.
 const FOLDER: &str = "commands";
 
 /// Flags that count for one start.
-const ONCE: [&str; 3] = ["--alone", "--rejoin", "--repair"];
+const ONCE: [&str; 4] = ["--alone", "--rejoin", "--repair", crate::cli::train::train_on::FLAG];
 
 /// Go on with a stopped run, also after a reboot. It needs no ticket
 #[derive(Clone, Debug, clap::Args)]
@@ -46,11 +46,15 @@ fn read_note(path: &Path) -> Option<Note> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
+/// The arguments with which a command is started again: without the program, and without the flags for one start.
+pub(crate) fn repeated(mut words: Vec<String>) -> Vec<String> {
+    let script = words.split_off(words.iter().position(|word| word == "--").unwrap_or(words.len()));
+    words.into_iter().skip(1).filter(|word| !ONCE.contains(&word.as_str())).chain(script).collect()
+}
+
 /// Notes the command of this process, whose node has this data directory.
 pub(crate) fn note(directory: &Path) -> Result<()> {
-    let whole = directory.canonicalize()?;
-    let directory =
-        whole.ancestors().find(|folder| !folder.ends_with(NEXT)).unwrap_or(&whole).to_owned();
+    let directory = oldest(&directory.canonicalize()?).to_owned();
     let words = std::env::args_os().map(|word| word.into_string().ok().context("it is not UTF-8"));
     let mut arguments = words.collect::<Result<Vec<String>>>()?;
     // The data directory has the secret part of a ticket, and other users must not see it among the arguments.
@@ -63,14 +67,7 @@ pub(crate) fn note(directory: &Path) -> Result<()> {
     {
         join.take_ticket::<String>(&mut arguments);
     }
-    let script = arguments
-        .split_off(arguments.iter().position(|word| word == "--").unwrap_or(arguments.len()));
-    let arguments = arguments
-        .into_iter()
-        .skip(1)
-        .filter(|word| !ONCE.contains(&word.as_str()))
-        .chain(script)
-        .collect();
+    let arguments = repeated(arguments);
     let (home, from) = (home()?, std::env::current_dir()?);
     create_private_folder(&home.join(FOLDER))?;
     write_secret(

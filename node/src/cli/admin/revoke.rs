@@ -7,11 +7,13 @@ use rumormill::base::id::{NodeId, RunId};
 use rumormill::base::keys::{Keys, Scheme};
 use rumormill::consensus::ticket::Revocation;
 
+use crate::cli::admin::peers::members_of;
 use crate::cli::common::directory::directory_or_default;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
-use crate::daemon::report::api::{Answer, Request};
+use crate::daemon::report::api::Request;
 use crate::daemon::report::control::ask;
+use crate::daemon::report::members::Contribution;
 use crate::storage::file::newest;
 use crate::storage::identity::{FILE_NAME, Identity, name_of, node_of};
 use crate::storage::{revoked, run_key};
@@ -28,7 +30,7 @@ pub(crate) struct WithdrawArgs {
 /// Remove a member from your run. Its records no longer count, and the others no longer talk to it
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RemoveArgs {
-    /// Its name as `rumormill peers` shows it, or the end of it
+    /// Its name as `rumormill peers` shows it, or the end of its peer id
     member: String,
     #[command(flatten)]
     run: OwnRun,
@@ -111,18 +113,18 @@ pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<u8> {
 /// Runs `rumormill remove`.
 pub(crate) fn remove(args: &RemoveArgs) -> Result<u8> {
     let (creator, name) = (Creator::find(&args.run)?, args.member.trim_start_matches('…'));
-    let names = match ask(&creator.directory, &Request::Peers) {
-        Ok(Answer::Peers { members }) => members.into_iter().map(|member| member.node).collect(),
-        _ => vec![name.to_owned()],
-    };
-    let named = names.iter().filter(|whole| !name.is_empty() && whole.ends_with(name));
-    let member = match Vec::from_iter(named.filter_map(|whole| node_of(whole.parse().ok()?)))[..] {
-        [member] => member,
-        [] => bail!(
-            "no member is named {name:?}; `rumormill peers` lists them. While your node is stopped, give the whole name"
-        ),
-        _ => bail!("several members end with {name:?}; give more of the name"),
-    };
+    let members =
+        members_of(&creator.directory).unwrap_or_default().into_iter().map(|line| line.own);
+    let is_named =
+        |own: &Contribution| own.node.ends_with(name) || own.name.as_deref() == Some(name);
+    let named = members.filter(|own| !name.is_empty() && is_named(own)).map(|own| own.node);
+    let named = std::collections::BTreeSet::from_iter(named.chain([name.to_owned()]));
+    let member =
+        match Vec::from_iter(named.iter().filter_map(|whole| node_of(whole.parse().ok()?)))[..] {
+            [member] => member,
+            [] => bail!("no member is named {name:?}; `rumormill peers` lists them"),
+            _ => bail!("several members end with {name:?}; give more of the name"),
+        };
     let own = Identity::load(&creator.directory.join(FILE_NAME))?.node_id();
     ensure!(member != own, "that is your own node; `rumormill leave` gives up its vote");
     eprintln!(

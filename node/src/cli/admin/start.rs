@@ -61,7 +61,8 @@ pub(crate) fn run(args: &StartArgs) -> Result<u8> {
     command.stdout(log.as_file().try_clone()?).stderr(log.as_file().try_clone()?);
     // The terminal's signals do not reach a group of its own.
     #[cfg(unix)]
-    std::os::unix::process::CommandExt::process_group(&mut command, 0);
+    std::os::unix::process::CommandExt::process_group(&mut command, 0)
+        .env(crate::cli::train::restart::CRASHES, "");
     let mut node = command.spawn().context("cannot start the node")?;
     let Some(directory) = follow(&mut node, log.reopen()?, &home, args.command == "share")? else {
         return Ok(node.wait()?.code().map_or(1, |code| code as u8));

@@ -10,6 +10,7 @@ use crate::console::report;
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control;
 use crate::daemon::report::history::Point;
+use crate::daemon::report::members;
 use crate::daemon::report::view::Measure;
 use crate::storage::file::newest;
 
@@ -93,10 +94,17 @@ fn last_status(directory: &Path, json: bool) -> Result<u8> {
         "running": false, "round": last.step, "rounds": rounds,
         "accuracy": last.accuracy, "loss": last.loss,
     });
+    let members = members::kept(&directory).unwrap_or_default().into_iter();
+    let steps = members.filter_map(|line| line.own.steps).max().filter(|_| file.run.has_scripts());
+    let progress =
+        steps.map_or(format!("round {}{of_rounds}", last.step), |steps| format!("{steps} steps"));
     let text = format!(
-        "{}: round {}{of_rounds}, {}\nno node runs with {}\n",
-        if last.step >= rounds { "finished" } else { "stopped" },
-        last.step,
+        "{}: {progress}, {}\nno node runs with {}\n",
+        if last.finished || (last.step >= rounds && steps.is_none()) {
+            "finished"
+        } else {
+            "stopped"
+        },
         Measure::new(&file.run.model).quality(last.accuracy, last.loss),
         directory.display()
     );

@@ -1,6 +1,6 @@
 //! `rumormill stop`: stops a running node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
@@ -44,7 +44,9 @@ pub(crate) fn run(args: &StopArgs) -> Result<u8> {
         _ => {}
     }
     for directory in directories {
-        if let Answer::Refused { reason } = ask(&directory, &Request::Stop)? {
+        if let Answer::Refused { reason } =
+            ask(&directory, &Request::Stop).or_else(|error| signal(&directory).ok_or(error))?
+        {
             bail!(
                 "the node of {} refuses ({reason}); stop it with Ctrl-C or `kill`",
                 directory.display()
@@ -65,4 +67,18 @@ pub(crate) fn run(args: &StopArgs) -> Result<u8> {
         eprintln!("stopped the node of {}", directory.display());
     }
     Ok(0)
+}
+
+/// Ends a member whose node is not running, because its script is being started again. `None` if there is none.
+fn signal(directory: &Path) -> Option<Answer> {
+    let directory = newest(directory).canonicalize().ok()?;
+    let (_, process) =
+        running::nodes(&home().ok()?).into_iter().find(|(own, _)| *own == directory)?;
+    #[cfg(unix)]
+    {
+        use rustix::process::{Pid, Signal, kill_process};
+        kill_process(Pid::from_raw(process as i32)?, Signal::TERM).ok().map(|()| Answer::Done)
+    }
+    #[cfg(not(unix))]
+    None
 }

@@ -163,6 +163,20 @@ pub(crate) fn saved_ticket(directory: &Path) -> Result<Option<TicketLine>> {
     path.exists().then(read).transpose().with_context(|| path.display().to_string())
 }
 
+/// Refuses a ticket whose signature is not of this run. It covers the whole identity, of which the ticket's text has only the beginning.
+pub(crate) fn check_ticket(ticket: Option<&TicketLine>, manifest: &Manifest) -> Result<()> {
+    let Some(guest) = ticket.and_then(|ticket| Some(ticket.secret?.guest())) else { return Ok(()) };
+    let is_valid =
+        |key: NodeId| guest.ticket.is_valid(&manifest.ticket_id(), Scheme::Ed25519, &key);
+    if !manifest.key.is_some_and(is_valid) {
+        bail!(
+            "this ticket is for another run, not '{}'; ask the run's creator for a new one",
+            manifest.name
+        );
+    }
+    Ok(())
+}
+
 /// The ticket with which this node joins: the given one, or the one that was saved earlier. Also returns who has invited.
 pub(crate) fn guest(
     ticket: Option<&TicketLine>,
@@ -173,14 +187,7 @@ pub(crate) fn guest(
     let saved = if ticket.is_none() { saved_ticket(directory)? } else { None };
     let Some(ticket) = ticket.or(saved.as_ref()) else { return Ok(None) };
     let Some(guest) = ticket.secret.map(|secret| secret.guest()) else { return Ok(None) };
-    let run = manifest.ticket_id();
-    let is_valid = |key: NodeId| guest.ticket.is_valid(&run, Scheme::Ed25519, &key);
-    if !manifest.key.is_some_and(is_valid) {
-        bail!(
-            "this ticket is for another run, not '{}'; ask the run's creator for a new one",
-            manifest.name
-        );
-    }
+    check_ticket(Some(ticket), manifest)?;
     write_secret(&path, &(ticket.to_text() + "\n"))?;
     Ok(Some((guest, ticket.inviter)))
 }

@@ -6,6 +6,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 static IS_AWAITED: AtomicBool = AtomicBool::new(false);
+#[cfg(unix)]
+static WAS_SIGNALLED: AtomicBool = AtomicBool::new(false);
 static SCRIPTS_RUN: OnceLock<Box<dyn Fn() -> bool + Send + Sync>> = OnceLock::new();
 
 /// Lets signals end the first process of a container before its command waits for them. The system would ignore them.
@@ -41,6 +43,18 @@ pub(crate) async fn signal() {
 /// Whether a command waits for signals, to end in its own way.
 pub(crate) fn is_awaited() -> bool {
     IS_AWAITED.load(Ordering::Relaxed)
+}
+
+/// Notes that a signal was passed on to the user's scripts.
+#[cfg(unix)]
+pub(crate) fn note_signal() {
+    WAS_SIGNALLED.store(true, Ordering::Relaxed);
+}
+
+/// Whether a signal was passed on to the user's scripts. Then their end is no crash.
+#[cfg(unix)]
+pub(crate) fn was_signalled() -> bool {
+    WAS_SIGNALLED.load(Ordering::Relaxed)
 }
 
 /// While the user's scripts `run`, they decide what a signal means.

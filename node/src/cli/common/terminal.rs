@@ -18,7 +18,8 @@ use crate::daemon::report::api::Handle;
 use crate::daemon::report::curve::bounds;
 use crate::daemon::report::history::Point;
 use crate::daemon::report::page;
-use crate::daemon::report::view::{Measure, MemberState, Panel, RunView};
+use crate::daemon::report::view::{Measure, MemberState, MemberView, Panel, RunView};
+use crate::storage::identity::ending;
 
 /// Time between two looks at the node.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -116,6 +117,9 @@ fn draw(frame: &mut Frame<'_>, view: &RunView, help: &str) {
     listed.sort_by_key(|member| {
         !matches!(member.state, MemberState::Excluded | MemberState::Suspected)
     });
+    let label =
+        |member: &MemberView| member.own.name.clone().unwrap_or_else(|| ending(&member.own.node));
+    let width = listed.iter().map(|member| Line::from(label(member)).width()).max().unwrap_or(0);
     let lines = listed.into_iter().take(12).map(|member| {
         let (name, color) = match member.state {
             MemberState::Working => ("working", Color::Blue),
@@ -126,24 +130,22 @@ fn draw(frame: &mut Frame<'_>, view: &RunView, help: &str) {
         let why = member.why.as_ref().map(|why| format!(" {why}")).unwrap_or_default();
         let here = if member.is_here { "this node" } else { "" };
         Row::new([
-            Cell::from(ending(&member.node)),
+            Cell::from(label(member)),
+            Cell::from(member.own.steps.map(|steps| format!("{steps} steps")).unwrap_or_default()),
             Cell::from(format!("{name}{why}")).style(Style::new().fg(color)),
             Cell::from(here),
         ])
     });
-    let widths =
-        [Constraint::Length(NAME_LEN as u16 + 1), Constraint::Min(20), Constraint::Length(10)];
+    let widths = [
+        Constraint::Length(width as u16),
+        Constraint::Length(14),
+        Constraint::Min(20),
+        Constraint::Length(10),
+    ];
     let count = format!("members: {}", view.members.len());
     frame.render_widget(Table::new(lines, widths).block(Block::bordered().title(count)), members);
     let sent = format!("{:.1} MB sent · {help}", view.bytes_sent as f64 / 1e6);
     frame.render_widget(Paragraph::new(sent), foot);
-}
-
-/// The number of characters at the end of a node's name by which tables and the page tell nodes apart.
-const NAME_LEN: usize = 12;
-
-fn ending(name: &str) -> String {
-    format!("…{}", name.get(name.len().saturating_sub(NAME_LEN)..).unwrap_or(name))
 }
 
 fn curve(frame: &mut Frame<'_>, area: Rect, (title, value): Panel, points: &[Point], color: Color) {
@@ -169,13 +171,19 @@ mod tests {
     use ratatui::backend::TestBackend;
 
     use super::*;
-    use crate::daemon::report::view::MemberView;
+    use crate::daemon::report::members::Contribution;
 
     #[test]
     fn the_screen_shows_the_curve_and_who_is_excluded() {
         let point = |step| Point { step, seconds: step as f64, loss: 2.0, ..Point::default() };
         let attacker = MemberView {
-            node: "12D3KooWCKF1d7GZpUjkxSCadYnYx77HePwkRqUMbRVgE3sitGHU".into(),
+            own: Contribution {
+                node: "12D3KooWCKF1d7GZpUjkxSCadYnYx77HePwkRqUMbRVgE3sitGHU".into(),
+                steps: Some(12_345_678),
+                ..Contribution::default()
+            },
+            weight: None,
+            trust: None,
             is_here: false,
             state: MemberState::Excluded,
             why: Some("from round 40 on, by audits".into()),
@@ -198,7 +206,7 @@ mod tests {
                     "mlp:32",
                     "accuracy 90.00 %",
                     "1 min 30 s left",
-                    "…bRVgE3sitGHU excluded from round 40 on, by audits",
+                    "…bRVgE3sitGHU 12345678 steps excluded from round 40 on, by audits",
                 ] {
                     assert!(text.contains(part), "{part} in\n{text}");
                 }

@@ -46,15 +46,15 @@ const TRAINING: &[Topic] = &[
         examples: &[
             "--data table.csv --with-data",
             "--shards own --data mine.csv",
-            "-- python train.py",
+            "--with-code -- python train.py",
         ],
-        usual: "data with-data shards members admission rounds relay export",
+        usual: "data with-data with-code shards members member-name relay export",
     },
     Topic {
         name: "join",
         summary: "Take part in a run, by its ticket or a node's address",
         examples: &["TICKET", "TICKET --data mine.csv", "TICKET -- python train.py"],
-        usual: "data weights relay data-dir up-limit export",
+        usual: "member-name data weights relay data-dir up-limit export",
     },
     Topic {
         name: "init",
@@ -93,7 +93,7 @@ const MODELS: &[Topic] = &[
 const MONITORING: &[Topic] = &[
     topic("status", "Show a node's progress, neighbors and voters", &["--data-dir a"]),
     topic("watch", "Show a node's curves and members in the terminal", &["a"]),
-    topic("peers", "Show each member's weight, trust and audit score", &["--data-dir a"]),
+    topic("peers", "Show each member's steps, weight and trust", &["--data-dir a"]),
     topic("list", "List your runs, running or stopped", &[""]),
     topic("doctor", "Check this machine and its network", &["--peer 192.0.2.7:4001"]),
     topic("verify", "Replay a node's log, and check every signature", &["a"]),
@@ -119,6 +119,7 @@ const MEMBERS: &[Topic] = &[
 ];
 
 const TOOLS: &[Topic] = &[
+    topic("example", "Write a script and tables to try", &[""]),
     topic(
         "topology",
         "Generate, check, convert and draw graphs",
@@ -139,6 +140,7 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
     ("ignore-columns", "Columns to leave out"),
     ("label-column", "Column of the labels [default: the last]"),
     ("listen", "Address to listen on, such as 0.0.0.0:4001"),
+    ("member-name", "Name by which the others see you"),
     ("members", "Number of nodes with which the run starts"),
     ("method", "sparse, subspace or spsa [default: by the model]"),
     ("model", "mlp:H, softmax, cnn, … [default: by the data]"),
@@ -154,6 +156,7 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
     ("ui", "Show the run in the terminal"),
     ("up-limit", "Upload limit, such as 2Mbit/s"),
     ("weights", "The pretrained model, if the run has one"),
+    ("with-code", "Send friends your script and its files"),
     ("with-data", "Send your data files to nodes that join"),
 ];
 

@@ -88,6 +88,7 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
     prepared.works()?;
     let judged_model = FinalModel {
         failure: None,
+        members: None,
         state: &state,
         test: &evaluation,
         round: id.round,

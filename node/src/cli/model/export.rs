@@ -7,11 +7,14 @@ use rumormill::data::Dataset;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::State;
 
+use crate::cli::common::directory::existing_directory;
 use crate::cli::model::replay::{ModelSource, model};
 use crate::config::run_file::RunFile;
 use crate::config::script::fixed_file;
 use crate::console::usage;
+use crate::daemon::report::members;
 use crate::storage::export;
+use crate::storage::file::{newest, write_atomically};
 
 /// A format of exported weights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -42,19 +45,30 @@ pub(crate) fn export_folder(
     dataset: &Dataset,
     round: u64,
     state: &State,
+    members: Option<String>,
 ) -> Result<()> {
     if let ModelSpec::Language(spec) = file.run.model.parse()? {
         let weights = file.node.inputs.weights.as_deref();
-        return crate::config::language::export(weights, &spec, dataset, state, folder);
+        crate::config::language::export(weights, &spec, dataset, state, folder)?;
+        return members
+            .map_or(Ok(()), |json| write_atomically(&folder.join(members::FILE_NAME), json));
     }
     let (run, model) = (file.run.run_id().to_string(), file.run.model.clone());
     let fixed = fixed_file(&file.node.inputs);
-    export::write_folder(folder, &export::Provenance { run, round, model, fixed }, dataset, state)
+    export::write_folder(
+        folder,
+        &export::Provenance { run, round, model, fixed, members },
+        dataset,
+        state,
+    )
 }
 
 /// Runs `rumormill export`.
 pub(crate) fn run(args: &ExportArgs) -> Result<u8> {
     let (file, prepared, id, state) = model(&args.source)?;
+    let kept = members::kept(&newest(&existing_directory(args.source.data_dir.as_deref())?));
+    let kept = kept.filter(|_| args.source.checkpoint.is_none()).unwrap_or_default();
+    let members = members::exported(&Vec::from_iter(kept.into_iter().map(|line| line.own)));
     let usual = match args.format {
         ExportFormat::Safetensors => "model.safetensors",
         ExportFormat::Onnx => "model.onnx",
@@ -63,7 +77,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<u8> {
     match (args.format, file.run.model.parse()?) {
         // With the names and files of the original folder.
         (ExportFormat::Safetensors, ModelSpec::Language(_)) => {
-            export_folder(out, &file, &prepared.dataset, id.round, &state)?;
+            export_folder(out, &file, &prepared.dataset, id.round, &state, members)?;
         }
         (
             ExportFormat::Onnx,
@@ -79,6 +93,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<u8> {
                 round: id.round,
                 model,
                 fixed: fixed_file(&file.node.inputs),
+                members,
             };
             let write = match format {
                 ExportFormat::Safetensors => export::write,

@@ -146,7 +146,14 @@ fn exported(directory: &Path) -> Result<TempDir> {
     let source = ModelSource { data_dir: Some(directory.to_owned()), checkpoint: None };
     let (file, prepared, id, state) = replay::model(&source)?;
     let folder = tempfile::tempdir().context("cannot make a temporary folder")?;
-    export_folder(&folder.path().join(EXPORT_NAME), &file, &prepared.dataset, id.round, &state)?;
+    export_folder(
+        &folder.path().join(EXPORT_NAME),
+        &file,
+        &prepared.dataset,
+        id.round,
+        &state,
+        None,
+    )?;
     eprintln!("using the model of {} after round {}", directory.display(), id.round);
     Ok(folder)
 }

@@ -3,15 +3,17 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use rumormill::base::id::NodeId;
+use rumormill::base::keys::Keys;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
 use rumormill::run::manifest::{Admission, Founders, Manifest};
-use rumormill::sparse::settings::Sparse;
+use rumormill::sparse::settings::{ENDLESS_STEPS, Sparse};
 
 use crate::cli::model::replay::Replayed;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
-use crate::daemon::sync::Next;
+use crate::daemon::peers::names;
 use crate::storage::file::{NEXT, write_atomically};
 use crate::storage::identity::{FILE_NAME, Identity};
 use crate::storage::{checkpoint, run_key};
@@ -32,8 +34,63 @@ pub(crate) struct ContinueArgs {
     #[arg(long, default_value_t = 1)]
     pub members: u16,
     /// Gradients per node in the new run (default: those that the old run had left)
-    #[arg(long)]
+    #[arg(long, visible_alias = "max-steps")]
     pub rounds: Option<u64>,
+}
+
+/// Who makes a run that goes on from another one.
+pub(super) struct Sequel<'a> {
+    /// The new run's key.
+    pub(super) key: NodeId,
+    /// The old run's key, if it is here.
+    pub(super) signer: Option<&'a Keys>,
+    /// The number of founders.
+    pub(super) members: u16,
+}
+
+impl Sequel<'_> {
+    /// The manifest of a run that goes on from the model of `old`, for this number of steps per member.
+    pub(super) fn of(&self, old: &Replayed, steps: u64) -> Result<Manifest> {
+        let Replayed { file: RunFile { run, .. }, prepared, state, protocol, .. } = old;
+        let (base_hash, per_round) = (prepared.task.hash_of(state), u64::from(run.local_steps()));
+        let continues = Continuation::new(
+            run.run_id(),
+            protocol.certified(),
+            &self.key,
+            &base_hash,
+            self.signer,
+        );
+        let (step, rounds) = (
+            (protocol.learning_rate() * f64::from(1 << 24)).round().max(1.0),
+            steps.div_ceil(per_round),
+        );
+        let steps = if run.has_scripts() {
+            steps
+        } else {
+            rounds.saturating_mul(per_round).min(ENDLESS_STEPS)
+        };
+        Ok(Manifest {
+            rounds,
+            sparse: run.sparse.clone().map(|sparse| Sparse { steps, ..sparse }),
+            validation_rows: 0,
+            time_limit_ms: 0,
+            // The new run may be too short for the trials' score.
+            baseline: run.baseline.map(|baseline| Baseline { trial_score: None, ..baseline }),
+            base_hash,
+            data_hash: crate::config::program::continued_data_hash(run)?,
+            continues: Some(continues),
+            founders: Founders::Minimum(self.members),
+            key: Some(self.key),
+            tickets_of: None,
+            // The members that the manifest names may be the ones that are gone.
+            admission: match run.admission {
+                Admission::Closed => Admission::Invited,
+                admission => admission,
+            },
+            step_24: step.min(u32::MAX.into()) as u32,
+            ..run.clone()
+        })
+    }
 }
 
 /// Runs the command.
@@ -41,52 +98,30 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     if args.out.exists() {
         bail!("{} exists; --out names another one", args.out.display());
     }
-    let Replayed { file, prepared, id, state, protocol, .. } =
-        Replayed::read(&args.data_dir, false)?;
-    let steps = u64::from(file.run.local_steps());
+    let old = Replayed::read(&args.data_dir, false)?;
+    let (run, protocol) = (&old.file.run, &old.protocol);
     let left = match protocol.state().last_plan() {
-        Some(plan) if !protocol.is_finished() => {
-            plan.decay.end.saturating_sub(plan.first_step + u64::from(plan.steps)).div_ceil(steps)
+        _ if run.has_scripts()
+            && run.sparse.as_ref().is_some_and(|own| own.steps == ENDLESS_STEPS) =>
+        {
+            ENDLESS_STEPS
         }
-        _ => protocol.state().rounds(&file.run) - id.round,
+        Some(plan) if !protocol.is_finished() => {
+            plan.decay.end.saturating_sub(plan.first_step + u64::from(plan.steps))
+        }
+        _ => (protocol.state().rounds(run) - old.id.round).saturating_mul(run.local_steps().into()),
     };
-    let asked = args.rounds.map(|gradients| gradients.div_ceil(steps));
-    let Some(rounds) = asked.or((left > 0).then_some(left)) else {
+    let Some(steps) = args.rounds.or((left > 0).then_some(left)) else {
         bail!(
             "the old run has no rounds left; set the number of rounds of the new one with --rounds"
         );
     };
-    let key = Identity::generate();
-    let old_key = run_key::find(&args.run, &file.run)?;
-    let base_hash = prepared.task.hash_of(&state);
-    let (old, height) = (file.run.run_id(), protocol.certified());
-    let continues = Continuation::new(old, height, &key.node_id(), &base_hash, old_key.as_ref());
-    let step = (protocol.learning_rate() * f64::from(1 << 24)).round().max(1.0);
-    let manifest = Manifest {
-        rounds,
-        sparse: file
-            .run
-            .sparse
-            .clone()
-            .map(|sparse| Sparse { steps: rounds.saturating_mul(steps), ..sparse }),
-        validation_rows: if asked.is_some() { 0 } else { file.run.validation_rows },
-        time_limit_ms: 0,
-        // The new run may be too short for the trials' score.
-        baseline: file.run.baseline.map(|baseline| Baseline { trial_score: None, ..baseline }),
-        base_hash,
-        data_hash: crate::config::program::continued_data_hash(&file.run)?,
-        continues: Some(continues),
-        founders: Founders::Minimum(args.members),
-        key: Some(key.node_id()),
-        // The members that the manifest names may be the ones that are gone.
-        admission: match file.run.admission {
-            Admission::Closed => Admission::Invited,
-            admission => admission,
-        },
-        step_24: step.min(u32::MAX.into()) as u32,
-        ..file.run.clone()
-    };
+    let (key, old_key) = (Identity::generate(), run_key::find(&args.run, run)?);
+    let sequel = Sequel { key: key.node_id(), signer: old_key.as_ref(), members: args.members };
+    let validation_rows = if args.rounds.is_some() { 0 } else { run.validation_rows };
+    let manifest = Manifest { validation_rows, ..sequel.of(&old, steps)? };
     manifest.check()?;
+    let Replayed { file, id, state, .. } = old;
     let base = args.out.with_extension("base.safetensors");
     let run = manifest.run_id();
     let place = checkpoint::write_base(&base, &manifest, &state)?;
@@ -102,7 +137,13 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
         id.round,
         id.run.short()
     );
-    eprintln!("start it with `rumormill node --run {}`", args.out.display());
+    match new.run.has_scripts() {
+        true => eprintln!(
+            "start it with `rumormill share --run {} -- python train.py`",
+            args.out.display()
+        ),
+        false => eprintln!("start it with `rumormill node --run {}`", args.out.display()),
+    }
     if new.run.is_private() {
         eprintln!(
             "other members need a ticket of the new run: `rumormill invite --run {}` prints one",
@@ -122,23 +163,30 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     Ok(0)
 }
 
-/// Saves the run that a node follows, with its base model. The node keeps its identity.
-pub(crate) fn follow(directory: &Path, settings: NodeSettings, next: &Next) -> Result<()> {
+/// Saves the run that a node follows. `write_base` writes its base model to a path. The node keeps its identity.
+pub(crate) fn follow(
+    directory: &Path,
+    settings: NodeSettings,
+    next: &Manifest,
+    write_base: impl FnOnce(&Path) -> Result<()>,
+) -> Result<()> {
     let folder = directory.join(NEXT);
     crate::storage::file::create_private_folder(&folder)
         .with_context(|| folder.display().to_string())?;
     Identity::load(&directory.join(FILE_NAME))?.save(&folder)?;
     // With these, the members find each other in the new run.
-    for name in ["port", "peers"] {
+    let of_the_key =
+        ["ticket", "tickets", "revoked"].into_iter().filter(|_| next.tickets_of.is_some());
+    for name in ["port", "peers", "relays", names::FILE_NAME].into_iter().chain(of_the_key) {
         if directory.join(name).exists() {
             std::fs::copy(directory.join(name), folder.join(name))
                 .with_context(|| folder.join(name).display().to_string())?;
         }
     }
     let base = folder.join("base.safetensors");
-    write_atomically(&base, &next.base)?;
+    write_base(&base)?;
     let node = settings.with_base(&base);
-    let file = RunFile { run: next.manifest.clone(), node, faults: None };
+    let file = RunFile { run: next.clone(), node, faults: None };
     // This file comes last: with it the folder counts as a run.
     write_atomically(&folder.join("run.toml"), &file.render()?)
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use crate::console::refuse_if;
 use anyhow::{Context, Result, bail};
+use rumormill::consensus::voters::EARLY_VOTERS;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
 use rumormill::model::objective::Split;
@@ -18,6 +19,9 @@ use crate::storage::checkpoint::write_base;
 use crate::storage::file::write_atomically;
 use crate::storage::identity::Identity;
 
+/// Seconds after which the first three members decide together. Until then, the creator can remove one that it does not know.
+const EARLY_S: u32 = 120;
+
 /// Write run.toml, the commented file that every node of the run needs.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct InitArgs {
@@ -25,7 +29,7 @@ pub(crate) struct InitArgs {
     #[arg(long, default_value = "run.toml", value_name = "FILE")]
     pub out: PathBuf,
     /// Number of founders, 1 to 128. The run starts when this many nodes are present, and they vote [default: 3; with
-    /// --admission invited 1, which only own rows can raise; with --summary, one more than these]
+    /// --admission invited 1; with --summary, one more than these]
     #[arg(long)]
     pub members: Option<u16>,
     /// Nodes that may join later: open (all nodes, but only members with a ticket get a vote), invited (only nodes with
@@ -41,6 +45,9 @@ pub(crate) struct InitArgs {
     /// Allow faults to be injected into the run's nodes
     #[arg(long)]
     pub lab: bool,
+    /// The hash of the project that `share` offers.
+    #[arg(skip)]
+    pub code: Option<String>,
     /// What to train.
     #[command(flatten)]
     pub run: RunArgs,
@@ -119,6 +126,8 @@ pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
         node: NodeSettings { inputs: with_whole_paths(&run.inputs), ..NodeSettings::default() },
         run: Manifest {
             lab: args.lab,
+            code: args.code.clone(),
+            early_s: if usize::from(members(args)) < EARLY_VOTERS { EARLY_S } else { 0 },
             key: Some(key.node_id()),
             admission: admitted(args.admission, &run),
             ..prepared.manifest
@@ -156,7 +165,7 @@ pub(crate) fn with_whole_paths(inputs: &Inputs) -> Inputs {
 /// Runs the command.
 pub(crate) fn run(args: &InitArgs) -> Result<u8> {
     args.run.check_for_script()?;
-    super::with_scripts(&args.run.inputs, 1, false, None, |sessions| {
+    super::with_scripts((&args.run.inputs.script, None), 1, false, None, |sessions| {
         init(&InitArgs { run: args.run.with_session(sessions), ..args.clone() })
     })
 }

@@ -21,8 +21,8 @@ use crate::storage::file::newest;
 use crate::storage::identity::random_bytes;
 use crate::storage::{revoked, run_key};
 
-/// Print a `rumormill join` command for new members. Start your node first. With the run's key, new members vote after an
-/// hour of work
+/// Print a `rumormill join` command for new members. Start your node first. With the run's key, new members get a
+/// vote
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct InviteArgs {
     /// Run file. If the run's key is next to it, new members get a vote
@@ -79,7 +79,7 @@ pub(crate) fn run(args: &InviteArgs) -> Result<u8> {
             key_path.display()
         );
     }
-    let directory = directory_or_default(args.data_dir.as_deref(), &run.short())?;
+    let directory = newest(&directory_or_default(args.data_dir.as_deref(), &run.short())?);
     let addresses = addresses_in(&directory)?;
     if keys.is_none() {
         eprintln!("without {}, new members get no vote", key_path.display());

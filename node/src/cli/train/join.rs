@@ -1,5 +1,6 @@
 //! `rumormill join`: takes part in a friend's run, with one line of text.
 
+mod code;
 mod fetch;
 
 use std::path::Path;
@@ -12,6 +13,7 @@ use rumormill::protocol::message::Request;
 use rumormill::run::manifest::{Admission, Manifest};
 
 use crate::cli::common::directory::{check_new_folder, directory_or_default, saved_ticket};
+use crate::cli::common::project::HASH_DIGITS;
 use crate::cli::common::rows::Unfit;
 use crate::cli::common::visit::{Visit, runs_nearby};
 use crate::cli::runtime;
@@ -35,11 +37,21 @@ pub(crate) struct JoinArgs {
     /// Ticket, or address of a node of the run
     #[arg(value_name = "TICKET|ADDRESS", env = TICKET_VARIABLE, hide_env_values = true)]
     pub ticket: Vec<String>,
+    /// Run the code that the run's creator shares without a question, if it has this hash
+    #[arg(long, value_name = "HASH", env = "RUMORMILL_TRUST", value_parser = hash)]
+    pub trust: Option<String>,
     /// What this node reads, if it should not be what the other node says. The run's own settings are only compared.
     #[command(flatten)]
     pub settings: RunArgs,
     #[command(flatten)]
     pub options: Options,
+}
+
+fn hash(text: &str) -> Result<String, String> {
+    let is_hash = text.len() >= HASH_DIGITS && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_hash
+        .then(|| text.to_ascii_lowercase())
+        .ok_or_else(|| format!("expected the {HASH_DIGITS} digits that `share` and `join` print"))
 }
 
 /// `join` takes the settings of a run, so that one command line can serve all friends. They decide nothing, so its help leaves them out.
@@ -142,7 +154,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
     };
     let run = destination.ticket.as_ref().map(TicketLine::run);
     if let Some(plan) = kept(run.as_deref(), &args.options)? {
-        return take_part(plan, &destination, args);
+        return take_part(fetch::newest(plan, &destination)?, &destination, args);
     }
     // Nodes of older programs do not know the request that says why a friend cannot join.
     let mut may_tell = false;
@@ -164,15 +176,24 @@ pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
 
 fn take_part(mut plan: Launch, destination: &Destination, args: &JoinArgs) -> Result<u8> {
     args.settings.inputs.put_into(&mut plan.file.node.inputs);
-    let settings = RunArgs { from: None, ..args.settings.clone() };
+    let mut settings = RunArgs { from: None, ..args.settings.clone() };
+    if plan.file.run.tickets_of.is_some() {
+        // The length of the run that this line was written for may have been another.
+        (settings.rounds, settings.seconds) = (None, None);
+    }
     if let Some(contradiction) = contradiction(&settings, None, &plan.file, Path::new("the run"))? {
         bail!("{contradiction}; leave it out");
     }
     plan.ticket.clone_from(&destination.ticket);
     let mut options = args.options.clone();
     options.peer.extend(destination.addresses.iter().cloned());
-    let run = plan.file.run.clone();
-    super::with_scripts(&settings.inputs, 1, options.json, Some(&run), |sessions| {
+    if super::is_over(&plan) {
+        return Ok(0);
+    }
+    let (run, (command, place)) =
+        (plan.file.run.clone(), code::enter(&plan, destination, args)?.unzip());
+    let script = (&command.as_ref().unwrap_or(&settings.inputs.script)[..], place.as_ref());
+    super::with_scripts(script, 1, options.json, Some(&run), |sessions| {
         if let Some(session) = sessions.first() {
             fetch::base_of_script(&mut plan, session, destination)?;
         }

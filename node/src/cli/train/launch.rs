@@ -16,15 +16,15 @@ use crate::cli::admin::resume;
 use crate::cli::common::directory::{
     check_admission, checkpoints_of, directory_or_default, guest, home, keep_base,
 };
-use crate::cli::common::rows;
+use crate::cli::common::{project, rows};
 use crate::cli::runtime;
 use crate::cli::train::r#continue::follow;
-use crate::cli::train::gain;
 use crate::cli::train::init::with_whole_paths;
 use crate::cli::train::options::{Options, neighbors, network_config, protocol_config};
 use crate::cli::train::progress::watch;
 use crate::cli::train::running::{AbortOnDrop, run_nodes};
 use crate::cli::train::save::{Keeper, NodeFolder, report_failure};
+use crate::cli::train::{gain, train_on};
 use crate::config::cost::{self, Limits};
 use crate::config::fault::Lab;
 use crate::config::gradient::GradientChoice;
@@ -36,11 +36,12 @@ use crate::daemon::Daemon;
 use crate::daemon::error::TWO_HISTORIES;
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::history::HistoryFiles;
+use crate::daemon::report::members;
 use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::view::Measure;
 use crate::daemon::setup::{Ending, NodeEnd, Setup};
 use crate::daemon::sync::Checkpoints;
-use crate::storage::file::{make_private, newest, remove_parts};
+use crate::storage::file::{make_private, newest, remove_parts, write_atomically};
 use crate::storage::identity::{DirectoryLock, Identity, node_of};
 use crate::storage::run_key::RunKey;
 use crate::storage::running::Registration;
@@ -74,7 +75,11 @@ impl Launch {
         let run = file.run.ticket_id().short();
         let directory = directory_or_default(options.data_dir.as_deref(), &run)?;
         match Launch::followed(&directory)? {
-            Some(followed) => Ok(followed),
+            // After `--train-on`, the run has the same key.
+            Some(followed) => Ok(Launch {
+                run_path: run_path.filter(|_| followed.file.run.key == file.run.key),
+                ..followed
+            }),
             None => Ok(Launch { run_path, ..Launch::in_directory(file, directory) }),
         }
     }
@@ -166,6 +171,8 @@ async fn start(
         Daemon::new(Setup { on_model: Some(on_model), distrust_log, timeout, ..setup })?;
     // Of the processes of a local run, the first one names the model.
     folder.get_or_init(|| (args.index == 0).then(|| keeper.folder_of_node(&directory)).flatten());
+    #[cfg(unix)]
+    super::restart::note_start(&directory);
     let _controls = open_controls(&directory, args, &handle);
     let _watcher = AbortOnDrop::spawn(watch(handle.clone(), run_key.is_some(), args.stay));
     if let Some(on_started) = on_started {
@@ -174,7 +181,9 @@ async fn start(
     let outcomes = run_nodes(vec![daemon], vec![handle], &args.show, page).await?;
     let mut outcome = outcomes.into_iter().next().context("one node has one outcome")?;
     if let Some(next) = &outcome.next {
-        follow(&directory, plan.file.node, next)?;
+        follow(&directory, plan.file.node, &next.manifest, |path| {
+            write_atomically(path, &next.base)
+        })?;
         tracing::info!("this node goes on in run {}", next.manifest.run_id().short());
         return Ok(None);
     }
@@ -188,7 +197,13 @@ async fn start(
         );
     }
     outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
-    finish(args, &plan.file.run.model, &outcome).map(Some)
+    let code = finish(args, &plan.file.run.model, &outcome)?;
+    if code == 0 && outcome.ending == Ending::Certified && !args.with_parent {
+        train_on::advice(&plan.file.run, run_key.is_some())
+            .iter()
+            .for_each(|line| eprintln!("{line}"));
+    }
+    Ok(Some(code))
 }
 
 /// Loads the data and the model, and tells the user what was found in them.
@@ -242,9 +257,13 @@ fn set_up(
     let OpenLog { store, entries, source, instance } =
         open_log(directory, file, &identity, part.sync, args)?;
     keep_files(plan, &prepared)?;
-    let (run_key, founding) = match run_path {
+    // The founders beside the key are those of the first run that had it.
+    let kept = directory.join("run.toml");
+    let founded_at =
+        run_path.as_ref().map(|path| if file.run.tickets_of.is_some() { &kept } else { path });
+    let (run_key, founding) = match run_path.as_ref().zip(founded_at) {
         None => (None, None),
-        Some(path) => (run_key::take(path, &file.run)?, run_key::read_start(path)?),
+        Some((path, at)) => (run_key::take(path, &file.run)?, run_key::read_start(at)?),
     };
     let (guest, inviter) = guest(ticket.as_ref(), directory, &file.run)?.unzip();
     if entries.is_empty() {
@@ -301,7 +320,9 @@ fn set_up(
             tensorboard: args.show.curves(&curves),
         },
         directory: Some(directory.clone()),
-        start_file: run_path.as_deref().filter(|_| run_key.is_some()).map(run_key::start_of),
+        start_file: founded_at.filter(|_| run_key.is_some()).map(|path| run_key::start_of(path)),
+        name: args.member_name.clone(),
+        project: project::held(&file.run, directory).map(Arc::new),
         store,
         instance,
         inviter: inviter.and_then(node_of),
@@ -360,7 +381,12 @@ fn colluders(args: &Options, identity: &Identity) -> Vec<NodeId> {
 /// Prints the last lines.
 fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
     let status = &outcome.status_report.status;
-    let line = NodeSummary { index: args.index, ..outcome.status_report.line.clone() };
+    let (all, is_told) = (&outcome.status_report.members, !args.with_parent);
+    let members = all.iter().filter(|_| is_told).map(|line| line.own.clone()).collect();
+    let line = NodeSummary { index: args.index, members, ..outcome.status_report.line.clone() };
+    if is_told && all.len() > 1 && all[0].own.steps.is_some() {
+        eprint!("{}", members::table(all));
+    }
     let measure = Measure::new(model);
     line.findings.iter().for_each(|finding| eprintln!("warning: {}", finding.text));
     if args.json {

@@ -95,7 +95,13 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     if !args.run.inputs.script.is_empty() {
         args.run.check_for_script()?;
         let work = |sessions: &[_]| scripts::run(args, &topology, sessions);
-        return super::with_scripts(&args.run.inputs, topology.node_count(), args.json, None, work);
+        return super::with_scripts(
+            (&args.run.inputs.script, None),
+            topology.node_count(),
+            args.json,
+            None,
+            work,
+        );
     }
     let identities: Vec<Identity> =
         (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();

@@ -1,6 +1,7 @@
 //! Commands that create a run or train in one.
 
 pub(crate) mod r#continue;
+pub(crate) mod example;
 mod gain;
 pub(crate) mod init;
 pub(crate) mod invite;
@@ -10,40 +11,45 @@ pub(crate) mod local;
 pub(crate) mod node;
 pub(crate) mod options;
 pub(crate) mod progress;
+#[cfg(unix)]
+pub(crate) mod restart;
 pub(crate) mod running;
 pub(crate) mod save;
 #[cfg(unix)]
 mod scripts;
 pub(crate) mod share;
+pub(crate) mod train_on;
 
 use std::sync::Arc;
 
 use anyhow::Result;
 use rumormill::run::manifest::Manifest;
 
-use crate::config::inputs::Inputs;
-use crate::script::Session;
+use crate::script::{Session, Workplace};
 
-/// Does the work of a command with the sessions of `count` scripts, or with none if the command line names no script. `run` is the run
-/// that they join, if it exists.
+/// Does the work of a command with the sessions of `count` scripts, or with none if `command` is empty. They run in a `place`, or here.
+/// `run` is the run that they join, if it exists.
 fn with_scripts(
-    inputs: &Inputs,
+    (command, place): (&[String], Option<&Workplace>),
     count: usize,
     is_json: bool,
     run: Option<&Manifest>,
     work: impl FnOnce(&[Arc<Session>]) -> Result<u8>,
 ) -> Result<u8> {
-    if inputs.script.is_empty() {
+    if command.is_empty() {
         return work(&[]);
     }
+    let is_released = run.is_some_and(Manifest::has_tensors_of_protocol_20);
     #[cfg(unix)]
-    return scripts::around(
-        &inputs.script,
-        count,
-        is_json,
-        run.is_some_and(Manifest::has_tensors_of_protocol_20),
-        work,
-    );
+    return restart::around(|| scripts::around(command, place, count, is_json, is_released, work));
     #[cfg(not(unix))]
     anyhow::bail!("scripts need Unix sockets; on Windows, use WSL")
+}
+
+/// Whether this node would start a script in the background, although its run has ended. The user is told.
+fn is_over(plan: &launch::Launch) -> bool {
+    #[cfg(unix)]
+    return plan.file.run.has_scripts() && restart::has_ended(&plan.directory);
+    #[cfg(not(unix))]
+    false
 }

@@ -42,8 +42,11 @@ pub(crate) fn run(args: &NodeArgs) -> Result<u8> {
         None => Launch::new(RunFile::read(run)?, Some(run.clone()), options)?,
     };
     inputs.put_into(&mut plan.file.node.inputs);
+    if super::is_over(&plan) {
+        return Ok(0);
+    }
     let run = plan.file.run.clone();
-    super::with_scripts(inputs, 1, options.json, Some(&run), |sessions| {
+    super::with_scripts((&inputs.script, None), 1, options.json, Some(&run), |sessions| {
         plan.file.node.inputs.session = sessions.first().cloned();
         launch::run(plan, options, None)
     })

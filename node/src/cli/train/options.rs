@@ -22,7 +22,7 @@ use crate::config::cost::Limits;
 use crate::config::given::Given;
 use crate::config::node_settings::Participation;
 use crate::console::refuse_if;
-use crate::daemon::peers::Peering;
+use crate::daemon::peers::{Peering, names};
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::page;
 use crate::net::{
@@ -81,6 +81,9 @@ pub(crate) struct Options {
     /// $XDG_DATA_HOME/rumormill)
     #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
+    /// Name by which the others see this member. The data directory keeps it
+    #[arg(long, value_name = "NAME", env = "RUMORMILL_MEMBER_NAME", value_parser = names::parse)]
+    pub member_name: Option<String>,
     /// Address of a first peer to contact, HOST:PORT or as a node prints it; may be given several times
     #[arg(long, value_name = "ADDRESS", value_parser = address::parse)]
     pub peer: Vec<Multiaddr>,

@@ -20,7 +20,7 @@ pub(crate) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
     let mut defense = None;
     loop {
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let Some(StatusReport { status, view, gathering, other_runs, .. }) =
+        let Some(StatusReport { status, view, gathering, other_runs, has_visitor, .. }) =
             handle.status_report().await
         else {
             return;
@@ -31,7 +31,8 @@ pub(crate) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
         {
             tracing::info!("the run {}", status.defense);
         }
-        explained |= peers > 0;
+        // A friend that has asked for the run may need minutes for its packages and its script.
+        explained |= peers > 0 || has_visitor;
         let waits = gathering.is_some() || waits_for.is_some();
         if !explained && waits && started.elapsed() >= NO_PEER_WARNING {
             explained = true;

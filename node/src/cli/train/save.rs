@@ -104,13 +104,14 @@ impl Keeper {
         let FinalModel { round, state, test, .. } = *model;
         let write = |path: &Path| {
             busy("writing the model", || {
-                export_folder(path, &self.file, &self.dataset, round, state)
+                export_folder(path, &self.file, &self.dataset, round, state, model.members.clone())
             })
         };
         // The folder must still be new when the node goes on. But the run of a script without a limit has no other end.
         let goes_on = !(model.is_finished || self.is_local);
         let has_scripts = self.file.run.has_scripts();
         let is_endless = has_scripts
+            && !self.file.node.inputs.session.as_ref().is_some_and(|script| script.will_return())
             && self.file.run.sparse.as_ref().is_some_and(|sparse| sparse.steps == ENDLESS_STEPS);
         let exported = self.export.iter().filter(|_| !goes_on || is_endless).try_for_each(|path| {
             write(path).map(|()| eprintln!("the model is in {}", path.display()))

@@ -8,36 +8,36 @@ use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::common::signal::{is_awaited, leave_to_scripts};
+use crate::cli::common::signal::{is_awaited, leave_to_scripts, note_signal, was_signalled};
 use crate::config::memory::available;
 use crate::config::prepared::cores;
 use crate::config::script::FIXED_NAME;
 use crate::console::refuse_if;
-use crate::script::Session;
 use crate::script::message::Farewell;
 use crate::script::process::{self, PARENT, Process};
+use crate::script::{Session, Workplace};
 
 /// Starts `count` scripts, and does the work as soon as all are at their first step. Then waits for the scripts that need no node
-/// any more, and ends the others. Returns the first exit code that is not zero. If stdout `is_reserved`, no script writes to it.
-/// A run that `is_released` has the tensors of release 0.3.0.
+/// any more, and ends the others. Returns the first exit code that is not zero, and whether that is a script's. If stdout `is_reserved`, no
+/// script writes to it. A run that `is_released` has the tensors of release 0.3.0.
 pub(crate) fn around(
     words: &[String],
+    place: Option<&Workplace>,
     count: usize,
     is_reserved: bool,
     is_released: bool,
     work: impl FnOnce(&[Arc<Session>]) -> Result<u8>,
-) -> Result<u8> {
+) -> Result<(u8, bool)> {
     let folder = process::new_folder()?;
     let fixed = folder.path().join(FIXED_NAME);
     if words == [PARENT] {
         refuse_if(count > 1, "`-- -` is one script; name its command for several nodes")?;
         let session = open(process::parent()?, Some(&fixed), 1, is_released)?;
-        return work(
-            &[session.context("your script has ended before it has described its model")?],
-        );
+        let session = session.context("your script has ended before it has described its model")?;
+        return Ok((work(&[Arc::new(session)])?, false));
     }
     let processes =
-        process::start(words, count, (cores() / count).max(1), is_reserved, folder.path())?;
+        process::start(words, place, count, (cores() / count).max(1), is_reserved, folder.path())?;
     let mut sessions = Vec::new();
     let done = watch(&processes, folder.path()).and_then(|()| {
         for (number, process) in processes.iter().enumerate() {
@@ -46,7 +46,10 @@ pub(crate) fn around(
                 .connection()?
                 .map(|socket| open(socket, fixed, count - number, is_released));
             match session.transpose()?.flatten() {
-                Some(session) => sessions.push(session),
+                Some(mut session) => {
+                    session.is_restarted = super::restart::is_wanted();
+                    sessions.push(Arc::new(session));
+                }
                 None => return without_step(process),
             }
         }
@@ -64,7 +67,7 @@ pub(crate) fn around(
         let farewells = Vec::from_iter(sessions.iter().map(|session| session.farewell()));
         last_line(&farewells).iter().for_each(|line| eprintln!("{line}"));
     }
-    Ok(codes.into_iter().find(|code| *code != 0).unwrap_or(own))
+    Ok(codes.into_iter().find(|code| *code != 0).map_or((own, false), |code| (code, true)))
 }
 
 /// What is true of the scripts' own models. The node's lines are about the nodes'.
@@ -86,9 +89,8 @@ fn open(
     fixed: Option<&Path>,
     nodes: usize,
     is_released: bool,
-) -> Result<Option<Arc<Session>>> {
-    Ok(Session::open(socket.try_clone()?, socket, fixed, nodes, available(), is_released)?
-        .map(Arc::new))
+) -> Result<Option<Session>> {
+    Session::open(socket.try_clone()?, socket, fixed, nodes, available(), is_released)
 }
 
 /// The exit code after a script that has taken no step.
@@ -114,16 +116,12 @@ fn watch(processes: &[Arc<Process>], folder: &Path) -> Result<()> {
         move || all.iter().any(|process| process.code().is_none())
     };
     leave_to_scripts(is_running.clone());
-    let was_signalled = Arc::new(std::sync::OnceLock::new());
     for (number, process) in all.iter().cloned().enumerate() {
-        let (first, was_signalled) = (Arc::clone(&all[0]), Arc::clone(&was_signalled));
+        let first = Arc::clone(&all[0]);
         std::thread::spawn(move || {
             let code = process.wait();
             // The same failure of the first script is on the screen.
-            let is_news = code != 0
-                && code < 128
-                && was_signalled.get().is_none()
-                && first.code() != Some(code);
+            let is_news = code != 0 && code < 128 && !was_signalled() && first.code() != Some(code);
             if let Some(lines) = process.last_lines().filter(|_| is_news) {
                 eprintln!("the script of member {number} has ended with code {code}:{lines}");
             }
@@ -136,7 +134,7 @@ fn watch(processes: &[Arc<Process>], folder: &Path) -> Result<()> {
                 _ = terminate.recv() => Signal::TERM,
                 _ = hangup.recv() => Signal::HUP,
             };
-            was_signalled.get_or_init(|| ());
+            note_signal();
             if !is_running() && !is_awaited() && signal != Signal::HUP {
                 let _ = std::fs::remove_dir_all(&folder);
                 std::process::exit(128 + signal.as_raw());

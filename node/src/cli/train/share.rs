@@ -1,5 +1,6 @@
 //! `rumormill share`: starts a run for friends, and prints the line with which they join.
 
+mod code;
 pub(crate) mod contradiction;
 mod gather;
 mod invitation;
@@ -22,6 +23,7 @@ use crate::cli::train::options::Options;
 use crate::cli::train::share::contradiction::contradiction;
 use crate::cli::train::share::gather::Gathering;
 use crate::cli::train::share::invitation::{Invitation, exposure};
+use crate::cli::train::train_on;
 use crate::config::gradient::GradientChoice;
 use crate::config::node_settings::Participation;
 use crate::config::own_rows::FoundersRows;
@@ -37,11 +39,11 @@ pub(crate) struct ShareArgs {
     /// Run file. If there is none, it is written
     #[arg(long, default_value = "run.toml", value_name = "FILE", env = "RUMORMILL_RUN")]
     pub run: PathBuf,
-    /// Number of nodes with which a new run starts, including this one [default: 2; always 1 with --admission invited, unless members have own rows]
+    /// Number of nodes with which a new run starts, including this one [default: 2; 1 with --admission invited, unless members have own rows or get the code]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=128))]
     pub members: Option<u16>,
     /// Nodes that may join a new run: open (all, but only friends with the ticket get a vote), invited (only friends with the
-    /// ticket; others learn nothing about the run) [default: open; invited with --shards own]
+    /// ticket; others learn nothing about the run) [default: open; invited with --shards own or --with-code]
     #[arg(long, value_parser = admission)]
     pub admission: Option<Admission>,
     /// Number of friends that get a vote with this line
@@ -53,6 +55,16 @@ pub(crate) struct ShareArgs {
     /// Send your data files to nodes that join. In an open run, every node that can connect can then download them
     #[arg(long, conflicts_with_all = ["program", "script"])]
     pub with_data: bool,
+    /// Send friends the script's command and the files that git tracks here, so that they join with the ticket alone. Other files are
+    /// sent only after a question, and keys never
+    #[arg(long)]
+    pub with_code: bool,
+    /// With --with-code: also send this file or folder, such as data that git ignores; may be given several times
+    #[arg(long, value_name = "PATH", requires = "with_code")]
+    pub include: Vec<PathBuf>,
+    /// Begin a new run from the last model of this one. The friends' tickets still count
+    #[arg(long)]
+    pub train_on: bool,
     /// End with the run, instead of staying for friends who come late
     #[arg(long, conflicts_with = "stay")]
     pub no_stay: bool,
@@ -72,17 +84,41 @@ pub(crate) fn run(args: &ShareArgs) -> Result<u8> {
         args.with_data && args.settings.shards == Shards::Own,
         "--shards own keeps each member's rows on its machine; leave --with-data out",
     )?;
-    // A file that cannot be read is reported below.
-    let run = RunFile::read(&args.run).ok().map(|file| file.run);
-    super::with_scripts(&args.settings.inputs, 1, args.options.json, run.as_ref(), |sessions| {
-        share(&ShareArgs { settings: args.settings.with_session(sessions), ..args.clone() })
+    let code = || args.with_code.then(|| code::offer(args)).transpose();
+    if args.train_on {
+        train_on::begin(args, code)?;
+    }
+    let (old, code) = match args.run.exists() {
+        true => (Some(newest(args)?), None),
+        false => (None, code()?),
+    };
+    if let Some(plan) = &old {
+        ensure!(
+            plan.file.run.code.is_some() || !args.with_code,
+            "--with-code is given, but the run of {} has no code; for a new run, name a new file, such as --run new.toml, or add --train-on",
+            args.run.display()
+        );
+        plan.file.run.code.iter().for_each(|hash| code::compare(hash));
+        if super::is_over(plan) {
+            return Ok(0);
+        }
+    }
+    let (script, run) = (&args.settings.inputs.script, old.as_ref().map(|plan| &plan.file.run));
+    super::with_scripts((script, None), 1, args.options.json, run, |sessions| {
+        share(&ShareArgs { settings: args.settings.with_session(sessions), ..args.clone() }, code)
     })
 }
 
-fn share(args: &ShareArgs) -> Result<u8> {
+/// The node of an existing run file, in the last run that has gone on from it.
+fn newest(args: &ShareArgs) -> Result<Launch> {
+    Launch::new(RunFile::read(&args.run)?, Some(args.run.clone()), &args.options)
+}
+
+/// `code` is the hash of a new run's project.
+fn share(args: &ShareArgs, code: Option<String>) -> Result<u8> {
     let (file, has_told) = match args.run.exists() {
         true => (existing(args)?, false),
-        false => match make_run(args)? {
+        false => match make_run(args, code)? {
             Some(made) => made,
             None => return Ok(0),
         },
@@ -106,10 +142,13 @@ fn share(args: &ShareArgs) -> Result<u8> {
     // Friends may come late, or may have been away at the end. But a command with a script ends as the script would.
     let stay = !args.no_stay && (args.options.stay || !run.has_scripts());
     let teller = (!has_told).then(|| {
-        let (keys, exposed) =
-            (run_key::find(&args.run, run)?, exposure(run.is_private(), args.with_data));
+        let (keys, exposed) = (
+            run_key::find(&args.run, run)?,
+            exposure(run.is_private(), args.with_data || run.code.is_some()),
+        );
         let mut invitation =
             Invitation::new(args, run.ticket_id(), run.version, keys, &plan.directory, exposed)?;
+        invitation.offer(run.code.as_deref());
         invitation.has_relay = !plan.file.node.part.relays.is_empty();
         invitation.teller(args, &plan.directory)
     });
@@ -118,8 +157,17 @@ fn share(args: &ShareArgs) -> Result<u8> {
 
 pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
     let file = RunFile::read(&args.run)?;
-    if let Some(contradiction) = contradiction(&args.settings, args.members, &file, &args.run)? {
-        bail!("{contradiction}; for a new run, name a new file, such as --run new.toml",);
+    // After --train-on, the flags are those of the last run.
+    let last = newest(args).map(|plan| plan.file.run).ok().filter(|run| run.tickets_of.is_some());
+    let settings = RunArgs {
+        from: args.settings.from.clone().filter(|_| last.is_none()),
+        ..args.settings.clone()
+    };
+    let compared = RunFile { run: last.unwrap_or_else(|| file.run.clone()), ..file.clone() };
+    if let Some(contradiction) = contradiction(&settings, args.members, &compared, &args.run)? {
+        bail!(
+            "{contradiction}; for a new run, name a new file, such as --run new.toml; --train-on makes one of another length from its model"
+        );
     }
     if args.admission.is_some_and(|asked| asked != file.run.admission) {
         bail!(
@@ -127,14 +175,18 @@ pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
             args.run.display()
         );
     }
-    eprintln!("{} exists, so its run goes on", args.run.display());
+    if !args.train_on {
+        eprintln!("{} exists, so its run goes on", args.run.display());
+    }
     Ok(file)
 }
 
 /// Makes a new run. Also returns whether its ticket was printed on the way. `None` if the user has stopped it.
-fn make_run(args: &ShareArgs) -> Result<Option<(RunFile, bool)>> {
-    let admission = admitted(args.admission, &args.settings);
-    let is_alone = admission == Admission::Invited && args.settings.shards != Shards::Own;
+fn make_run(args: &ShareArgs, code: Option<String>) -> Result<Option<(RunFile, bool)>> {
+    let admission =
+        admitted(args.admission.or(args.with_code.then_some(Admission::Invited)), &args.settings);
+    let is_alone =
+        admission == Admission::Invited && args.settings.shards != Shards::Own && !args.with_code;
     let members = args.members.unwrap_or(if is_alone { 1 } else { 2 });
     let mut part = Participation::default();
     args.options.part.put_into(&mut part);
@@ -148,6 +200,7 @@ fn make_run(args: &ShareArgs) -> Result<Option<(RunFile, bool)>> {
         summary: Vec::new(),
         force: false,
         lab: false,
+        code,
         run,
     };
     let gathers = init.run.has_own_files() && members > 1;

@@ -18,6 +18,7 @@ use crate::config::task::TrainingTask;
 use crate::daemon::compute::script::ScriptEvent;
 use crate::daemon::compute::trainer::{Keep, Measured, ModelReport, Trainer};
 use crate::daemon::error::DaemonError;
+use crate::script::Session;
 use crate::script::message::Said;
 pub(crate) mod evaluation;
 mod recovery;
@@ -35,11 +36,13 @@ impl Compute {
         on_model: Option<OnModel>,
     ) -> Compute {
         let said = ScriptLines(task.script().and_then(|session| session.take_lines()));
+        let script = task.script().cloned();
         let (trainer, measured) = Trainer::start(task, manifest);
         Compute {
             trainer,
             measured,
             said,
+            script,
             grams: Grams::default(),
             gradient,
             shards,
@@ -72,20 +75,34 @@ impl Compute {
         Ok(())
     }
 
-    /// Passes the model on as soon as the run is finished. The node may stay for days after that.
-    pub(crate) fn report_if_finished(&mut self, protocol: &Protocol) {
-        if self.report.is_none() && protocol.is_finished() {
-            self.report = Some(self.final_report(protocol));
+    /// Passes the model on as soon as the run is finished. The node may stay for days after that. Returns whether that is now.
+    pub(crate) fn report_if_finished(
+        &mut self,
+        protocol: &Protocol,
+        members: impl FnOnce() -> Option<String>,
+    ) -> bool {
+        let is_now = self.report.is_none() && protocol.is_finished();
+        if is_now {
+            self.report = Some(self.final_report(protocol, members()));
         }
+        is_now
     }
 
     /// The report on the final model. The node must not train after this.
-    pub(crate) fn take_report(&mut self, protocol: &Protocol) -> oneshot::Receiver<ModelReport> {
-        self.report.take().unwrap_or_else(|| self.final_report(protocol))
+    pub(crate) fn take_report(
+        &mut self,
+        protocol: &Protocol,
+        members: Option<String>,
+    ) -> oneshot::Receiver<ModelReport> {
+        self.report.take().unwrap_or_else(|| self.final_report(protocol, members))
     }
 
     /// Asks for the report on the best certified model. The node must not train after this.
-    fn final_report(&mut self, protocol: &Protocol) -> oneshot::Receiver<ModelReport> {
+    fn final_report(
+        &mut self,
+        protocol: &Protocol,
+        members: Option<String>,
+    ) -> oneshot::Receiver<ModelReport> {
         let manifest = protocol.manifest();
         let best = protocol.state().stopping(manifest).earlier_best(manifest);
         let round = best.map_or(protocol.certified(), |best| best.heights)
@@ -102,7 +119,7 @@ impl Compute {
             let baseline = self.baseline.filter(|_| is_finished);
             Box::new(move |state, test| {
                 let failure = baseline.and_then(|baseline| baseline.failure(test));
-                on_model(FinalModel { state, test, round, is_finished, failure });
+                on_model(FinalModel { state, test, round, is_finished, failure, members });
             })
         });
         if keep.is_some() && round > 0 {
@@ -124,6 +141,8 @@ pub struct FinalModel<'a> {
     pub is_finished: bool,
     /// How training has failed, if the run is finished and it has.
     pub failure: Option<Failure>,
+    /// What each member has given, as JSON, if that is known.
+    pub members: Option<String>,
 }
 
 /// Gets the final model, in the trainer's thread.
@@ -134,6 +153,7 @@ pub(crate) struct Compute {
     pub(crate) trainer: Trainer,
     pub(crate) measured: mpsc::Receiver<Measured>,
     pub(crate) said: ScriptLines,
+    pub(crate) script: Option<Arc<Session>>,
     pub(crate) grams: Grams,
     /// How this node measures.
     pub(crate) gradient: Gradient,

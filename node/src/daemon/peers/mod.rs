@@ -3,6 +3,7 @@
 pub(crate) mod address_book;
 mod bans;
 pub(super) mod budget;
+pub(crate) mod names;
 pub(crate) mod other_runs;
 pub(crate) mod presence;
 pub(crate) mod private_runs;

@@ -10,8 +10,9 @@ use tracing::{info, warn};
 
 use crate::console::span;
 use crate::daemon::error::DaemonError;
+use crate::daemon::peers::names::Names;
 use crate::net::{Network, RequestId};
-use crate::storage::identity::{name_of, peer_of, short_name};
+use crate::storage::identity::{name_of, peer_of};
 
 /// Time after which the user is told that a member is away. Shorter absences are restarts or bad links.
 const AWAY: Duration = Duration::from_secs(10);
@@ -68,10 +69,16 @@ impl Attendance {
     }
 
     /// Notes a new link to a node, and tells it which process this is.
-    pub(crate) fn on_present(&mut self, protocol: &Protocol, network: &mut Network, node: NodeId) {
+    pub(crate) fn on_present(
+        &mut self,
+        protocol: &Protocol,
+        network: &mut Network,
+        names: &Names,
+        node: NodeId,
+    ) {
         if let Some((since, true)) = self.away.remove(&node) {
             let away = span(since.elapsed().as_secs_f64());
-            info!("{} is back after {away}", short_name(&node));
+            info!("{} is back after {away}", names.label(&node));
         }
         if protocol.manifest().vote_rule().lasts
             && let Some(peer) = peer_of(node)
@@ -94,7 +101,7 @@ impl Attendance {
     }
 
     /// Tells the user about members that are away for a while.
-    pub(crate) fn note_absences(&mut self, protocol: &Protocol) {
+    pub(crate) fn note_absences(&mut self, protocol: &Protocol, names: &Names) {
         let roster = protocol.state().roster();
         if self.away.len().max(self.processes.len()) > roster.members() {
             self.away.retain(|node, _| roster.origin(node).is_some());
@@ -103,7 +110,7 @@ impl Attendance {
         for (node, (since, is_told)) in &mut self.away {
             if !*is_told && since.elapsed() >= AWAY {
                 *is_told = true;
-                info!("{} is away", short_name(node));
+                info!("{} is away", names.label(node));
             }
         }
     }
@@ -157,10 +164,13 @@ impl Attendance {
     }
 }
 
-/// The member whose libp2p name ends like this, as the heir of this node's vote.
-pub(crate) fn heir(protocol: &Protocol, name: &str) -> Result<NodeId, String> {
+/// The member that has this name, or whose libp2p name ends like it, as the heir of this node's vote.
+pub(crate) fn heir(protocol: &Protocol, names: &Names, name: &str) -> Result<NodeId, String> {
     let ids = protocol.state().roster().ids().map(|(_, id)| *id);
-    let is_named = |id: &NodeId| name_of(id).ends_with(name.trim_start_matches('…'));
+    let is_named = |id: &NodeId| {
+        name_of(id).ends_with(name.trim_start_matches('…'))
+            || names.of(id).is_some_and(|own| own == name)
+    };
     let mut named = ids.filter(|id| !name.is_empty() && is_named(id));
     match (named.next(), named.next()) {
         (Some(id), None) if id != protocol.id() => Ok(id),

@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::amount::Bytes;
 use crate::daemon::report::defense::Defense;
+use crate::daemon::report::members::Contribution;
 use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::report::view::{RunView, StepCount};
 use crate::net::LinkStatus;
@@ -126,8 +127,12 @@ impl Answer {
 /// What a node knows about a member of the run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MemberLine {
-    /// Its libp2p name.
-    pub node: String,
+    /// Its names, and what it has given.
+    #[serde(flatten)]
+    pub own: Contribution,
+    /// Whether it is the node that tells this.
+    #[serde(default)]
+    pub is_here: bool,
     /// Whether it is a neighbor now.
     pub connected: bool,
     /// Mean weight of its records in the rounds closed here, relative to the mean over all members.

@@ -47,21 +47,22 @@ impl Defense {
 
 impl fmt::Display for Defense {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let attackers = |count: usize| match count {
-            0 => "no Byzantine member".to_owned(),
-            1 => "1 Byzantine member".to_owned(),
-            count => format!("{count} Byzantine members"),
-        };
-        write!(
-            f,
-            "withstands {} in its votes and {} in its updates",
-            attackers(self.votes),
-            attackers(self.updates)
-        )?;
-        match (self.by.join(" and "), self.updates) {
-            (by, _) if by.is_empty() => f.write_str(", which are a plain mean"),
-            (by, 0) => write!(f, "; from four working members on, it uses {by}"),
-            (by, _) => write!(f, ", by {by}"),
+        let (by, votes, updates) = (self.by.join(" and "), self.votes, self.updates);
+        match updates {
+            _ if by.is_empty() => {
+                f.write_str("takes the plain mean of all updates, so no member may lie")
+            }
+            0 => write!(
+                f,
+                "cannot outvote a lying member yet; from four working members on, it uses {by}"
+            ),
+            1 => write!(f, "withstands 1 lying member, by {by}"),
+            _ => write!(f, "withstands {updates} lying members, by {by}"),
+        }?;
+        match votes {
+            _ if votes >= updates => Ok(()),
+            0 => f.write_str("; of those that decide, none may lie"),
+            _ => write!(f, "; of those that decide, {votes} may lie"),
         }
     }
 }
@@ -84,19 +85,16 @@ mod tests {
         };
         let text = |run: &Manifest, voters, working| Defense::new(run, voters, working).to_string();
         assert!(text(&run, 1, 2).ends_with(
-            "no Byzantine member in its updates; from four working members on, it uses MoNNA and audits"
+            "a lying member yet; from four working members on, it uses MoNNA and audits"
         ));
         assert_eq!(
             text(&run, 4, 7),
-            "withstands 1 Byzantine member in its votes and 2 Byzantine members in its updates, by MoNNA and audits"
+            "withstands 2 lying members, by MoNNA and audits; of those that decide, 1 may lie"
         );
         let blind = Manifest {
             subspace: Subspace { redundancy: 1, audit_permille: 0, ..run.subspace },
             ..run
         };
-        assert!(
-            text(&blind, 7, 7)
-                .ends_with("no Byzantine member in its updates, which are a plain mean")
-        );
+        assert!(text(&blind, 7, 7).ends_with("plain mean of all updates, so no member may lie"));
     }
 }

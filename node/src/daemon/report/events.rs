@@ -8,13 +8,22 @@ use tracing::{debug, error, info, warn};
 
 use crate::config::amount::Bytes;
 use crate::daemon::error::{DaemonError, TWO_HISTORIES};
+use crate::daemon::peers::names::Names;
 use crate::daemon::report::status::Reports;
 use crate::daemon::report::summary::RunLength;
-use crate::storage::identity::{name_of, peer_of, short_name};
+use crate::storage::identity::{name_of, peer_of};
 impl Reports {
     /// Tells the user about an event of the protocol.
-    pub(crate) fn log_event(&mut self, protocol: &Protocol, age: Duration, event: &Event) {
+    pub(crate) fn log_event(
+        &mut self,
+        protocol: &Protocol,
+        names: &Names,
+        age: Duration,
+        event: &Event,
+    ) {
         match event {
+            // A node that has fetched a checkpoint begins anew.
+            Event::Started { .. } if std::mem::replace(&mut self.has_started, true) => {}
             Event::Started { members } => {
                 info!(members, "the run has started");
                 let manifest = protocol.manifest();
@@ -39,7 +48,7 @@ impl Reports {
                     debug!(round = round.0, ?plan, "ended");
                 }
                 self.weigh(protocol, *round);
-                let news = protocol.manifest().has_references().then(|| self.told.news(protocol));
+                let news = protocol.manifest().has_references().then(|| self.told.news(protocol, names));
                 for (text, is_warning) in news.unwrap_or_default() {
                     if is_warning { self.tell_once(&text) } else { info!("{text}") }
                 }
@@ -50,12 +59,9 @@ impl Reports {
             Event::Certified { height, view, records, digest } => {
                 debug!(height = height.0, view, records, %digest, "certified");
             }
-            Event::Removed(member) => info!("the run's creator has removed {}", name_of(member)),
+            Event::Removed(member) => info!("the run's creator has removed {}", names.of(member).unwrap_or_else(|| name_of(member))),
             Event::Left => info!("this node has given up its vote"),
-            Event::Elected { voters } => {
-                let names = voters.iter().map(name_of).collect::<Vec<String>>().join(", ");
-                info!(votes = voters.len(), "the voters are now: {names}");
-            }
+            Event::Elected { voters } => debug!(votes = voters.len(), "the voters have changed"),
             Event::Differs { peer, height } => {
                 let peer = name_of(peer);
                 error!(
@@ -116,7 +122,7 @@ impl Reports {
             Event::SameMinibatches(member) => self.tell_once(&format!(
                 "{} trains on the same minibatches as this member, so it adds little; give the DataLoader `shuffle=True`, or draw \
                  minibatches with a seed of their own. Keep the seed that splits off validation rows the same at all members",
-                short_name(member)
+                names.label(member)
             )),
             Event::CatchingUp { certified, target, from } => {
                 let peer = peer_of(*from).map(|peer| peer.to_string()).unwrap_or_default();

@@ -5,16 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use rumormill::base::id::{NodeId, Origin};
 use rumormill::protocol::{Protocol, RunState};
 use rumormill::run::attendance::{Finding, Standing};
+use rumormill::run::credit::Credit;
 use rumormill::sparse::progress::{STRETCH_MAX, Stage};
 use serde::{Deserialize, Serialize};
 
-use crate::storage::identity::{name_of, short_name};
+use crate::daemon::peers::names::Names;
+use crate::storage::identity::name_of;
 
 /// An honest record is left out now and then. So people are told after this number of rounds in a row, or after a member's first.
 const STREAK_MIN: u64 = 3;
 
 /// The last lines also name a member with findings on one in so many of its records.
 const OFTEN: u64 = 4;
+
+/// Speeds are compared over this number of steps of the fastest member. One with less than a part in `SLOW` of them brings no sure gain.
+const COMPARED_STEPS: u64 = 100;
+const SLOW: u64 = 6;
 
 /// A member whose records were often found to be wrong.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -80,8 +86,14 @@ fn rounds(protocol: &Protocol, heights: u64) -> u64 {
 }
 
 /// A sentence about a member. `rounds` says when the finding held.
-fn sentence(protocol: &Protocol, member: &NodeId, finding: Finding, rounds: &str) -> String {
-    let (name, is_me) = (short_name(member), *member == protocol.id());
+fn sentence(
+    protocol: &Protocol,
+    names: &Names,
+    member: &NodeId,
+    finding: Finding,
+    rounds: &str,
+) -> String {
+    let (name, is_me) = (names.label(member), *member == protocol.id());
     let who = if is_me { format!("this is you: {name}") } else { name };
     let verdict = if finding.leaves_out() { "is left out" } else { "does not fit" };
     let mut text = format!("{who} {verdict} {rounds}: {}", reason(finding));
@@ -97,15 +109,20 @@ fn sentence(protocol: &Protocol, member: &NodeId, finding: Finding, rounds: &str
 }
 
 /// The members that the run's last lines name.
-pub(super) fn lines(protocol: &Protocol) -> Vec<FindingLine> {
+pub(super) fn lines(protocol: &Protocol, names: &Names) -> Vec<FindingLine> {
     let state = protocol.state();
     let line = |(origin, member): (Origin, &NodeId)| {
         let standing @ Standing { judged, flagged, .. } = state.standing(origin);
         let is_often = flagged >= STREAK_MIN && OFTEN * flagged >= judged;
         let finding = lasting(standing).or(standing.finding.filter(|_| is_often))?;
         let [judged, flagged] = [judged, flagged].map(|heights| rounds(protocol, heights));
-        let text =
-            sentence(protocol, member, finding, &format!("in {flagged} of its {judged} rounds"));
+        let text = sentence(
+            protocol,
+            names,
+            member,
+            finding,
+            &format!("in {flagged} of its {judged} rounds"),
+        );
         Some(FindingLine {
             node: name_of(member),
             rounds: judged,
@@ -129,11 +146,13 @@ pub(super) struct Told {
     /// The members that were named as short, or as having ended early.
     short: BTreeSet<NodeId>,
     ended: BTreeSet<NodeId>,
+    /// The members that were named as slow, and the credits since which speeds are compared.
+    slow: (BTreeSet<NodeId>, Vec<Credit>),
 }
 
 impl Told {
     /// What is new after a round, and whether it is a warning. A member that comes and goes for one reason gets only one.
-    pub(super) fn news(&mut self, protocol: &Protocol) -> Vec<(String, bool)> {
+    pub(super) fn news(&mut self, protocol: &Protocol, names: &Names) -> Vec<(String, bool)> {
         let (state, mut news) = (protocol.state(), Vec::new());
         for (origin, member) in state.roster().ids() {
             let (standing, told) = (state.standing(origin), self.members.get(member).copied());
@@ -142,12 +161,12 @@ impl Told {
                     let before = state.certified().saturating_sub(standing.streak);
                     let since = format!("since round {}", rounds(protocol, before) + 1);
                     let is_new = told.is_none_or(|(before, _)| before != finding);
-                    news.push((sentence(protocol, member, finding, &since), is_new));
+                    news.push((sentence(protocol, names, member, finding, &since), is_new));
                     self.members.insert(*member, (finding, true));
                 }
                 (None, Some((finding, true))) if standing.streak == 0 => {
                     news.push((
-                        format!("the updates of {} fit the others' again", short_name(member)),
+                        format!("the updates of {} fit the others' again", names.label(member)),
                         false,
                     ));
                     self.members.insert(*member, (finding, false));
@@ -155,19 +174,20 @@ impl Told {
                 _ => {}
             }
         }
-        news.extend(self.of_lengths(protocol));
+        news.extend(self.of_lengths(protocol, names));
+        news.extend(self.of_speeds(protocol, names).into_iter().map(|text| (text, false)));
         let of_the_run = [self.of_a_hold(state), self.of_thin_rounds(state)];
         news.extend(of_the_run.into_iter().flatten().map(|text| (text, false)));
         news
     }
 
     /// Names the scripts that are short, and those that end long before the others.
-    fn of_lengths(&mut self, protocol: &Protocol) -> Vec<(String, bool)> {
+    fn of_lengths(&mut self, protocol: &Protocol, names: &Names) -> Vec<(String, bool)> {
         let (state, mut news) = (protocol.state(), Vec::new());
         let Some(outlook) = state.outlook() else { return news };
         for (origin, member) in state.roster().ids() {
             let Some(own) = state.progress(origin) else { continue };
-            let (name, length) = (short_name(member), own.length().unwrap_or(0));
+            let (name, length) = (names.label(member), own.length().unwrap_or(0));
             if outlook.paces(&own) && self.short.insert(*member) {
                 let who = if *member == protocol.id() {
                     "your script".into()
@@ -193,6 +213,29 @@ impl Told {
             }
         }
         news
+    }
+
+    /// Names the scripts that are much slower than the fastest one. A short one takes fewer steps on purpose.
+    fn of_speeds(&mut self, protocol: &Protocol, names: &Names) -> Vec<String> {
+        let (state, (told, before)) = (protocol.state(), &mut self.slow);
+        let now = state.credits(protocol.manifest());
+        let gains = Vec::from_iter(
+            now.iter().zip(&*before).map(|(now, before)| now.steps.saturating_sub(before.steps)),
+        );
+        let most = gains.iter().copied().max().filter(|_| protocol.manifest().has_scripts());
+        if most.is_some_and(|most| most < COMPARED_STEPS) {
+            return Vec::new();
+        }
+        let (before, most) = (std::mem::replace(before, now), most.unwrap_or(0));
+        let sentence = |(origin, member): (Origin, &NodeId)| {
+            let (gain, before) = (*gains.get(origin.index())?, before.get(origin.index())?);
+            let is_steady =
+                before.steps > 0 && gain > 0 && state.standing(origin).finding.is_none();
+            (is_steady && SLOW * gain < most && !self.short.contains(member) && told.insert(*member)).then(|| {
+                format!("{} has taken {gain} steps while the fastest member took {most}, so the model may be no better than without it", names.label(member))
+            })
+        };
+        state.roster().ids().filter_map(sentence).collect()
     }
 
     fn of_a_hold(&mut self, state: &RunState) -> Option<String> {

@@ -108,7 +108,7 @@ fn register_members(registry: &mut Registry, members: &[MemberLine]) {
         let family = Values::default();
         for member in members {
             let Some((value, cause)) = value(member) else { continue };
-            let mut labels = vec![("member", member.node.clone())];
+            let mut labels = vec![("member", member.own.node.clone())];
             labels.extend(cause.map(|cause| ("cause", cause)));
             family.get_or_create(&labels).set(value);
         }
@@ -150,11 +150,13 @@ mod tests {
         assert_eq!(plain(text), expected);
     }
     use crate::daemon::report::api::Cause;
+    use crate::daemon::report::members::Contribution;
 
     #[test]
     fn the_page_says_who_is_excluded_and_why() {
         let member = MemberLine {
-            node: "liar".into(),
+            own: Contribution { node: "liar".into(), ..Contribution::default() },
+            is_here: false,
             connected: true,
             weight: Some(0.25),
             trust: None,

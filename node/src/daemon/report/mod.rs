@@ -8,6 +8,7 @@ pub mod defense;
 mod events;
 pub mod findings;
 pub mod history;
+pub mod members;
 pub mod metrics;
 pub mod page;
 pub(crate) mod speed;

@@ -5,20 +5,25 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use libp2p::Multiaddr;
-use rumormill::base::id::{NodeId, Round};
+use rumormill::base::id::{NodeId, Origin, Round};
 use rumormill::protocol::Protocol;
 use rumormill::run::manifest::Manifest;
 use rumormill::subspace::pace::Pace;
 use tokio::sync::watch;
 use tracing::info;
 
+use crate::daemon::peers::names::Names;
 use crate::daemon::report::api::ProgressUpdate;
 use crate::daemon::report::findings::Told;
 use crate::daemon::report::history::History;
+use crate::daemon::report::members::deciding;
 use crate::daemon::report::speed::Speed;
 use crate::daemon::sync::DiskResult;
 use crate::net::{Network, reach};
 use crate::storage::disk::Disk;
+
+/// Time in which the names of new neighbors arrive.
+const NAMES_WAIT: Duration = Duration::from_secs(1);
 
 /// What only reports need: progress, speed, weights and the metrics history.
 pub(crate) struct Reports {
@@ -40,7 +45,11 @@ pub(crate) struct Reports {
     /// When the user was last told that the node catches up.
     pub(super) told_catching_up: Option<Instant>,
     /// Whether the user was told that a node has asked for the run.
-    has_visitor: bool,
+    pub(super) has_visitor: bool,
+    /// Whether the user was told that the run has started.
+    pub(super) has_started: bool,
+    /// The voters as they were last seen, and when the user is told of them. Their names may still be on their way.
+    voters: (Vec<Origin>, Option<Instant>),
     /// The node's addresses, as the user was told them.
     pub(super) addresses: Vec<Multiaddr>,
     /// Where scripts find them.
@@ -67,6 +76,8 @@ impl Reports {
             weighed: 0,
             told_catching_up: None,
             has_visitor: false,
+            has_started: false,
+            voters: (Vec::new(), None),
             addresses: Vec::new(),
             addresses_file: directory.map(|directory| directory.join("addresses")),
         }
@@ -127,11 +138,22 @@ impl Reports {
         self.addresses = addresses;
     }
 
+    /// Tells a member who decides, whenever that changes.
+    pub(crate) fn tell_deciding(&mut self, protocol: &Protocol, names: &Names) {
+        let (state, (known, due)) = (protocol.state(), &mut self.voters);
+        if *known != state.voters().voting() && state.roster().origin(&protocol.id()).is_some() {
+            (*known, *due) = (state.voters().voting().to_vec(), Some(Instant::now() + NAMES_WAIT));
+        }
+        if due.take_if(|due| *due < Instant::now() || protocol.is_finished()).is_some() {
+            info!("{}", deciding(protocol, names));
+        }
+    }
+
     /// Tells the user that a node has asked for the run, if it is the first one and the run waits for it.
     pub(crate) fn note_visitor(&mut self, protocol: &Protocol) {
         if !protocol.is_started() && !std::mem::replace(&mut self.has_visitor, true) {
             info!(
-                "a node has asked for this run, so the network works; if it does not join, its model or data differ, and it says how"
+                "a node has asked for this run, so the network works. It may need some minutes to get ready; if its model or data differ, it says how"
             );
         }
     }

@@ -10,9 +10,11 @@ use rumormill::protocol::Protocol;
 use crate::daemon::compute::Compute;
 use crate::daemon::fault::Faults;
 use crate::daemon::peers::Peers;
+use crate::daemon::peers::names::Names;
 use crate::daemon::peers::presence::Attendance;
 use crate::daemon::report::api::{Cause, MemberLine, Status};
 use crate::daemon::report::defense::Defense;
+use crate::daemon::report::members::contributions;
 use crate::daemon::report::status::Reports;
 use crate::daemon::report::summary::{NodeSummary, Passes, RunLength};
 use crate::daemon::report::view::{RunView, StepCount};
@@ -37,6 +39,8 @@ pub struct StatusReport {
     pub gathering: Option<(usize, usize)>,
     /// Nodes of other runs that it has met.
     pub other_runs: usize,
+    /// Whether a node has asked for the run before its start.
+    pub has_visitor: bool,
 }
 
 /// The parts of a node, for reading. A report is made from all of them, and changes none.
@@ -47,6 +51,7 @@ pub(crate) struct Inspector<'a> {
     pub(crate) sync: &'a StateSync,
     pub(crate) peers: &'a Peers,
     pub(crate) presence: &'a Attendance,
+    pub(crate) names: &'a Names,
     pub(crate) faults: &'a Faults,
     pub(crate) throttle: &'a Throttle,
     pub(crate) reports: &'a Reports,
@@ -62,7 +67,15 @@ impl Inspector<'_> {
         let view = self.view(&status, &members);
         let gathering = self.protocol.deciding().gathering(Time(self.age.as_nanos() as u64));
         let other_runs = self.peers.other_runs.len();
-        StatusReport { status, line, members, view, gathering, other_runs }
+        StatusReport {
+            status,
+            line,
+            members,
+            view,
+            gathering,
+            other_runs,
+            has_visitor: self.reports.has_visitor,
+        }
     }
 
     pub(crate) fn status(&self) -> Status {
@@ -116,7 +129,7 @@ impl Inspector<'_> {
             weights: mean(&self.reports.weights),
             trust: mean(&self.reports.trust),
             excluded: excluded.collect(),
-            findings: super::findings::lines(self.protocol),
+            findings: super::findings::lines(self.protocol, self.names),
             audit_scores: self.protocol.audit_scores(),
             probes,
             gradient: Some(self.compute.gradient),
@@ -143,12 +156,13 @@ impl Inspector<'_> {
             (self.protocol.state(), line);
         let (failed, suspected) = (state.failed_audits(), state.suspected());
         let usual = weights.iter().sum::<f64>() / weights.len().max(1) as f64;
-        let member = |(origin, id): (Origin, &NodeId)| {
+        let member = |((origin, id), own): ((Origin, &NodeId), _)| {
             let excluded = line.excluded.iter().find(|(index, _)| *index == origin.index());
             let cause =
                 if failed.contains_key(&origin) { Cause::Audits } else { Cause::Equivocation };
             MemberLine {
-                node: name_of(id),
+                own,
+                is_here: *id == self.protocol.id(),
                 connected: self.peers.links.contains_key(id),
                 weight: weights
                     .get(origin.index())
@@ -161,7 +175,7 @@ impl Inspector<'_> {
                 cause: excluded.map(|_| cause),
             }
         };
-        state.roster().ids().map(member).collect()
+        state.roster().ids().zip(contributions(self.protocol, self.names)).map(member).collect()
     }
 
     /// Founders and invited members that report another history. Faulty ones may lie about it. So the list is empty unless

@@ -7,6 +7,7 @@ use rumormill::subspace::projected_gradient::Gradient;
 use serde::{Deserialize, Serialize};
 
 use crate::daemon::report::findings::FindingLine;
+use crate::daemon::report::members::Contribution;
 use crate::storage::identity::name_of;
 
 /// The result of one node.
@@ -34,6 +35,9 @@ pub struct NodeSummary {
     /// The members whose records were often left out, or did not fit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<FindingLine>,
+    /// What each member has given. `local` leaves it out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<Contribution>,
     /// Final audit score of every node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub audit_scores: Vec<Option<f64>>,

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::daemon::report::api::{MemberLine, Status};
 use crate::daemon::report::classes::ClassReport;
 use crate::daemon::report::history::{History, Point};
+use crate::daemon::report::members::Contribution;
 use crate::daemon::report::status::gradients;
 use crate::daemon::report::status_report::Inspector;
 use crate::daemon::report::summary::RunLength;
@@ -92,8 +93,15 @@ impl std::fmt::Display for StepCount {
 /// A member of the run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Its libp2p name.
-    pub node: String,
+    /// Its names, and what it has given.
+    #[serde(flatten)]
+    pub own: Contribution,
+    /// Its [`MemberLine::weight`].
+    #[serde(default)]
+    pub weight: Option<f64>,
+    /// Its [`MemberLine::trust`].
+    #[serde(default)]
+    pub trust: Option<f64>,
     /// Whether it is the node that tells this.
     pub is_here: bool,
     /// What it does.
@@ -146,7 +154,7 @@ impl Inspector<'_> {
         // Before the first height, only the time says how long such a run is.
         let is_known = manifest.time_limit_ms == 0 || certified > 0;
         let rounds = if is_known && !is_endless { rounds } else { 0 };
-        let here = members.iter().position(|line| line.node == status.node);
+        let here = members.iter().position(|line| line.is_here);
         let places: Vec<Origin> = roster.ids().map(|(origin, _)| origin).collect();
 
         let active = self.protocol.state().active(self.protocol.manifest());
@@ -163,7 +171,8 @@ impl Inspector<'_> {
                 _ if !active.contains(origin) => (MemberState::Away, None),
                 _ => (MemberState::Working, finding),
             };
-            MemberView { node: line.node.clone(), is_here: line.node == status.node, state, why }
+            let MemberLine { weight, trust, is_here, .. } = *line;
+            MemberView { own: line.own.clone(), weight, trust, is_here, state, why }
         });
 
         let neighbors = self.peers.links.keys().filter_map(|node| roster.origin(node));

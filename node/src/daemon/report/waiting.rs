@@ -7,7 +7,7 @@ use rumormill::consensus::voters::quorum;
 
 use crate::console::span;
 use crate::daemon::report::status_report::Inspector;
-use crate::storage::identity::short_name;
+
 impl Inspector<'_> {
     /// The voters that are not there, and the number of voters that the run needs.
     fn absent_voters(&self) -> (Vec<NodeId>, usize) {
@@ -46,7 +46,8 @@ impl Inspector<'_> {
         if let Some(fetch) = &self.sync.fetch {
             return Some(format!("the model of the run is being fetched{}", fetch.progress()));
         }
-        let awaited: Vec<String> = self.protocol.awaited_members().iter().map(short_name).collect();
+        let awaited: Vec<String> =
+            self.protocol.awaited_members().iter().map(|id| self.names.label(id)).collect();
         if !awaited.is_empty() {
             return Some(format!(
                 "{} must answer first. This node decides alone, and its folder is a backup or a copy, so they may hold later \
@@ -70,9 +71,9 @@ impl Inspector<'_> {
         }
         let name = |id: &NodeId| match self.presence.away_for(id) {
             Some(away) => {
-                format!("{} (away for {})", short_name(id), span(away.as_secs_f64()))
+                format!("{} (away for {})", self.names.label(id), span(away.as_secs_f64()))
             }
-            None => short_name(id),
+            None => self.names.label(id),
         };
         let names: Vec<String> = absent.iter().map(name).collect();
         let mut text = match (voters, missing == names.len()) {

@@ -14,20 +14,21 @@ use crate::storage::checkpoint::CheckpointId;
 use crate::storage::disk::Disk;
 
 impl StateSync {
+    /// Returns whether one was due.
     pub(crate) fn checkpoint_if_due(
         &mut self,
         protocol: &Protocol,
         trainer: &Trainer,
         pause: Duration,
-    ) {
+    ) -> bool {
         let Some(every) = self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.every)
         else {
-            return;
+            return false;
         };
         let certified = protocol.certified();
         let every = every.max(pause);
         if self.checkpoint_at.elapsed() < every || certified == self.certified_then {
-            return;
+            return false;
         }
         self.checkpoint(protocol, trainer, |written| {
             if let Err(error) = written {
@@ -35,6 +36,7 @@ impl StateSync {
                 warn!("the checkpoint was not written: {error:#}");
             }
         });
+        true
     }
 
     /// Writes a checkpoint of the model after the last certified height, and passes the result to `then`.

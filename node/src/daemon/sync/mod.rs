@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 
 use crate::daemon::sync::download::{Fetch, FetchError, VerifiedCheckpoint};
 use crate::net::ResponseToken;
+use crate::project::Project;
 use crate::storage::log::StoreError;
 pub(crate) mod checkpoints;
 pub mod download;
@@ -90,6 +91,8 @@ pub(crate) struct StateSync {
     /// Heights certified when the log was last checked for old entries.
     compacted_then: u64,
     downloads: download::Downloads,
+    /// The project that friends may fetch.
+    project: Option<Arc<Project>>,
 }
 
 impl StateSync {
@@ -98,6 +101,7 @@ impl StateSync {
         layout: Layout,
         retain_heights: u64,
         certified: u64,
+        project: Option<Arc<Project>>,
     ) -> StateSync {
         let (named, digests) = mpsc::channel(MODELS_MAX);
         StateSync {
@@ -115,6 +119,7 @@ impl StateSync {
             retain_heights,
             compacted_then: 0,
             downloads: Default::default(),
+            project,
         }
     }
 }

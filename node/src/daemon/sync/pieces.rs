@@ -2,6 +2,7 @@
 //!
 //! The pieces of the *host* count as they are, and those of *helpers* only with the hashes that the host has named. The host is asked
 //! for whatever is still missing at the end. So a helper that is slow or lies holds nothing up, and only the host can cause a false file.
+//! If the hashes were known before, not even the host can.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use rumormill::protocol::message::Response;
 use crate::net::RequestId;
 
 /// Maximum number of bytes of a file in one answer.
-pub(crate) const CHUNK: usize = 1 << 20;
+pub(crate) const CHUNK: usize = crate::project::listing::PIECE_LEN;
 
 /// Maximum number of helpers.
 pub(crate) const HELPERS_MAX: usize = 7;
@@ -37,6 +38,8 @@ pub(crate) struct Pieces {
     windows: BTreeMap<PeerId, usize>,
     asked: BTreeMap<RequestId, Asked>,
     file: Vec<u8>,
+    /// Whether the hashes bind the host, too. Then the caller keeps the pieces, and the file stays empty.
+    is_known: bool,
 }
 
 #[derive(Debug)]
@@ -69,6 +72,23 @@ impl Pieces {
             windows: [(host, 1)].into(),
             asked: BTreeMap::new(),
             file: Vec::new(),
+            is_known: false,
+        }
+    }
+
+    /// The `missing` pieces of a stream whose length and hashes are known.
+    pub(crate) fn of_hashes(
+        host: PeerId,
+        len: u64,
+        hashes: Vec<u8>,
+        missing: BTreeSet<usize>,
+    ) -> Pieces {
+        Pieces {
+            total: Some(len as usize),
+            hashes,
+            missing,
+            is_known: true,
+            ..Pieces::new(host, len)
         }
     }
 
@@ -120,11 +140,12 @@ impl Pieces {
         let is_right = (offset + 1..=self.len_max as usize).contains(&total)
             && self.total.is_none_or(|known| known == total)
             && bytes.len() == CHUNK.min(total - offset)
-            && (from == self.host || hash.is_some_and(|hash| blake3::hash(bytes) == *hash));
+            && ((from == self.host && !self.is_known)
+                || hash.is_some_and(|hash| blake3::hash(bytes) == *hash));
         if is_right && self.total.replace(total).is_none() {
             self.missing = (0..total.div_ceil(CHUNK)).collect();
         }
-        if is_right && self.missing.remove(&piece) {
+        if is_right && self.missing.remove(&piece) && !self.is_known {
             self.file.resize(self.file.len().max(offset + bytes.len()), 0);
             self.file[offset..][..bytes.len()].copy_from_slice(bytes);
         }
@@ -202,6 +223,14 @@ mod tests {
         }
         assert!(pieces.take_file() == Some(file));
         assert!(sent[&honest] >= 15 && sent[&liar] == 1, "{sent:?}");
+    }
+
+    #[test]
+    fn known_hashes_bind_the_host_too() {
+        let host = PeerId::random();
+        let mut pieces = Pieces::of_hashes(host, 1, hashes_of(&[7][..]).unwrap(), [0].into());
+        let put = |byte| pieces.put(host, 0, &Response::Checkpoint { total: 1, bytes: vec![byte] });
+        assert_eq!([8, 7].map(put), [false, true]);
     }
 
     #[test]

@@ -154,6 +154,26 @@ impl StateSync {
         });
     }
 
+    /// Reads a piece of the project, or of its listing, for a peer. The answer comes from the disk's thread.
+    pub(crate) fn read_project(
+        &self,
+        disk: &mut Disk<DiskResult>,
+        (is_listing, offset): (bool, u64),
+        peer: PeerId,
+        token: ResponseToken,
+    ) {
+        let project = self.project.clone();
+        disk.run(move |_| {
+            let read = project.and_then(|project| match is_listing {
+                true => download::chunk(&project.listing_path(), offset).ok(),
+                false => Some((project.total_len(), project.serve(offset)?)),
+            });
+            let response = read
+                .map_or(Response::Nothing, |(total, bytes)| Response::Checkpoint { total, bytes });
+            Some(DiskResult::Answer { peer, token, response })
+        });
+    }
+
     /// Reads a chunk of a checkpoint for a peer. The answer comes from the disk's thread.
     pub(crate) fn read_chunk(
         &mut self,

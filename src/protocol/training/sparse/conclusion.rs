@@ -9,6 +9,7 @@ use crate::protocol::agreed::{Conclusion, HeightOutcome, HeightSettings, MethodO
 use crate::protocol::rules::{MethodRules, Rules};
 use crate::protocol::run_state::{RunState, Watched};
 use crate::run::attendance::Attendance;
+use crate::run::credit::Credit;
 use crate::run::guard;
 use crate::sparse::gram::Products;
 use crate::sparse::monna::{Ratings, Sender, independent, weigh};
@@ -135,11 +136,29 @@ impl<'a> Decided<'a> {
             learning_rate_next: learning_rate.min(learning_rate_max),
             stopping: Some(stopping),
             guard,
+            credits: self.credits(&own, &left_out, is_void),
             distrusted: left_out,
             attendance,
             method: MethodOutcome::Sparse(own),
         };
         Conclusion { update: outcome.sparse_bytes(), outcome, verdicts: Vec::new() }
+    }
+
+    /// The members' credits after this round. One that was not drawn to send keeps its steps in its residual, so these count.
+    fn credits(&self, outcome: &SparseOutcome, left_out: &[Origin], is_void: bool) -> Vec<Credit> {
+        let Agreed { manifest, sparse, state, .. } = self.agreed;
+        let (mut credits, round) = (state.credits(manifest), self.settings.sparse());
+        for (origin, credit) in (0..).map(Origin).zip(&mut credits).filter(|_| !is_void) {
+            let steps = self.commitment(origin).map_or(0, |own| own.steps);
+            let has_counted = match round.senders.contains(&origin) {
+                true => outcome.counted.iter().any(|(by, _, own)| *by == origin && own.counts()),
+                false => !left_out.contains(&origin),
+            };
+            if steps > 0 && (has_counted || left_out.contains(&origin)) {
+                credit.note(steps.min(round.plan.claim_max(&sparse.fit)), has_counted);
+            }
+        }
+        credits
     }
 
     pub(super) fn commitment(&self, origin: Origin) -> Option<&Commitment> {

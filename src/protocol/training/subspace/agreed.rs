@@ -14,6 +14,7 @@ use crate::protocol::agreed::{
 };
 use crate::protocol::rules::{LINK_BYTES_PER_S, MethodRules, REMEMBERED_MIN, Rules, Shape};
 use crate::protocol::run_state::{RunState, Watched};
+use crate::run::credit::Credit;
 use crate::run::guard;
 use crate::run::manifest::{Manifest, PROBES};
 use crate::run::stopping::{Report, Stopping};
@@ -224,9 +225,30 @@ pub(super) fn conclude(
         guard,
         distrusted,
         attendance,
+        credits: credits(manifest, records, updates),
         method: MethodOutcome::Subspace(own),
     };
     Conclusion { outcome, update, verdicts }
+}
+
+/// The members' credits after a height, whose rounds have these updates.
+fn credits(
+    manifest: &Manifest,
+    records: Records<'_>,
+    updates: &[(u64, Arc<RoundUpdate>)],
+) -> Vec<Credit> {
+    let (mut credits, pace) = (records.state.credits(manifest), &records.settings.subspace().pace);
+    for (within, weights) in updates.iter().map(|(_, update)| &update.weights).enumerate() {
+        if weights.iter().all(|weight| *weight == 0.0) {
+            continue;
+        }
+        for ((origin, credit), weight) in (0..).map(Origin).zip(&mut credits).zip(weights) {
+            if records.has_values(within, origin) {
+                credit.note(pace.steps(origin.index()), *weight > 0.0);
+            }
+        }
+    }
+    credits
 }
 
 /// Whether the aggregation rule has given a member any weight in a height. Older runs do not ask.

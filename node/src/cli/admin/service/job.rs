@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::common::signal::signal;
 use crate::cli::train::join::{JoinArgs, TICKET_VARIABLE};
+use crate::cli::train::restart;
 use crate::storage::file::write_secret;
 
 /// The pause after a failure doubles from the first to the second. A process that has lasted as long begins anew.
@@ -17,8 +18,9 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// How the names of the variables begin that a service keeps, beside those of proxies.
-const KEPT_VARIABLES: [&str; 9] = [
+const KEPT_VARIABLES: [&str; 10] = [
     "RUMORMILL_",
+    "UV_",
     "HF_",
     "CUDA_",
     "XDG_DATA_HOME",
@@ -79,7 +81,11 @@ impl ServiceJob {
     /// pauses of their own.
     pub(super) fn supervise(&self) -> Result<u8> {
         let mut command = tokio::process::Command::new(&self.program);
-        command.args(&self.arguments).current_dir(&self.folder).envs(&self.environment);
+        command
+            .args(&self.arguments)
+            .current_dir(&self.folder)
+            .envs(&self.environment)
+            .env(restart::CRASHES, "0");
         crate::cli::runtime()?.block_on(async {
             let (mut stop, mut pause) = (std::pin::pin!(signal()), PAUSE_MIN);
             loop {

@@ -97,6 +97,11 @@ fn job(line: &[String]) -> Result<ServiceJob> {
             job.hide_ticket(args);
             &args.options
         }
+        Command::Share(args) if args.train_on => {
+            return Err(usage(
+                "--train-on would begin a new run at each start; give it once by hand",
+            ));
+        }
         Command::Share(args) => {
             if args.run.exists() {
                 let mut inputs = RunFile::read(&args.run)?.node.inputs;

@@ -1,6 +1,7 @@
 //! What a friend fetches before its node starts: the manifest, the base model, and shared data. A founder with a file of its own first
 //! sends a summary of it.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -16,7 +17,10 @@ use super::{Destination, JoinArgs};
 use crate::cli::common::rows::{COPY, Unfit, unfit};
 use crate::cli::common::visit::Visit;
 use crate::cli::runtime;
+use crate::cli::train::r#continue::follow;
 use crate::cli::train::launch::Launch;
+use crate::cli::train::save::NAME_FILE;
+use crate::cli::train::train_on;
 use crate::config::busy::busy;
 use crate::config::data_files::{self, DATA_LEN_MAX, SETTINGS_LEN_MAX};
 use crate::config::inputs::Inputs;
@@ -29,6 +33,8 @@ use crate::console::Unreachable;
 use crate::daemon::sync::download::{keep_data, path_of};
 use crate::script::Session;
 use crate::storage::checkpoint::write_base;
+use crate::storage::file::write_atomically;
+use crate::storage::identity::DirectoryLock;
 
 /// Maximum length of a base model, in bytes.
 const BASE_LEN_MAX: u64 = 17 << 30;
@@ -60,7 +66,7 @@ pub(super) fn fetch(
         }
         check_weights(run.model.starts_with("language"), inputs)?;
         let (mut base, mut data) = (None, None);
-        if run.continues.is_some() && (!run.has_scripts() || inputs.script.is_empty()) {
+        if run.continues.is_some() && (!run.has_scripts() || (inputs.script.is_empty() && run.code.is_none())) {
             base = Some(download_base(&mut visit, &run).await?);
         }
         if run.data != DIGITS && !run.has_own_rows() {
@@ -87,6 +93,36 @@ pub(super) fn fetch(
     Ok(plan)
 }
 
+/// The node in the run in which the creator trains on, if the inviting node has such a one. Otherwise, this is the same node.
+pub(super) fn newest(plan: Launch, destination: &Destination) -> Result<Launch> {
+    let Launch { file: RunFile { run, node, .. }, directory, .. } = &plan;
+    // Any other node follows when it meets the new run. One with a script would have to be started again for that.
+    let may_be_over = run.has_scripts() || directory.join(NAME_FILE).exists();
+    if run.is_released() || !may_be_over || destination.ticket.is_none() {
+        return Ok(plan);
+    }
+    let runtime = runtime()?;
+    let _within = runtime.enter();
+    let mut visit = destination.visit()?;
+    let patience = std::mem::replace(&mut visit.patience, super::TELLING_WAIT);
+    let next = match runtime.block_on(visit.ask(&Request::Manifest)) {
+        Ok(Response::Manifest(next)) if next.check().is_ok() && train_on::is_next(&next, run) => {
+            next
+        }
+        _ => return Ok(plan),
+    };
+    eprintln!("the run's creator trains on, and this node follows");
+    let _lock = DirectoryLock::acquire(directory)?;
+    visit.patience = patience;
+    follow(directory, node.clone(), &next, |path| {
+        match train_on::write_own_base(directory, &next, path) {
+            true => Ok(()),
+            false => write_atomically(path, runtime.block_on(download_base(&mut visit, &next))?),
+        }
+    })?;
+    Launch::followed(directory)?.context("the run that this node follows was not saved")
+}
+
 async fn download_base(visit: &mut Visit, run: &Manifest) -> Result<Vec<u8>> {
     let file = visit.download(run, Part::Model, BASE_LEN_MAX).await?;
     file.context("the node that invites does not have the base model of its run")
@@ -99,7 +135,9 @@ pub(super) fn base_of_script(
     destination: &Destination,
 ) -> Result<()> {
     let (run, path) = (&plan.file.run, path_of(&plan.directory, Height(0), Part::Model));
-    if plan.base.is_some() || path.exists() || !run.has_scripts() {
+    let is_named =
+        plan.file.node.inputs.base.as_ref().is_some_and(|named| Path::new(named).exists());
+    if plan.base.is_some() || path.exists() || is_named || !run.has_scripts() {
         return Ok(());
     }
     if let Some(base) = own_base(session, run) {

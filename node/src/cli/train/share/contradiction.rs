@@ -9,6 +9,7 @@ use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageSpec};
 use rumormill::model::params::State;
 use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::sparse::settings::ENDLESS_STEPS;
 use rumormill::subspace::learning_rate::LocalStepsChoice;
 
 use crate::cli::model::models::with_earlier_model;
@@ -129,7 +130,9 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
         differs(
             if run.has_scripts() { "max-steps" } else { "rounds" },
             args.rounds.filter(|asked| asked.div_ceil(steps) != run.rounds),
-            run.rounds * steps,
+            Some(run.rounds * steps)
+                .filter(|all| *all < ENDLESS_STEPS)
+                .map_or("no limit".into(), |all| all.to_string()),
         ),
         differs("seconds", args.seconds.filter(is_other_time), limit),
         differs("seed", (args.seed != defaults.seed).then_some(args.seed), run.seed),

@@ -7,14 +7,14 @@ use anyhow::Result;
 use libp2p::Multiaddr;
 use rumormill::base::id::RunId;
 use rumormill::base::keys::Keys;
-use rumormill::consensus::voters::quorum;
 
 use super::ShareArgs;
 use crate::cli::common::directory::kept_relays;
+use crate::cli::common::project::HASH_DIGITS;
 use crate::cli::train::invite::{command, secret, terms};
 use crate::cli::train::launch::OnStarted;
 use crate::config::ticket::TicketSecret;
-use crate::daemon::report::api::{Handle, Status};
+use crate::daemon::report::api::Handle;
 use crate::net::{Reach, reach};
 
 /// Time for finding out how others reach this machine.
@@ -56,6 +56,16 @@ impl Invitation {
                     .then(|| format!("their own script to it, such as: -- {script}")),
             };
         Ok(Invitation { run, secret, has_relay: false, exposed, addition })
+    }
+
+    /// Notes the hash of the run's project, if it has one. Then friends need no script.
+    pub(super) fn offer(&mut self, code: Option<&str>) {
+        if let Some(hash) = code {
+            self.addition = Some(format!(
+                "nothing to it, and are asked before your code runs. Without a terminal, they add --trust {}",
+                &hash[..HASH_DIGITS]
+            ));
+        }
     }
 
     /// What tells it, once the node runs.
@@ -113,10 +123,9 @@ async fn tell(mut handle: Handle, invitation: Invitation) -> Result<()> {
         }
     );
     if let Some(status_report) = handle.status_report().await {
-        eprintln!(
-            "{}",
-            decides(&status_report.status, status_report.gathering.map(|(_, needed)| needed))
-        );
+        if let Some((_, founders @ 3..)) = status_report.gathering {
+            eprintln!("The first {founders} nodes will decide together which updates count.");
+        }
         eprintln!("The run now {}.", status_report.status.defense);
     }
     eprintln!("{exposed}\n");
@@ -132,22 +141,6 @@ pub(super) fn exposure(is_private: bool, with_data: bool) -> String {
     format!(
         "Anybody who reaches a member can download {}the model, all gradients, and the names of columns and members; a new run \
          with --admission invited prevents that.",
-        if with_data { "your data files, " } else { "" }
+        if with_data { "your files, " } else { "" }
     )
-}
-
-/// Who decides which records count, for the creator of a run.
-fn decides(status: &Status, founders: Option<usize>) -> String {
-    if let Some(founders @ 3..) = founders {
-        return format!("The first {founders} nodes will decide together which records count.");
-    }
-    match status.voters.len() {
-        0..3 => "Your node decides alone which records count. Once there are three friends who have joined with this line and \
-                 worked for an hour, all four decide. Then the run needs three of them."
-            .into(),
-        voters => format!(
-            "{voters} members decide which records count. The run goes on while {} of them are there.",
-            quorum(voters, status.tolerated)
-        ),
-    }
 }

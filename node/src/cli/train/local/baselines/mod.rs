@@ -66,6 +66,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
         let model = args.run.spec()?.to_string();
         let origin = export::Provenance {
             fixed: None,
+            members: None,
             run: args.algorithm.name().into(),
             round: plan.duration as u64,
             model,

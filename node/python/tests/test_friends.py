@@ -1,0 +1,101 @@
+"""Friends with scripts: their names and shares, their nights, their crashes, and a second evening."""
+
+import json
+import re
+from pathlib import Path
+
+from friends import NODE, SCRIPT, until
+from safetensors import safe_open
+
+TRAIN = "-- python train.py"
+
+
+def with_script(person, name, **variables):
+    return person(name, **variables).write(**{"train.py": SCRIPT})
+
+
+def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(person):
+    anna = with_script(person, "anna", STEPS="400", PACE="0.01")
+    ben = with_script(person, "ben", STEPS="400", PACE="0.15")
+    assert "letters and digits" in anna.node(f"share --member-name <b> {TRAIN}").end(2)
+    share = anna.node(f"share --member-name Anna --export out {TRAIN}")
+    join = ben.node(
+        f"join {share.ticket()} --member-name Ben {TRAIN}", EACH_STEP="time.sleep = time.sleep if step < 60 else abs"
+    )
+    assert re.search(r"400 +\d+\.\d % +no +Anna \(you\)\n +\d\d +\d+\.\d % +no +Ben\n", share.end())
+    assert "your node decides alone" in share.said() and "Anna decides alone" in join.end()
+    assert re.search(r"Ben has taken \d+ steps while the fastest member took", share.said())
+
+    members = json.loads(ben.run("peers --json"))["members"]
+    assert [(own["name"], own["is_here"]) for own in members] == [("Anna", False), ("Ben", True)]
+    assert members[0]["share"] > 0.8 and "this one" in ben.run("peers")
+    assert "finished: 400 steps" in ben.run("status")
+    ben.run("export")
+    for path in anna.folder / "out/model.safetensors", ben.folder / "model.safetensors":
+        with safe_open(path, "numpy") as file:
+            exported = json.loads(file.metadata()["rumormill_members"])
+        assert [(own["name"], own["steps"]) for own in exported] == [(own["name"], own["steps"]) for own in members]
+
+
+def test_two_friends_finish_after_the_creator_is_gone(person):
+    # The scripts are slow until the creator is gone.
+    pace = {"STEPS": "3000", "EACH_STEP": f"os.path.exists({str(Path('gone').absolute())!r}) or time.sleep(0.05)"}
+    anna, ben, cleo = (with_script(person, name, **pace) for name in ("anna", "ben", "cleo"))
+    anna.run(f"init --members 2 {TRAIN}", code=0)
+    run = anna.folder / "run.toml"
+    run.write_text(run.read_text().replace("early_s = 120", "early_s = 4"))
+    share = anna.node(f"share --member-name Anna {TRAIN}")
+    first = ben.node(f"join {share.ticket()} --member-name Ben --json {TRAIN}")
+    first.line("first slope")
+    second = cleo.node(f"join {share.ticket()} --member-name Cleo --json {TRAIN}")
+    assert "Anna, Ben, your node decide together" in second.line("decide together")
+    share.kill()
+    Path("gone").touch()
+    ends = [json.loads(friend.line('"state_hash"')) for friend in (first, second)]
+    assert all("last slope 3.0" in friend.end() for friend in (first, second))
+    assert ends[0]["state_hash"] == ends[1]["state_hash"] and ends[0]["certified"]
+
+
+def test_friends_train_on_with_the_same_ticket_and_are_asked_about_new_code(person):
+    anna, ben = with_script(person, "anna"), person("ben")
+    share = anna.node(f"share --with-code --include train.py --max-steps 150 {TRAIN}")
+    join = f"join {share.ticket()}"
+    assert "first slope 0" in ben.node(f"{join} --member-name Ben", answer="y").end()
+    line = re.search("same friends: rumormill (.*)", share.end())[1]
+    assert "--train-on makes one" in anna.run(line.replace("--train-on ", "").replace("150", "99"), code=1)
+
+    more = anna.start(line.replace("150", "99"))
+    more.ticket()
+    said = ben.node(join).end()
+    assert "first slope 3" in said and "Run it?" not in said and "step 99 of 99" in said
+    assert "first slope 3" in more.end() and " Ben\n" in more.said()
+
+    anna.write(**{"train.py": SCRIPT.replace("else 3", "else 5")})
+    anna.start(line).ticket()
+    assert "add --trust" in ben.node(join).end(2)
+    assert "last slope 5.0" in ben.node(join, answer="y").end()
+
+
+def test_a_member_in_the_background_begins_its_script_again_and_gives_up_at_last(person):
+    crash = f"if step == 50 and open({str(Path('ran').absolute())!r}).read().count('ran') < CRASHES: raise MemoryError"
+    anna = with_script(person, "anna", RAN=str(Path("ran").absolute()), PACE="0.01")
+    anna.run(f"init --members 1 --max-steps 150 {TRAIN}", RAN="/dev/null")
+    anna.run(f"start node {NODE} --data-dir a {TRAIN}", EACH_STEP=crash.replace("CRASHES", "3"))
+    log = (anna.folder / "a/node.log").read_text
+    until(lambda: "last slope 3.0" in log() and "step 150 of 150" in log(), log)
+    assert re.findall(r"starts again in (\d+) s", log()) == ["1", "2"]
+    until(lambda: "no node runs" in anna.run("stop"))
+    assert "the run has ended" in anna.run(f"start node {NODE} --data-dir a {TRAIN}")
+
+    # A service begins with 0.
+    failing = f"node {NODE} --data-dir b -- python -c 1/0"
+    assert "failed 5 times in a row" in anna.run(failing, code=6, RUMORMILL_CRASHES="3")
+    assert "starts again" not in anna.run(f"start {failing}", code=1)
+
+
+def test_stop_ends_a_member_between_two_starts_of_its_script(person):
+    anna = with_script(person, "anna", EACH_STEP="1 / (step - 20)")
+    share = anna.node(f"share --members 1 --export out {TRAIN}", RUMORMILL_CRASHES="3")
+    share.line("starts again in 8 s")
+    anna.run("stop")
+    assert share.end().count("first slope") == 1 and not (anna.folder / "out").exists()

@@ -1,0 +1,132 @@
+//! What each member has given, and who decides: for tables, the run's last lines, and exports. The data directory keeps the table.
+
+use std::path::Path;
+
+use rumormill::base::id::Origin;
+use rumormill::consensus::voters::{EARLY_VOTERS, quorum};
+use rumormill::protocol::Protocol;
+use serde::{Deserialize, Serialize};
+
+use crate::console::span;
+use crate::daemon::peers::names::Names;
+use crate::daemon::report::api::MemberLine;
+use crate::storage::identity::name_of;
+
+/// The file of a data directory that has the [`MemberLine`]s of the last checkpoint.
+pub(crate) const FILE_NAME: &str = "members.json";
+
+/// What a member has given. Runs of released protocols know only its names.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Contribution {
+    /// Its libp2p name.
+    pub node: String,
+    /// The name that its user has given it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Its steps that have counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<u64>,
+    /// Their part of all members' steps, from 0 to 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share: Option<f64>,
+    /// The number of rounds in which its record was left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rounds_left_out: Option<u64>,
+}
+
+/// What each member has given, in the order of the roster.
+pub(crate) fn contributions(protocol: &Protocol, names: &Names) -> Vec<Contribution> {
+    let credits = protocol.state().credits(protocol.manifest());
+    let all = credits.iter().map(|credit| credit.steps as f64).sum::<f64>().max(1.0);
+    let members = protocol.state().roster().ids().map(|(origin, id)| {
+        let credit = credits.get(origin.index());
+        Contribution {
+            node: name_of(id),
+            name: names.of(id),
+            steps: credit.map(|credit| credit.steps),
+            share: credit.map(|credit| (1e4 * credit.steps as f64 / all).round() / 1e4),
+            rounds_left_out: credit.map(|credit| credit.left_out),
+        }
+    });
+    members.collect()
+}
+
+/// The contributions as an export has them. `None` if no steps are known.
+pub(crate) fn exported(all: &[Contribution]) -> Option<String> {
+    serde_json::to_string(all).ok().filter(|_| all.iter().any(|own| own.steps.is_some()))
+}
+
+/// The table that a data directory has kept.
+pub(crate) fn kept(directory: &Path) -> Option<Vec<MemberLine>> {
+    serde_json::from_slice(&std::fs::read(directory.join(FILE_NAME)).ok()?).ok()
+}
+
+impl MemberLine {
+    /// Its steps and its share, as cells of a table.
+    pub(crate) fn cells(&self) -> [String; 2] {
+        let Contribution { steps, share, .. } = self.own;
+        [steps.map(|steps| steps.to_string()), share.map(|share| format!("{:.1} %", 100.0 * share))]
+            .map(|cell| cell.unwrap_or("-".into()))
+    }
+
+    /// Whether it was left out, as a cell of a table.
+    pub(crate) fn left_out(&self) -> String {
+        let rounds = self.own.rounds_left_out.filter(|rounds| *rounds > 0);
+        let rounds = rounds.map(|rounds| format!("in {rounds} of its rounds"));
+        match (self.excluded_from_round, self.cause) {
+            (Some(round), Some(cause)) => format!("from round {round} on, by {cause}"),
+            _ if self.suspected => {
+                rounds.map(|rounds| rounds + "; ").unwrap_or_default()
+                    + "suspected: no weight for now"
+            }
+            _ => rounds.unwrap_or("no".into()),
+        }
+    }
+}
+
+/// The table in a run's last lines. The names come last, because letters differ in width.
+pub(crate) fn table(members: &[MemberLine]) -> String {
+    let width = members.iter().map(|line| line.left_out().len()).fold("left out".len(), usize::max);
+    let mut text = format!("{:>10} {:>7}  {:width$}  member\n", "steps", "share", "left out");
+    for line in members {
+        let ([steps, share], Contribution { node, name, .. }) = (line.cells(), &line.own);
+        let name = name.clone().unwrap_or_else(|| crate::storage::identity::ending(node));
+        text += &format!(
+            "{steps:>10} {share:>7}  {:width$}  {name}{}\n",
+            line.left_out(),
+            if line.is_here { " (you)" } else { "" }
+        );
+    }
+    text
+}
+
+/// Who decides now which records count, in a sentence.
+pub(crate) fn deciding(protocol: &Protocol, names: &Names) -> String {
+    let (state, manifest) = (protocol.state(), protocol.manifest());
+    let name = |origin: &Origin| {
+        state
+            .roster()
+            .id(*origin)
+            .map(|id| if *id == protocol.id() { "your node".into() } else { names.label(id) })
+    };
+    let (voters, all) = (
+        state.voters().voting(),
+        rumormill::data::listed(state.voters().voting().iter().filter_map(name)),
+    );
+    if let count @ 2.. = voters.len() {
+        return format!(
+            "{all} decide together which updates count; the run goes on while {} of them are there",
+            quorum(count, manifest.faulty_of(count))
+        );
+    }
+    let later = (manifest.early_s > 0).then(|| {
+        format!(
+            "; the first {EARLY_VOTERS} members decide together once they have worked for {}",
+            span(manifest.early_s.into())
+        )
+    });
+    format!(
+        "{all} decides alone which updates count, so the run waits while that one is away{}",
+        later.unwrap_or_default()
+    )
+}
