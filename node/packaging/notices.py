@@ -1,4 +1,7 @@
-"""Prints the licenses of everything that is linked into the static program. They must go with each copy of it."""
+"""Prints the licenses of everything that is linked into the program: python notices.py TARGET [--static]
+
+They must go with each copy of it.
+"""
 
 import json
 import subprocess
@@ -7,8 +10,8 @@ from pathlib import Path
 
 PREFIXES = ("LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE", "UNLICENSE")
 GLIBC = """The GNU C Library is linked statically. Its license is the LGPL 2.1 or later, and its source is at
-https://www.gnu.org/software/libc/. To link another version, build rumormill from its source.
-The standard library of Rust is under MIT OR Apache-2.0; see https://github.com/rust-lang/rust."""
+https://www.gnu.org/software/libc/. To link another version, build rumormill from its source."""
+RUST = "The standard library of Rust is under MIT OR Apache-2.0; see https://github.com/rust-lang/rust."
 
 
 def cargo(*arguments: str) -> str:
@@ -16,11 +19,11 @@ def cargo(*arguments: str) -> str:
     return subprocess.check_output(command, cwd=Path(__file__).parents[2], encoding="utf-8")
 
 
-def main(target: str) -> None:
+def main(target: str, is_static: bool) -> None:
     tree = cargo("tree", "-p", "rumormill-node", "--target", target, "-e", "normal,no-proc-macro", "--prefix", "none")
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
     packages = json.loads(cargo("metadata", "--format-version", "1", "--filter-platform", target))["packages"]
-    lines = ["rumormill contains the following software.", "", GLIBC, ""]
+    lines = ["rumormill contains the following software.", "", *([GLIBC] if is_static else []), RUST, ""]
     # Many crates have the same text.
     users: dict[str, list[str]] = {}
     for package in packages:
@@ -33,9 +36,9 @@ def main(target: str) -> None:
             if path.is_file() and path.name.upper().startswith(PREFIXES):
                 users.setdefault(path.read_text("utf-8", "replace").strip(), []).append(name)
     lgpl = Path("/usr/share/common-licenses/LGPL-2.1")
-    if lgpl.exists():
+    if is_static and lgpl.exists():
         users[lgpl.read_text("utf-8")] = ["the GNU C Library"]
-    else:
+    elif is_static:
         print(f"warning: there is no {lgpl}; add that text to the notices", file=sys.stderr)
     for text, names in users.items():
         lines += ["", f"======== {', '.join(dict.fromkeys(names))}", "", text]
@@ -43,4 +46,4 @@ def main(target: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main(sys.argv[1], "--static" in sys.argv)

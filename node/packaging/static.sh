@@ -1,6 +1,6 @@
 #!/bin/sh
-# Builds a Linux program that needs no libraries: target/static/rumormill. It runs on any distribution, and in an empty
-# container. Pass it on with the LICENSE files beside it.
+# Builds a Linux program for the empty container of the Dockerfile: target/static/rumormill. Elsewhere, use a wheel: a static
+# glibc can crash when it loads a distribution's modules to look up a name.
 set -eu
 cd "$(dirname "$0")/../.."
 host=$(rustc -vV | sed -n 's/^host: //p')
@@ -9,5 +9,5 @@ RUSTFLAGS='-C target-feature=+crt-static' \
     cargo build --release --bin rumormill --features language --target "$host" --target-dir target/static "$@"
 cp "target/static/$host/release/rumormill" target/static/rumormill
 cp LICENSE-APACHE LICENSE-MIT target/static
-python3 node/packaging/notices.py "$host" > target/static/LICENSE-THIRD-PARTY
+python3 node/packaging/notices.py "$host" --static > target/static/LICENSE-THIRD-PARTY
 ls -lh target/static/rumormill

@@ -1,13 +1,19 @@
 #!/bin/sh
-# Builds the Python package with the static program inside: target/wheels/*.whl. It needs Linux 3.2, and no libraries.
+# Builds the Python package with the program inside, into target/wheels. It needs `pip install 'maturin[zig]'`.
+#
+#   wheel.sh                          for this machine
+#   wheel.sh TARGET [FLAGS]           for a target of Rust, with more flags of `maturin build`
+#   wheel.sh source                   the source archive
+#
+# Wheels for Linux are linked against glibc 2.17, so they run on every distribution since 2014.
 set -eu
 cd "$(dirname "$0")/../python"
-target=$(cd ../.. && pwd)/target
-host=$(rustc -vV | sed -n 's/^host: //p')
+target=${1:-$(rustc -vV | sed -n 's/^host: //p')}
+[ $# -eq 0 ] || shift
+if [ "$target" = source ]; then
+    exec maturin sdist --out ../../target/wheels
+fi
+case $target in *-linux-gnu) set -- --zig --compatibility manylinux2014 "$@" ;; esac
 trap 'rm -f LICENSE-THIRD-PARTY' EXIT
-python3 ../packaging/notices.py "$host" > LICENSE-THIRD-PARTY
-# Naming the target keeps the flag away from build scripts and macros.
-RUSTFLAGS='-C target-feature=+crt-static' \
-    MATURIN_PEP517_ARGS="--target $host --compatibility manylinux2014" \
-    python3 -m pip wheel --no-deps --wheel-dir "$target/wheels" .
-ls -lh "$target"/wheels/*.whl
+"$(command -v python || command -v python3)" ../packaging/notices.py "$target" > LICENSE-THIRD-PARTY
+maturin build --release --target "$target" --out ../../target/wheels "$@"

@@ -4,6 +4,7 @@
 //!
 //! | folder | what |
 //! |---|---|
+//! | `system` | what differs between Linux, macOS and Windows |
 //! | [`storage`] | the data directory: log, checkpoints, identity |
 //! | [`net`] | libp2p: links, frames, requests |
 //! | [`program`] | programs of the user that compute a model |
@@ -22,3 +23,4 @@ pub mod program;
 pub mod project;
 pub mod script;
 pub mod storage;
+mod system;

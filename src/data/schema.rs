@@ -285,7 +285,7 @@ fn scale_of(mut founders: Vec<Moments>) -> (f64, f64) {
         values.get(values.len() / 2).copied().unwrap_or(0.0)
     };
     let middle = median(&|own| own.mean);
-    let distance = |own: &Moments| (own.mean - middle).hypot(own.deviation);
+    let distance = |own: &Moments| libm::hypot(own.mean - middle, own.deviation);
     let usual = median(&distance);
     let counts =
         |own: &Moments| founders.len() < 3 || usual == 0.0 || distance(own) <= OUTLYING * usual;

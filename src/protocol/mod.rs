@@ -121,6 +121,11 @@ impl Protocol {
         })
     }
 
+    /// Tells the seconds since 1970 at `now`. The protocol's own time stands still while the machine sleeps, but tickets expire.
+    pub fn set_time_of_day(&mut self, unix_s: u64, now: Time) {
+        self.run.config.unix_s = unix_s.saturating_sub(now.as_secs_f64() as u64);
+    }
+
     /// Shares results with other nodes of this process. This changes nothing that the node does.
     pub fn set_cache(&mut self, cache: Cache) {
         self.deciding.chain.share(&cache);

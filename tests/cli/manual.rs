@@ -29,8 +29,14 @@ fn commands_under(heading: &str) -> Vec<String> {
 fn shell(home: &Home, line: &str) -> Command {
     let program = Path::new(env!("CARGO_BIN_EXE_rumormill")).parent().unwrap();
     // A uv that fails stands for none, so that no test downloads PyTorch.
-    let _ = std::fs::create_dir(home.path(".bin")).and_then(|()| std::os::unix::fs::symlink("/bin/false", home.path(".bin/uv")));
-    let path = format!("{}:{}:{}", program.display(), home.path(".bin").display(), std::env::var("PATH").unwrap());
+    let _ = std::fs::create_dir(home.path(".bin"))
+        .and_then(|()| std::os::unix::fs::symlink("/bin/false", home.path(".bin/uv")));
+    let path = format!(
+        "{}:{}:{}",
+        program.display(),
+        home.path(".bin").display(),
+        std::env::var("PATH").unwrap()
+    );
     let mut command = home.command_of("sh");
     // Some systems know Python only as python3.
     command.arg("-c").arg(format!("exec {}", line.replace("-- python ", "-- python3 ")));

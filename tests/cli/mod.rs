@@ -8,4 +8,5 @@ pub(crate) mod manual;
 pub(crate) mod page;
 #[cfg(target_os = "linux")]
 pub(crate) mod service;
+pub(crate) mod systems;
 pub(crate) mod wrong_input;

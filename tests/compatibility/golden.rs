@@ -538,6 +538,9 @@ impl Pair {
             | Request::Pass(_)
             | Request::Summary(_)
             | Request::Unfit(_)
+            | Request::Names(_)
+            | Request::Listing { .. }
+            | Request::Project { .. }
             | Request::Addresses => Response::Nothing,
             Request::History { from } => {
                 let from = usize::try_from(*from).unwrap_or(usize::MAX);

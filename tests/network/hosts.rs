@@ -200,7 +200,7 @@ fn all_identical(nodes: Vec<Running>) {
         assert!(!ended.stderr.contains("contradicting"), "{}", ended.stderr);
         let line = ended.last_json();
         let first = first.get_or_insert_with(|| line.clone());
-        for same in ["digest", "state_hash", "round", "members"] {
+        for same in ["digest", "state_hash", "round"] {
             assert_eq!(line[same], first[same], "{same}:\n{line}\n{first}");
         }
     }

@@ -1,9 +1,13 @@
 """Ranges of a model's numbers pass to the file and back, whatever the tensors' layout, precision and device."""
 
+import struct
+from multiprocessing.shared_memory import SharedMemory
+
 import pytest
 import torch
 from rumormill import _fragments
 from rumormill._fragments import Fragments
+from rumormill._system import map_weights
 from rumormill._weights import Weights
 from torch import nn
 
@@ -67,3 +71,13 @@ def test_an_asynchronous_cut_has_the_weights_of_its_own_step(dtype, monkeypatch)
     model[0].weight.data.zero_()
     finish()
     assert waits == [False] and torch.equal(file, before)
+
+
+def test_weights_can_pass_through_posix_shared_memory():
+    memory = SharedMemory(create=True, size=64)
+    try:
+        numbers = torch.frombuffer(map_weights("/" + memory.name, 8), dtype=torch.float32)
+        numbers[1] = 2
+        assert len(numbers) == 2 and struct.unpack_from("2f", memory.buf) == (0, 2)
+    finally:
+        memory.unlink()

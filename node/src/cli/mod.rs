@@ -48,6 +48,12 @@ enum Command {
     List,
     #[cfg(unix)]
     Service(admin::service::ServiceArgs),
+    #[cfg(not(unix))]
+    #[command(hide = true)]
+    Service {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        words: Vec<String>,
+    },
     Invite(train::invite::InviteArgs),
     Withdraw(admin::revoke::WithdrawArgs),
     Remove(admin::revoke::RemoveArgs),
@@ -123,6 +129,10 @@ fn parse() -> clap::error::Result<Cli> {
 
 /// Runs the program.
 pub fn main() -> ExitCode {
+    crate::system::main(run)
+}
+
+fn run() -> ExitCode {
     let cli = match parse() {
         Ok(cli) => cli,
         // Help and version are not mistakes. They go to stdout, in full.
@@ -146,7 +156,6 @@ pub fn main() -> ExitCode {
         eprintln!("error: --log: {problem}");
         return ExitCode::from(2);
     }
-    raise_file_limit();
     if !matches!(cli.command, Command::Chat { .. }) {
         common::signal::obey_as_first_process();
     }
@@ -163,6 +172,10 @@ pub fn main() -> ExitCode {
         Command::List => admin::list::run(),
         #[cfg(unix)]
         Command::Service(args) => admin::service::run(args),
+        #[cfg(not(unix))]
+        Command::Service { .. } => Err(crate::console::usage(
+            "`service` needs systemd or launchd; on Windows, let the Task Scheduler run `rumormill start resume`",
+        )),
         Command::Invite(args) => train::invite::run(args),
         Command::Withdraw(args) => admin::revoke::withdraw(args),
         Command::Remove(args) => admin::revoke::remove(args),
@@ -202,22 +215,6 @@ pub fn main() -> ExitCode {
                 _ if error.is::<Unreachable>() => 4,
                 _ => 1,
             })
-        }
-    }
-}
-
-/// Lets this program open as many files as the system allows. Every connection is one, and the usual limit is 1024.
-fn raise_file_limit() {
-    #[cfg(unix)]
-    {
-        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-        /// macOS calls its maximum unlimited, but may refuse more than this.
-        const OPEN_MAX: u64 = 10_240;
-        let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-        let set = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
-        if set(maximum).is_err() && current.is_some_and(|current| current < OPEN_MAX) {
-            // Without success, the old limit stays. It is named when it is hit.
-            let _ = set(Some(OPEN_MAX));
         }
     }
 }

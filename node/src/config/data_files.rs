@@ -152,8 +152,7 @@ pub fn unpack(bytes: &[u8], folder: &Path, inputs: &mut Inputs) -> Result<bool> 
     if files.is_empty() {
         return Ok(false);
     }
-    crate::storage::file::create_private_folder(folder)
-        .with_context(|| folder.display().to_string())?;
+    crate::system::create_private_folder(folder).with_context(|| folder.display().to_string())?;
     let paths = files.iter().map(write).collect::<Result<Vec<String>>>()?;
     inputs.data = match paths.first() {
         Some(_) if is_folder => folder.to_string_lossy().into_owned(),

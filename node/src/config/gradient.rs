@@ -5,7 +5,7 @@ use rumormill::model::objective::Objective;
 use rumormill::run::manifest::MethodKind;
 use rumormill::subspace::projected_gradient::Gradient;
 
-use crate::config::memory::available;
+use crate::system::memory::available;
 
 /// A node's `--gradient`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -12,7 +12,6 @@ pub mod gradient;
 pub mod hub;
 pub mod inputs;
 pub mod language;
-pub mod memory;
 pub(crate) mod method;
 mod new_run;
 pub mod node_settings;

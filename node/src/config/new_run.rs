@@ -10,6 +10,7 @@ use rumormill::base::progress;
 use rumormill::data::schema::Schema;
 use rumormill::data::shard::Shards;
 use rumormill::model::direction::{PAGE_SLOTS, different_slots, usual_slots};
+use rumormill::model::math::Math;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::State;
 use rumormill::run::continuation::Continuation;
@@ -207,8 +208,9 @@ impl RunArgs {
         }
         let (spec, trial_score) =
             busy("choosing a model", || defaults::model(self, named, &dataset, schema));
-        let (objective, mut base) =
-            busy("preparing model and data", || model(&spec, &dataset, self.seed, &self.inputs))?;
+        let (objective, mut base) = busy("preparing model and data", || {
+            model(&spec, &dataset, self.seed, Math::Portable, &self.inputs)
+        })?;
         if let Some(earlier) = &earlier {
             let parameters =
                 warm::parameters(earlier, &dataset, base.layout()).context("--from")?;

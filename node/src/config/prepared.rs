@@ -6,6 +6,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
+use rumormill::model::math::Math;
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
@@ -170,7 +171,7 @@ impl Prepared {
     /// About how much memory a process with this many nodes needs, in bytes: what it has used so far, and for each node a
     /// model, what it trails behind, and a backward pass.
     pub fn memory(&self, nodes: usize) -> usize {
-        crate::config::memory::peak().unwrap_or(0) + nodes * self.node_memory(nodes)
+        crate::system::memory::peak().unwrap_or(0) + nodes * self.node_memory(nodes)
     }
 
     fn node_memory(&self, members: usize) -> usize {
@@ -200,7 +201,7 @@ impl Prepared {
         }
         let (needed, gib) =
             (nodes * self.node_memory(nodes), |bytes: usize| bytes as f64 / f64::from(1 << 30));
-        match crate::config::memory::available().filter(|free| *free < needed) {
+        match crate::system::memory::available().filter(|free| *free < needed) {
             Some(free) => bail!(
                 "the sparse method needs about {:.1} GiB of memory for {} parameters, but {:.1} GiB are free; use {}a smaller model, \
                  or --method subspace",
@@ -231,6 +232,7 @@ pub(super) fn model(
     spec: &ModelSpec,
     dataset: &Arc<Dataset>,
     seed: u64,
+    math: Math,
     inputs: &Inputs,
 ) -> Result<(Arc<dyn Objective>, State)> {
     let device = inputs.device.unwrap_or_default();
@@ -239,7 +241,7 @@ pub(super) fn model(
         _ if device != Device::Cpu => {
             bail!("--device is {device}, but only language models (--weights) run there")
         }
-        _ => Arc::new(TableModel::new(spec, Arc::clone(dataset))?),
+        _ => Arc::new(TableModel::new(spec, Arc::clone(dataset))?.with_math(math)),
     };
     let base = State::from_base(objective.tensors(), objective.base(seed))
         .context("the base model cannot be represented")?;

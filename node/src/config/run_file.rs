@@ -229,7 +229,7 @@ impl RunFile {
     pub fn model(&self, dataset: &Arc<Dataset>) -> Result<(Arc<dyn Objective>, State)> {
         let spec = self.run.model.parse()?;
         let inputs = &self.node.inputs;
-        let (objective, mut base) = model(&spec, dataset, self.run.seed, inputs)?;
+        let (objective, mut base) = model(&spec, dataset, self.run.seed, self.run.math(), inputs)?;
         if !self.run.is_hardened() && matches!(spec, ModelSpec::Regression { .. }) {
             let parameters =
                 TableModel::new(&spec, Arc::clone(dataset))?.glorot_base(self.run.seed);

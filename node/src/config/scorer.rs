@@ -14,7 +14,8 @@ use rumormill::model::objective::reward::Reward;
 use rumormill::run::manifest::Manifest;
 use rumormill_language::{Answer, Scorer};
 
-use crate::program::process::{self, Process, excerpt};
+use crate::program::message::excerpt;
+use crate::program::process::{self, Process};
 
 /// Maximum time for the answers of a minibatch.
 const BATCH_TIME: Duration = Duration::from_secs(60);

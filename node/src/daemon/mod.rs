@@ -306,6 +306,7 @@ impl Daemon {
 
     /// Lets each part do what is due.
     fn do_chores(&mut self) -> Result<(), DaemonError> {
+        self.protocol.set_time_of_day(unix_s(), self.now());
         self.reports.report_progress(&self.protocol, &self.network, &mut self.disk);
         self.reports.tell_deciding(&self.protocol, &self.names);
         let has_finished = self.compute.report_if_finished(&self.protocol, || {

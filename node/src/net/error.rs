@@ -64,7 +64,20 @@ pub(super) fn listen(
     let listen = |address: &Multiaddr| {
         swarm.listen_on(address.clone()).map_err(|error| refusal(address.clone(), &error))
     };
-    addresses.iter().map(listen).collect()
+    let has_tcp = addresses.iter().flatten().any(|part| matches!(part, Protocol::Tcp(_)));
+    let listeners = addresses.iter().map(listen).filter(|listener| match listener {
+        // Wine and some sandboxes lack the socket options of QUIC.
+        Err(NetworkError::Listen { address, source })
+            if has_tcp
+                && listen_hint(source).is_empty()
+                && address.iter().any(|part| part == Protocol::QuicV1) =>
+        {
+            tracing::debug!("cannot listen on {address}: {source}; this node uses TCP");
+            false
+        }
+        _ => true,
+    });
+    listeners.collect()
 }
 
 /// Why a swarm cannot listen on an address.

@@ -8,8 +8,6 @@ use rumormill::model::params::TensorSpec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::process::excerpt;
-
 /// Maximum length of a line from a program. The labels of ten million rows fit.
 pub(super) const LINE_LEN_MAX: u64 = 64 << 20;
 
@@ -114,6 +112,11 @@ pub(super) fn parse<T: DeserializeOwned>(line: &str) -> Result<T, String> {
             excerpt(line)
         )),
     }
+}
+
+/// The beginning of a line, for a message.
+pub(crate) fn excerpt(line: &str) -> String {
+    line.trim().chars().take(40).collect()
 }
 
 #[cfg(test)]

@@ -21,7 +21,6 @@ pub use checks::{check_answers, check_tensors};
 pub use fingerprint::Fingerprint;
 pub use objective::ProgramObjective;
 pub use session::Session;
-pub(crate) use session::new_file;
 
 /// The command of `--program`. Its clones share one process, because a program may need minutes to load its data.
 #[derive(Clone)]

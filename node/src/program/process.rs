@@ -8,6 +8,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::time::{Duration, Instant};
 
+use super::message::excerpt;
+use crate::system::{self, Family, Role};
+
 /// Time between two looks at a program that says nothing.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -15,7 +18,7 @@ const LOOK: Duration = Duration::from_secs(1);
 /// sees the end of its input.
 pub(crate) struct Process {
     /// `None` if the program has started this one.
-    child: Option<Child>,
+    child: Option<(Child, Family)>,
     /// Texts for its input. A thread writes them, because the program may write before it has read everything.
     input: SyncSender<String>,
     lines: Receiver<String>,
@@ -23,7 +26,7 @@ pub(crate) struct Process {
 
 /// The words of a command. There is at least one.
 pub(crate) fn words(command: &str) -> Result<Vec<String>, String> {
-    shlex::split(command)
+    system::split(command)
         .filter(|words| !words.is_empty())
         .ok_or_else(|| format!("{command:?} is empty or has an open quote"))
 }
@@ -36,37 +39,22 @@ impl Process {
         // Python would otherwise hold its output back.
         command.args(&words[1..]).env("PYTHONUNBUFFERED", "1");
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        #[cfg(unix)]
-        std::os::unix::process::CommandExt::process_group(&mut command, 0);
-        let mut child = command.spawn().map_err(|error| format!("cannot be started: {error}"))?;
+        let (mut child, family) = Family::spawn(&mut command, Role::Helper)
+            .map_err(|error| format!("cannot be started: {error}"))?;
         let input = writer(child.stdin.take().expect("stdin is piped"));
         let lines = reader(child.stdout.take().expect("stdout is piped"), line_len_max, || ());
-        Ok(Process { child: Some(child), input, lines })
+        Ok(Process { child: Some((child, family)), input, lines })
     }
 
-    /// The program that has started this one, with a socket as standard input. When it ends, this one is told to stop.
-    #[cfg(unix)]
+    /// The program that has started this one. When it ends, this one is told to stop.
     pub(crate) fn parent(line_len_max: u64) -> Result<Process, String> {
-        use rustix::process::{Signal, getpid, kill_process};
-        use std::os::{fd::AsFd, unix::net::UnixStream};
-
-        let socket = || {
-            let socket = std::io::stdin().as_fd().try_clone_to_owned().map(UnixStream::from).ok();
-            socket
-                .filter(|socket| socket.local_addr().is_ok())
-                .ok_or("is not there: --program - needs a socket as standard input")
-        };
-        let stop = || _ = kill_process(getpid(), Signal::TERM);
+        let missing = || format!("is not there: --program - needs {}", system::PARENT_NEEDS);
+        let socket = || system::parent().ok_or_else(missing);
         Ok(Process {
             child: None,
             input: writer(socket()?),
-            lines: reader(socket()?, line_len_max, stop),
+            lines: reader(socket()?, line_len_max, system::end_self),
         })
-    }
-
-    #[cfg(not(unix))]
-    pub(crate) fn parent(_: u64) -> Result<Process, String> {
-        Err("is not there: --program - needs Unix sockets".into())
     }
 
     /// Writes lines to the program. It must have answered all earlier ones, and nothing else.
@@ -87,7 +75,7 @@ impl Process {
     pub(crate) fn close(mut self, wait: Duration) {
         self.input = sync_channel(0).0;
         let started = Instant::now();
-        while self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+        while self.child.as_mut().is_some_and(|(child, _)| matches!(child.try_wait(), Ok(None)))
             && started.elapsed() < wait
         {
             // What it writes now must not hold it up.
@@ -103,7 +91,7 @@ impl Process {
             match self.lines.recv_timeout(wait.saturating_sub(started.elapsed()).min(LOOK)) {
                 Ok(line) => return Ok(Some(line)),
                 Err(RecvTimeoutError::Disconnected) => return Err("has ended".into()),
-                _ if self.wants_terminal() => {
+                _ if self.child.as_ref().is_some_and(|(_, family)| family.wants_terminal()) => {
                     return Err("asks at the terminal, which it does not have; give it passwords through its environment".into());
                 }
                 _ if started.elapsed() >= wait => return Ok(None),
@@ -111,39 +99,17 @@ impl Process {
             }
         }
     }
-
-    /// Whether the system has stopped the program, because its process group may not use the terminal.
-    fn wants_terminal(&self) -> bool {
-        #[cfg(unix)]
-        if let Some(child) = &self.child {
-            use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
-            let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-            let status = waitid(WaitId::Pid(Pid::from_child(child)), options).ok().flatten();
-            let signal = status.and_then(|status| status.stopping_signal());
-            return [Signal::TTIN, Signal::TTOU].iter().any(|stop| signal == Some(stop.as_raw()));
-        }
-        false
-    }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let Some(child) = &mut self.child else { return };
+        let Some((child, family)) = &mut self.child else { return };
         // A shell's own processes would otherwise go on, and hold its input and output open. Killing fails if the program
         // has already ended.
-        #[cfg(unix)]
-        let _ = rustix::process::kill_process_group(
-            rustix::process::Pid::from_child(child),
-            rustix::process::Signal::KILL,
-        );
+        family.kill();
         let _ = child.kill();
         let _ = child.wait();
     }
-}
-
-/// The beginning of a line, for a message.
-pub(crate) fn excerpt(line: &str) -> String {
-    line.trim().chars().take(40).collect()
 }
 
 fn writer(mut to: impl Write + Send + 'static) -> SyncSender<String> {

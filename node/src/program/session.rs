@@ -12,6 +12,7 @@ use tracing::warn;
 
 use super::message::{self, Description, LINE_LEN_MAX, Query, Reply};
 use super::process::Process;
+use crate::system::shared::new_file;
 
 /// The command that stands for the program which has started this one.
 const PARENT: &str = "-";
@@ -131,6 +132,7 @@ fn about(command: &str, problem: &str) -> String {
 struct Pipe {
     process: Process,
     file: File,
+    path: tempfile::TempPath,
     /// Whether it has answered a question of the training.
     has_trained: bool,
 }
@@ -144,13 +146,14 @@ impl Pipe {
             PARENT => Process::parent(LINE_LEN_MAX)?,
             _ => Process::start(command, LINE_LEN_MAX)?,
         };
-        // The name is removed as soon as the program has opened the file. So no `kill -9` leaves the file behind.
         let (file, path) =
             new_file(4 * PARAMETERS_MAX as u64).map_err(|error| file_problem(&error))?.into_parts();
-        let link = Pipe { process, file, has_trained: false };
+        let link = Pipe { process, file, path, has_trained: false };
         let description = Description::parse(
-            &link.exchange(Query::Describe { protocol: 1, file: &path }, timeout)?,
+            &link.exchange(Query::Describe { protocol: 1, file: &link.path }, timeout)?,
         )?;
+        // So no `kill -9` leaves the file behind. Windows refuses, and is asked again at the end.
+        let _ = std::fs::remove_file(&link.path);
         let expected = 4 * description.tensors().iter().map(TensorSpec::len).sum::<usize>() as u64;
         match link.file.metadata().map_err(|error| file_problem(&error))?.len() {
             len if len == expected => Ok((link, description)),
@@ -216,43 +219,6 @@ impl Pipe {
     fn read(&mut self, out: &mut [f32]) -> io::Result<()> {
         self.file.rewind()?;
         self.file.read_exact(bytemuck::cast_slice_mut(out))
-    }
-}
-
-/// A file in memory if this number of bytes fits there, and otherwise in the temporary folder. Containers have only 64 MB.
-pub(crate) fn new_file(len: u64) -> io::Result<tempfile::NamedTempFile> {
-    let (mut builder, prefix) =
-        (tempfile::Builder::new(), format!("{FILE_PREFIX}{}-", std::process::id()));
-    builder.prefix(&prefix);
-    #[cfg(unix)]
-    remove_stale_files();
-    #[cfg(unix)]
-    if let Ok(room) = rustix::fs::statvfs("/dev/shm")
-        && room.f_bavail.saturating_mul(room.f_frsize) >= len
-        && let Ok(file) = builder.tempfile_in("/dev/shm")
-    {
-        return Ok(file);
-    }
-    builder.tempfile()
-}
-
-/// How the name of such a file begins. The number of its process follows.
-const FILE_PREFIX: &str = "rumormill-weights-";
-
-/// Removes the files of nodes that were ended while their programs started. They would hold memory until the next boot.
-#[cfg(unix)]
-fn remove_stale_files() {
-    use rustix::process::{Pid, test_kill_process};
-    for entry in std::fs::read_dir("/dev/shm").into_iter().flatten().flatten() {
-        let name = entry.file_name();
-        let owner = name.to_str().and_then(|name| {
-            name.strip_prefix(FILE_PREFIX)?.split_once('-')?.0.parse::<u32>().ok()
-        });
-        let owner = owner.and_then(|number| Pid::from_raw(number.try_into().ok()?));
-        if owner.is_some_and(|owner| test_kill_process(owner) == Err(rustix::io::Errno::SRCH)) {
-            // That of another user stays.
-            let _ = std::fs::remove_file(entry.path());
-        }
     }
 }
 

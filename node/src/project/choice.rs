@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::listing::{Entry, FILES_MAX, FORBIDDEN_FOLDERS, is_plain};
 use crate::storage::identity;
+use crate::system::is_executable;
 
 /// Files and folders with these names hold secrets. A star stands for any text.
 const SECRET: &str = ".env .env.* *.env .envrc *.key *.pem *.p12 *.pfx id_rsa* id_dsa* id_ecdsa* id_ed25519* .ssh .gnupg .aws .netrc \
@@ -130,16 +131,6 @@ impl Choice {
             (!is_named(path.to_str())).then_some("its name does not work on all systems")
         }
     }
-}
-
-#[cfg(unix)]
-fn is_executable(file: &std::fs::Metadata) -> bool {
-    std::os::unix::fs::PermissionsExt::mode(&file.permissions()) & 0o100 != 0
-}
-
-#[cfg(not(unix))]
-fn is_executable(_: &std::fs::Metadata) -> bool {
-    false
 }
 
 #[cfg(all(test, unix))]

@@ -63,14 +63,27 @@ fn is_deceptive(letter: char) -> bool {
         || matches!(letter, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// Whether Windows takes a name for a device, or for the short name of a forbidden folder.
+fn is_alias_on_windows(name: &str) -> bool {
+    let stem = name.split('.').next().unwrap_or(name).trim_end().to_ascii_uppercase();
+    let has_number = stem.ends_with(|last: char| last.is_numeric());
+    let stem = stem.trim_end_matches(char::is_numeric);
+    let names = match has_number {
+        true => &["COM", "LPT", "GIT~", "__PYCA~"][..],
+        false => &["CON", "PRN", "AUX", "NUL", "CONIN$", "CONOUT$"],
+    };
+    names.contains(&stem)
+}
+
 /// Whether a path leads to a file within the project's folder, on this system.
 pub(super) fn is_plain(path: &str) -> bool {
-    let special = if cfg!(windows) { r"\:" } else { r"\" };
+    let special = if cfg!(windows) { r#"\:*?"<>|"# } else { r"\" };
     let is_name = |name: &str| {
         // Windows drops dots and blanks at the end of a name.
         let name = name.trim_end_matches(['.', ' ']);
         (1..256).contains(&name.len())
             && !FORBIDDEN_FOLDERS.iter().any(|folder| name.eq_ignore_ascii_case(folder))
+            && !(cfg!(windows) && is_alias_on_windows(name))
             && !name.contains(|letter| special.contains(letter) || is_deceptive(letter))
     };
     path.len() <= PATH_LEN_MAX && path.split('/').all(is_name)
@@ -133,6 +146,8 @@ impl Listing {
 
 #[cfg(test)]
 mod tests {
+    use std::path::{Component, Path};
+
     use super::*;
 
     fn parsed(paths: &[&str], len: u64) -> Result<Listing> {
@@ -152,6 +167,31 @@ mod tests {
             let error = parsed(&[path], 1).unwrap_err().to_string();
             assert!(error.contains("no plain path"), "{path}: {error}");
         }
+    }
+
+    #[test]
+    fn devices_and_short_names_of_windows_are_known() {
+        assert!(["NUL", "aux.py", "com1.txt", "git~1"].into_iter().all(is_alias_on_windows));
+        assert!(!["null.py", "com.txt", "con2", "a~1"].into_iter().any(is_alias_on_windows));
+    }
+
+    #[test]
+    fn any_accepted_path_stays_within_the_folder() {
+        let parts = ["a", "..", ".", "/", "\\", " ", ".git", "C:", "\0", "é"];
+        let mut accepted = 0;
+        for mut number in 0..parts.len().pow(4) {
+            let path = String::from_iter((0..4).map(|_| {
+                let part = parts[number % parts.len()];
+                number /= parts.len();
+                part
+            }));
+            if parsed(&[&path], 1).is_ok() {
+                let is_name = |part| matches!(part, Component::Normal(name) if name != ".git");
+                assert!(Path::new(&path).components().all(is_name), "{path:?}");
+                accepted += 1;
+            }
+        }
+        assert!(accepted > 100);
     }
 
     #[test]

@@ -14,7 +14,8 @@ use anyhow::{Context, Result, ensure};
 use rumormill::base::progress;
 
 use super::listing::{BYTES_MAX, Entry, LISTING_LEN_MAX, Listing, PACKED_LEN_MAX, PIECE_LEN};
-use crate::storage::file::{create_private_folder, folder_of, write_atomically};
+use crate::storage::file::{folder_of, write_atomically};
+use crate::system::create_private_folder;
 
 const LISTING: &str = "listing.json";
 const PACKED: &str = "packed";
@@ -288,14 +289,13 @@ impl Project {
 
     /// Writes the first bytes of a file, and gives it its length and its mode.
     fn close(&self, entry: &Entry, bytes: &[u8]) -> Result<()> {
+        let path = self.root.join(&entry.path);
         let close = |mut file: File| {
-            #[cfg(unix)]
             if entry.is_executable {
-                file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
+                crate::system::give_to_owner(&path)?;
             }
             file.write_all(bytes).and_then(|()| file.set_len(entry.len))
         };
-        let path = self.root.join(&entry.path);
         self.writable(&path)
             .and_then(close)
             .with_context(|| format!("cannot write {}", path.display()))

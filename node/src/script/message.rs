@@ -8,7 +8,7 @@ use rumormill::sparse::progress::Progress;
 use rumormill::sparse::settings::{BUFFERS_MAX, SPARSE_PARAMETERS_MAX, TENSORS_MAX};
 use serde::{Deserialize, Serialize};
 
-use crate::program::process::excerpt;
+use crate::program::message::excerpt;
 
 /// Maximum length of a line from a script. The names of the most tensors fit.
 pub(super) const LINE_LEN_MAX: u64 = 16 << 20;
@@ -23,6 +23,9 @@ pub enum Order<'a> {
     Open {
         /// The file through which weights pass.
         file: &'a Path,
+        /// If `file` names POSIX shared memory instead, its number of bytes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        memory: Option<usize>,
         /// A new safetensors file, if one is wanted.
         fixed: Option<&'a Path>,
     },

@@ -6,8 +6,9 @@
 use std::collections::VecDeque;
 use std::fs::{self, DirEntry};
 use std::io;
-use std::os::unix::fs::{MetadataExt, symlink};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
+
+use crate::system::{device, link};
 
 /// A folder with more entries is linked, and so are all folders after this total.
 const FOLDER_ENTRIES_MAX: usize = 500;
@@ -23,17 +24,21 @@ const CHECKPOINTS: [&str; 5] = [".pt", ".safetensors", "ckpt", "checkpoint", "mo
 
 /// Mirrors a folder, which has an absolute path, below `root`. `own` is the folder that has the mirrors. Returns the mirror.
 pub(super) fn make(folder: &Path, root: &Path, own: &Path) -> io::Result<PathBuf> {
-    let mirror = |path: &Path| root.join(path.strip_prefix("/").unwrap_or(path));
+    let mirror = |path: &Path| {
+        let names = path.components().filter(|part| matches!(part, Component::Normal(_)));
+        root.join(PathBuf::from_iter(names))
+    };
     fs::create_dir_all(mirror(folder))?;
     for above in folder.ancestors().skip(1) {
         for path in entries(above, ENTRIES_MAX).iter().map(DirEntry::path) {
             if !folder.starts_with(&path) {
-                symlink(&path, mirror(&path))?;
+                // Windows refuses links to its own files.
+                let _ = link(&path, &mirror(&path));
             }
         }
     }
     let mut open = VecDeque::from(entries(folder, usize::MAX));
-    let (mut listed, mut bytes, device) = (open.len(), [0; 2], folder.metadata()?.dev());
+    let (mut listed, mut bytes, drive) = (open.len(), [0; 2], device(&folder.metadata()?));
     while let Some(entry) = open.pop_front() {
         // An entry may have gone meanwhile.
         let (path, Ok(about)) = (entry.path(), entry.metadata()) else { continue };
@@ -42,7 +47,7 @@ pub(super) fn make(folder: &Path, root: &Path, own: &Path) -> io::Result<PathBuf
         let [each, all] =
             if is_checkpoint { [CHECKPOINT_BYTES_MAX; 2] } else { [FILE_BYTES_MAX, ALL_BYTES_MAX] };
         let copied_bytes = &mut bytes[usize::from(is_checkpoint)];
-        let is_foreign = name.starts_with('.') || about.dev() != device;
+        let is_foreign = name.starts_with('.') || device(&about) != drive;
         if about.is_dir()
             && !is_foreign
             && listed < ENTRIES_MAX
@@ -69,7 +74,12 @@ pub(super) fn make(folder: &Path, root: &Path, own: &Path) -> io::Result<PathBuf
                 }
             }
         }
-        symlink(&path, mirror(&path))?;
+        match link(&path, &mirror(&path)) {
+            // Without its developer mode, Windows links no file on another drive.
+            Err(_) if about.is_file() => _ = fs::copy(&path, mirror(&path))?,
+            Err(error) if !is_foreign => return Err(error),
+            _ => {}
+        }
     }
     Ok(mirror(folder))
 }

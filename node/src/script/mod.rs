@@ -4,14 +4,10 @@
 //! the first a `mirror` of the working directory. A `shell` script keeps the hooks. A `session` exchanges `message`s and weights with one script.
 
 pub mod message;
-#[cfg(unix)]
 mod mirror;
-#[cfg(unix)]
 mod package;
-#[cfg(unix)]
 pub(crate) mod process;
 mod session;
-#[cfg(unix)]
 mod shell;
 
 pub use session::Session;

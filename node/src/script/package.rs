@@ -32,6 +32,7 @@ const FILES: &[(&str, &str)] = &files![
     "_recovery.py",
     "_server.py",
     "_steps.py",
+    "_system.py",
     "_together.py",
     "_torch.py",
     "_watch.py",

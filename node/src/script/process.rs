@@ -3,12 +3,8 @@
 //! The first script has the terminal and the working directory, as if it ran alone. The others write into files, and work in mirrors.
 
 use std::fs::File;
-use std::io::{self, IsTerminal};
+use std::io;
 use std::net::Shutdown;
-use std::os::fd::AsFd;
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::net::{UnixListener, UnixStream};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, OnceLock};
@@ -16,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, getpgrp, kill_process, kill_process_group};
 use tempfile::TempDir;
 
 use super::{Workplace, mirror, package, shell};
+use crate::system::{self, Family, Listener, Role, Signal, Stream};
 
 /// The command that stands for the script which has started this program.
 pub(crate) const PARENT: &str = "-";
@@ -41,27 +37,21 @@ const LAST_LINES: usize = 12;
 
 /// A private temporary folder for the scripts' sockets and files.
 pub(crate) fn new_folder() -> Result<TempDir> {
-    let mut builder = tempfile::Builder::new();
-    builder.prefix("rumormill-scripts-").permissions(PermissionsExt::from_mode(0o700));
-    builder.tempdir().context("cannot make a temporary folder; set TMPDIR")
+    system::private_temporary_folder("rumormill-scripts-")
+        .context("cannot make a temporary folder; set TMPDIR")
 }
 
 /// The socket of the script that has started this program.
-pub(crate) fn parent() -> Result<UnixStream> {
-    let socket = io::stdin().as_fd().try_clone_to_owned().map(UnixStream::from).ok();
-    socket
-        .filter(|socket| socket.local_addr().is_ok())
-        .context("`-- -` needs a socket as standard input")
+pub(crate) fn parent() -> Result<Stream> {
+    system::parent().with_context(|| format!("`-- -` needs {}", system::PARENT_NEEDS))
 }
 
 /// A script that was started.
 pub(crate) struct Process {
-    pid: Pid,
-    /// Whether it shares the terminal's signals with this program. Otherwise it leads a process group.
-    shares_signals: bool,
-    listener: Mutex<Option<UnixListener>>,
+    family: Family,
+    listener: Mutex<Option<Listener>>,
     path: PathBuf,
-    socket: OnceLock<UnixStream>,
+    socket: OnceLock<Stream>,
     /// Its exit code, as a shell reports it.
     code: OnceLock<u8>,
     /// Where its output goes, unless it is the first one.
@@ -82,7 +72,8 @@ pub(crate) fn start(
     package::write(&python)
         .with_context(|| format!("cannot write {}; set TMPDIR", python.display()))?;
     let environment = place.and_then(|place| place.environment.as_ref());
-    let mut path = Vec::from_iter(environment.map(|environment| environment.join("bin")));
+    let mut path =
+        Vec::from_iter(environment.map(|environment| environment.join(system::PROGRAMS)));
     path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     let shell = shell::variables(words, &python, &folder.join("bin"), &path)
         .with_context(|| format!("cannot write to {}; set TMPDIR", folder.display()))?;
@@ -130,7 +121,7 @@ pub(crate) fn start(
         match Process::spawn(command, folder.join(format!("{number}.socket")), log) {
             Ok(process) => processes.push(process),
             Err(error) => {
-                processes.iter().for_each(|process| process.signal(Signal::KILL));
+                processes.iter().for_each(|process| process.kill());
                 return Err(error);
             }
         }
@@ -138,41 +129,28 @@ pub(crate) fn start(
     Ok(processes)
 }
 
-/// Whether Ctrl-C in a terminal reaches this program's process group.
-fn is_in_foreground() -> bool {
-    File::open("/dev/tty").is_ok_and(|terminal| {
-        terminal.is_terminal() && rustix::termios::tcgetpgrp(&terminal) == Ok(getpgrp())
-    })
-}
-
 impl Process {
     fn spawn(mut command: Command, path: PathBuf, log: Option<PathBuf>) -> Result<Arc<Process>> {
-        let listener = UnixListener::bind(&path).with_context(|| {
+        let listener = Listener::bind(&path).with_context(|| {
             format!("cannot make the socket {}; set TMPDIR to a short path", path.display())
         })?;
-        listener.set_nonblocking(true)?;
         let listener = Mutex::new(Some(listener));
-        let shares_signals = log.is_none() && is_in_foreground();
-        if !shares_signals {
-            command.process_group(0);
-        }
+        let role = if log.is_none() { Role::Foreground } else { Role::Background };
         let name = command.get_program().to_owned();
         // This program does without huge pages, and a child would inherit that.
         #[cfg(feature = "language")]
         rumormill_language::memory::huge_pages(true);
-        let spawned = command.env("RUMORMILL_SOCKET", &path).spawn();
+        let spawned = Family::spawn(command.env("RUMORMILL_SOCKET", &path), role);
         #[cfg(feature = "language")]
         rumormill_language::memory::huge_pages(false);
-        let mut child =
+        let (mut child, family) =
             spawned.with_context(|| format!("cannot start {name:?}, the first word after --, which must be a program such as python"))?;
-        let (pid, socket, code) = (Pid::from_child(&child), OnceLock::new(), OnceLock::new());
-        let process = Arc::new(Process { pid, shares_signals, listener, path, socket, code, log });
+        let (socket, code) = (OnceLock::new(), OnceLock::new());
+        let process = Arc::new(Process { family, listener, path, socket, code, log });
         let watched = Arc::clone(&process);
         std::thread::spawn(move || {
-            let status = child.wait().ok();
-            let code =
-                status.and_then(|status| status.code().or_else(|| Some(128 + status.signal()?)));
-            watched.code.get_or_init(|| code.unwrap_or(1) as u8);
+            let code = child.wait().map_or(1, system::exit_code);
+            watched.code.get_or_init(|| code);
             // The workers of its data loader may still have the socket.
             watched.hang_up();
         });
@@ -180,25 +158,19 @@ impl Process {
     }
 
     /// Waits for the script's first step. `None` if it ends without one.
-    pub(crate) fn connection(&self) -> Result<Option<UnixStream>> {
+    pub(crate) fn connection(&self) -> Result<Option<Stream>> {
         let mut hint_at = Some(Instant::now() + FIRST_STEP_WAIT).filter(|_| self.log.is_none());
         let mut hook_at = hint_at.map(|_| Instant::now() + HOOK_WAIT);
-        let listener = self.listener.lock().take().context("a script connects once")?;
+        let mut listener = self.listener.lock().take().context("a script connects once")?;
         while self.code().is_none() {
-            match listener.accept() {
-                Ok((socket, _)) => {
-                    socket.set_nonblocking(false)?;
-                    // Later processes of the same script train alone.
-                    std::fs::remove_file(&self.path)?;
-                    let kept = socket.try_clone()?;
-                    self.socket.get_or_init(|| kept);
-                    return Ok(self.code().is_none().then_some(socket));
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    std::thread::sleep(PAUSE)
-                }
-                Err(error) => return Err(error).context("cannot wait for the script"),
+            if let Some(socket) = listener.try_accept().context("cannot wait for the script")? {
+                // Later processes of the same script train alone. They are refused if the name stays.
+                let _ = std::fs::remove_file(&self.path);
+                let kept = socket.try_clone()?;
+                self.socket.get_or_init(|| kept);
+                return Ok(self.code().is_none().then_some(socket));
             }
+            std::thread::sleep(PAUSE);
             if hook_at.take_if(|due| *due < Instant::now()).is_some()
                 && !self.path.with_extension("hooked").exists()
             {
@@ -228,15 +200,15 @@ impl Process {
 
     /// Passes on a signal that this program has got, unless the terminal has sent it to the script, too.
     pub(crate) fn forward(&self, signal: Signal) {
-        if !(self.shares_signals && signal == Signal::INT) {
-            self.signal(signal);
+        if self.code().is_none() {
+            self.family.forward(signal);
         }
     }
 
-    fn signal(&self, signal: Signal) {
-        let kill = if self.shares_signals { kill_process } else { kill_process_group };
-        // This fails if the script has ended just now.
-        let _ = self.code().is_none().then(|| kill(self.pid, signal));
+    fn kill(&self) {
+        if self.code().is_none() {
+            self.family.kill();
+        }
     }
 
     fn hang_up(&self) {
@@ -265,9 +237,9 @@ impl Process {
 pub(crate) fn terminate(processes: &[&Process]) {
     type Means = fn(&Process);
     let stages: [(Means, u64); 3] = [
-        (|process| process.signal(Signal::TERM), 2),
+        (|process| process.forward(Signal::Terminate), 2),
         (Process::hang_up, 10),
-        (|process| process.signal(Signal::KILL), 2),
+        (Process::kill, 2),
     ];
     for (means, seconds) in stages {
         processes.iter().copied().for_each(means);

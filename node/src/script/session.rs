@@ -3,8 +3,7 @@
 //! The file has room for the model twice. Rounds use the first half. The second one takes memory only if the script looks at the
 //! agreed model.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -15,7 +14,7 @@ use rumormill::sparse::own_loop::WeightFile;
 use tokio::sync::mpsc;
 
 use super::message::{Description, Farewell, LINE_LEN_MAX, Order, Said};
-use crate::program::new_file;
+use crate::system::shared::Shared;
 
 /// Bytes that a node needs per parameter: the agreed model, the residual and the file take four each, and records the others.
 const BYTES_PER_PARAMETER: usize = 14;
@@ -23,16 +22,13 @@ const BYTES_PER_PARAMETER: usize = 14;
 /// Bytes of shared memory that are left to the workers of data loaders.
 const SHARED_MEMORY_SPARED: u64 = 1 << 30;
 
-/// Number of bytes that are written at once to make room in the file.
-const ZEROS: usize = 1 << 20;
-
 /// A script that has described its model, and written its first weights.
 pub struct Session {
     /// Its model.
     pub description: Description,
     /// The file of the tensors that only exports need, if the script has written it.
     pub fixed: Option<PathBuf>,
-    file: File,
+    file: Shared,
     orders: Mutex<Box<dyn Write + Send>>,
     said: Mutex<Option<mpsc::Receiver<Said>>>,
     failure: Arc<OnceLock<String>>,
@@ -95,19 +91,18 @@ impl Session {
                 gib(free)
             );
         }
-        // The name is removed as soon as the script has opened the file. So no `kill -9` leaves the file behind.
-        let (file, path) = new_file((8 * dim * nodes) as u64 + SHARED_MEMORY_SPARED)
-            .and_then(|mut file| {
-                // The script maps this half. On a full disk, a write to a hole in it would kill the script.
-                let zeros = vec![0; ZEROS.min(4 * dim)];
-                (0..4 * dim).step_by(ZEROS).try_for_each(|at| file.write_all(&zeros[..ZEROS.min(4 * dim - at)]))?;
-                file.as_file().set_len(8 * dim as u64).map(|()| file.into_parts())
-            })
-            .context("cannot make a temporary file for the weights; set TMPDIR to a folder with more room")?;
+        let room = (8 * dim * nodes) as u64 + SHARED_MEMORY_SPARED;
+        let memory = description.can_overlap().then(|| Shared::instead_of_file(8 * dim)).flatten();
+        let file = memory.map_or_else(|| Shared::file(8 * dim, 4 * dim, room), Ok).context(
+            "cannot make a temporary file for the weights; set TMPDIR to a folder with more room",
+        )?;
+        let (name, is_memory) = file.name();
+        let memory = is_memory.then_some(8 * dim);
         // If the script has ended, its answer is missing.
-        let _ = send(&mut to, Order::Open { file: &path, fixed });
+        let _ = send(&mut to, Order::Open { file: name, memory, fixed });
         let Some(answer) = hear()? else { return Ok(None) };
         ensure!(answer == Said::Opened, "your script must answer `open` with `opened`");
+        file.remove_name();
         let (heard, said) = mpsc::channel(1);
         let session = Session {
             description,
@@ -153,18 +148,13 @@ impl Session {
         let _ = send(&mut **self.orders.lock(), order);
     }
 
-    /// The file, after this number of values.
-    fn file_at(&self, offset: usize) -> io::Result<&File> {
-        (&self.file).seek(SeekFrom::Start(4 * offset as u64)).map(|_| &self.file)
-    }
-
     /// The values with which the script has started. The first round overwrites them.
     ///
     /// # Errors
     /// The system refused.
     pub fn first_values(&self) -> io::Result<Vec<f32>> {
         let mut values = vec![0.0; self.description.dim()];
-        self.file_at(0)?.read_exact(bytemuck::cast_slice_mut(&mut values))?;
+        self.file.read(0, bytemuck::cast_slice_mut(&mut values))?;
         Ok(values)
     }
 
@@ -199,11 +189,11 @@ impl WeightFile for &Session {
     type Error = io::Error;
 
     fn read(&mut self, at: usize, values: &mut [f32]) -> io::Result<()> {
-        self.file_at(at)?.read_exact(bytemuck::cast_slice_mut(values))
+        self.file.read(4 * at, bytemuck::cast_slice_mut(values))
     }
 
     fn write(&mut self, at: usize, values: &[f32]) -> io::Result<()> {
-        self.file_at(at)?.write_all(bytemuck::cast_slice(values))
+        self.file.write(4 * at, bytemuck::cast_slice(values))
     }
 }
 

@@ -4,7 +4,6 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 const LAUNCHERS: [&str; 4] = ["python", "python3", "torchrun", "accelerate"];
@@ -38,7 +37,7 @@ pub(super) fn variables(
     for name in LAUNCHERS {
         if path.iter().any(|folder| folder.join(name).is_file()) {
             std::fs::write(programs.join(name), PROGRAM)?;
-            std::fs::set_permissions(programs.join(name), PermissionsExt::from_mode(0o700))?;
+            crate::system::give_to_owner(&programs.join(name))?;
         }
         variables
             .push((format!("BASH_FUNC_{name}%%").into(), FUNCTION.replace("NAME", name).into()));

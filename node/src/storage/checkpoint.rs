@@ -184,7 +184,7 @@ pub fn base_path(directory: &Path, height: u64) -> PathBuf {
 pub(crate) fn write_base(path: &Path, run: &Manifest, base: &State) -> Result<PathBuf> {
     let run = run.run_id();
     write(path, &CheckpointId { run, height: 0, round: 0, chain: ChainDigest::start(&run) }, base)?;
-    std::fs::canonicalize(path).with_context(|| path.display().to_string())
+    dunce::canonicalize(path).with_context(|| path.display().to_string())
 }
 
 /// Reads such a base model. It has the tensors of `layout`, with LSBs of its own. A file with the run's `base_hash` may name another

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result};
 
-use crate::storage::identity::private_file;
+use crate::system::{self, private_file};
 
 static WRITTEN: AtomicU64 = AtomicU64::new(0);
 
@@ -34,34 +34,18 @@ pub(crate) fn write_secret(path: &Path, text: &str) -> Result<()> {
     }
     // A new file gets the right permissions.
     let _ = std::fs::remove_file(path);
-    let written = private_file().open(path).and_then(|mut file| file.write_all(text.as_bytes()));
+    let written = private_file(path).and_then(|mut file| file.write_all(text.as_bytes()));
     written.with_context(|| format!("cannot write {}", path.display()))
-}
-
-/// Creates a folder that only its owner can open, with the folders above it that are missing. A folder that exists stays as it is.
-pub(crate) fn create_private_folder(path: &Path) -> std::io::Result<()> {
-    let mut builder = std::fs::DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(path)
 }
 
 /// Closes a folder of this program to other users. An older program, or the user, may have made it.
 pub(crate) fn make_private(folder: &Path) {
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::PermissionsExt;
-        let is_open =
-            folder.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0);
-        if is_open
-            && let Err(error) =
-                std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o700))
-        {
-            tracing::warn!(
-                "other users can read {}, and that cannot be changed: {error}",
-                folder.display()
-            );
-        }
+    let is_open = folder.metadata().is_ok_and(|about| system::open_to_others(&about).is_some());
+    if is_open && let Err(error) = system::give_to_owner(folder) {
+        tracing::warn!(
+            "other users can read {}, and that cannot be changed: {error}",
+            folder.display()
+        );
     }
 }
 
@@ -96,7 +80,8 @@ pub(crate) fn write_atomically_with(
         let file = file.into_inner().map_err(|error| error.into_error())?;
         file.sync_all()?;
         count_written(file.metadata()?.len());
-        Ok(std::fs::rename(&part, path)?)
+        drop(file);
+        Ok(system::rename(&part, path)?)
     };
     written().map_err(|error| {
         let _ = std::fs::remove_file(&part);
@@ -131,12 +116,7 @@ pub(crate) fn oldest(directory: &Path) -> &Path {
 
 /// The bytes that are free on the disk of a folder, if the system tells.
 pub(crate) fn free_bytes(folder: &Path) -> Option<u64> {
-    #[cfg(unix)]
-    return rustix::fs::statvfs(folder)
-        .ok()
-        .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-    #[cfg(not(unix))]
-    None
+    fs4::available_space(folder).ok()
 }
 
 #[cfg(test)]

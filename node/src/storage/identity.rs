@@ -19,6 +19,7 @@ use libp2p::identity::{Keypair, PublicKey, ed25519};
 use rumormill::base::id::NodeId;
 
 use super::file::folder_of;
+use crate::system;
 
 /// The name of the key's file in the data directory.
 pub const FILE_NAME: &str = "identity.key";
@@ -100,7 +101,7 @@ impl Identity {
     /// # Errors
     /// If the file cannot be created.
     pub fn save(&self, directory: &Path) -> Result<()> {
-        crate::storage::file::create_private_folder(directory)
+        crate::system::create_private_folder(directory)
             .with_context(|| format!("cannot create the identity in {}", directory.display()))?;
         self.save_as(&directory.join(FILE_NAME))
     }
@@ -233,9 +234,10 @@ fn create(path: &Path, identity: &Identity) -> io::Result<()> {
     let (process, node) = (std::process::id(), identity.node_id());
     let unfinished = directory.join(format!("{FILE_NAME}.{process}.{node:?}"));
     let written = (|| {
-        let mut file = private_file().open(&unfinished)?;
+        let mut file = system::private_file(&unfinished)?;
         file.write_all(line.as_bytes())?;
         file.sync_all()?;
+        drop(file);
         match fs::hard_link(&unfinished, path) {
             Ok(()) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -246,17 +248,7 @@ fn create(path: &Path, identity: &Identity) -> io::Result<()> {
     // If this fails, an unused file stays behind.
     let _ = fs::remove_file(&unfinished);
     written?;
-    // Other systems do not open directories as files.
-    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
-}
-
-/// Options for a new file that only its owner can read.
-pub(super) fn private_file() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options
+    system::confirm(&[], directory)
 }
 
 /// Whether even a new private file in this folder is open to others, as on FAT, or on a Windows drive in WSL.
@@ -266,16 +258,8 @@ fn keeps_no_modes(folder: &Path) -> bool {
 }
 
 /// The permission bits, if they give other users access.
-#[cfg(unix)]
 fn open_to_others(file: &File) -> io::Result<Option<u32>> {
-    use std::os::unix::fs::PermissionsExt;
-    let mode = file.metadata()?.permissions().mode() & 0o777;
-    Ok((mode & 0o077 != 0).then_some(mode))
-}
-
-#[cfg(not(unix))]
-fn open_to_others(_: &File) -> io::Result<Option<u32>> {
-    Ok(None)
+    Ok(system::open_to_others(&file.metadata()?))
 }
 
 /// The exclusive right to use a data directory. It ends when this value is dropped.
@@ -293,7 +277,7 @@ impl DirectoryLock {
     pub fn acquire(directory: &Path) -> Result<Self, LockError> {
         let path = directory.join(LOCK_FILE_NAME);
         let failed = |source| LockError::Io { path: path.clone(), source };
-        crate::storage::file::create_private_folder(directory).map_err(failed)?;
+        crate::system::create_private_folder(directory).map_err(failed)?;
         let file = OpenOptions::new()
             .write(true)
             .create(true)

@@ -158,6 +158,8 @@ pub struct Store {
 enum Medium {
     Memory(Vec<u8>),
     Disk(File),
+    /// The file is being replaced, or could not be opened again afterwards.
+    Closed,
 }
 
 impl Store {
@@ -286,6 +288,7 @@ impl Store {
         self.records.confirm().map_err(|source| self.records_io(source))?;
         match &mut self.place {
             Medium::Memory(bytes) => bytes.extend(&self.buffer),
+            Medium::Closed => return Err(self.io("write to", io::ErrorKind::NotFound.into())),
             Medium::Disk(file) => {
                 let written = file
                     .write_all(&self.buffer)
@@ -457,8 +460,14 @@ impl Store {
             }
             let file = file.into_inner()?;
             file.sync_all()?;
-            std::fs::rename(&next, &path)?;
-            Ok(file)
+            // Windows may refuse to replace a file that is open.
+            self.place = Medium::Closed;
+            crate::system::rename(&next, &path).map(|()| file).or_else(|refusal| {
+                let mut old = OpenOptions::new().read(true).write(true).open(&path)?;
+                old.seek(SeekFrom::End(0))?;
+                self.place = Medium::Disk(old);
+                Err(refusal)
+            })
         };
         let written = written().inspect_err(|_: &io::Error| {
             // The unfinished file may occupy space that the log needs.
@@ -523,6 +532,7 @@ impl Store {
         }
         match &mut self.place {
             Medium::Memory(bytes) => Ok(bytes[start..start + len].to_vec()),
+            Medium::Closed => Err(io::ErrorKind::NotFound.into()),
             Medium::Disk(file) => {
                 let mut bytes = vec![0; len];
                 file.seek(SeekFrom::Start(offset))?;
@@ -606,7 +616,7 @@ pub fn cut_off(path: &Path, offset: u64) -> Result<PathBuf, StoreError> {
     let copy = (1..).map(name).find(|copy| !copy.exists()).expect("numbers do not end");
     std::fs::copy(path, &copy).map_err(|source| io("copy", source))?;
     let cut = || {
-        File::open(&copy)?.sync_all()?;
+        OpenOptions::new().write(true).open(&copy)?.sync_all()?;
         let file = OpenOptions::new().write(true).open(path)?;
         file.set_len(offset)?;
         file.sync_all()

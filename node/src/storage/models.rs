@@ -280,15 +280,10 @@ fn adopt(home: &Path, all: &Path) {
 
 /// Lets `link` lead to a folder. Where the system has no links, people find the folder by its name.
 fn link(folder: &Path, link: &Path) {
-    #[cfg(unix)]
-    {
-        if link.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink()) {
-            let _ = std::fs::remove_file(link);
-        }
-        let _ = std::os::unix::fs::symlink(folder, link);
+    if link.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink()) {
+        let _ = std::fs::remove_file(link).or_else(|_| std::fs::remove_dir(link));
     }
-    #[cfg(not(unix))]
-    let _ = (folder, link);
+    let _ = crate::system::link(folder, link);
 }
 
 #[cfg(test)]

@@ -71,10 +71,7 @@ impl Records {
         let Some(folder) = self.folder.as_ref().filter(|_| !self.unconfirmed.is_empty()) else {
             return Ok(());
         };
-        self.unconfirmed.drain(..).try_for_each(|file| file.sync_data())?;
-        // Not every system can confirm a folder.
-        let _ = File::open(folder).and_then(|folder| folder.sync_all());
-        Ok(())
+        crate::system::confirm(&std::mem::take(&mut self.unconfirmed), folder)
     }
 
     /// Reads a record. `None` if it is missing or damaged.

@@ -27,21 +27,10 @@ pub struct Note {
 
 /// The note of a data directory, unless it is up to date.
 pub fn note(directory: &Path) -> Option<Note> {
-    let (path, text) = (directory.join(NOTE), instance(&directory.join(FILE_NAME))?);
+    let key = directory.join(FILE_NAME).metadata().ok()?;
+    let (path, text) = (directory.join(NOTE), crate::system::instance(&key)?);
     let known = std::fs::read_to_string(&path).ok();
     (known.as_ref() != Some(&text)).then(|| Note { path, text, is_copy: known.is_some() })
-}
-
-#[cfg(unix)]
-fn instance(file: &Path) -> Option<String> {
-    use std::os::unix::fs::MetadataExt;
-    let metadata = file.metadata().ok()?;
-    Some(format!("{}.{:09}\n", metadata.ctime(), metadata.ctime_nsec()))
-}
-
-#[cfg(not(unix))]
-fn instance(file: &Path) -> Option<String> {
-    Some(format!("{:?}\n", file.metadata().ok()?.created().ok()?))
 }
 
 /// Moves the log and the models that follow from it into a new folder, and returns that. Key, ticket and data stay.

@@ -7,7 +7,8 @@ use rumormill::base::codec;
 use rumormill::base::id::NodeId;
 use rumormill::consensus::ticket::Revocation;
 
-use crate::storage::file::{create_private_folder, write_atomically};
+use crate::storage::file::write_atomically;
+use crate::system::create_private_folder;
 
 const TICKETS: &str = "tickets";
 const REVOKED: &str = "revoked";

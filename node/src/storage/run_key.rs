@@ -69,9 +69,8 @@ pub fn take(run: &Path, manifest: &Manifest) -> Result<Option<RunKey>> {
         }
         return Ok(None);
     };
-    // NFS locks only a file that is open for writing. Elsewhere, the key may be read-only.
-    let file = File::options().write(true).open(&path).or_else(|_| File::open(&path));
-    let file = file.with_context(|| format!("cannot read {}", path.display()))?;
+    let file = crate::system::open_lock_of(&path)
+        .with_context(|| format!("cannot lock {}", path.display()))?;
     match file.try_lock() {
         Ok(()) => Ok(Some(RunKey { keys, _file: file })),
         Err(TryLockError::WouldBlock) => Ok(None),

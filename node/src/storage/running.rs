@@ -1,12 +1,16 @@
 //! The nodes that run for this user: a file per process, with the path of its data directory.
 //!
-//! A node holds a lock on its file. So the file of a killed node is recognized, and removed.
+//! A node holds a lock on its file. So the file of a killed node is recognized, and removed. On Windows, nobody else can read a locked
+//! file, so the path is also in a second one.
 
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 const FOLDER: &str = "running";
+
+/// The extension of the file without a lock. Nodes of release 0.3.0 and older have none.
+const READABLE: &str = "path";
 
 /// The entry of this process. It is removed when this value is dropped.
 pub struct Registration {
@@ -21,20 +25,27 @@ impl Registration {
     /// The system refused.
     pub fn new(home: &Path, directory: &Path) -> io::Result<Registration> {
         let folder = home.join(FOLDER);
-        crate::storage::file::create_private_folder(&folder)?;
+        crate::system::create_private_folder(&folder)?;
         // It gets its name last, so that no other program sees it without its lock.
         let mut file = tempfile::NamedTempFile::new_in(&folder)?;
         file.as_file().lock()?;
-        write!(file, "{}", directory.canonicalize()?.display())?;
-        let path = folder.join(std::process::id().to_string());
+        let path = folder.join(crate::system::process_id().to_string());
+        let directory = dunce::canonicalize(directory)?.display().to_string();
+        file.write_all(directory.as_bytes())?;
+        std::fs::write(path.with_extension(READABLE), directory)?;
         Ok(Registration { _locked: file.persist(&path)?, path })
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.path);
+        remove(&self.path);
     }
+}
+
+fn remove(entry: &Path) {
+    let _ = std::fs::remove_file(entry);
+    let _ = std::fs::remove_file(entry.with_extension(READABLE));
 }
 
 /// The data directories of the running nodes, in order, each with the number of its process.
@@ -44,10 +55,13 @@ pub fn nodes(home: &Path) -> Vec<(PathBuf, u32)> {
         let process = entry.file_name().to_str()?.parse().ok()?;
         let file = File::open(entry.path()).ok()?;
         if file.try_lock_shared().is_ok() {
-            let _ = std::fs::remove_file(entry.path());
+            remove(&entry.path());
             return None;
         }
-        Some((io::read_to_string(file).ok()?.into(), process))
+        let directory = std::fs::read_to_string(entry.path().with_extension(READABLE));
+        let directory = directory.or_else(|_| io::read_to_string(file)).ok()?;
+        Some((directory.into(), process))
+            .filter(|(directory, _): &(PathBuf, u32)| directory.is_absolute())
     };
     let mut nodes: Vec<_> = entries.filter_map(node).collect();
     nodes.sort();

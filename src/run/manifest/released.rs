@@ -12,6 +12,7 @@ use super::{Manifest, PROTOCOL_VERSION};
 use crate::aggregation::Aggregator;
 use crate::base::codec;
 use crate::consensus::voters::VoteRule;
+use crate::model::math::Math;
 
 /// The version of release 0.1.0.
 pub const OLDEST_VERSION: u16 = 15;
@@ -146,6 +147,11 @@ impl Manifest {
     /// weight influence nothing, and audits return to doubtful members.
     pub fn is_hardened(&self) -> bool {
         self.version > LOCAL_STEPS_VERSION
+    }
+
+    /// The functions with which built-in models compute their losses.
+    pub fn math(&self) -> Math {
+        if self.is_released() { Math::System } else { Math::Portable }
     }
 
     /// Whether a round counts only if it has references ([`crate::run::attendance`]).

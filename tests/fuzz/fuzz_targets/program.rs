@@ -5,7 +5,6 @@
 #[path = "../../../node/src/program"]
 mod program {
     pub(crate) mod message;
-    pub(crate) mod process;
 }
 
 #[path = "../../../node/src/script/message.rs"]

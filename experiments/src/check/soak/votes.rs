@@ -16,7 +16,13 @@ use crate::simulator::bookkeeper::Bookkeeper;
 use crate::simulator::network::{Action, Simulation, founders};
 
 /// A run of 20 to 60 heights on a complete graph. The first `members` nodes are its founders.
-fn long_run(n: usize, members: usize, early_s: u32, seed: u64, rng: &mut KeyedRng) -> Simulation<Bookkeeper> {
+fn long_run(
+    n: usize,
+    members: usize,
+    early_s: u32,
+    seed: u64,
+    rng: &mut KeyedRng,
+) -> Simulation<Bookkeeper> {
     let manifest = Manifest {
         rounds_per_height: 2,
         rounds: 2 * u64::from(20 + rng.index(41)),

@@ -16,6 +16,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from ._server import Server
+from ._system import PROGRAM, interrupt, start_node
 
 # The exit code of a local run that was stopped before its end.
 STOPPED = 5
@@ -46,23 +47,9 @@ class Node:
             raise ValueError("the ticket is empty; the friend who starts the run gets one")
         if command == "join":
             flags = {name: value for name, value in flags.items() if name not in OF_SHARE}
-        self.connection, theirs = socket.socketpair()
-        # `socket.setdefaulttimeout` makes both ends non-blocking.
-        self.connection.settimeout(None)
-        theirs.settimeout(None)
-        with theirs:
-            # In a session of its own it gets Ctrl-C only from here, so once, in a terminal as in a notebook.
-            self.process = subprocess.Popen(
-                [binary(), command, "--json", *arguments(flags), *last],
-                # All users of the machine could read a ticket among the arguments.
-                env={**os.environ, "RUMORMILL_TICKET": ticket} if ticket else None,
-                stdin=theirs.fileno(),
-                stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE,
-                encoding="utf-8",
-                errors="replace",
-                start_new_session=True,
-            )
+        # All users of the machine could read a ticket among the arguments.
+        variables = dict(os.environ) | ({"RUMORMILL_TICKET": ticket} if ticket else {})
+        self.process, self.connection = start_node([binary(), command, "--json", *arguments(flags), *last], variables)
         assert self.process.stdout and self.process.stderr
         self.readers = ThreadPoolExecutor(2)
         self.output = self.readers.submit(read_result, self.process.stdout, on_ticket)
@@ -126,7 +113,7 @@ def binary() -> str:
         return named
     with suppress(importlib.metadata.PackageNotFoundError):
         for file in importlib.metadata.files("rumormill") or []:
-            if file.name == "rumormill" and os.path.isfile(path := str(file.locate())):
+            if file.name == PROGRAM and os.path.isfile(path := str(file.locate())):
                 return path
     if found := shutil.which("rumormill"):
         return found
@@ -153,7 +140,7 @@ def passing_interrupts(node: subprocess.Popen[str]) -> Iterator[None]:
 
     def stop(*_: object) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-        node.send_signal(signal.SIGINT)
+        interrupt(node)
 
     before = signal.signal(signal.SIGINT, stop)
     try:

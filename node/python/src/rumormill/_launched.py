@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import torch
 
+from . import _system
 from ._command import Error
 from ._discover import discover
 from ._group import is_first_rank, is_grouped
@@ -30,11 +31,7 @@ def connect() -> socket.socket | None:
     """The connection to the node. In a `torchrun` group, only the first rank has one."""
     global is_spent
     is_spent = True
-    if not is_first_rank():
-        return None
-    connection = socket.socket(socket.AF_UNIX)
-    connection.connect(os.environ["RUMORMILL_SOCKET"])
-    return connection
+    return _system.connect(os.environ["RUMORMILL_SOCKET"]) if is_first_rank() else None
 
 
 def before_step(optimizer: torch.optim.Optimizer) -> None:

@@ -1,9 +1,7 @@
 """The connection of a script to its node: lines through a socket, and weights through a file, by protocol 3."""
 
 import json
-import mmap
 import os
-import select
 import socket
 import threading
 from collections.abc import Callable
@@ -14,6 +12,7 @@ import torch
 
 from ._command import Error
 from ._group import Group
+from ._system import map_weights, watch
 from ._watch import warn
 from ._weights import Weights
 
@@ -25,8 +24,7 @@ class Link:
         connection.settimeout(None)
         self.connection, self.explain = connection, explain
         self.lines = bytearray()
-        self.news = select.poll()
-        self.news.register(connection, select.POLLIN)
+        self.has_news = watch(connection)
         self.speaker: threading.Thread | None = None
 
     def say(self, what: str, **keys: Any) -> None:
@@ -50,7 +48,7 @@ class Link:
             self.connection.sendall(json.dumps({"say": what, **keys}).encode() + b"\n")
 
     def has_order(self) -> bool:
-        return bool(self.lines or self.news.poll(0))
+        return bool(self.lines or self.has_news())
 
     def order(self) -> dict[str, Any]:
         """Waits for the node's next line."""
@@ -91,8 +89,7 @@ class Channel:
         if order["do"] == "describe":
             return self.open(weights.of_protocol_20())
         if self.link:
-            with open(order["file"], "r+b") as file:
-                self.numbers = torch.frombuffer(mmap.mmap(file.fileno(), 0), dtype=torch.float32)
+            self.numbers = torch.frombuffer(map_weights(order["file"], order.get("memory")), dtype=torch.float32)
         else:
             self.numbers = torch.empty(2 * sum(weights.sizes), dtype=torch.float32, device="cpu")
         if is_needed:

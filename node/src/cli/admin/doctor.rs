@@ -37,6 +37,9 @@ const SURVEYED_MAX: usize = 32;
 /// Free space that a node should have.
 const SPACE_MIN: u64 = 1 << 30;
 
+const WSL_NAT: &str = "WSL is behind a router of its own, so other machines neither find nor reach this one: put \
+    `networkingMode=mirrored` under `[wsl2]` in %UserProfile%\\.wslconfig and run `wsl --shutdown`, or use rumormill for Windows";
+
 /// Check this machine and its network, and say what to do: sockets, clock, local network, reachability, data, disk
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DoctorArgs {
@@ -81,6 +84,9 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8> {
     let (port, sockets) = sockets(&directory);
     tell("sockets", sockets)?;
     tell("clock", clock())?;
+    if crate::system::is_behind_wsl_nat() {
+        tell("WSL", Err(WSL_NAT.into()))?;
+    }
     let kept = RunFile::read(&crate::storage::file::newest(&directory).join("run.toml")).ok();
     let run = kept
         .as_ref()
@@ -121,7 +127,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8> {
 fn disk(directory: &Path) -> Finding {
     let probe = directory.join("doctor");
     let started = Instant::now();
-    let written = crate::storage::file::create_private_folder(directory)
+    let written = crate::system::create_private_folder(directory)
         .map_err(Into::into)
         .and_then(|()| write_atomically(&probe, vec![0; 1 << 16]));
     let took = started.elapsed();
@@ -131,7 +137,7 @@ fn disk(directory: &Path) -> Finding {
     if let Err(error) = written {
         return Err(format!("{error:#}: name another folder with --data-dir"));
     }
-    match free_space(directory) {
+    match crate::storage::file::free_bytes(directory) {
         Some(free) if free < SPACE_MIN => Err(format!(
             "{place} has only {} MB left: make room, or name another folder with --data-dir",
             free >> 20
@@ -142,17 +148,6 @@ fn disk(directory: &Path) -> Finding {
             free.map(|free| format!(", {} GB are free", free >> 30)).unwrap_or_default()
         )),
     }
-}
-
-#[cfg(unix)]
-fn free_space(directory: &Path) -> Option<u64> {
-    let usage = rustix::fs::statvfs(directory).ok()?;
-    Some(usage.f_bavail.saturating_mul(usage.f_frsize))
-}
-
-#[cfg(not(unix))]
-fn free_space(_: &Path) -> Option<u64> {
-    None
 }
 
 /// A port for the node; `None` if a node is running and uses it.

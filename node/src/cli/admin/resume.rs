@@ -13,8 +13,9 @@ use crate::cli::Cli;
 use crate::cli::common::directory::home;
 use crate::cli::train::save::NAME_FILE;
 use crate::config::run_file::RunFile;
-use crate::storage::file::{create_private_folder, newest, oldest, write_secret};
+use crate::storage::file::{newest, oldest, write_secret};
 use crate::storage::running;
+use crate::system::create_private_folder;
 
 /// The folder of the notes.
 const FOLDER: &str = "commands";
@@ -54,7 +55,7 @@ pub(crate) fn repeated(mut words: Vec<String>) -> Vec<String> {
 
 /// Notes the command of this process, whose node has this data directory.
 pub(crate) fn note(directory: &Path) -> Result<()> {
-    let directory = oldest(&directory.canonicalize()?).to_owned();
+    let directory = oldest(&dunce::canonicalize(directory)?).to_owned();
     let words = std::env::args_os().map(|word| word.into_string().ok().context("it is not UTF-8"));
     let mut arguments = words.collect::<Result<Vec<String>>>()?;
     // The data directory has the secret part of a ticket, and other users must not see it among the arguments.
@@ -90,7 +91,7 @@ pub(super) fn stopped(home: &Path) -> Vec<Stopped> {
     };
     let noted = paths(&home.join(FOLDER)).filter_map(|path| Some(read_note(&path)?.directory));
     let all = std::collections::BTreeSet::from_iter(
-        noted.chain(paths(home)).filter_map(|path| path.canonicalize().ok()),
+        noted.chain(paths(home)).filter_map(|path| dunce::canonicalize(path).ok()),
     );
     let running = running::nodes(home);
     let stopped = |directory: PathBuf| {
@@ -109,7 +110,7 @@ pub(super) fn stopped(home: &Path) -> Vec<Stopped> {
 pub(crate) fn run(args: &ResumeArgs) -> Result<u8> {
     let home = home()?;
     let directory = match args.run.as_ref().filter(|named| named.join("run.toml").exists()) {
-        Some(named) => named.canonicalize()?,
+        Some(named) => dunce::canonicalize(named)?,
         None => choose(&home, args.run.as_deref())?,
     };
     let Note { from, arguments, .. } = read_note(&note_path(&home, &directory))
@@ -129,7 +130,7 @@ pub(crate) fn run(args: &ResumeArgs) -> Result<u8> {
     eprintln!(
         "in {}: rumormill {}",
         from.display(),
-        shlex::try_join(arguments.iter().map(String::as_str)).unwrap_or_default()
+        crate::system::join(&arguments).unwrap_or_default()
     );
     let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
     command
@@ -137,11 +138,7 @@ pub(crate) fn run(args: &ResumeArgs) -> Result<u8> {
         .current_dir(from)
         .env("RUMORMILL_DATA_DIR", directory)
         .env_remove("RUMORMILL_TICKET");
-    #[cfg(unix)]
-    return Err(std::os::unix::process::CommandExt::exec(&mut command))
-        .context("cannot start the node");
-    #[cfg(not(unix))]
-    Ok(command.status().context("cannot start the node")?.code().map_or(1, |code| code as u8))
+    crate::system::replace_with(&mut command).context("cannot start the node")
 }
 
 /// The stopped run whose name begins so, or the only unfinished one.

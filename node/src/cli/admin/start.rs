@@ -14,8 +14,8 @@ use crate::cli::Cli;
 use crate::cli::common::directory::home;
 use crate::cli::train::join::TICKET_VARIABLE;
 use crate::console::print;
-use crate::storage::file::create_private_folder;
 use crate::storage::running;
+use crate::system::create_private_folder;
 
 /// Time between two looks at a node that starts or stops.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
@@ -59,11 +59,8 @@ pub(crate) fn run(args: &StartArgs) -> Result<u8> {
     }
     command.arg(&args.command).args(arguments).stdin(Stdio::null());
     command.stdout(log.as_file().try_clone()?).stderr(log.as_file().try_clone()?);
-    // The terminal's signals do not reach a group of its own.
-    #[cfg(unix)]
-    std::os::unix::process::CommandExt::process_group(&mut command, 0)
-        .env(crate::cli::train::restart::CRASHES, "");
-    let mut node = command.spawn().context("cannot start the node")?;
+    command.env(crate::cli::train::restart::CRASHES, "");
+    let mut node = crate::system::spawn_detached(&mut command).context("cannot start the node")?;
     let Some(directory) = follow(&mut node, log.reopen()?, &home, args.command == "share")? else {
         return Ok(node.wait()?.code().map_or(1, |code| code as u8));
     };

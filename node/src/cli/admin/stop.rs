@@ -71,14 +71,8 @@ pub(crate) fn run(args: &StopArgs) -> Result<u8> {
 
 /// Ends a member whose node is not running, because its script is being started again. `None` if there is none.
 fn signal(directory: &Path) -> Option<Answer> {
-    let directory = newest(directory).canonicalize().ok()?;
+    let directory = dunce::canonicalize(newest(directory)).ok()?;
     let (_, process) =
         running::nodes(&home().ok()?).into_iter().find(|(own, _)| *own == directory)?;
-    #[cfg(unix)]
-    {
-        use rustix::process::{Pid, Signal, kill_process};
-        kill_process(Pid::from_raw(process as i32)?, Signal::TERM).ok().map(|()| Answer::Done)
-    }
-    #[cfg(not(unix))]
-    None
+    crate::system::end_process(process).then_some(Answer::Done)
 }

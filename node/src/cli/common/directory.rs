@@ -61,10 +61,11 @@ pub(crate) fn existing_directory(named: Option<&Path>) -> Result<PathBuf> {
 
 /// The folder of all data directories.
 pub(crate) fn home() -> Result<PathBuf> {
-    let base = match (std::env::var_os("XDG_DATA_HOME"), std::env::var_os("HOME")) {
+    let (variable, place) = crate::system::DATA_HOME;
+    let base = match (std::env::var_os("XDG_DATA_HOME"), std::env::var_os(variable)) {
         (Some(data), _) if Path::new(&data).is_absolute() => PathBuf::from(data),
-        (_, Some(home)) if !home.is_empty() => Path::new(&home).join(".local/share"),
-        _ => bail!("neither XDG_DATA_HOME nor HOME is set; name a folder with --data-dir"),
+        (_, Some(home)) if !home.is_empty() => Path::new(&home).join(place),
+        _ => bail!("neither XDG_DATA_HOME nor {variable} is set; name a folder with --data-dir"),
     };
     Ok(base.join("rumormill"))
 }
@@ -134,7 +135,7 @@ pub(crate) fn kept_relays(directory: &Path, named: &[Multiaddr]) -> Result<Vec<M
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         return Ok(text.lines().filter_map(|line| line.parse().ok()).collect());
     }
-    crate::storage::file::create_private_folder(directory)
+    crate::system::create_private_folder(directory)
         .with_context(|| directory.display().to_string())?;
     let text: String = named.iter().map(|relay| format!("{relay}\n")).collect();
     write_atomically(&path, text)?;

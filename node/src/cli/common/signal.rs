@@ -1,12 +1,11 @@
 //! How the user or the system ends this program.
 
-#[cfg(unix)]
-use std::sync::LazyLock;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::system::{Signal, Signals, after_hangup};
+
 static IS_AWAITED: AtomicBool = AtomicBool::new(false);
-#[cfg(unix)]
 static WAS_SIGNALLED: AtomicBool = AtomicBool::new(false);
 static SCRIPTS_RUN: OnceLock<Box<dyn Fn() -> bool + Send + Sync>> = OnceLock::new();
 
@@ -46,75 +45,35 @@ pub(crate) fn is_awaited() -> bool {
 }
 
 /// Notes that a signal was passed on to the user's scripts.
-#[cfg(unix)]
 pub(crate) fn note_signal() {
     WAS_SIGNALLED.store(true, Ordering::Relaxed);
 }
 
 /// Whether a signal was passed on to the user's scripts. Then their end is no crash.
-#[cfg(unix)]
 pub(crate) fn was_signalled() -> bool {
     WAS_SIGNALLED.load(Ordering::Relaxed)
 }
 
 /// While the user's scripts `run`, they decide what a signal means.
-#[cfg(unix)]
 pub(crate) fn leave_to_scripts(run: impl Fn() -> bool + Send + Sync + 'static) {
     SCRIPTS_RUN.get_or_init(|| Box::new(run));
 }
 
 /// Waits until the user or the system wants this program to end.
 pub(crate) async fn interrupt() {
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::{SignalKind, signal};
-        if let Ok(mut terminate) = signal(SignalKind::terminate()) {
-            tokio::select! {
-                _ = tokio::signal::ctrl_c() => {}
-                _ = terminate.recv() => {}
-            }
-            return;
-        }
-    }
-    if tokio::signal::ctrl_c().await.is_err() {
-        std::future::pending::<()>().await;
-    }
+    any_of(&[Signal::Interrupt, Signal::Terminate]).await;
 }
 
 /// Waits until the terminal is closed. `nohup` wants the program to go on then.
 async fn hangup() {
-    #[cfg(unix)]
-    {
-        use std::io::{IsTerminal, stderr, stdout};
-        use tokio::signal::unix::{SignalKind, signal};
-        // A closed terminal is none any more, so this is asked before.
-        let (is_stdout_terminal, is_stderr_terminal) =
-            (stdout().is_terminal(), stderr().is_terminal());
-        // Where the system does not tell, the output does: `nohup` takes it away from the terminal.
-        if !ignores_hangup().unwrap_or(!is_stdout_terminal && !is_stderr_terminal)
-            && let Ok(mut hangup) = signal(SignalKind::hangup())
-            && hangup.recv().await.is_some()
-        {
-            // The next line on that terminal would end the program before it has written its model.
-            if let Ok(nowhere) = std::fs::File::options().write(true).open("/dev/null") {
-                let _ = is_stdout_terminal.then(|| rustix::stdio::dup2_stdout(&nowhere));
-                let _ = is_stderr_terminal.then(|| rustix::stdio::dup2_stderr(&nowhere));
-            }
-            return;
-        }
-    }
-    std::future::pending::<()>().await;
+    let Some(forget_terminal) = after_hangup() else { return std::future::pending().await };
+    any_of(&[Signal::Hangup]).await;
+    forget_terminal();
 }
 
-/// Whether this program was started so that the end of its terminal does not matter. `None` without Linux's `/proc`.
-#[cfg(unix)]
-fn ignores_hangup() -> Option<bool> {
-    static IGNORES: LazyLock<Option<bool>> = LazyLock::new(|| {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        let ignored = ignored.and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
-        // The signal's number is 1, and so is its bit.
-        ignored.map(|signals| signals & 1 == 1)
-    });
-    *IGNORES
+async fn any_of(kinds: &[Signal]) {
+    match Signals::new(kinds) {
+        Ok(mut signals) => _ = signals.next().await,
+        Err(_) => std::future::pending().await,
+    }
 }

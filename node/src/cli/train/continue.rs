@@ -171,8 +171,7 @@ pub(crate) fn follow(
     write_base: impl FnOnce(&Path) -> Result<()>,
 ) -> Result<()> {
     let folder = directory.join(NEXT);
-    crate::storage::file::create_private_folder(&folder)
-        .with_context(|| folder.display().to_string())?;
+    crate::system::create_private_folder(&folder).with_context(|| folder.display().to_string())?;
     Identity::load(&directory.join(FILE_NAME))?.save(&folder)?;
     // With these, the members find each other in the new run.
     let of_the_key =

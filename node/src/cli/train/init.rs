@@ -146,7 +146,7 @@ pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
 
 /// The inputs with paths that are right in any folder.
 pub(crate) fn with_whole_paths(inputs: &Inputs) -> Inputs {
-    let whole = |path: &String| match std::fs::canonicalize(path) {
+    let whole = |path: &String| match dunce::canonicalize(path) {
         Ok(found) if path != DIGITS => found.to_string_lossy().into_owned(),
         _ => path.clone(),
     };

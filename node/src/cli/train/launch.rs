@@ -171,7 +171,6 @@ async fn start(
         Daemon::new(Setup { on_model: Some(on_model), distrust_log, timeout, ..setup })?;
     // Of the processes of a local run, the first one names the model.
     folder.get_or_init(|| (args.index == 0).then(|| keeper.folder_of_node(&directory)).flatten());
-    #[cfg(unix)]
     super::restart::note_start(&directory);
     let _controls = open_controls(&directory, args, &handle);
     let _watcher = AbortOnDrop::spawn(watch(handle.clone(), run_key.is_some(), args.stay));
@@ -345,7 +344,6 @@ fn set_up(
 
 /// Lets other commands find and control the node, until the result is dropped. The node of a local run stops with its parent.
 fn open_controls(directory: &Path, args: &Options, handle: &Handle) -> impl Sized + use<> {
-    #[cfg(unix)]
     let socket = crate::daemon::report::control::Socket::open(directory, handle.clone())
         .inspect_err(|error| {
             tracing::warn!(%error, "cannot open the local interface, so `rumormill status` does \
@@ -354,8 +352,6 @@ fn open_controls(directory: &Path, args: &Options, handle: &Handle) -> impl Size
         .ok();
     // Without a place for this, only `rumormill list` misses the node.
     let listed = home().ok().and_then(|home| Registration::new(&home, directory).ok());
-    #[cfg(not(unix))]
-    let socket = ();
     if args.with_parent {
         let handle = handle.clone();
         std::thread::spawn(move || {

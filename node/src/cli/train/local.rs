@@ -184,7 +184,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
         }
     } else {
         crate::console::print(&summary.to_text())?;
-        if let Some(peak) = crate::config::memory::peak().filter(|_| !args.processes) {
+        if let Some(peak) = crate::system::memory::peak().filter(|_| !args.processes) {
             eprintln!("at most {} MB of memory were used", peak / 1_000_000);
         }
         if let Some(folder) = results.as_ref().and_then(|results| results.folder.as_ref()) {

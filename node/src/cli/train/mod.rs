@@ -11,11 +11,9 @@ pub(crate) mod local;
 pub(crate) mod node;
 pub(crate) mod options;
 pub(crate) mod progress;
-#[cfg(unix)]
 pub(crate) mod restart;
 pub(crate) mod running;
 pub(crate) mod save;
-#[cfg(unix)]
 mod scripts;
 pub(crate) mod share;
 pub(crate) mod train_on;
@@ -40,16 +38,10 @@ fn with_scripts(
         return work(&[]);
     }
     let is_released = run.is_some_and(Manifest::has_tensors_of_protocol_20);
-    #[cfg(unix)]
-    return restart::around(|| scripts::around(command, place, count, is_json, is_released, work));
-    #[cfg(not(unix))]
-    anyhow::bail!("scripts need Unix sockets; on Windows, use WSL")
+    restart::around(|| scripts::around(command, place, count, is_json, is_released, work))
 }
 
 /// Whether this node would start a script in the background, although its run has ended. The user is told.
 fn is_over(plan: &launch::Launch) -> bool {
-    #[cfg(unix)]
-    return plan.file.run.has_scripts() && restart::has_ended(&plan.directory);
-    #[cfg(not(unix))]
-    false
+    plan.file.run.has_scripts() && restart::has_ended(&plan.directory)
 }

@@ -2,7 +2,6 @@
 //!
 //! Its node stops without leaving the run, so it keeps its vote. After a pause, the process replaces itself with the same command.
 
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -84,7 +83,7 @@ pub(super) fn around(work: impl FnOnce() -> Result<(u8, bool)>) -> Result<u8> {
         );
         return Ok(GIVEN_UP);
     }
-    let (pause, _listed) = (Duration::from_secs(1 << (crashes - 1)), listed(&directory));
+    let (pause, pausing) = (Duration::from_secs(1 << (crashes - 1)), listed(&directory));
     tracing::warn!(
         "your script has failed with code {code}; it starts again in {} s",
         pause.as_secs()
@@ -97,6 +96,7 @@ pub(super) fn around(work: impl FnOnce() -> Result<(u8, bool)>) -> Result<u8> {
     }
     let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
     command.args(repeated(std::env::args().collect())).env(CRASHES, crashes.to_string());
-    Err(command.envs(directory.map(|directory| (DIRECTORY, directory))).exec())
-        .context("cannot start again")
+    command.envs(directory.map(|directory| (DIRECTORY, directory)));
+    drop(pausing);
+    crate::system::replace_with(&mut command).context("cannot start again")
 }

@@ -1,21 +1,19 @@
 //! Runs a command around the training scripts of this machine. Their signals and exit codes are as they would be without it.
 
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
-use rustix::process::Signal;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::common::signal::{is_awaited, leave_to_scripts, note_signal, was_signalled};
-use crate::config::memory::available;
 use crate::config::prepared::cores;
 use crate::config::script::FIXED_NAME;
 use crate::console::refuse_if;
 use crate::script::message::Farewell;
 use crate::script::process::{self, PARENT, Process};
 use crate::script::{Session, Workplace};
+use crate::system::memory::available;
+use crate::system::{Signal, Signals, Stream};
 
 /// Starts `count` scripts, and does the work as soon as all are at their first step. Then waits for the scripts that need no node
 /// any more, and ends the others. Returns the first exit code that is not zero, and whether that is a script's. If stdout `is_reserved`, no
@@ -85,7 +83,7 @@ fn last_line(farewells: &[Option<Farewell>]) -> Option<String> {
 
 /// Opens the session of a script. The free memory must suffice for this number of `nodes`.
 fn open(
-    socket: UnixStream,
+    socket: Stream,
     fixed: Option<&Path>,
     nodes: usize,
     is_released: bool,
@@ -107,9 +105,8 @@ fn without_step(process: &Process) -> Result<u8> {
 /// From now on, passes signals to the scripts, and reports those that fail unseen. When all have ended, signals are this program's again.
 fn watch(processes: &[Arc<Process>], folder: &Path) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-    let [interrupt, terminate, hangup] = runtime.block_on(async { kinds.map(signal) });
-    let (mut interrupt, mut terminate, mut hangup) = (interrupt?, terminate?, hangup?);
+    let kinds = [Signal::Interrupt, Signal::Terminate, Signal::Hangup];
+    let mut signals = runtime.block_on(async { Signals::new(&kinds) })?;
     let (all, folder) = (processes.to_vec(), folder.to_owned());
     let is_running = {
         let all = all.clone();
@@ -129,15 +126,11 @@ fn watch(processes: &[Arc<Process>], folder: &Path) -> Result<()> {
     }
     let forward = async move {
         loop {
-            let signal = tokio::select! {
-                _ = interrupt.recv() => Signal::INT,
-                _ = terminate.recv() => Signal::TERM,
-                _ = hangup.recv() => Signal::HUP,
-            };
+            let signal = signals.next().await;
             note_signal();
-            if !is_running() && !is_awaited() && signal != Signal::HUP {
+            if !is_running() && !is_awaited() && signal != Signal::Hangup {
                 let _ = std::fs::remove_dir_all(&folder);
-                std::process::exit(128 + signal.as_raw());
+                std::process::exit(128 + signal as i32);
             }
             all.iter().for_each(|process| process.forward(signal));
         }

@@ -117,6 +117,6 @@ pub(super) fn advice(run: &Manifest, is_creator: bool) -> Option<String> {
     if !words[..own].contains(&FLAG.into()) {
         words.insert(share + 1, FLAG.into());
     }
-    let line = shlex::try_join(words[1..].iter().map(String::as_str)).ok()?;
+    let line = crate::system::join(&words[1..])?;
     Some(format!("to train on from this model with the same friends: rumormill {line}"))
 }

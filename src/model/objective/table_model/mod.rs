@@ -37,6 +37,7 @@ use super::{
 };
 use crate::base::sample::KeyedRng;
 use crate::data::{Dataset, Features, Table};
+use crate::model::math::Math;
 use crate::model::params::{End, State};
 
 pub use self::kernel::Sparse;
@@ -51,6 +52,7 @@ pub struct TableModel {
     /// At least one.
     layers: Vec<Layer>,
     l2: f64,
+    math: Math,
 }
 
 /// Why a model cannot be built for a dataset.
@@ -143,14 +145,26 @@ impl TableModel {
     pub fn mlp(dataset: Arc<Dataset>, hidden: &[usize], l2: f64) -> TableModel {
         let layers = layer::stack(0, &[&[dataset.features], hidden, &[dataset.classes]].concat());
         let spec = ModelSpec::Mlp { hidden: hidden.into(), l2, clips: false };
-        TableModel { spec, dataset, convolutions: None, layers, l2 }
+        TableModel { spec, dataset, convolutions: None, layers, l2, math: Math::System }
+    }
+
+    /// The model with these functions in its loss, instead of the system's.
+    pub fn with_math(self, math: Math) -> TableModel {
+        TableModel { math, ..self }
     }
 
     fn convolutional(dataset: Arc<Dataset>, sizes: NetworkSizes) -> Result<TableModel, BuildError> {
         let Dataset { features, classes, .. } = *dataset;
         let front = Convolutions::new(features, sizes).ok_or(BuildError::Images(features))?;
         let layers = layer::stack(front.end(), &[front.outputs(), sizes.hidden, classes]);
-        Ok(TableModel { spec: ModelSpec::Cnn, dataset, convolutions: Some(front), layers, l2: 0.0 })
+        Ok(TableModel {
+            spec: ModelSpec::Cnn,
+            dataset,
+            convolutions: Some(front),
+            layers,
+            l2: 0.0,
+            math: Math::System,
+        })
     }
 
     fn checked(self) -> Result<TableModel, BuildError> {
@@ -213,8 +227,8 @@ impl TableModel {
         match (&self.spec, table.targets.get(row as usize)) {
             (_, Some(target)) => Goal::Number(*target),
             (ModelSpec::Linear { .. }, _) => Goal::UnitVector(class()),
-            (ModelSpec::Logistic { .. }, _) => Goal::Sign(class()),
-            _ => Goal::Class(class()),
+            (ModelSpec::Logistic { .. }, _) => Goal::Sign(class(), self.math),
+            _ => Goal::Class(class(), self.math),
         }
     }
 

@@ -16,8 +16,9 @@ use crate::console::{confirm, usage};
 use crate::project::listing::PIECE_LEN;
 use crate::project::{Project, environment};
 use crate::script::Workplace;
-use crate::storage::file::{create_private_folder, free_bytes, write_atomically};
+use crate::storage::file::{free_bytes, write_atomically};
 use crate::storage::identity::DirectoryLock;
+use crate::system::create_private_folder;
 
 /// The command that this friend runs, and where. `None` if the run has no project, or if the friend has a script of its own.
 pub(super) fn enter(
@@ -84,7 +85,7 @@ fn note_of(folder: &Path) -> Option<PathBuf> {
 /// Shows the project, and fails unless the user agrees, or `has_agreed` by a flag.
 fn ask(project: &Project, command: &[String], has_agreed: bool) -> Result<()> {
     let (listing, hash) = (&project.listing, &project.hash[..HASH_DIGITS]);
-    let line = shlex::try_join(command.iter().map(String::as_str)).context("the command")?;
+    let line = crate::system::join(command).context("the command")?;
     let packages = Some(environment::sources(project).join(", ")).filter(|names| !names.is_empty());
     eprintln!(
         "\nThe run's creator shares these {}\ncommand   {}\npackages  torch and numpy{}\nhash      {hash}\n\n\

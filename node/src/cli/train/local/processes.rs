@@ -33,12 +33,7 @@ pub(crate) fn run(
     identities: &[Identity],
     prepared: &Prepared,
 ) -> Result<Vec<NodeSummary>> {
-    let mut builder = tempfile::Builder::new();
-    #[cfg(unix)]
-    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-    let folder = builder
-        .prefix("rumormill-local-")
-        .tempdir()
+    let folder = crate::system::private_temporary_folder("rumormill-local-")
         .context("cannot make a temporary folder; set TMPDIR")?;
     spawn(cast, identities, prepared, folder.path())
 }

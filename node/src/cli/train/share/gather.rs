@@ -112,7 +112,6 @@ impl Gathering {
         let ((stop, _), (commands, mut calls), (progress, watcher)) =
             (mpsc::channel(1), mpsc::channel(4), watch::channel(ProgressUpdate::default()));
         let handle = Handle { stop, commands, progress: watcher };
-        #[cfg(unix)]
         let _socket = crate::daemon::report::control::Socket::open(directory, handle.clone()).ok();
         let _listed = home().ok().and_then(|home| Registration::new(&home, directory).ok());
         on_started(handle.clone());

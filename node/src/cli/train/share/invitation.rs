@@ -46,15 +46,14 @@ impl Invitation {
         let terms = terms(args.uses, args.expires, version)?;
         let secret = keys.map(|keys| secret(&run, &keys, terms, directory)).transpose()?;
         let inputs = &args.settings.inputs;
-        let addition =
-            match shlex::try_join(inputs.script.iter().map(String::as_str)).unwrap_or_default() {
-                _ if args.settings.has_own_files() => Some(format!(
-                    "their own file to it: --data FILE{}",
-                    if inputs.weights.is_some() { " --weights PATH" } else { "" }
-                )),
-                script => (!["", "-"].contains(&script.as_str()))
-                    .then(|| format!("their own script to it, such as: -- {script}")),
-            };
+        let addition = match crate::system::join(&inputs.script).unwrap_or_default() {
+            _ if args.settings.has_own_files() => Some(format!(
+                "their own file to it: --data FILE{}",
+                if inputs.weights.is_some() { " --weights PATH" } else { "" }
+            )),
+            script => (!["", "-"].contains(&script.as_str()))
+                .then(|| format!("their own script to it, such as: -- {script}")),
+        };
         Ok(Invitation { run, secret, has_relay: false, exposed, addition })
     }
 

@@ -1,13 +1,27 @@
-//! The system's memory figures. They are `None` on systems without Linux's `/proc`.
+//! The system's memory figures.
 
 use std::fs::read_to_string;
 use std::path::Path;
 
 /// Bytes of memory that are still available to this process: on the machine, and within the limits of its container or service.
-pub fn available() -> Option<usize> {
-    let machine = bytes(&read_to_string("/proc/meminfo").ok()?, "MemAvailable:")?;
+pub(crate) fn available() -> Option<usize> {
+    let machine = on_machine()?;
     let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
     Some(machine.min(left_in_cgroups(Path::new("/sys/fs/cgroup"), &groups).unwrap_or(usize::MAX)))
+}
+
+#[cfg(target_os = "linux")]
+fn on_machine() -> Option<usize> {
+    bytes(&read_to_string("/proc/meminfo").ok()?, "MemAvailable:")
+}
+
+/// What macOS calls available lacks memory that it would give back. So this takes what is not used.
+#[cfg(not(target_os = "linux"))]
+fn on_machine() -> Option<usize> {
+    let mut system = sysinfo::System::new();
+    system.refresh_memory_specifics(sysinfo::MemoryRefreshKind::nothing().with_ram());
+    let left = system.total_memory().checked_sub(system.used_memory())?;
+    usize::try_from(left).ok().filter(|left| *left > 0)
 }
 
 /// The fewest bytes that a cgroup of this process, or one above it, has left. `groups` is the text of `/proc/self/cgroup`.
@@ -59,8 +73,8 @@ impl CgroupFiles {
     }
 }
 
-/// The largest number of bytes that this process has used so far.
-pub fn peak() -> Option<usize> {
+/// The largest number of bytes that this process has used so far. Only Linux tells.
+pub(crate) fn peak() -> Option<usize> {
     bytes(&read_to_string("/proc/self/status").ok()?, "VmHWM:")
 }
 

@@ -1,0 +1,49 @@
+"""Nodes of several systems train one model: python mixed.py COMMAND COMMAND ...
+
+Each command starts rumormill, such as 'wine rumormill.exe'. They take turns in creating the run.
+"""
+
+import json
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+
+COMMANDS = [shlex.split(command) for command in sys.argv[1:]]
+# Audits and MoNNA need four members.
+MEMBERS = max(4, len(COMMANDS))
+RUNS = {
+    "subspace": "--method subspace --gradient backprop --rounds 300",
+    "spsa": "--method spsa --model softmax --rounds 120",
+    "sparse": "--method sparse --rounds 300",
+    "own rows": "--shards own --data mine.csv",
+}
+
+
+def start(command, member, *words):
+    own = ["--json", "--listen", "127.0.0.1:0", "--data-dir", str(member), "--no-page", "--timeout", "900"]
+    with open(f"{member}.log", "w") as log:
+        return subprocess.Popen(
+            [*command, *words, *own], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, text=True
+        )
+
+
+for number, (name, flags) in enumerate(RUNS.items()):
+    folder = tempfile.mkdtemp()
+    os.chdir(folder)
+    commands = [COMMANDS[(number + member) % len(COMMANDS)] for member in range(MEMBERS)]
+    subprocess.run([*commands[0], "example"], check=True, capture_output=True)
+    nodes = [start(commands[0], 0, "share", "--members", str(MEMBERS), "--no-stay", *flags.split())]
+    ticket = nodes[0].stdout.readline().split()[2]
+    rows = ["--data", "theirs.csv"] if "own" in flags else []
+    nodes += [start(commands[member], member, "join", ticket, *rows) for member in range(1, MEMBERS)]
+    outputs = [node.communicate()[0] for node in nodes]
+    assert all(node.returncode == 0 for node in nodes), f"{name} has failed; the logs are in {folder}"
+    ends = [json.loads(output.splitlines()[-1]) for output in outputs]
+    assert len({(end["digest"], end["state_hash"]) for end in ends}) == 1, ends
+    assert all("excluded" not in end and "findings" not in end for end in ends), ends
+    print(f"{name}: IDENTICAL, nobody is excluded, accuracy {ends[0]['accuracy']}", flush=True)
+    os.chdir("..")
+    shutil.rmtree(folder)
