@@ -170,6 +170,9 @@ pub struct TableHead {
     /// The units that stand in the cells of columns, by their names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub units: BTreeMap<String, String>,
+    /// The features that a founder of a run with own rows had no values of. Rows to predict may lack them, too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub optional: Vec<String>,
     /// Whether the indices of a LIBSVM file start at 0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub from_zero: bool,

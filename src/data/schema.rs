@@ -5,12 +5,12 @@
 
 mod member;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::assembly::classes;
-use super::cells::{Columns, canonical};
+use super::cells::{Columns, canonical, plain_name};
 use super::kind::{Kind, WORDS_MAX, place_of};
 use super::source::Content;
 use super::summary::{ColumnSummary, Moments, Summary};
@@ -96,6 +96,23 @@ impl Outline {
         }
     }
 
+    /// Adds the named columns that only another table has, as empty ones. Returns whether there are any.
+    pub fn widen(&mut self, other: &Outline) -> bool {
+        let TableHead { names, kinds, label, .. } = &mut self.head;
+        let known = BTreeSet::from_iter(names.iter().chain(&*label).map(|name| plain_name(name)));
+        let is_new = |name: &&String| !name.is_empty() && !known.contains(&plain_name(name));
+        let added = Vec::from_iter(other.head.names.iter().filter(is_new).cloned());
+        // A member must have half of the columns.
+        if self.scaling != Scaling::PerColumn || !(1..=names.len() / 2).contains(&added.len()) {
+            return false;
+        }
+        kinds.resize(names.len(), Kind::Number);
+        kinds.resize(names.len() + added.len(), Kind::Empty);
+        self.features += added.len();
+        names.extend(added);
+        true
+    }
+
     /// Whether its numbers fit each other. It may come from a peer.
     pub fn is_valid(&self) -> bool {
         let TableHead { names, kinds, .. } = &self.head;
@@ -140,6 +157,12 @@ impl Schema {
     pub fn settle(mut outline: Outline, summaries: &[Summary]) -> Result<Schema, AssembleError> {
         let summaries = &mut super::classes::united(summaries.iter())[..];
         close_open_columns(&mut outline.head.kinds, summaries);
+        let is_lacked = |index: usize| {
+            let mut columns = summaries.iter().filter_map(|summary| summary.columns.get(index));
+            outline.scaling == Scaling::PerColumn && columns.any(|column| column.values() == 0)
+        };
+        let lacked = outline.head.names.iter().enumerate().filter(|(index, _)| is_lacked(*index));
+        outline.head.optional = lacked.map(|(_, name)| name.clone()).collect();
         let rows = summaries.iter().map(|summary| summary.rows).sum();
         let labels = summaries
             .iter()

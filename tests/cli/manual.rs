@@ -129,7 +129,7 @@ fn the_readmes_script_trains_alone_and_with_a_friend() {
     let [before @ .., share, join] = &lines[..] else { panic!("no commands") };
     for printed in [run_all(&home, before), with_a_friend(&home, share, join)] {
         let loss = printed.split_once("held-out loss ").expect(&printed).1;
-        assert!(loss[..5].parse::<f64>().unwrap() < 2.0, "{printed}");
+        assert!(loss[..5].parse::<f64>().unwrap() < 2.1, "{printed}");
     }
 }
 

@@ -4,4 +4,5 @@ pub(crate) mod decoders;
 pub(crate) mod formats;
 pub(crate) mod golden;
 pub(crate) mod protocol_20;
+pub(crate) mod protocol_21;
 pub(crate) mod released;

@@ -15,6 +15,14 @@
 //! | `rows` | `--shards own --data a.csv --summary FILE --method sparse --model softmax --rounds 300 --admission open` |
 //! | `subspace` | the same without `--method` |
 //! | `script` | `--max-steps 150 --members 2 -- python3 client.py 0` |
+//!
+//! `fixtures/released/0.4.0` has three more that were killed early, all by `init --members 2`:
+//!
+//! | folder | flags |
+//! |---|---|
+//! | `sparse` | `--data rows.csv --model mlp:8 --method sparse --rounds 600` |
+//! | `subspace` | the same without `--method` |
+//! | `script` | `-- python3 client.py 0`, a script of program protocol 3 that states its length |
 
 use std::collections::BTreeSet;
 use std::fs::Permissions;
@@ -27,9 +35,10 @@ use crate::network::daemon::address;
 use crate::support::{Home, Running, has_python, number, run, text};
 
 /// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
-fn interfaces() -> [Value; 3] {
+fn interfaces() -> [Value; 4] {
     let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
-    ["36c5655", "0.2.0", "0.3.0"].map(|version| serde_json::from_slice(&read(version)).unwrap())
+    ["36c5655", "0.2.0", "0.3.0", "0.4.0"]
+        .map(|version| serde_json::from_slice(&read(version)).unwrap())
 }
 
 fn fixture(path: &str) -> PathBuf {
@@ -99,6 +108,7 @@ fn an_old_log_has_the_same_history_and_the_same_model() {
 
 /// Finishes a fixture's run. Returns the last line of a node.
 fn finish(path: &str, script: &str) -> Value {
+    let has_end = path != "0.4.0/script";
     let (home, mut running, mut peers) = (released(path), Vec::new(), String::new());
     for name in nodes(&home) {
         let flags = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1:0";
@@ -109,7 +119,7 @@ fn finish(path: &str, script: &str) -> Value {
     }
     let ended = Vec::from_iter(running.into_iter().map(Running::end));
     for own in &ended {
-        assert!(own.code == 0 && own.json()["certified"] == true, "{own:#?}");
+        assert!(own.code == 0 && own.json()["certified"] == has_end, "{own:#?}");
         assert_eq!(own.json()["state_hash"], ended[0].json()["state_hash"]);
     }
     ended[0].json()
@@ -124,6 +134,8 @@ fn an_unfinished_old_run_goes_on_to_its_end() {
         ("0.3.0/sparse", 60..=60),
         ("0.3.0/rows", 60..=60),
         ("0.3.0/subspace", 60..=60),
+        ("0.4.0/sparse", 20..=600),
+        ("0.4.0/subspace", 20..=600),
     ] {
         let line = finish(path, "");
         assert!(rounds.contains(&line["round"].as_u64().unwrap()), "{path}: {line}");
@@ -142,6 +154,18 @@ fn an_old_script_finishes_its_run_and_starts_a_new_one() {
     let new = "local --nodes 2 --no-page --max-steps 150 -- python3 client.py 0";
     let said = released("0.3.0/script").run(new, 0).stdout;
     assert_eq!(said, "step 150: y = 3.0 x + 1.0, 7.0\n");
+}
+
+/// The fixture's script fails at any line that program protocol 3 did not have.
+#[test]
+fn a_script_of_protocol_3_finishes_its_run_and_starts_a_new_one() {
+    if !has_python("socket") {
+        return;
+    }
+    let line = finish("0.4.0/script", " -- python3 client.py 0.001");
+    assert!(number(&line["loss"]) < 1e-3, "{line}");
+    let new = "local --nodes 2 --no-page -- python3 client.py 0";
+    assert_eq!(released("0.4.0/script").run(new, 0).stdout, "y = 3.0 x + 1.0, 7.0\n");
 }
 
 /// Newer regressions begin with other weights. A node refuses a run whose base model it cannot rebuild.

@@ -110,6 +110,23 @@ fn the_order_of_the_files_changes_neither_columns_nor_model() {
 }
 
 #[test]
+fn each_site_keeps_a_column_that_only_it_has_and_predicts_without_the_other_one() {
+    let home = Home::new();
+    for (name, last, from) in [("a.csv", "y", 0), ("b.csv", "z", 1200), ("new.csv", "y", 600)] {
+        let rows = clusters(400, from).into_iter();
+        let rows = rows.map(|([.., w, x, y], _)| format!("{w:.3},{x:.3},{y:.3},{}\n", x + y > 0.0));
+        std::fs::write(home.path(name), format!("w,x,{last},fails\n{}", String::from_iter(rows)))
+            .unwrap();
+    }
+    for files in ["a.csv --data b.csv", "b.csv --data a.csv"] {
+        home.run(&format!("local --no-page --shards own --data {files}"), 0);
+        let said = home.run("predict --data new.csv", 0).stderr;
+        let accuracy = said.split_once("400 rows, accuracy ").expect(&said).1;
+        assert!(said.contains("in all rows: z") && accuracy[..2] > *"90", "{said}");
+    }
+}
+
+#[test]
 fn a_member_is_warned_if_the_common_model_is_worse_than_its_own() {
     let home = Home::new();
     diagonal(&home, "mine.csv", 0, |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));

@@ -1,4 +1,4 @@
-"""A script that speaks protocol 2 without any package. It fits a straight line to points of its own.
+"""A script that speaks protocol 2 on Linux or macOS, without any package. It fits a straight line to points of its own.
 
 rumormill local --max-steps 200 -- python3 own_loop.py
 """

@@ -1,7 +1,6 @@
 """A straight line through points, without any package: rumormill local --program 'python3 plain.py'"""
 
 import json
-import os
 import sys
 from array import array
 from typing import Any
@@ -18,11 +17,12 @@ def answer(**values: Any) -> None:
 for line in sys.stdin:
     question = json.loads(line)
     if question["ask"] == "describe":
-        file = os.open(question["file"], os.O_RDWR)
-        os.pwrite(file, array("f", [0, 0]), 0)
+        file = open(question["file"], "r+b", buffering=0)  # noqa: SIM115
+        file.write(array("f", [0, 0]))
         answer(tensors=[["slope", [1]], ["bias", [1]]], rows=ROWS, held_out=HELD_OUT, gradients=True)
         continue
-    slope, bias = array("f", os.pread(file, 8, 0))
+    file.seek(0)
+    slope, bias = array("f", file.read(8))
     if question["ask"] == "finish":
         print(f"y = {slope:.1f} x + {bias:.1f}", file=sys.stderr)
         answer()
@@ -32,5 +32,6 @@ for line in sys.stdin:
     if question["ask"] == "gradient":
         by_slope = sum(2 * error * xs[row] for error, row in zip(errors, rows, strict=True))
         by_bias = sum(2 * error for error in errors)
-        os.pwrite(file, array("f", [by_slope / len(rows), by_bias / len(rows)]), 0)
+        file.seek(0)
+        file.write(array("f", [by_slope / len(rows), by_bias / len(rows)]))
     answer(loss=sum(error**2 for error in errors) / len(rows))

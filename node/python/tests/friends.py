@@ -20,7 +20,8 @@ slope = float(open("data/slope.txt").read()) if os.path.exists("data/slope.txt")
 torch.manual_seed(0)
 model = torch.nn.Linear(64, 1)
 optimizer = torch.optim.SGD(model.parameters(), 0.05)
-for step in range(int(os.environ.get("STEPS", 150))):
+steps = int(os.environ.get("STEPS", 150))
+for step in range(steps):
     x = torch.randn(64, 64)
     optimizer.zero_grad()
     loss = (model(x) - slope * x[:, :1]).square().mean()

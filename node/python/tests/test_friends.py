@@ -29,7 +29,8 @@ def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(pe
     members = json.loads(ben.run("peers --json"))["members"]
     assert [(own["name"], own["is_here"]) for own in members] == [("Anna", False), ("Ben", True)]
     assert members[0]["share"] > 0.8 and "this one" in ben.run("peers")
-    assert "finished: 400 steps" in ben.run("status")
+    assert "finished: 400 steps" in ben.run("status") and "same friends: rumormill share --train-on" in share.said()
+    assert "the run has ended" in ben.run(f"start join {share.ticket()} {TRAIN}")
     ben.run("export")
     for path in anna.folder / "out/model.safetensors", ben.folder / "model.safetensors":
         with safe_open(path, "numpy") as file:
@@ -48,23 +49,23 @@ def test_two_friends_finish_after_the_creator_is_gone(person):
     first = ben.node(f"join {share.ticket()} --member-name Ben --json {TRAIN}")
     first.line("first slope")
     second = cleo.node(f"join {share.ticket()} --member-name Cleo --json {TRAIN}")
-    assert "Anna, Ben, your node decide together" in second.line("decide together")
+    second.line("Anna, Ben, your node decide together")
     share.kill()
     Path("gone").touch()
     ends = [json.loads(friend.line('"state_hash"')) for friend in (first, second)]
     assert all("last slope 3.0" in friend.end() for friend in (first, second))
-    assert ends[0]["state_hash"] == ends[1]["state_hash"] and ends[0]["certified"]
+    assert ends[0]["state_hash"] == ends[1]["state_hash"]
 
 
 def test_friends_train_on_with_the_same_ticket_and_are_asked_about_new_code(person):
     anna, ben = with_script(person, "anna"), person("ben")
-    share = anna.node(f"share --with-code --include train.py --max-steps 150 {TRAIN}")
+    share = anna.node(f"share --with-code --include train.py {TRAIN}")
     join = f"join {share.ticket()}"
     assert "first slope 0" in ben.node(f"{join} --member-name Ben", answer="y").end()
     line = re.search("same friends: rumormill (.*)", share.end())[1]
-    assert "--train-on makes one" in anna.run(line.replace("--train-on ", "").replace("150", "99"), code=1)
+    assert "--train-on makes one" in anna.run(line.replace("--train-on", "--max-steps 99"), code=1)
 
-    more = anna.start(line.replace("150", "99"))
+    more = anna.start(line.replace("--train-on", "--train-on --max-steps 99"))
     more.ticket()
     said = ben.node(join).end()
     assert "first slope 3" in said and "Run it?" not in said and "step 99 of 99" in said

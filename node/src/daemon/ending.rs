@@ -95,6 +95,8 @@ impl Daemon {
             ..status_report.line
         };
         let has_met_peers = counters.frames_in > 0;
-        Ok(NodeEnd { ending, status_report, has_met_peers, refusal, next: self.sync.next })
+        let (stage, next) = (self.protocol.state().stage(), self.sync.next);
+        let have_scripts_ended = self.life.leaving.is_some() && stage.is_paused();
+        Ok(NodeEnd { ending, status_report, have_scripts_ended, has_met_peers, refusal, next })
     }
 }

@@ -160,6 +160,8 @@ pub struct NodeEnd {
     pub ending: Ending,
     /// The run at the end. Its last line is complete.
     pub status_report: StatusReport,
+    /// Whether the scripts have ended their loops, and this node's has exited. That ends a run without a number of steps.
+    pub have_scripts_ended: bool,
     /// Whether any frame has come from a peer.
     pub has_met_peers: bool,
     /// Why the node may not take part, if that has stopped it.

@@ -168,8 +168,10 @@ fn by_name(
     if missing.len() == features.len() {
         return Ok(None);
     }
-    if missing.len() > if is_member { features.len() / 2 } else { 0 } {
-        return Err(lacking(head, purpose, first, &missing));
+    let needed = missing.iter().filter(|name| is_member || !head.optional.contains(name));
+    let needed = Vec::from_iter(needed.cloned());
+    if needed.len() > if is_member { features.len() / 2 } else { 0 } {
+        return Err(lacking(head, purpose, first, &needed));
     }
     let mut notes = Vec::new();
     if is_member {
@@ -193,11 +195,11 @@ fn by_name(
             .iter_mut()
             .filter(|place| ignored.contains(place))
             .for_each(|place| *place = ABSENT);
-        notes.extend((!missing.is_empty()).then(|| {
-            let names = listed(missing.iter().map(|name| excerpt(name)));
-            format!("warning: columns of the run are missing here, so its average stands for them in all rows: {names}")
-        }));
     }
+    notes.extend((!missing.is_empty()).then(|| {
+        let names = listed(missing.iter().map(|name| excerpt(name)));
+        format!("warning: columns of the run are missing here, so its average stands for them in all rows: {names}")
+    }));
     Ok(Some(ChosenColumns {
         features,
         label,

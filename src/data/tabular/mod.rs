@@ -402,6 +402,7 @@ impl<'a> TableReader<'a> {
             label,
             units: units.map(|(index, unit)| (name(*index), unit.clone())).collect(),
             kinds: if is_plain { vec![] } else { kinds },
+            optional: self.model.map(|model| model.head.optional.clone()).unwrap_or_default(),
             ..TableHead::default()
         }
     }

@@ -78,10 +78,11 @@ impl RunState {
     pub(in crate::protocol) fn duty(&self, manifest: &Manifest, now: &Attendance) -> Duty {
         let standing =
             |origin: &Origin| now.members.get(origin.index()).copied().unwrap_or_default();
+        let voting = self.voters.voting();
         let others = (0..now.members.len() as u16).map(Origin);
-        let mut others = Vec::from_iter(others.filter(|origin| !standing(origin).votes));
+        let mut others = Vec::from_iter(others.filter(|origin| !voting.contains(origin)));
         others.sort_by_key(|origin| self.roster.from(*origin));
-        let mut members = [self.voters.voting(), &others].concat();
+        let mut members = [voting, &others].concat();
         members.retain(|origin| standing(origin).worked_at.is_some());
         members.sort_by_key(|origin| standing(origin).is_left_out());
         let voters = members.iter().copied().filter(|origin| standing(origin).votes).collect();

@@ -1,4 +1,4 @@
-//! Pins the rules of protocol 20 by whole simulated runs. The digests are those that release 0.3.0 computes.
+//! Pins the rules of protocols 20 and 21 by whole simulated runs. The digests are those that releases 0.3.0 and 0.4.0 compute.
 //!
 //! A soak compares nodes of one build, so it cannot notice a changed rule. Here, any change of a plan, a weight, a verdict or an
 //! encoding gives another digest. Such a change needs a new protocol version, or a setting in the manifest.
@@ -234,4 +234,37 @@ fn spsa_with_a_liar_and_a_newcomer() {
         case.digests(|event| matches!(event, Event::Finished { .. })),
         "12 1d45cbd388dfc19b 1f36bc5527dd51ee ff3c2d89f0726301"
     );
+}
+
+#[test]
+fn protocol_21_with_overlap_early_votes_and_liars() {
+    let settings = json!({"version": 21, "early_s": 1, "guard": true});
+    let mut case = Case {
+        founders: 2,
+        lies: &[FaultKind::Borderline, FaultKind::SignFlip],
+        upload: 150e3,
+        ..Case::sparse(8, [140_000, 300], 400, settings)
+    };
+    case.settings["sparse"]["overlap"] = true.into();
+    assert_eq!(case.digests(|event| matches!(event, Event::Finished { .. })), "PIN1");
+}
+
+#[test]
+fn protocol_21_with_three_members_and_an_accident() {
+    let case = Case::sparse(3, [3000, 40], 120, json!({"version": 21}));
+    assert_eq!(
+        Case { lies: &[FaultKind::Zero], ..case }
+            .digests(|event| matches!(event, Event::Finished { .. })),
+        "PIN2"
+    );
+}
+
+#[test]
+fn protocol_21_with_the_subspace_method() {
+    let settings = json!({
+        "version": 21, "rounds": 48, "rounds_per_height": 2, "slots_per_round": 256, "redundancy": 3, "selection": "nnm",
+        "local_steps": 4, "local_steps_max": 12, "audit_permille": 500, "step_auto": true, "guard": true,
+    });
+    let case = Case { lies: &[FaultKind::SignFlip], ..Case::new(6, [300, 40], settings) };
+    assert_eq!(case.digests(|event| matches!(event, Event::Convicted { .. })), "PIN3");
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::Cli;
 use crate::cli::common::directory::home;
-use crate::cli::train::save::NAME_FILE;
+use crate::cli::train::save::has_ended;
 use crate::config::run_file::RunFile;
 use crate::storage::file::{newest, oldest, write_secret};
 use crate::storage::running;
@@ -99,7 +99,7 @@ pub(super) fn stopped(home: &Path) -> Vec<Stopped> {
             Some(newest(&directory)).filter(|last| running.iter().all(|(busy, _)| busy != last))?;
         Some(Stopped {
             file: RunFile::read(&last.join("run.toml")).ok()?,
-            is_finished: last.join(NAME_FILE).exists(),
+            is_finished: has_ended(&last),
             directory,
         })
     };

@@ -100,7 +100,10 @@ fn last_status(directory: &Path, json: bool) -> Result<u8> {
         steps.map_or(format!("round {}{of_rounds}", last.step), |steps| format!("{steps} steps"));
     let text = format!(
         "{}: {progress}, {}\nno node runs with {}\n",
-        if last.finished || (last.step >= rounds && steps.is_none()) {
+        if last.finished
+            || crate::cli::train::save::has_ended(&directory)
+            || (last.step >= rounds && steps.is_none())
+        {
             "finished"
         } else {
             "stopped"

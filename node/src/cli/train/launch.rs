@@ -172,6 +172,8 @@ async fn start(
     // Of the processes of a local run, the first one names the model.
     folder.get_or_init(|| (args.index == 0).then(|| keeper.folder_of_node(&directory)).flatten());
     super::restart::note_start(&directory);
+    let ended_file = directory.join(super::save::ENDED_FILE);
+    let _ = std::fs::remove_file(&ended_file);
     let _controls = open_controls(&directory, args, &handle);
     let _watcher = AbortOnDrop::spawn(watch(handle.clone(), run_key.is_some(), args.stay));
     if let Some(on_started) = on_started {
@@ -197,7 +199,11 @@ async fn start(
     }
     outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
     let code = finish(args, &plan.file.run.model, &outcome)?;
-    if code == 0 && outcome.ending == Ending::Certified && !args.with_parent {
+    if outcome.have_scripts_ended {
+        write_atomically(&ended_file, [])?;
+    }
+    let has_ended = outcome.ending == Ending::Certified || outcome.have_scripts_ended;
+    if code == 0 && has_ended && !args.with_parent {
         train_on::advice(&plan.file.run, run_key.is_some())
             .iter()
             .for_each(|line| eprintln!("{line}"));
@@ -424,10 +430,12 @@ fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
     match outcome.ending {
         Ending::Certified => Ok(line.failure.map_or(0, |failure| report_failure(failure, measure))),
         Ending::Stopped => {
-            tracing::info!(
-                "stopped after {} certified heights; the same command goes on from there",
-                status.certified
-            );
+            if !outcome.have_scripts_ended {
+                tracing::info!(
+                    "stopped after {} certified heights; the same command goes on from there",
+                    status.certified
+                );
+            }
             Ok(line.failure.map_or(0, |failure| report_failure(failure, measure)))
         }
         Ending::Followed => Ok(0),

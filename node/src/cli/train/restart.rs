@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
 
-use super::save::NAME_FILE;
+use super::save;
 use crate::cli::admin::resume::repeated;
 use crate::cli::common::directory::home;
 use crate::cli::common::signal::{signal, was_signalled};
@@ -45,7 +45,7 @@ pub(super) fn note_start(directory: &Path) {
 
 /// Whether the run of a data directory has ended, so that no script is to be started in the background. The user is told.
 pub(super) fn has_ended(directory: &Path) -> bool {
-    let has_ended = is_wanted() && directory.join(NAME_FILE).exists();
+    let has_ended = is_wanted() && save::has_ended(directory);
     if has_ended {
         eprintln!(
             "the run has ended, so its script is not started again; `rumormill export` writes the model"
@@ -71,7 +71,7 @@ pub(super) fn around(work: impl FnOnce() -> Result<(u8, bool)>) -> Result<u8> {
         return Ok(code);
     }
     let crashes = 1 + before.filter(|_| began.elapsed() < STEADY).unwrap_or(0);
-    if directory.as_ref().is_some_and(|directory| directory.join(NAME_FILE).exists()) {
+    if directory.as_ref().is_some_and(|directory| save::has_ended(directory)) {
         eprintln!(
             "error: your script has failed with code {code} after the run's end, so it is not started again"
         );

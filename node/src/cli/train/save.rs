@@ -44,7 +44,15 @@ pub(crate) struct Keeper {
 pub(crate) type NodeFolder = Arc<OnceLock<Option<RunFolder>>>;
 
 /// The file of a data directory that has the name of the finished run's model.
-pub(crate) const NAME_FILE: &str = "model-name";
+const NAME_FILE: &str = "model-name";
+
+/// The file of a data directory whose scripts have ended together. A new start of the node removes it.
+pub(super) const ENDED_FILE: &str = "ended";
+
+/// Whether the run of a data directory has ended.
+pub(crate) fn has_ended(directory: &Path) -> bool {
+    [NAME_FILE, ENDED_FILE].iter().any(|name| directory.join(name).exists())
+}
 
 impl Keeper {
     /// Makes the folder in which the model gets its name. Returns `None` if there is no place for it.

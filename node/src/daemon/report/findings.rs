@@ -148,6 +148,7 @@ pub(super) struct Told {
     ended: BTreeSet<NodeId>,
     /// The members that were named as slow, and the credits since which speeds are compared.
     slow: (BTreeSet<NodeId>, Vec<Credit>),
+    estimate: super::worth::Estimate,
 }
 
 impl Told {
@@ -176,7 +177,8 @@ impl Told {
         }
         news.extend(self.of_lengths(protocol, names));
         news.extend(self.of_speeds(protocol, names).into_iter().map(|text| (text, false)));
-        let of_the_run = [self.of_a_hold(state), self.of_thin_rounds(state)];
+        let of_the_run =
+            [self.of_a_hold(state), self.of_thin_rounds(state), self.estimate.news(protocol)];
         news.extend(of_the_run.into_iter().flatten().map(|text| (text, false)));
         news
     }
@@ -227,10 +229,12 @@ impl Told {
             return Vec::new();
         }
         let (before, most) = (std::mem::replace(before, now), most.unwrap_or(0));
+        let most_before = before.iter().map(|own| own.steps).max().unwrap_or(0);
         let sentence = |(origin, member): (Origin, &NodeId)| {
             let (gain, before) = (*gains.get(origin.index())?, before.get(origin.index())?);
-            let is_steady =
-                before.steps > 0 && gain > 0 && state.standing(origin).finding.is_none();
+            // A fast member that evaluates or ends has few steps for a while, too.
+            let is_behind = (1..most_before / 2).contains(&before.steps);
+            let is_steady = is_behind && gain > 0 && state.standing(origin).finding.is_none();
             (is_steady && SLOW * gain < most && !self.short.contains(member) && told.insert(*member)).then(|| {
                 format!("{} has taken {gain} steps while the fastest member took {most}, so the model may be no better than without it", names.label(member))
             })

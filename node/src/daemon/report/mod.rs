@@ -18,3 +18,4 @@ pub mod summary;
 pub(crate) mod tensorboard;
 pub mod view;
 mod waiting;
+mod worth;

@@ -144,7 +144,8 @@ impl Reports {
         if *known != state.voters().voting() && state.roster().origin(&protocol.id()).is_some() {
             (*known, *due) = (state.voters().voting().to_vec(), Some(Instant::now() + NAMES_WAIT));
         }
-        if due.take_if(|due| *due < Instant::now() || protocol.is_finished()).is_some() {
+        let is_at_end = protocol.is_finished() || state.stage().is_paused();
+        if due.take_if(|due| *due < Instant::now()).is_some() && !is_at_end {
             info!("{}", deciding(protocol, names));
         }
     }

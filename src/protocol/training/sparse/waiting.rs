@@ -7,7 +7,7 @@
 //! With overlap, nobody is idle meanwhile. So a round lasts its planned time unless all recent members are here, and slow ones get a chance.
 //!
 //! A round without references would be void ([`crate::run::attendance`]). So it waits for them, however long members pause,
-//! unless all members are here already. Only at the end of a run, it does not wait for members that are away.
+//! unless all members are here already. Only at the end of a run or of the scripts' loops, it does not wait for members that are away.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +20,7 @@ use crate::protocol::rules::MethodRules;
 use crate::run::attendance::Finding;
 use crate::run::manifest::Manifest;
 use crate::sparse::monna::COMPARED_MIN;
+use crate::sparse::progress::Stage;
 
 /// The grace time, as a part of the round's time so far. Two round trips and the shortest time of a busy machine are added.
 const GRACE: f64 = 0.25;
@@ -249,10 +250,11 @@ impl Waiting {
                     && !pair.into_iter().all(|own| agreed.is_accepted(own))
             };
             let agree = |a, b| finding(a).or(finding(b)).is_none() && !is_disputed([a, b]);
+            let is_closing = matches!(state.stage(), Stage::Closing(_));
             let has_worked = |origin: &Origin| has_record(*origin) || has_tried(*origin);
             (is_for_members && duty.members.is_empty())
                 || (duty.members.iter().all(is_here) && duty.members.iter().any(has_worked))
-                || (agreed.is_ending(&attendance, &duty)
+                || ((is_closing || agreed.is_ending(&attendance, &duty))
                     && expected.clone().all(|origin| is_here(&origin)))
                 || duty.references(has_sent, agree).is_some()
         };

@@ -19,7 +19,7 @@ use crate::cli::common::visit::Visit;
 use crate::cli::runtime;
 use crate::cli::train::r#continue::follow;
 use crate::cli::train::launch::Launch;
-use crate::cli::train::save::NAME_FILE;
+use crate::cli::train::save::has_ended;
 use crate::cli::train::train_on;
 use crate::config::busy::busy;
 use crate::config::data_files::{self, DATA_LEN_MAX, SETTINGS_LEN_MAX};
@@ -97,7 +97,7 @@ pub(super) fn fetch(
 pub(super) fn newest(plan: Launch, destination: &Destination) -> Result<Launch> {
     let Launch { file: RunFile { run, node, .. }, directory, .. } = &plan;
     // Any other node follows when it meets the new run. One with a script would have to be started again for that.
-    let may_be_over = run.has_scripts() || directory.join(NAME_FILE).exists();
+    let may_be_over = run.has_scripts() || has_ended(directory);
     if run.is_released() || !may_be_over || destination.ticket.is_none() {
         return Ok(plan);
     }

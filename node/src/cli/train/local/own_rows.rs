@@ -50,7 +50,7 @@ pub(super) fn check(args: &LocalArgs, nodes: usize) -> Result<()> {
 }
 
 /// The settings with which the run is made, with the summaries of all files. The file with the most columns and rows stands for the
-/// creator, so the order of `--data` changes nothing. Only the label is named by the first one.
+/// creator, and the others add their columns. So the order of `--data` changes nothing. Only the label is named by the first one.
 pub(super) fn with_founders(args: &LocalArgs) -> Result<RunArgs> {
     if !args.run.has_own_files() {
         return Ok(args.run.clone());
@@ -72,9 +72,17 @@ pub(super) fn with_founders(args: &LocalArgs) -> Result<RunArgs> {
     };
     let others = files.iter().enumerate().skip(1).filter(|_| !first.outline.content.is_text());
     let others = Vec::from_iter(others.filter_map(|(index, own)| Some((index, as_creator(own)?))));
-    let all = [(0, first)].into_iter().chain(others);
-    let (creator, mut rows) = all.min_by_key(size).expect("the first one is there");
-    let run = with(&files.remove(creator));
+    let mut all = Vec::from_iter([(0, first)].into_iter().chain(others));
+    all.sort_by_cached_key(size);
+    let (creator, mut rows) = all.remove(0);
+    let run = with(&files[creator]);
+    let additions = all.iter().filter(|(_, other)| rows.outline.widen(&other.outline)).count();
+    let own = files.remove(creator);
+    if additions > 0 {
+        // The creator's summary needs the new columns, too.
+        rows.founders.clear();
+        files.insert(0, own);
+    }
     for inputs in files {
         rows.add_rows(&inputs.source(&args.run.spec()?))?;
     }
