@@ -35,6 +35,7 @@ use crate::network::daemon::address;
 use crate::support::{Home, Running, has_python, number, run, text};
 
 /// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
+/// That of 0.4.0 has only what is new.
 fn interfaces() -> [Value; 4] {
     let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
     ["36c5655", "0.2.0", "0.3.0", "0.4.0"]
@@ -96,6 +97,12 @@ fn an_old_log_has_the_same_history_and_the_same_model() {
         ("0.3.0/rows", "3 of 60", ["37fc12c156434316", "bc2d15c2a21b4406", "1e5e2bca5d4928f0"]),
         ("0.3.0/subspace", "4 of 30", ["8c53b37f7fd3704c", "a8ef9e90cc507d64", "af5d10b4da37bb72"]),
         ("0.3.0/script", "3 of 30", ["5b567110994e7252", "31c7f58b80c8f9c1", "f6a4d88751b0c3d2"]),
+        ("0.4.0/sparse", "9 of 15", ["f77f3215ab05f981", "bac23483ac18b912", "8ccb1a6ff904efd6"]),
+        (
+            "0.4.0/script",
+            "8 of 858993460",
+            ["4ff4e166002db9b1", "9b4943a1a7c4fdae", "8367b3267ccf4834"],
+        ),
     ] {
         let home = released(path);
         for name in nodes(&home) {

@@ -313,8 +313,11 @@ mod tests {
 
     #[test]
     fn honesty_in_other_fragments_earns_a_liar_no_trust() {
-        let believed = evening("--members 4 --defect one-fragment --presence even", 8).believed;
-        assert!(believed > 0.0 && believed < 0.2, "{believed}");
+        let [with, without] = ["", "--fit fragment_trust=0"].map(|off| {
+            let flags = format!("--members 4 --defect one-fragment --presence even {off}");
+            [1, 2, 7].map(|seed| evening(&flags, seed).believed).iter().sum::<f64>()
+        });
+        assert!(with < 0.7 * without, "{with} {without}");
     }
 
     #[test]
