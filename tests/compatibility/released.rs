@@ -141,7 +141,7 @@ fn an_unfinished_old_run_goes_on_to_its_end() {
         ("0.3.0/sparse", 60..=60),
         ("0.3.0/rows", 60..=60),
         ("0.3.0/subspace", 60..=60),
-        ("0.4.0/sparse", 20..=600),
+        ("0.4.0/sparse", 10..=120),
         ("0.4.0/subspace", 20..=600),
     ] {
         let line = finish(path, "");

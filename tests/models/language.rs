@@ -206,7 +206,7 @@ fn a_gguf_file_gets_adapters_that_leave_alone() {
         names.sort_unstable();
         names
     };
-    assert_eq!(names(&out), ["adapter"]);
+    assert_eq!(names(&out), ["adapter", "members.json"]);
     let expected = ["adapter.gguf", "adapter_config.json", "adapter_model.safetensors"];
     assert_eq!(names(&out.join("adapter")), expected);
     let config = fs::read_to_string(out.join("adapter/adapter_config.json")).unwrap();

@@ -7,8 +7,8 @@ from matplotlib import pyplot
 
 # By name: color, line style, and where the label stands beside the curve's end, in points.
 STYLES = {
-    "one machine": ("#555555", "-", (6, 0)),
-    "one machine for twice as long": ("#999999", "-", (-135, -13)),
+    "one machine": ("#555555", "-", (4, -6)),
+    "one machine for twice as long": ("#999999", "-", (-170, 50)),
     "two members": ("#d9822b", "-", (6, 0)),
     "four members": ("#1f6fd0", "-", (6, 0)),
     "data-parallel: four machines in one rack": ("#2e8b57", "--", (6, 0)),

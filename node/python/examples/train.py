@@ -23,6 +23,8 @@ parser.add_argument("--steps", type=int, default=2000)
 args = parser.parse_args()
 
 torch.manual_seed(0)
+# So small a model gains nothing from threads, and on a busy machine they wait for each other.
+torch.set_num_threads(1)
 lines = {" ".join(line.split()): None for topic in topics.values() for line in topic.splitlines()}
 rows = torch.tensor(list(" ".join(lines).encode("ascii", "ignore"))).unfold(0, CONTEXT + 1, 1)
 train, test = rows[: len(rows) * 19 // 20], rows[len(rows) * 19 // 20 :]

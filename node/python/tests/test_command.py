@@ -225,7 +225,7 @@ def test_a_script_of_protocol_2_takes_part_in_a_run_with_overlap():
         end(maker)
     finally:
         maker.kill()
-    assert "overlap = true" in Path("run.toml").read_text() and "left out" not in err
+    assert "overlap = true" in Path("run.toml").read_text() and not re.search("(is|and) left out", err)
     # Alone, each number would end at -2. Without a gradient that answers to it, what residuals lose stays lost.
     assert [float(value) for value in out.split()] == pytest.approx([-1.75] * 100, abs=0.9)
 

@@ -468,5 +468,6 @@ def test_a_released_run_on_a_delta_table_keeps_its_deleted_rows():
     Path("log").rename("t/_delta_log")
     node = "node --no-page --no-mdns --listen 127.0.0.1:0 --data-dir"
     assert "run.data_hash" in refusal(f"{node} a")
-    Path("run.toml").write_text(Path("run.toml").read_text().replace("version = 21", "version = 20"))
+    settings = Path("run.toml").read_text().replace("version = 21", "version = 20")
+    Path("run.toml").write_text(settings.replace("early_s = 120", ""))
     assert "certified" in run(f"{node} b").stdout

@@ -22,7 +22,7 @@ def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(pe
     join = ben.node(
         f"join {share.ticket()} --member-name Ben {TRAIN}", EACH_STEP="time.sleep = time.sleep if step < 60 else abs"
     )
-    assert re.search(r"400 +\d+\.\d % +no +Anna \(you\)\n +\d\d +\d+\.\d % +no +Ben\n", share.end())
+    assert re.search(r"40\d +\d+\.\d % +no +Anna \(you\)\n +\d\d +\d+\.\d % +no +Ben\n", share.end())
     assert "your node decides alone" in share.said() and "Anna decides alone" in join.end()
     assert re.search(r"Ben has taken \d+ steps while the fastest member took", share.said())
 

@@ -81,9 +81,10 @@ pub(super) fn is_plain(path: &str) -> bool {
     let is_name = |name: &str| {
         // Windows drops dots and blanks at the end of a name.
         let name = name.trim_end_matches(['.', ' ']);
+        let is_alias = cfg!(windows) && is_alias_on_windows(name);
         (1..256).contains(&name.len())
             && !FORBIDDEN_FOLDERS.iter().any(|folder| name.eq_ignore_ascii_case(folder))
-            && !(cfg!(windows) && is_alias_on_windows(name))
+            && !is_alias
             && !name.contains(|letter| special.contains(letter) || is_deceptive(letter))
     };
     path.len() <= PATH_LEN_MAX && path.split('/').all(is_name)

@@ -246,7 +246,10 @@ fn protocol_21_with_overlap_early_votes_and_liars() {
         ..Case::sparse(8, [140_000, 300], 400, settings)
     };
     case.settings["sparse"]["overlap"] = true.into();
-    assert_eq!(case.digests(|event| matches!(event, Event::Finished { .. })), "PIN1");
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Finished { .. })),
+        "73 de19ae8cde27d072 53d7084c73fb7132 8d08641c164594f0"
+    );
 }
 
 #[test]
@@ -255,7 +258,7 @@ fn protocol_21_with_three_members_and_an_accident() {
     assert_eq!(
         Case { lies: &[FaultKind::Zero], ..case }
             .digests(|event| matches!(event, Event::Finished { .. })),
-        "PIN2"
+        "60 fab5becade506df1 e80242cc2ff0a3f2 62d11638f4e12b60"
     );
 }
 
@@ -266,5 +269,8 @@ fn protocol_21_with_the_subspace_method() {
         "local_steps": 4, "local_steps_max": 12, "audit_permille": 500, "step_auto": true, "guard": true,
     });
     let case = Case { lies: &[FaultKind::SignFlip], ..Case::new(6, [300, 40], settings) };
-    assert_eq!(case.digests(|event| matches!(event, Event::Convicted { .. })), "PIN3");
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Convicted { .. })),
+        "24 192628e6b7e4b92f fe4a7ad809ee41be fca8f78c5a57e2c1"
+    );
 }

@@ -15,9 +15,6 @@ const MACHINES_MAX: f64 = 8.0;
 /// At the inverse of this load, the power is halved.
 const LOAD_FACTOR: f64 = 5.0;
 
-/// A byte of a record takes about this many times as long as on a link that carries nothing else.
-const OVERHEAD: f64 = 1.5;
-
 /// The rounds in which speeds and links are measured, once the number of members has changed.
 const ROUNDS: u64 = 16;
 
@@ -53,7 +50,7 @@ impl Estimate {
         let most = gains.clone().max().filter(|most| *most > 0 && steps < ENDLESS_STEPS)?;
         let machines = gains.sum::<u64>() as f64 / most as f64;
         let parameters = sparse.parameters() - u64::from(plan.fragment.frozen);
-        let sending_s = f64::from(plan.timing.byte_s) / OVERHEAD * parameters as f64;
+        let sending_s = f64::from(plan.timing.byte_s) * parameters as f64;
         let load = sending_s / (f64::from(plan.timing.step_s) * steps as f64);
         let worth = worth(machines, load);
         // Otherwise, the user was warned of the links.
