@@ -133,6 +133,11 @@ impl Guard {
         self
     }
 
+    /// Whether the reports of this height are about the model to which the run has just returned.
+    pub fn has_returned(&self, height: u64) -> bool {
+        self.last.is_some_and(|last| last.resumes() + 1 == height)
+    }
+
     /// The lowest loss so far.
     pub fn lowest(&self) -> Option<f32> {
         self.lowest

@@ -154,6 +154,12 @@ impl Manifest {
         if self.is_released() { Math::System } else { Math::Portable }
     }
 
+    /// Whether the guard takes a model's loss anew after it has returned to it. With own rows, each member's loss is relative to its
+    /// own best model. So the run's best model can look far worse later, and the run would return to it again and again.
+    pub fn rejudges_after_rollback(&self) -> bool {
+        self.version > HARDENED_VERSION && self.has_own_rows()
+    }
+
     /// Whether a round counts only if it has references ([`crate::run::attendance`]).
     pub fn has_references(&self) -> bool {
         self.version > HARDENED_VERSION && self.compares_members()

@@ -257,6 +257,12 @@ mod tests {
     }
 
     #[test]
+    fn sites_do_not_return_to_the_same_model_again_and_again() {
+        // Six of these seven sites have one class each. With a rollback every third round, no learning rate would be left.
+        assert!(below("--sites", 142) < 25.0);
+    }
+
+    #[test]
     fn a_friend_at_a_tenth_of_the_speed_costs_less_with_shorter_records() {
         let all = |off: &str| {
             (0..16)

@@ -123,6 +123,7 @@ impl Judging<'_> {
     }
 
     /// The members whose records set the bounds. Empty records do so only if they could be the liars', or if all are empty.
+    /// They also do if no member of a built-in model is missing: no later round would be better, and the run would never end.
     fn references(&self) -> Option<References> {
         let fit = &self.round.agreed.sparse.fit;
         let agree = |a: Origin, b: Origin| {
@@ -146,7 +147,10 @@ impl Judging<'_> {
             found.faulty = found.faulty.min(self.round.agreed.manifest.faulty_of(SENDERS_MAX));
             (found.origins.len() > 2 * found.faulty).then_some(found)
         };
-        let takes_empty = empty <= self.duty.faulty() || empty == norms.len();
+        let is_complete = !self.round.agreed.manifest.has_scripts()
+            && self.duty.faulty() > 0
+            && self.duty.members.iter().all(|origin| self.steps(*origin) > 0);
+        let takes_empty = empty <= self.duty.faulty() || empty == norms.len() || is_complete;
         find(false, true).or_else(|| find(false, false)).or_else(|| find(takes_empty, true))
     }
 
