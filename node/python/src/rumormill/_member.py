@@ -281,8 +281,8 @@ class Member:
     def _undo(self, steps: int) -> None:
         if steps and not self._undone:
             warn(
-                f"the run has ended after {self.step} steps, and your script's further steps leave the model as it is; "
-                "if this member is not slower than the others, make the run with a higher --max-steps, or with none"
+                f"the run has ended after {self.step} steps, and your script's further steps leave the model as it is. "
+                "That is usual for a slow or late member. Otherwise, make the run with a higher --max-steps, or with none"
             )
         self._undone += steps
         self._load()
