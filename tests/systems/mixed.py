@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from pathlib import Path
 
 COMMANDS = [shlex.split(command) for command in sys.argv[1:]]
 # Audits and MoNNA need four members.
@@ -17,8 +18,8 @@ MEMBERS = max(4, len(COMMANDS))
 RUNS = {
     "subspace": "--method subspace --gradient backprop --rounds 300",
     "spsa": "--method spsa --model softmax --rounds 120",
-    "sparse": "--method sparse --rounds 300",
-    "own rows": "--shards own --data mine.csv",
+    "sparse": "--method sparse --rounds 150",
+    "own rows": "--shards own --data 0.csv",
 }
 
 
@@ -35,10 +36,16 @@ for number, (name, flags) in enumerate(RUNS.items()):
     os.chdir(folder)
     commands = [COMMANDS[(number + member) % len(COMMANDS)] for member in range(MEMBERS)]
     subprocess.run([*commands[0], "example"], check=True, capture_output=True)
-    nodes = [start(commands[0], 0, "share", "--members", str(MEMBERS), "--no-stay", *flags.split())]
+    head, *lines = Path("mine.csv").read_text().splitlines()
+    for member in range(MEMBERS):
+        Path(f"{member}.csv").write_text("\n".join([head, *lines[member::MEMBERS]]))
+    # An emulated processor is ten times slower. MoNNA would leave out its stale records, whatever their bits are.
+    pace = ["--gradient-rate", "3"] if name == "sparse" else []
+    nodes = [start(commands[0], 0, "share", "--members", str(MEMBERS), "--no-stay", *pace, *flags.split())]
     ticket = nodes[0].stdout.readline().split()[2]
-    rows = ["--data", "theirs.csv"] if "own" in flags else []
-    nodes += [start(commands[member], member, "join", ticket, *rows) for member in range(1, MEMBERS)]
+    for member in range(1, MEMBERS):
+        rows = ["--data", f"{member}.csv"] if "own" in flags else []
+        nodes.append(start(commands[member], member, "join", ticket, *pace, *rows))
     outputs = [node.communicate()[0] for node in nodes]
     assert all(node.returncode == 0 for node in nodes), f"{name} has failed; the logs are in {folder}"
     ends = [json.loads(output.splitlines()[-1]) for output in outputs]

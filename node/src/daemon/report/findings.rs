@@ -58,7 +58,7 @@ fn causes(finding: Finding) -> &'static str {
         Finding::Long => "another learning rate, schedule or optimizer",
         Finding::Disagrees => "another learning rate, schedule or optimizer, or wrong labels",
         Finding::Distrusted | Finding::Opposed => {
-            "wrong labels, classes in another order, or inputs that are prepared in another way. If the data are meant to differ so \
+            "wrong labels, classes in another order, inputs that are prepared in another way, or a far slower machine. If the data are meant to differ so \
              much, make the run with --selection mean"
         }
         Finding::Buffers => {
