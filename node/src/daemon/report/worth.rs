@@ -1,26 +1,23 @@
 //! An estimate of a run's *worth*: how many times as long its fastest machine would need alone for the same loss.
 //!
-//! `node/docs/guides/will-it-pay.md` has the formula, and the runs to which it was fitted.
+//! `node/docs/guides/will-it-pay.md` has the formula, and links to the runs to which it was fitted.
 
 use rumormill::protocol::Protocol;
 use rumormill::run::credit::Credit;
 use rumormill::sparse::settings::ENDLESS_STEPS;
 
-/// On free links, worth is this power of the number of machines.
-const POWER: f64 = 0.65;
+/// On free links, worth is this power of the number of machines. The load is subtracted from it.
+const POWER: f64 = 0.5;
 
 /// More machines than this add little.
 const MACHINES_MAX: f64 = 8.0;
-
-/// At the inverse of this load, the power is halved.
-const LOAD_FACTOR: f64 = 5.0;
 
 /// The rounds in which speeds and links are measured, once the number of members has changed.
 const ROUNDS: u64 = 16;
 
 /// `load` is the time in which a member could send a byte per parameter to all others, as a part of the run's time.
 fn worth(machines: f64, load: f64) -> f64 {
-    machines.clamp(1.0, MACHINES_MAX).powf(POWER / (1.0 + LOAD_FACTOR * load))
+    machines.clamp(1.0, MACHINES_MAX).powf((POWER - load).max(0.0))
 }
 
 /// What is being measured.
