@@ -282,7 +282,7 @@ class Member:
         if steps and not self._undone:
             warn(
                 f"the run has ended after {self.step} steps, and your script's further steps leave the model as it is. "
-                "That is usual for a slow or late member. Otherwise, make the run with a higher --max-steps, or with none"
+                "That is usual for a slow or late member. Otherwise, give the run a higher --max-steps, or none"
             )
         self._undone += steps
         self._load()
