@@ -207,9 +207,6 @@ impl Learner {
     pub fn train(&mut self, job: &Job, objective: Option<&dyn Objective>) -> Trained {
         let due = self.share * f64::from(job.steps);
         let steps = due.ceil() as u16;
-        let is_exact = self.sparse.as_ref().is_some_and(|own| own.member.fit.exact_shares > 0);
-        let part = if is_exact && steps > 0 { due / f64::from(steps) } else { 1.0 };
-        let job = &Job { learning_rate: part * job.learning_rate, ..job.clone() };
         let rows = self.rows.as_deref().map(Vec::as_slice);
         let drawn = self.draw(&job.owner, job.round, rows, steps.into());
         let seed = seed(&self.basis.draws, &job.owner, job.round);
@@ -219,7 +216,7 @@ impl Learner {
             let (rows, seed) = (&drawn[step * *batch..][..*batch], seed.wrapping_add(step as u64));
             backward(objective, weights, (rows, seed), gradient, scratch)
         };
-        sparse.as_mut().expect("the run's method asks").train(job, steps, state, backward)
+        sparse.as_mut().expect("the run's method asks").train(job, due, state, backward)
     }
 
     /// Takes a step of the sparse method while the last record travels. Returns `false` if the member must wait for its next job.

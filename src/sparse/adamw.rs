@@ -7,8 +7,7 @@ use super::fit::Fit;
 use crate::base::float::pow2_f64;
 use crate::model::params::{Layout, State};
 
-/// The decay of the gradient's mean, and that of its square.
-const BETA_1: f32 = 0.9;
+/// The decay of the gradient's mean square.
 const BETA_2: f32 = 0.99;
 
 /// The longest step of a parameter, in units of its state. [`ROUNDER`] works up to here.
@@ -36,7 +35,8 @@ impl AdamW {
         self.means.resize(gradient.len(), 0.0);
         self.squares.resize(gradient.len(), 0.0);
         self.steps = self.steps.saturating_add(1);
-        let unbiased = [BETA_1, BETA_2].map(|beta| 1.0 / (1.0 - beta.powi(self.steps)));
+        let beta_1 = fit.adam_momentum as f32;
+        let unbiased = [beta_1, BETA_2].map(|beta| 1.0 / (1.0 - beta.powi(self.steps)));
         let tensors = weights.layout().tensors().iter();
         let tensors: Vec<_> = tensors
             .map(|tensor| (tensor.offset..tensor.offset + tensor.len, tensor.lsb_log2))
@@ -48,6 +48,7 @@ impl AdamW {
                 unbiased[1],
                 rate as f32 * fit.weight_decay as f32,
                 fit.adam_epsilon as f32,
+                beta_1,
             ];
             let (means, squares) =
                 (&mut self.means[range.clone()], &mut self.squares[range.clone()]);
@@ -62,13 +63,13 @@ fn step(
     gradient: &[f32],
     means: &mut [f32],
     squares: &mut [f32],
-    factors: [f32; 4],
+    factors: [f32; 5],
 ) {
-    let [rate, unbiased, decay, epsilon] = factors;
+    let [rate, unbiased, decay, epsilon, beta_1] = factors;
     // Moments of unused parameters would become subnormal numbers, which are slow.
     let flushed = |moment: f32| if moment.abs() < 1e-30 { 0.0 } else { moment };
     for (((value, grad), mean), square) in values.iter_mut().zip(gradient).zip(means).zip(squares) {
-        *mean = flushed(BETA_1 * *mean + (1.0 - BETA_1) * grad);
+        *mean = flushed(beta_1 * *mean + (1.0 - beta_1) * grad);
         *square = flushed(BETA_2 * *square + (1.0 - BETA_2) * grad * grad);
         let step = rate * *mean / ((unbiased * *square).sqrt() + epsilon) + decay * *value as f32;
         let rounded =

@@ -9,6 +9,7 @@ use super::adamw::AdamW;
 use super::fragment::Fragment;
 use super::job::{Fate, Job, Trained};
 use super::member::Member;
+use super::outer::Outer;
 use super::update::Update;
 use crate::base::float::pow2_f64;
 use crate::model::params::{Layout, State};
@@ -23,6 +24,9 @@ pub struct BuiltIn {
     /// Its own weights, from the first round on.
     weights: Option<State>,
     optimizer: AdamW,
+    outer: Option<Outer>,
+    /// The factor that makes up for rounding its steps up.
+    shortening: f64,
     gradient: Vec<f32>,
     last: Option<LastCut>,
 }
@@ -39,20 +43,30 @@ impl BuiltIn {
     /// A member that has not trained yet.
     pub fn new(member: Member) -> BuiltIn {
         let (optimizer, gradient) = Default::default();
-        BuiltIn { member, weights: None, optimizer, gradient, last: None }
+        BuiltIn {
+            member,
+            weights: None,
+            optimizer,
+            outer: None,
+            shortening: 1.0,
+            gradient,
+            last: None,
+        }
     }
 
-    /// Trains a round of at least `steps` steps, with those since the last cut. `backward` writes the gradient of a step at some weights,
+    /// Trains a round of at least `due` steps, with those since the last cut. `backward` writes the gradient of a step at some weights,
     /// and returns the loss. It gets the step's number in the round. A step without a finite loss is skipped.
     pub fn train(
         &mut self,
         job: &Job,
-        steps: u16,
+        due: f64,
         agreed: &State,
         mut backward: impl FnMut(usize, &State, &mut [f32]) -> f64,
     ) -> Trained {
         let (fit, overlaps) = (self.member.fit, self.member.overlaps);
-        let part = fit.own_part as f32;
+        let (part, steps) = (fit.own_part as f32, due.ceil() as u16);
+        self.shortening =
+            if fit.exact_shares > 0 && steps > 0 { due / f64::from(steps) } else { 1.0 };
         let last = self.last.take().filter(|_| overlaps && job.last != Fate::Void);
         let weights = self.weights.get_or_insert_with(|| agreed.clone());
         let merged = last.as_ref().map_or(Fragment::WHOLE, |last| last.job.plan.fragment);
@@ -63,18 +77,25 @@ impl BuiltIn {
         let open = self.member.open(job);
         add_residual(&self.member, merged, part, weights);
         if job.last == Fate::Void {
-            self.optimizer = AdamW::default();
+            (self.optimizer, self.outer) = (AdamW::default(), None);
         }
         self.gradient.resize(agreed.layout().dim(), 0.0);
         let taken = last.map_or(0, |last| last.taken);
         for step in taken..steps {
             self.step(job, f64::from(step) / f64::from(steps), step.into(), &mut backward);
         }
-        let BuiltIn { member, weights: Some(weights), gradient, .. } = self else {
+        let BuiltIn { member, weights: Some(weights), gradient, outer, .. } = self else {
             unreachable!("set above")
         };
         let range = member.range(job.cut);
+        *outer = outer.take().or_else(|| Outer::new(&fit, agreed));
+        if let Some(outer) = outer {
+            outer.observe((&fit, job), agreed, range.clone(), gradient);
+        }
         subtract(weights, agreed, &range, gradient);
+        if let Some(outer) = outer {
+            outer.lengthen(&fit, range.start, &mut gradient[range.clone()]);
+        }
         member.accumulate(range.start, fit.residual_decay as f32 - part, &gradient[range.clone()]);
         let trained = member.close(&open, steps.max(taken), Vec::new(), None);
         if overlaps {
@@ -110,7 +131,7 @@ impl BuiltIn {
 
     /// Notes that the agreed model has become another one. The next round begins there.
     pub fn rebase(&mut self) {
-        self.last = None;
+        (self.last, self.outer) = (None, None);
     }
 
     /// Takes a step after this part of a job's round.
@@ -121,14 +142,20 @@ impl BuiltIn {
         step: usize,
         backward: &mut impl FnMut(usize, &State, &mut [f32]) -> f64,
     ) {
-        let BuiltIn { member, weights: Some(weights), optimizer, gradient, .. } = self else {
+        let BuiltIn { member, weights: Some(weights), optimizer, gradient, shortening, .. } = self
+        else {
             return;
         };
         if backward(step, weights, gradient).is_finite()
             && gradient.iter().fold(true, |all, grad| all & (grad.abs() < GRADIENT_MAX))
         {
             let factor = job.plan.rate_factor(&member.fit, part);
-            optimizer.step(weights, gradient, job.learning_rate * factor, &member.fit);
+            optimizer.step(
+                weights,
+                gradient,
+                *shortening * job.learning_rate * factor,
+                &member.fit,
+            );
         }
     }
 }
@@ -152,7 +179,7 @@ fn add_residual(member: &Member, fragment: Fragment, factor: f32, weights: &mut 
 }
 
 /// Writes the difference of two models within a range.
-fn subtract(weights: &State, agreed: &State, range: &Range<usize>, out: &mut [f32]) {
+pub(super) fn subtract(weights: &State, agreed: &State, range: &Range<usize>, out: &mut [f32]) {
     for (range, lsb_log2) in parts(agreed.layout(), range) {
         let lsb = pow2_f64(lsb_log2) as f32;
         let pairs = weights.values()[range.clone()].iter().zip(&agreed.values()[range.clone()]);

@@ -68,10 +68,16 @@ fit! {
     warmup_steps: u16 = 20, 0.0..=65535.0;
     /// AdamW adds this to the size of a gradient before it divides by that. Smaller gradients take steps in proportion, as with SGD.
     adam_epsilon: f64 = 1e-8, 1e-12..=1000.0;
+    /// The decay of the gradient's mean in AdamW. A member with one step per round would follow the gradients of ten rounds ago.
+    adam_momentum: f64 = 0.9, 0.0..=0.999;
     /// AdamW's weight decay.
     weight_decay: f64 = 0.01, 0.0..=1.0;
     /// A member with few own rows takes a part of a round's steps, rounded up. With 1, it shortens them to make up for the rounding.
     exact_shares: u8 = 0, 0.0..=1.0;
+    /// A built-in model lengthens its pseudo-gradient up to this factor where the agreed model hardly moves. With 1, it never does.
+    outer_gain_max: f64 = 1.0, 1.0..=1000.0;
+    /// That factor is 1 where updates have this multiple of the learning rate, per unit of epsilon, times the root of a round's steps.
+    outer_length: f64 = 0.1, 0.001..=1000.0;
     /// The exponent `p` of the outer step is zero up to two to the power of this number of steps per byte.
     power_from_log2: u8 = 4, 0.0..=32.0;
     /// It would reach 1 after this number of further doublings.
@@ -87,6 +93,8 @@ fit! {
     overlap_overshoot_8: u8 = 12, 0.0..=32.0;
     /// The gain of a dense update grows up to this number of independent records. With 10, training on MNIST is unstable.
     gain_records_max: f64 = 4.0, 1.0..=16.0;
+    /// If members may lie, records are clipped to this multiple of the median norm.
+    median_clip: f64 = 1.0, 1.0..=1000.0;
     /// In each block, a robust update clips a record to this multiple of the median norm. Otherwise, an attacker could spend its whole
     /// norm on one sensitive tensor.
     block_clip: f64 = 3.0, 1.0..=1000.0;

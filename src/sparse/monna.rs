@@ -138,7 +138,7 @@ impl Usual {
 
     /// The factor that clips a record to the usual norm, and the part of a member that it stands for.
     pub(super) fn clipped(&self, fit: &Fit, norm: f64, steps: u16) -> (f64, f64) {
-        let clip = (self.norm / self.whole_norm(norm, steps)).min(1.0);
+        let clip = (fit.median_clip * self.norm / self.whole_norm(norm, steps)).min(1.0);
         // A tiny record must not dilute the others.
         (clip, self.part(steps).min(norm / fit.whole_norm / self.norm))
     }

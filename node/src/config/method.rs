@@ -28,15 +28,15 @@ const FULL_TUNING_RATE: f64 = 1e-4;
 const ADAPTER_RATE: f64 = 2e-3;
 
 /// AdamW's epsilon at sites with own files, and the factor of the usual learning rate for each unit of it. A regression's last layer
-/// starts small, and so do its gradients. These were fitted to `rumormill-lab learn --sites`, like the gap of trust.
-const CLASSES_EPSILON: f64 = 0.1;
-const TARGETS_EPSILON: f64 = 0.03;
-const RATE_PER_EPSILON: f64 = 50.0;
+/// starts small, and so do its gradients. These were fitted to `rumormill-lab learn --sites`, like the settings below.
+const CLASSES_EPSILON: f64 = 1.0;
+const TARGETS_EPSILON: f64 = 0.3;
+const RATE_PER_EPSILON: f64 = 15.0;
 const SITES_TRUST_GAP: f64 = 0.3;
 
 /// Such sites adjust their logits only in part. In full, that would hide what a site's columns say about its classes. Without it, MoNNA's
 /// clipping would let the classes of small sites count as much as those of large ones.
-pub(super) const SITES_SMOOTHING: f64 = 0.3;
+pub(super) const SITES_SMOOTHING: f64 = 0.55;
 
 impl RunArgs {
     /// The first given flag that the sparse method does not have.
@@ -142,6 +142,7 @@ impl RunArgs {
 ///
 /// AdamW takes full steps along any gradient that keeps its sign, however small. So a site with one class, or without a column, would
 /// overrule all others. With a large epsilon, steps are in proportion to the gradient, as with SGD, and only large ones are limited.
+/// They are short, so that the sites do not drift apart, and the outer step lengthens their sum.
 pub(super) fn for_sites(manifest: &mut Manifest) {
     let (Some(schema), Some(sparse)) = (&manifest.schema, &mut manifest.sparse) else { return };
     let adam_epsilon = if schema.target.is_some() { TARGETS_EPSILON } else { CLASSES_EPSILON };
@@ -149,7 +150,14 @@ pub(super) fn for_sites(manifest: &mut Manifest) {
         (f64::from(manifest.step_24) * RATE_PER_EPSILON * adam_epsilon).round() as u32;
     sparse.fit = Fit {
         adam_epsilon,
+        adam_momentum: 0.0,
         weight_decay: 0.0,
+        outer_gain_max: 30.0,
+        // A lengthened residual would carry a member far from the agreed model.
+        own_part: 0.0,
+        own_files_rounds_min: 200,
+        // Honest records differ in norm, and those of sites with rare classes are the longest.
+        median_clip: 1.5,
         exact_shares: 1,
         trust_gap: SITES_TRUST_GAP,
         // A record is now as long as its site is large, and no site can have a wrong learning rate.

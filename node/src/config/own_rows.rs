@@ -110,7 +110,7 @@ impl RunArgs {
             && are_uneven(&rows.founders)
         {
             eprintln!(
-                "warning: the founders differ much in size or classes. To withstand a liar, no member counts more than the median one, \
+                "warning: the founders differ much in size or classes. To withstand a liar, no member counts much more than the median one, \
                  so the model can end several points below one of all rows together. If all trust each other, make the run with \
                  --method sparse --selection mean"
             );

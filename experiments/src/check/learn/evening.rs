@@ -56,8 +56,22 @@ pub(crate) struct Variation {
     #[arg(long, requires = "scripts")]
     pub(crate) no_references: bool,
     /// With --scripts or --sites: other fitted numbers, to switch a bound off, such as: long_norm=1e9,accident_norm=1e9
-    #[arg(long, requires = "kind", value_parser = |text: &str| toml::from_str::<Fit>(&text.replace(',', "\n")))]
-    pub(crate) fit: Option<Fit>,
+    #[arg(long, requires = "kind", value_parser = fitted_numbers)]
+    pub(crate) fit: Option<toml::Table>,
+}
+
+impl Variation {
+    /// The `usual` numbers, with those that were given instead.
+    pub(super) fn fit(&self, usual: Fit) -> Fit {
+        let mut all = toml::Table::try_from(usual).expect("these are numbers");
+        all.extend(self.fit.clone().unwrap_or_default());
+        all.try_into().expect("the given numbers were checked")
+    }
+}
+
+fn fitted_numbers(text: &str) -> Result<toml::Table, toml::de::Error> {
+    let text = text.replace(',', "\n");
+    toml::from_str::<Fit>(&text).and_then(|_| toml::from_str(&text))
 }
 
 pub(super) const HEADER: &str = "seed,members,voters,group,presence,bad,defect,since,pace,claimed_steps,unbounded_rounds,named,honest_named,believed,seconds,backdoor,score,reference,points_below";
@@ -129,7 +143,7 @@ impl Evening {
         let sparse = Sparse {
             buffers: BUFFERS as u32,
             group: pick(rng, &[None, Some(4), Some(32)]),
-            fit: given.fit.unwrap_or_default(),
+            fit: given.fit(Fit::default()),
             overlap: !given.no_overlap,
             ..Sparse::new(task.layout().sizes(), STEPS, false)
         };

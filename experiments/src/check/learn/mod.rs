@@ -57,6 +57,9 @@ pub struct LearnArgs {
     /// With --sites: also train with this method.
     #[arg(long, requires = "sites", value_enum)]
     rival: Option<rivals::Rival>,
+    /// With --sites: one of four or more sites lies in this way. The reference still has its rows.
+    #[arg(long, requires = "sites", value_name = "KIND")]
+    liar: Option<rumormill::fault::FaultKind>,
     #[command(flatten)]
     variation: Variation,
     /// CSV file for all runs.

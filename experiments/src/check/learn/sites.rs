@@ -10,10 +10,12 @@ use rumormill::base::time::Time;
 use rumormill::data::founders::Founder;
 use rumormill::data::source::{Content, DataSource};
 use rumormill::data::{Dataset, Features, Table as Rows};
+use rumormill::fault::FaultKind;
 use rumormill::model::cross_validation::train_alone;
 use rumormill::model::objective::{Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
 use rumormill::run::failure::is_worse_than_alone;
+use rumormill::sparse::monna::COMPARED_MIN;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_node::config::gradient::GradientChoice;
 use rumormill_node::config::language::look;
@@ -25,7 +27,7 @@ use super::rivals::Rival;
 use super::site::Site;
 use super::table::Table;
 use super::{LearnArgs, Row, log_uniform, reference};
-use crate::scenario::file::{Gradients, Latency, LinkKeys, Scenario};
+use crate::scenario::file::{FaultKeys, Gradients, Latency, LinkKeys, Scenario};
 use crate::scenario::plan::{Plan, Workload};
 use crate::scenario::records;
 use crate::simulator::network::founders;
@@ -58,10 +60,10 @@ struct Ended {
 /// Trains the sites of a seed together, and in one place.
 pub(super) fn row(seed: u64, args: &LearnArgs) -> Result<Row> {
     let mut sites = Sites::draw(seed, &args.flags)?;
-    if let Some((sparse, fit)) = sites.run.manifest.sparse.as_mut().zip(args.variation.fit) {
-        sparse.fit = fit;
+    if let Some(sparse) = &mut sites.run.manifest.sparse {
+        sparse.fit = args.variation.fit(sparse.fit);
     }
-    let Ended { model, gradients, rollbacks, left_out } = sites.simulate()?;
+    let Ended { model, gradients, rollbacks, left_out } = sites.simulate(args.liar)?;
     let Sites { run, own, pooled, .. } = &sites;
     let score = TableModel::new(&run.spec, Arc::clone(pooled))?
         .quality(&model, Split::Test, &mut Scratch::default())
@@ -155,7 +157,7 @@ impl Sites {
     }
 
     /// Trains on links like those between homes.
-    fn simulate(&self) -> Result<Ended> {
+    fn simulate(&self, liar: Option<FaultKind>) -> Result<Ended> {
         let (run, rng) = (&self.run, &mut KeyedRng::from_seed("rumormill v21 sites", self.seed, 1));
         let mut scenario = Scenario { nodes: Some(self.own.len()), ..Scenario::default() };
         let min = log_uniform(rng, 1.0, 50.0);
@@ -165,6 +167,13 @@ impl Sites {
         };
         (scenario.compute.pass_ms, scenario.compute.spread) = (log_uniform(rng, 0.1, 1.0), 3.0);
         (scenario.run.gradient, scenario.run.exchanges_per_round) = (Gradients::Backprop, 2.0);
+        let liar = liar.filter(|_| self.own.len() >= COMPARED_MIN);
+        scenario.fault.extend(liar.map(|kind| FaultKeys {
+            nodes: Vec::new(),
+            count: Some(1),
+            kind,
+            factor: None,
+        }));
         let workload = Workload::new(run.spec.clone(), (*self.pooled).clone());
         let plan = Plan::on(&workload, scenario, Path::new("learn"))?;
         let mut network =
