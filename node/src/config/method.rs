@@ -36,7 +36,7 @@ const SITES_TRUST_GAP: f64 = 0.3;
 
 /// Such sites adjust their logits only in part. In full, that would hide what a site's columns say about its classes. Without it, MoNNA's
 /// clipping would let the classes of small sites count as much as those of large ones.
-pub(super) const SITES_SMOOTHING: f64 = 0.55;
+pub(super) const SITES_SMOOTHING: f64 = 0.2;
 
 impl RunArgs {
     /// The first given flag that the sparse method does not have.

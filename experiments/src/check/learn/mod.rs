@@ -260,6 +260,15 @@ mod tests {
     }
 
     #[test]
+    fn four_unlike_sites_need_the_outer_step_and_the_wider_clip() {
+        let with = below("--sites", 21);
+        for off in ["outer_gain_max=1.0", "median_clip=1.0"] {
+            let without = below(&format!("--sites --fit {off}"), 21);
+            assert!(with < USUAL_POINTS && without > with + 3.0, "{off}: {with} {without}");
+        }
+    }
+
+    #[test]
     fn sites_do_not_return_to_the_same_model_again_and_again() {
         // Six of these seven sites have one class each. With a rollback every third round, no learning rate would be left.
         assert!(below("--sites", 142) < 25.0);
