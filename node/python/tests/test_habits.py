@@ -153,10 +153,14 @@ def test_a_shell_script_may_replace_the_path_of_python(line):
     assert err.splitlines()[-1] == "your script has ended with the run's last model"
 
 
-def test_only_the_first_member_may_change_the_environment_of_uv():
+@pytest.mark.parametrize("is_made", [True, False])
+def test_only_the_first_member_may_change_the_environment_of_uv_if_there_is_one(is_made):
+    Path("pyproject.toml").touch()
+    if is_made:
+        Path(".venv").mkdir()
     note = f"open({os.getcwd()!r} + '/{{member}}', 'w').write(os.environ.get('UV_NO_SYNC', ''))"
     end(start("local --no-page", *LOOP, "saved.pt", note, STEPS="2"))
-    assert [Path(name).read_text() for name in "01"] == ["", "1"]
+    assert [Path(name).read_text() for name in "01"] == ["", "1" * is_made]
 
 
 REFUSED = {

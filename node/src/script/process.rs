@@ -58,6 +58,13 @@ pub(crate) struct Process {
     log: Option<PathBuf>,
 }
 
+/// Whether `uv run` finds an environment from this folder.
+fn has_environment(folder: &Path) -> bool {
+    let is_made =
+        |above: &Path| ["pyproject.toml", ".venv"].iter().all(|name| above.join(name).exists());
+    std::env::var_os("UV_PROJECT_ENVIRONMENT").is_some() || folder.ancestors().any(is_made)
+}
+
 /// Starts a command `count` times. Each may use this number of `threads`. If this program's stdout `is_reserved`, that of the first
 /// script goes to stderr.
 pub(crate) fn start(
@@ -109,8 +116,10 @@ pub(crate) fn start(
         let log = folder.join(format!("{number}.log"));
         let output = File::create(&log).with_context(|| log.display().to_string())?;
         command.current_dir(&mirror).env("PWD", mirror).stdin(Stdio::null());
-        // The mirror links to the project's environment. `uv run` would install the mirror there.
-        command.env("UV_NO_SYNC", "1");
+        // The mirror links to the project's environment. `uv run` would install the mirror there. If there is none, it makes its own.
+        if has_environment(&here) {
+            command.env("UV_NO_SYNC", "1");
+        }
         command.stdout(output.try_clone()?).stderr(output);
         Ok((command, Some(log)))
     };
