@@ -117,6 +117,8 @@ mod tests {
     use crate::protocol::deciding::UNSIGNED;
     use crate::protocol::{Config, Input};
     use crate::run::manifest::{Founders, Manifest};
+    use crate::sparse::job::Trained;
+    use crate::sparse::settings::Sparse;
     use crate::subspace::projected_gradient::Gradient;
 
     /// A node of a run with four members, 0 to 3; its number is that of its keys.
@@ -159,6 +161,43 @@ mod tests {
         }
         let hellos = out.iter().filter(|output| matches!(output, Output::Send { .. })).count();
         assert!((8..20).contains(&hellos), "{hellos}");
+    }
+
+    /// Its script has crashed, and it has signed that it has no record.
+    #[test]
+    fn a_lone_node_that_has_signed_an_empty_round_trains_soon_after_a_restart() {
+        let founders = Founders::Members(vec![Keys::simulated(0).id()]);
+        let manifest = Manifest { founders, ..Manifest::template() }.with_sparse(Sparse::new(
+            vec![1000],
+            100,
+            false,
+        ));
+        let new =
+            || Protocol::new(manifest.clone(), Keys::simulated(0), Config::default()).unwrap();
+        let next_job = |protocol: &mut Protocol, out: &mut Vec<Output>| {
+            let mut now = Time::ZERO;
+            loop {
+                protocol.handle(Input::Wake, now, out);
+                if let Some(Output::Train(job)) =
+                    out.iter().find(|own| matches!(own, Output::Train(_)))
+                {
+                    return (job.round, now);
+                }
+                now = protocol.deadline().expect("it waits for ever");
+            }
+        };
+        let (mut before, mut after, mut log) = (new(), new(), Vec::new());
+        let (round, now) = next_job(&mut before, &mut log);
+        let empty =
+            Trained { round, steps: 0, record: None, ratings: Default::default(), own_loop: None };
+        before.handle(Input::Trained(empty), now, &mut log);
+        for output in log {
+            if let Output::Record(entry) = output {
+                after.restore(entry, &|_| None, &mut Vec::new()).unwrap();
+            }
+        }
+        let (next, now) = next_job(&mut after, &mut Vec::new());
+        assert!(next > round && now < Time::from_millis(30_000), "{next:?} at {now:?}");
     }
 
     /// The counts of the segment promise more bytes than there are.

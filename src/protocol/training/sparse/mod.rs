@@ -130,6 +130,7 @@ impl Method for SparseTraining {
             Notice::Input(Input::StopMeasuring) => self.worker.is_on = false,
             Notice::Started => self.waiting.begin(now),
             Notice::Lost(height) => self.worker.lose(height),
+            Notice::Recovered(height, _) => self.waiting.recovered = Some(height),
             Notice::Complete(_) => self.waiting.complete(now),
             Notice::Committed(_) => self.commit(node, now, out),
             Notice::Snapshot => {
@@ -143,8 +144,7 @@ impl Method for SparseTraining {
             | Notice::Records
             | Notice::Decided(_)
             | Notice::Extended { .. }
-            | Notice::Equivocation(_)
-            | Notice::Recovered(..) => {}
+            | Notice::Equivocation(_) => {}
         }
         false
     }

@@ -69,6 +69,8 @@ struct Arrivals {
     has_work: bool,
     /// Whether a node comes or leaves.
     changes_members: bool,
+    /// Whether this node has signed for the round before a restart, without a record. Then it can send none, however long it waits.
+    is_spent: bool,
     /// Whether this node still takes its steps.
     is_training: bool,
     /// Whether the run knows how long a step takes.
@@ -129,7 +131,7 @@ impl Clock {
         let from =
             now.max(self.since + Time::from_secs_f64(if round.is_paced { round_s } else { 0.0 }));
         self.grace_due = is_enough.then(|| self.grace_due.unwrap_or(from + grace));
-        self.grace_due.or(Some(match round.has_work || round.changes_members {
+        self.grace_due.or(Some(match round.has_work || round.changes_members || round.is_spent {
             true => self.arrived_at.max(round.moved_at) + patience,
             false => self.since + EMPTY_PATIENCE.max(patience),
         }))
@@ -146,6 +148,8 @@ pub(super) struct Waiting {
     awaited: Vec<Origin>,
     /// The members that have missed rounds.
     late: BTreeMap<Origin, Late>,
+    /// The last height for which this node has signed before a restart.
+    pub(super) recovered: Option<u64>,
 }
 
 #[derive(Default)]
@@ -158,7 +162,8 @@ struct Late {
 impl Waiting {
     pub(super) fn begin(&mut self, now: Time) {
         let clock = Clock { since: now, arrived_at: now, ..Clock::default() };
-        *self = Waiting { clock, late: std::mem::take(&mut self.late), ..Waiting::default() };
+        let (late, recovered) = (std::mem::take(&mut self.late), self.recovered);
+        *self = Waiting { clock, late, recovered, ..Waiting::default() };
     }
 
     pub(super) fn complete(&mut self, now: Time) {
@@ -270,6 +275,8 @@ impl Waiting {
             },
             is_paced: state.outlook().is_some_and(|outlook| outlook.round_steps_min > 1),
             changes_members,
+            is_spent: self.recovered == Some(height)
+                && !deciding.origin(&run.me).is_some_and(has_record),
             is_training,
             is_timed: round.plan.timing.step_s != 0.0,
             moved_at: blobs.moved_at(),
@@ -330,6 +337,7 @@ mod tests {
         has_awaited: false,
         has_work: true,
         changes_members: false,
+        is_spent: false,
         is_training: false,
         is_timed: true,
         is_paced: false,
@@ -365,6 +373,7 @@ mod tests {
             ("the last one of three", Arrivals { recent: 3, ..alone }, Some(4.0)),
             ("no record", empty, Some(600.0)),
             ("no record, while training", Arrivals { is_training: true, ..empty }, None),
+            ("no record, after a restart", Arrivals { is_spent: true, ..empty }, Some(14.0)),
             ("no record, and a newcomer", Arrivals { changes_members: true, ..empty }, Some(14.0)),
         ] {
             assert_eq!(due_s(&mut Clock::default(), round, 4.0), due, "{case}");
