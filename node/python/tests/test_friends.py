@@ -16,13 +16,13 @@ def with_script(person, name, **variables):
 
 def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(person):
     anna = with_script(person, "anna", STEPS="400", PACE="0.01")
-    ben = with_script(person, "ben", STEPS="400", PACE="0.15")
+    ben = with_script(person, "ben", STEPS="400", PACE="0.3")
     assert "letters and digits" in anna.node(f"share --member-name <b> {TRAIN}").end(2)
     share = anna.node(f"share --member-name Anna --export out {TRAIN}")
-    join = ben.node(
-        f"join {share.ticket()} --member-name Ben {TRAIN}", EACH_STEP="time.sleep = time.sleep if step < 60 else abs"
-    )
-    assert re.search(r"40\d +\d+\.\d % +no +Anna \(you\)\n +\d\d +\d+\.\d % +no +Ben\n", share.end())
+    # Ben's script is slow until the run has ended.
+    hurry = f"if step > 100 or os.path.exists({str(anna.folder / 'out')!r} + '/model.safetensors'): time.sleep = abs"
+    join = ben.node(f"join {share.ticket()} --member-name Ben {TRAIN}", EACH_STEP=hurry)
+    assert re.search(r"40\d +\d+\.\d % +no +Anna \(you\)\n +\d\d? +\d+\.\d % +no +Ben\n", share.end())
     assert "your node decides alone" in share.said() and "Anna decides alone" in join.end()
     assert re.search(r"Ben has taken \d+ steps while the fastest member took", share.said())
 
