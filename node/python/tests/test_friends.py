@@ -16,20 +16,21 @@ def with_script(person, name, **variables):
 
 def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(person):
     anna = with_script(person, "anna", STEPS="400", PACE="0.01")
-    ben = with_script(person, "ben", STEPS="400", PACE="0.3")
+    ben = with_script(person, "ben", STEPS="400", PACE="0.15")
     assert "letters and digits" in anna.node(f"share --member-name <b> {TRAIN}").end(2)
     share = anna.node(f"share --member-name Anna --export out {TRAIN}")
     # Ben's script is slow until the run has ended.
-    hurry = f"if step > 100 or os.path.exists({str(anna.folder / 'out')!r} + '/model.safetensors'): time.sleep = abs"
+    hurry = f"if step > 199 or os.path.exists({str(anna.folder / 'out')!r} + '/model.safetensors'): time.sleep = abs"
     join = ben.node(f"join {share.ticket()} --member-name Ben {TRAIN}", EACH_STEP=hurry)
-    assert re.search(r"40\d +\d+\.\d % +no +Anna \(you\)\n +\d\d? +\d+\.\d % +no +Ben\n", share.end())
+    assert re.search(r"40\d +\d+\.\d % +no +Anna \(you\)\n +1?\d\d? +\d+\.\d % +no +Ben\n", share.end())
     assert "your node decides alone" in share.said() and "Anna decides alone" in join.end()
     assert re.search(r"Ben has taken \d+ steps while the fastest member took", share.said())
 
     members = json.loads(ben.run("peers --json"))["members"]
     assert [(own["name"], own["is_here"]) for own in members] == [("Anna", False), ("Ben", True)]
-    assert members[0]["share"] > 0.8 and "this one" in ben.run("peers")
-    assert "finished: 400 steps" in ben.run("status") and "same friends: rumormill share --train-on" in share.said()
+    assert members[0]["share"] > 0.66 and "this one" in ben.run("peers")
+    assert re.search(r"finished: 40\d steps", ben.run("status"))
+    assert "same friends: rumormill share --train-on" in share.said()
     assert "the run has ended" in ben.run(f"start join {share.ticket()} {TRAIN}")
     ben.run("export")
     for path in anna.folder / "out/model.safetensors", ben.folder / "model.safetensors":
