@@ -15,7 +15,7 @@ def with_script(person, name, **variables):
 
 
 def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(person):
-    anna = with_script(person, "anna", STEPS="400", PACE="0.01")
+    anna = with_script(person, "anna", STEPS="400", PACE="0.005")
     ben = with_script(person, "ben", STEPS="400", PACE="0.15")
     assert "letters and digits" in anna.node(f"share --member-name <b> {TRAIN}").end(2)
     share = anna.node(f"share --member-name Anna --export out {TRAIN}")
