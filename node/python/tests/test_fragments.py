@@ -38,6 +38,16 @@ def test_a_range_within_tensors_changes_nothing_else():
     assert not file[:20].any() and not file[110:].any()
 
 
+@pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])
+def test_whole_tensors_have_the_files_order_in_any_layout(dtype):
+    model, fragments, file = fragments_of(dtype)
+    numbers = torch.arange(float(len(file)))
+    for adds in False, True:
+        merge(fragments, [0, len(file)], numbers, adds)
+    fragments.cut([0, len(file)], file)
+    assert torch.equal(flat(model), 2 * numbers) and torch.equal(file, 2 * numbers)
+
+
 def test_changes_below_the_precision_add_up_and_are_no_steps():
     model, fragments, file = fragments_of(torch.bfloat16)
     merge(fragments, [0, 100], file + 1, adds=False)

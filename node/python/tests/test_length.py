@@ -4,7 +4,9 @@ import itertools
 import linecache
 
 import pytest
+import torch
 from rumormill._length import Length
+from rumormill._observe import LossVariable
 
 # Each loop has 120 steps. Its length must be known after the given number.
 LOOPS = {
@@ -60,3 +62,17 @@ def test_a_second_loop_is_a_phase_of_its_own():
 )
 def test_nothing_is_called_or_guessed(loop):
     assert {left for _, left in run(loop)} == {None}
+
+
+def test_the_loss_is_found_again_when_the_loop_moves():
+    variable = LossVariable()
+
+    def step(loss, calls):
+        return step(None, calls - 1) if calls else variable.read()
+
+    def other(train_loss):
+        return variable.read()
+
+    losses = torch.arange(4.0)
+    assert [step(losses[0], 200), step(losses[1], 0), step(losses[2], 0), other(losses[3])] == [0, 1, 2, 3]
+    assert other(losses) is None

@@ -22,18 +22,26 @@ class Part(NamedTuple):
     tensor: torch.Tensor
     within: slice
     in_file: slice
+    # Whether it is all of a tensor that is not sharded. Then it keeps its shape, and needs no copy in any layout.
+    is_whole: bool
 
     def values(self) -> torch.Tensor:
         """A copy, unless it is a view."""
-        return whole(self.tensor).reshape(-1)[self.within]
+        return self.tensor if self.is_whole else whole(self.tensor).reshape(-1)[self.within]
+
+    def shaped(self, numbers: torch.Tensor) -> torch.Tensor:
+        """A view of as many numbers in the shape of the values."""
+        return numbers.view_as(self.tensor) if self.is_whole and self.tensor.dim() != 1 else numbers
 
     def is_view(self) -> bool:
-        return self.tensor.is_contiguous() and not is_sharded(self.tensor)
+        return self.is_whole or (self.tensor.is_contiguous() and not is_sharded(self.tensor))
 
     def set(self, values: torch.Tensor) -> None:
-        flat = whole(self.tensor).reshape(-1)
-        flat[self.within].copy_(values)
-        if not self.is_view():
+        if self.is_view():
+            self.values().copy_(values)
+        else:
+            flat = whole(self.tensor).reshape(-1)
+            flat[self.within].copy_(values)
             assign(self.tensor, flat.view(self.tensor.shape))
 
 
@@ -48,19 +56,20 @@ class Fragments:
         first, end = span
         places = range(bisect_right(self.starts, first) - 1, bisect_right(self.starts, end - 1))
         for place, tensor in zip(places, self.weights.shared(places), strict=True):
-            start = self.starts[place]
-            low, high = max(first, start), min(end, self.starts[place + 1])
-            yield Part(place, tensor, slice(low - start, high - start), slice(low, high))
+            start, stop = self.starts[place], self.starts[place + 1]
+            low, high = max(first, start), min(end, stop)
+            is_whole = high - low == stop - start and not is_sharded(tensor)
+            yield Part(place, tensor, slice(low - start, high - start), slice(low, high), is_whole)
 
     def merge(self, part: Part, file: torch.Tensor, adds: bool) -> None:
         """Adds the file's numbers to a part, or replaces it."""
-        numbers, tensor = file[part.in_file], part.tensor
+        numbers, tensor = part.shaped(file[part.in_file]), part.tensor
         if part.place >= self.trained:
             part.set(shifted_buffer(part.values(), upload(numbers, tensor)) if adds else numbers)
         elif tensor.dtype in ROUNDING:
             if part.place not in self.rounded:
                 self.rounded[part.place] = torch.zeros(tensor.numel(), dtype=torch.bfloat16, device="cpu")
-            rounded = self.rounded[part.place][part.within]
+            rounded = part.shaped(self.rounded[part.place][part.within])
             exact = numbers + rounded + part.values().cpu() if adds else numbers
             rounded.copy_(exact - exact.to(tensor.dtype))
             part.set(exact.to(tensor.dtype))
@@ -94,9 +103,9 @@ class Fragments:
         return finish if pending else None
 
     def write(self, part: Part, values: torch.Tensor, file: torch.Tensor) -> None:
-        numbers = file[part.in_file].copy_(values)
+        numbers = part.shaped(file[part.in_file]).copy_(values)
         if part.place in self.rounded:
-            numbers.add_(self.rounded[part.place][part.within])
+            numbers.add_(part.shaped(self.rounded[part.place][part.within]))
 
 
 def shifted_buffer(values: torch.Tensor, changes: torch.Tensor) -> torch.Tensor:
@@ -116,4 +125,6 @@ def mark(device: torch.device) -> torch.cuda.Event:
 
 
 def upload(numbers: torch.Tensor, like: torch.Tensor) -> torch.Tensor:
+    if like.is_cpu:
+        return numbers
     return numbers.pin_memory().to(like.device, non_blocking=True) if like.is_cuda else numbers.to(like.device)

@@ -11,7 +11,7 @@ import zlib
 from collections import ChainMap
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from types import FrameType
+from types import CodeType, FrameType
 from typing import Any, cast
 
 import torch
@@ -73,15 +73,40 @@ def variables_of_callers() -> Iterator[tuple[str, Any]]:
         yield from list(locals_of(frame).items())
 
 
-def loss_of_caller() -> torch.Tensor | None:
-    for frame in frames_of_callers():
-        code = frame.f_code
-        if not code.co_flags & inspect.CO_OPTIMIZED or not set(LOSS_NAMES).isdisjoint(
-            code.co_varnames + code.co_cellvars
-        ):
-            for value in map(locals_of(frame).get, LOSS_NAMES):
-                if torch.is_tensor(value) and value.numel() == 1:
-                    return value
+class LossVariable:
+    """The loss in the nearest function that has one. A search is slow, so the last place is tried first."""
+
+    def __init__(self) -> None:
+        # The function that had it, and how many calls away that was.
+        self.code: CodeType | None = None
+        self.depth = 0
+
+    def read(self) -> torch.Tensor | None:
+        try:
+            frame: FrameType | None = sys._getframe(self.depth)
+        except ValueError:
+            frame = None
+        if frame and frame.f_code is self.code and (loss := loss_in(frame)) is not None:
+            return loss
+        frame, self.depth = inspect.currentframe(), 0
+        while frame := frame and frame.f_back:
+            self.depth += 1
+            if not is_plumbing(frame) and may_have_loss(frame.f_code) and (loss := loss_in(frame)) is not None:
+                self.code = frame.f_code
+                return loss
+        return None
+
+
+def may_have_loss(code: CodeType) -> bool:
+    is_module = not code.co_flags & inspect.CO_OPTIMIZED
+    return is_module or not set(LOSS_NAMES).isdisjoint(code.co_varnames + code.co_cellvars)
+
+
+def loss_in(frame: FrameType) -> torch.Tensor | None:
+    variables = locals_of(frame)
+    for name in LOSS_NAMES:
+        if isinstance(value := variables.get(name), torch.Tensor) and value.numel() == 1:
+            return value
     return None
 
 

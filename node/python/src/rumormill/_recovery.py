@@ -10,7 +10,7 @@ from weakref import WeakSet
 
 import torch
 
-from ._observe import loss_of_caller
+from ._observe import LossVariable
 
 # The node judges the median loss of this number of steps.
 WINDOW = 16
@@ -21,13 +21,13 @@ Loss = torch.Tensor | float
 
 
 class Losses:
-    """The losses of the last steps. They stay on their device until a cut."""
+    """The losses of the last steps. Those of a GPU stay there until a cut."""
 
     def __init__(self) -> None:
         self.is_watched = os.environ.get("RUMORMILL_WATCH") != "0"
         # Whether a variable `loss` should fall.
         self.is_meaningful = not any(name in sys.modules for name in ENVIRONMENTS)
-        self.is_logged = False
+        self.is_logged, self.variable = False, LossVariable()
         self.window, self.held_out = deque[Loss](maxlen=WINDOW), deque[Loss](maxlen=WINDOW)
 
     def log(self, loss: Any, held_out: Any) -> None:
@@ -39,8 +39,8 @@ class Losses:
 
     def note_step(self) -> None:
         """It must be called from within a step."""
-        if not self.is_logged and (loss := loss_of_caller()) is not None:
-            self.window.append(loss.detach())
+        if not self.is_logged and (loss := self.variable.read()) is not None:
+            self.window.append(detached(loss))
 
     def take(self) -> Callable[[], dict[str, Any]]:
         """Returns a function that makes the keys of a report. That one waits for the device."""
@@ -59,6 +59,9 @@ class Losses:
 
 
 def detached(loss: Any) -> Loss:
+    """Only a plain tensor on the CPU can be read without waiting."""
+    if type(loss) is torch.Tensor and loss.is_cpu:
+        return float(loss.item())
     return loss.detach() if torch.is_tensor(loss) else float(loss)
 
 

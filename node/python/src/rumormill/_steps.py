@@ -63,7 +63,7 @@ class StepCounter:
         self.depth -= 1
         if self.depth:
             return None
-        was_called = any(other is known for other in self.others)
+        was_called = bool(self.others) and any(other is known for other in self.others)
         if self.leader is None or self.leader is known or was_called or not self.leader.ids.isdisjoint(known.ids):
             self.leader, self.others = known, []
             return 1 + was_called
