@@ -121,6 +121,14 @@ impl State {
         Ok(State::with_values(layout, values))
     }
 
+    /// Halves the values of the first tensor this many times. Its LSB stays, so they can still grow as far.
+    pub fn shrink_first(&mut self, halvings: u8) {
+        let len = self.layout().tensors().first().map_or(0, |tensor| tensor.len);
+        for _ in 0..halvings {
+            self.values_mut()[..len].iter_mut().for_each(|value| *value /= 2);
+        }
+    }
+
     /// A state from the values of another one of the same layout, such as a checkpoint's.
     ///
     /// # Errors

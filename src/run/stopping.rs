@@ -8,6 +8,9 @@
 //!
 //! A run does not stop abruptly: its learning rate first falls to zero, which often lowers the loss once more. If an earlier model
 //! is still better then, all nodes take the later rounds back. That is exact, because updates are additions of integers.
+//!
+//! A loss can also be flat only because the steps are too long. So in a run that [anneals](Manifest::anneals), each clearly better
+//! model during that decay postpones its end. The learning rate then falls like `1/t`.
 
 use bincode::{Decode, Encode};
 
@@ -25,6 +28,13 @@ const PATIENCE_MAX: u64 = 14;
 /// The fewest and the most heights in which the learning rate then falls to zero.
 const DECAY_MIN: u64 = 4;
 const DECAY_MAX: u64 = 15;
+
+/// With annealing, the decay lasts at least this number of heights, from its start and from each clearly better model. It exceeds
+/// [`LAG`], so that the run sees what shorter steps bring.
+const ANNEALING: u64 = 8;
+
+/// A model is clearly better if its loss is this part below the best one so far.
+const ANNEALED: f32 = 0.01;
 
 /// Heights between a model and the first schedule that knows its loss.
 const LAG: u64 = 3;
@@ -169,6 +179,10 @@ impl Stopping {
         next_steps: u16,
     ) -> Stopping {
         let is_validated = manifest.validation_rows > 0 && report.loss.is_finite();
+        let is_clearly_better = self.losses.is_some_and(|Losses { best, .. }| {
+            report.loss < best.loss - ANNEALED * best.loss.abs()
+        });
+        let decay_end = self.flat_from.map(|_| self.heights);
         if let Some(heights) = height.checked_sub(1).filter(|_| is_validated) {
             self.losses = Some(Losses::with(self.losses, Validated { heights, loss: report.loss }));
         }
@@ -190,7 +204,13 @@ impl Stopping {
                 self.flat_from = Some(opened);
             }
         }
-        let by_loss = self.flat_from.map(|from| from + (from / 3).clamp(DECAY_MIN, DECAY_MAX));
+        let annealed = match decay_end {
+            _ if !manifest.anneals => 0,
+            Some(end) if !is_clearly_better => end,
+            _ => opened + ANNEALING,
+        };
+        let by_loss =
+            self.flat_from.map(|from| annealed.max(from + (from / 3).clamp(DECAY_MIN, DECAY_MAX)));
         let by_time = manifest.time_limit_s().zip(self.pace_s).map(|(limit_s, pace_s)| {
             let left = (limit_s as f32 - self.elapsed_s) / (pace_s * f32::from(next_steps.max(1)));
             (left as u64).saturating_add(height + 1)
@@ -279,6 +299,14 @@ mod tests {
     ) -> Stopping {
         let manifest =
             Manifest { rounds: 800, validation_rows: 10, time_limit_ms, ..Manifest::template() };
+        follow(manifest, loss, took_s)
+    }
+
+    fn follow(
+        manifest: Manifest,
+        loss: impl Fn(f32) -> f32,
+        took_s: impl Fn(u64) -> f32,
+    ) -> Stopping {
         let (mut stopping, mut height, mut elapsed_s) = (Stopping::first(&manifest), 0, 0.0);
         while height < stopping.heights() {
             elapsed_s += took_s(height);
@@ -310,6 +338,25 @@ mod tests {
             (end.heights(), end.is_flat(), end.earlier_best(&Manifest::template())),
             (18, true, None)
         );
+    }
+
+    #[test]
+    fn annealing_goes_on_while_the_loss_falls_again_but_not_beyond_the_limits() {
+        // The loss is flat from model 6 to 18, and then falls up to model `last`.
+        let heights = |anneals, last: f32, time_limit_ms| {
+            let run = Manifest {
+                rounds: 800,
+                validation_rows: 10,
+                anneals,
+                time_limit_ms,
+                ..Manifest::template()
+            };
+            let loss = |at: f32| 0.9_f32.powf(at.min(6.0) + at.clamp(18.0, last) - 18.0);
+            follow(run, loss, |_| 1.0).heights()
+        };
+        assert_eq!(heights(false, 40.0, 0), 18);
+        assert_eq!([18.0, 40.0, 999.0].map(|last| heights(true, last, 0)), [22, 51, 100]);
+        assert_eq!(heights(true, 999.0, 30_000), 30);
     }
 
     #[test]

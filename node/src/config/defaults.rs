@@ -11,8 +11,10 @@ use rumormill::model::cross_validation::{SMALL_TABLE, choose, choose_for};
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageTask};
+use rumormill::run::manifest::MethodKind;
 use rumormill::subspace::learning_rate::StepChoice;
 
+use crate::config::gradient::GradientChoice;
 use crate::config::language::folder_bytes;
 use crate::config::prepared::Loaded;
 use crate::config::run_args::RunArgs;
@@ -51,6 +53,21 @@ pub(super) fn model(
         }
         named => (named, None),
     }
+}
+
+/// How often the first layer of a chosen model is halved at the start. With He's weights, each hidden unit begins as a random function of
+/// all columns, also of those that say nothing. SPSA and top-k would need most of a run to unlearn that. Images keep He's weights, and so
+/// do sites with own files, which gain nothing from smaller ones.
+pub(super) fn base_halvings(args: &RunArgs, spec: &ModelSpec, dataset: &Dataset) -> u8 {
+    let is_table = spec.is_built_in() && matches!(dataset.train.features, Features::F32(_));
+    let shrinks = is_table && spec.has_hidden_layers() && is_chosen(args) && !args.has_own_files();
+    if shrinks { 2 } else { 0 }
+}
+
+/// Whether the last decay of the learning rate may last longer. Heights of a chosen model take little time, and only the subspace method
+/// lets its learning rate grow until the loss is flat.
+pub(super) fn anneals(args: &RunArgs, spec: &ModelSpec, method: MethodKind) -> bool {
+    is_chosen(args) && spec.is_built_in() && method != MethodKind::Sparse
 }
 
 /// With more classes that are all numbers, the labels may be numbers to predict.
@@ -117,6 +134,7 @@ impl Length {
         Loaded { spec, task, .. }: &Loaded,
         rows: usize,
         is_for_sites: bool,
+        choice: GradientChoice,
     ) -> Length {
         let has_reward = args.inputs.reward.is_some();
         let batch = args.batch.unwrap_or(match spec {
@@ -144,6 +162,16 @@ impl Length {
             // Sites pull the model toward themselves at first. Their validation losses would end the run then.
             ModelSpec::Mlp { l2, .. } | ModelSpec::Regression { l2, .. }
                 if is_for_sites && is_chosen(args) && args.seconds.is_none() && *l2 > 0.0 =>
+            {
+                0
+            }
+            // With SPSA, the loss of a hidden layer falls so slowly that its noise would end the run long before it could overfit.
+            ModelSpec::Mlp { l2, .. } | ModelSpec::Regression { l2, .. }
+                if choice == GradientChoice::Probe
+                    && spec.has_hidden_layers()
+                    && is_chosen(args)
+                    && args.seconds.is_none()
+                    && *l2 > 0.0 =>
             {
                 0
             }

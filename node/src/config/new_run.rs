@@ -84,11 +84,11 @@ impl RunArgs {
             loaded.task.base = loaded.task.base.widened();
         }
         let rows = schema.as_ref().map_or(loaded.task.population, |schema| schema.rows as usize);
-        let length = Length::new(self, &loaded, rows, is_for_sites);
+        let length = Length::new(self, &loaded, rows, is_for_sites, choice);
         let manifest = Manifest { schema, ..self.manifest(method, founders, &loaded, &length)? };
         // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
         let uncut = RunArgs { rounds: None, seconds: None, ..self.clone() };
-        let usual = Length::new(&uncut, &loaded, rows, is_for_sites);
+        let usual = Length::new(&uncut, &loaded, rows, is_for_sites, choice);
         let is_short = self.seconds.is_some() || length.gradients < usual.gradients;
         let trial_score = trial_score.filter(|_| !is_short && choice != GradientChoice::Probe);
         let mut run = Prepared { trial_score, ..Prepared::new(manifest, loaded, self.shards) };
@@ -211,6 +211,7 @@ impl RunArgs {
         let (objective, mut base) = busy("preparing model and data", || {
             model(&spec, &dataset, self.seed, Math::Portable, &self.inputs)
         })?;
+        base.shrink_first(defaults::base_halvings(self, &spec, &dataset));
         if let Some(earlier) = &earlier {
             let parameters =
                 warm::parameters(earlier, &dataset, base.layout()).context("--from")?;
@@ -265,10 +266,12 @@ impl RunArgs {
             data: if self.has_own_files() { "own rows".into() } else { dataset.name.clone() },
             data_hash: data_hash.clone(),
             base_hash: busy("hashing the model", || task.hash_of(base)),
+            base_halvings: defaults::base_halvings(self, spec, dataset),
             data_mode: if public { DataMode::Public } else { DataMode::Private },
             shards: self.shards.to_string(),
             rounds: length.gradients,
             validation_rows: length.validation_rows,
+            anneals: length.validation_rows > 0 && defaults::anneals(self, spec, method),
             rounds_per_height: self
                 .rounds_per_height
                 .unwrap_or(usual_rounds_per_height(members, audit_permille > 0)),

@@ -63,6 +63,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
         "BLAKE3 hash of the parsed dataset. For a program: what the programs of all members must find. Empty for own files.",
     ),
     ("base_hash", "BLAKE3 hash of the base model."),
+    ("base_halvings", "How often the random weights of the base model's first layer are halved."),
     (
         "data_mode",
         "public: every node has all rows. private: every node trains on a part of them, or on a file of its own.",
@@ -76,6 +77,10 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     (
         "validation_rows",
         "Training rows that no member trains on. The run ends when their loss no longer falls.",
+    ),
+    (
+        "anneals",
+        "Whether the last decay of the learning rate lasts as long as it lowers the validation loss.",
     ),
     ("time_limit_ms", "The run ends after this time, even if rounds are left."),
     ("rounds_per_height", "E, rounds per height. The voters certify whole heights."),
@@ -235,6 +240,7 @@ impl RunFile {
                 TableModel::new(&spec, Arc::clone(dataset))?.glorot_base(self.run.seed);
             base = State::from_base(objective.tensors(), parameters)?;
         }
+        base.shrink_first(self.run.base_halvings);
         if self.run.sparse.is_some() {
             base = base.widened();
         }

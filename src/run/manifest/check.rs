@@ -68,6 +68,12 @@ impl Manifest {
             "version",
             "must be above {HARDENED_VERSION} for early_s, code and tickets_of"
         );
+        require!(
+            !self.is_released() || is_default(&(self.base_halvings, self.anneals)),
+            "version",
+            "must be above {HARDENED_VERSION} for base_halvings and anneals"
+        );
+        require!(self.base_halvings <= 8, "base_halvings", "must be at most 8");
         for (field, hash) in [("code", &self.code), ("tickets_of", &self.tickets_of)] {
             let is_hash = hash.as_deref().is_none_or(|hash| digest(hash).is_some());
             require!(is_hash, field, "must be 64 hexadecimal digits");

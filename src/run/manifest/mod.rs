@@ -102,6 +102,9 @@ pub struct Manifest {
     pub data_hash: String,
     /// BLAKE3 of the base model's integer state, hexadecimal.
     pub base_hash: String,
+    /// How often the random weights of the base model's first layer are halved ([`State::shrink_first`](crate::model::params::State::shrink_first)).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub base_halvings: u8,
     /// Public data or private shards.
     pub data_mode: DataMode,
     /// How private shards are cut (`iid`, `dirichlet:ALPHA`), `own` if each member brings its rows, or `all` for public data.
@@ -114,6 +117,9 @@ pub struct Manifest {
     /// Number of training rows that no member trains on. The run ends when their loss no longer falls. Zero turns this off.
     #[serde(default, skip_serializing_if = "is_default")]
     pub validation_rows: u32,
+    /// Whether the last decay of the learning rate lasts as long as it lowers the validation loss ([`stopping`]).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub anneals: bool,
     /// The run ends after this time, even if rounds are left. Zero turns this off.
     #[serde(default, skip_serializing_if = "is_default")]
     pub time_limit_ms: u64,
@@ -215,11 +221,13 @@ impl Manifest {
             data: "digits".into(),
             data_hash: String::new(),
             base_hash: String::new(),
+            base_halvings: 0,
             data_mode: DataMode::Public,
             shards: "all".into(),
             schema: None,
             rounds: 400,
             validation_rows: 0,
+            anneals: false,
             time_limit_ms: 0,
             rounds_per_height: 8,
             batch: 256,

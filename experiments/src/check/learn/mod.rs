@@ -216,6 +216,8 @@ fn distribution(below: &[f64]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use rumormill::run::manifest::Manifest;
+
     use super::*;
 
     fn below(flags: &str, seed: u64) -> f64 {
@@ -229,6 +231,30 @@ mod tests {
             let below = below("", seed);
             assert!(below < WORST_POINTS, "seed {seed}: {below}");
         }
+    }
+
+    /// The score of a seed's run, after a change to it.
+    fn score(seed: u64, flags: &[&str], change: fn(&mut Manifest)) -> f64 {
+        let case =
+            Case::draw(seed, &Vec::from_iter(flags.iter().map(|flag| flag.to_string()))).unwrap();
+        let mut run = case.prepare().unwrap();
+        change(&mut run.manifest);
+        case.simulate(&run).unwrap().score
+    }
+
+    #[test]
+    fn spsa_learns_more_from_a_smaller_first_layer() {
+        // This is the model that the trials choose. A named one has He's weights.
+        let named = score(291, &["--model=mlp:64:0.0027:clip", "--rounds=900"], |_| {});
+        let chosen = score(291, &[], |_| {});
+        assert!(chosen > named + 0.02, "{chosen} {named}");
+    }
+
+    #[test]
+    fn early_stopping_would_cut_spsa_short() {
+        let (whole, stopped) =
+            (score(315, &[], |_| {}), score(315, &[], |run| run.validation_rows = 428));
+        assert!(whole > stopped + 0.02, "{whole} {stopped}");
     }
 
     #[test]

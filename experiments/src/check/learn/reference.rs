@@ -3,6 +3,7 @@
 use anyhow::Result;
 use rumormill::base::sample::KeyedRng;
 use rumormill::model::objective::{Objective, Scratch, Split, TableModel};
+use rumormill::model::params::State;
 use rumormill::run::manifest::PROBES;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_node::config::prepared::Prepared;
@@ -24,12 +25,12 @@ pub(super) fn score(run: &Prepared, gradient: Gradient, gradients: u64) -> Resul
     let mut rng = KeyedRng::from_seed("rumormill v20 reference", run.manifest.seed, 0);
     let rows = rng.permutation(run.task.population as u32);
     let (validation, training) = rows.split_at(run.manifest.validation_rows as usize);
-    let (mut scratch, mut best) =
-        (Scratch::default(), (f64::INFINITY, model.base(run.manifest.seed)));
+    let mut base = State::from_base(model.tensors(), model.base(run.manifest.seed))?;
+    base.shrink_first(run.manifest.base_halvings);
+    let (mut scratch, mut best) = (Scratch::default(), (f64::INFINITY, base.to_vec()));
     let mut batch = vec![0; run.manifest.batch as usize];
     for rate in RATES[usize::from(run.spec.has_hidden_layers())] {
-        let mut params: Vec<f64> =
-            model.base(run.manifest.seed).into_iter().map(f64::from).collect();
+        let mut params: Vec<f64> = base.to_vec().into_iter().map(f64::from).collect();
         let (mut grads, mut moments) = (vec![0.0; params.len()], vec![[0.0_f64; 2]; params.len()]);
         for step in 1..=gradients {
             batch.fill_with(|| training[rng.index(training.len() as u32) as usize]);
