@@ -57,11 +57,17 @@ pub(super) fn model(
 
 /// How often the first layer of a chosen model is halved at the start. With He's weights, each hidden unit begins as a random function of
 /// all columns, also of those that say nothing. SPSA and top-k would need most of a run to unlearn that. Images keep He's weights, and so
-/// do sites with own files, which gain nothing from smaller ones.
-pub(super) fn base_halvings(args: &RunArgs, spec: &ModelSpec, dataset: &Dataset) -> u8 {
+/// do sites with own files, which gain nothing from smaller ones. With backward passes in a subspace, smaller ones can cost points.
+pub(super) fn base_halvings(
+    args: &RunArgs,
+    Loaded { spec, dataset, .. }: &Loaded,
+    method: MethodKind,
+    choice: GradientChoice,
+) -> u8 {
     let is_table = spec.is_built_in() && matches!(dataset.train.features, Features::F32(_));
     let shrinks = is_table && spec.has_hidden_layers() && is_chosen(args) && !args.has_own_files();
-    if shrinks { 2 } else { 0 }
+    let unlearns_slowly = method == MethodKind::Sparse || choice == GradientChoice::Probe;
+    if shrinks && unlearns_slowly { 2 } else { 0 }
 }
 
 /// Whether the last decay of the learning rate may last longer. Heights of a chosen model take little time, and only the subspace method

@@ -80,12 +80,18 @@ impl RunArgs {
         };
         let loading_s = began.elapsed().as_secs_f64();
         let method = method.unwrap_or_else(|| method::usual(&loaded, schema.is_some()));
+        let base_halvings = defaults::base_halvings(self, &loaded, method, choice);
+        loaded.task.base.shrink_first(base_halvings);
         if method == MethodKind::Sparse {
             loaded.task.base = loaded.task.base.widened();
         }
         let rows = schema.as_ref().map_or(loaded.task.population, |schema| schema.rows as usize);
         let length = Length::new(self, &loaded, rows, is_for_sites, choice);
-        let manifest = Manifest { schema, ..self.manifest(method, founders, &loaded, &length)? };
+        let manifest = Manifest {
+            schema,
+            base_halvings,
+            ..self.manifest(method, founders, &loaded, &length)?
+        };
         // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
         let uncut = RunArgs { rounds: None, seconds: None, ..self.clone() };
         let usual = Length::new(&uncut, &loaded, rows, is_for_sites, choice);
@@ -211,7 +217,6 @@ impl RunArgs {
         let (objective, mut base) = busy("preparing model and data", || {
             model(&spec, &dataset, self.seed, Math::Portable, &self.inputs)
         })?;
-        base.shrink_first(defaults::base_halvings(self, &spec, &dataset));
         if let Some(earlier) = &earlier {
             let parameters =
                 warm::parameters(earlier, &dataset, base.layout()).context("--from")?;
@@ -266,7 +271,6 @@ impl RunArgs {
             data: if self.has_own_files() { "own rows".into() } else { dataset.name.clone() },
             data_hash: data_hash.clone(),
             base_hash: busy("hashing the model", || task.hash_of(base)),
-            base_halvings: defaults::base_halvings(self, spec, dataset),
             data_mode: if public { DataMode::Public } else { DataMode::Private },
             shards: self.shards.to_string(),
             rounds: length.gradients,
