@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from rumormill._command import binary
@@ -132,5 +133,7 @@ class Command:
                 for child in task.read_text().split()
             ]
             for each in pid, *children:
-                os.kill(each, signal.SIGKILL)
+                # A child may have ended by itself meanwhile.
+                with suppress(ProcessLookupError):
+                    os.kill(each, signal.SIGKILL)
             self.process.wait()
