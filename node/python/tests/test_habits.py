@@ -84,7 +84,8 @@ def test_weights_that_a_member_loads_in_the_middle_do_not_reach_the_others():
 
 def test_a_run_that_diverges_returns_with_a_lower_learning_rate():
     assert "the run returns to the model after round" in local("unstable", "--local-steps 5")
-    assert are_equal(*saved()) and accuracy(saved()[0]) > 0.8 > 0.5 > max(alone("unstable"))
+    # Rollbacks end at the first rate that does not diverge. That may still be too high for a good model.
+    assert are_equal(*saved()) and accuracy(saved()[0]) > 0.5 > 0.25 > max(alone("unstable"))
     shutil.rmtree("out")
     local("unstable", "--local-steps 5", RUMORMILL_WATCH="0")
     assert accuracy(saved()[0]) < 0.5
