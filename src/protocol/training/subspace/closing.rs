@@ -2,8 +2,8 @@
 //!
 //! A member's *quota* is the number of records that others expect of it in a round: its median in a certified height. A
 //! round closes when half of the quotas are here. So a fast node does not wait for a slow one, or for a distant one. After
-//! a patience time it closes anyway. If nodes may not run ahead, a round waits for nearly all quotas. With local steps, it
-//! waits for them too, but only for a *grace time* after the first half, and after its [references](super::references). Closing is local and tentative: records that come
+//! a patience time it closes anyway. A node's own probes count only once it has made all of them. If nodes may not run ahead, a round waits for nearly all quotas. With local steps, it
+//! waits for them too, but only for a *grace time* after the first half. It also waits for its [references](super::references). Closing is local and tentative: records that come
 //! later change coefficients ([`super::rounds`]).
 //!
 //! A follower measures nothing. Its rounds wait for a member that does. Otherwise followers would use up a run without training.
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::SubspaceTraining;
 use super::records::Records;
-use super::references::Heard;
+use super::references::{self, Heard};
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::protocol::deciding::Deciding;
@@ -194,11 +194,17 @@ impl SubspaceTraining {
             Holdings { round, certified, held, quotas, wanted_all, held_all: 0 }
         });
         // This node's own records count before they are signed.
-        changed.extend(deciding.chain.origin_at(&run.me, settings));
+        let me = deciding.chain.origin_at(&run.me, settings);
+        changed.extend(me);
         for origin in changed {
             tally.hold(origin, records.part(within, origin).len());
         }
-        let counts = [tally.held_all, tally.wanted_all];
+        // One or two members would close each round by half of their own probes, and their quotas would halve again and again.
+        let made = |me: &Origin| records.part(within, *me).len();
+        let unfinished =
+            me.filter(|me| self.worker.has_probes_left(run, settings, round, made(me)));
+        let own = unfinished.and_then(|me| tally.held.get(me.index()).copied()).unwrap_or(0);
+        let counts = [tally.held_all - u64::from(own), tally.wanted_all];
         self.closing.tally = Some(tally);
         Some(counts)
     }
@@ -218,13 +224,24 @@ impl SubspaceTraining {
             && !deciding.has_newcomer()
     }
 
-    /// Whether a round with local steps still lacks references.
+    /// Whether a round still lacks references. Fast members would otherwise go on so quickly that no record of the slow ones came in time.
     fn would_be_void(&self, run: &Run, deciding: &Deciding, round: u64) -> bool {
-        run.rules.manifest.has_local_steps()
-            && self.records_of(run, deciding, round).is_some_and(|(records, within)| {
-                let has_sent = |origin| !records.part(within, origin).is_empty();
-                matches!(Heard::of(records.settings, has_sent), Heard::Void)
-            })
+        let rules = &run.rules;
+        let Some(settings) = deciding.settings(rules.height_of(round)) else { return false };
+        let first = (round + 1).saturating_sub(references::rounds(&rules.manifest).into());
+        let has_sent_in = |origin: Origin, round: u64| {
+            let height = rules.height_of(round);
+            if height >= deciding.certified() {
+                let records = self.records_of(run, deciding, round);
+                return records.is_some_and(|(all, within)| !all.part(within, origin).is_empty());
+            }
+            // A certified height counts if all its rounds do.
+            let outcome = deciding.state().outcome(height);
+            round == rules.first_round(height)
+                && outcome.is_some_and(|own| own.present.get(origin.index()) == Some(&true))
+        };
+        let has_sent = |origin| (first..=round).rev().any(|round| has_sent_in(origin, round));
+        matches!(Heard::of(settings, has_sent), Heard::Void)
     }
 
     /// Members of which no records of a round are held.

@@ -44,6 +44,11 @@ impl Heard {
     }
 }
 
+/// Number of the last rounds in which a record makes its member a reference.
+pub(super) fn rounds(manifest: &Manifest) -> u32 {
+    if manifest.has_local_steps() { 1 } else { manifest.subspace.window }
+}
+
 /// The members on duty in a height, without the `suspected` ones. `None` if no liar is tolerated among them.
 pub(super) fn duty(
     manifest: &Manifest,
@@ -76,7 +81,9 @@ pub(super) fn attendance(
     let rounds = || 0..manifest.rounds_per_height as usize;
     let has_measured = |origin| rounds().any(|within| records.has_values(within, origin));
     let trains = |origin: Origin| {
-        let is_here = origin.index() < records.settings.roster_len && records.has_sent(origin);
+        // Only abstentions say that a member follows. A slow one may get no more than its report into a height.
+        let is_here = origin.index() < records.settings.roster_len
+            && rounds().any(|within| !records.part(within, origin).is_empty());
         is_here.then(|| has_measured(origin))
     };
     let mut attendance = records.state.attendance_now(manifest, trains, |_, _| false);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::SubspaceTraining;
 use super::records::{Records, weightless};
-use super::references::Heard;
+use super::references::{self, Heard};
 use crate::aggregation::{RoundRecords, Rule};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, Origin, Round};
@@ -158,7 +158,7 @@ fn reach(rules: &Rules) -> u64 {
 fn heard(manifest: &Manifest, settings: &HeightSettings, window: &[&RoundRecords]) -> Heard {
     let mut has_sent = vec![false; settings.roster_len];
     let mut heard = Heard::of(settings, |_| false);
-    for round in window.iter().rev().take(if manifest.has_local_steps() { 1 } else { usize::MAX }) {
+    for round in window.iter().rev().take(references::rounds(manifest) as usize) {
         if matches!(heard, Heard::All) {
             break;
         }

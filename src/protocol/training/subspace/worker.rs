@@ -93,10 +93,30 @@ impl Worker {
         }
     }
 
+    /// Whether this node will make more probes in a round of single steps, after the `made` ones. Runs of released protocols do not
+    /// ask, and keep their pace.
+    pub(super) fn has_probes_left(
+        &self,
+        run: &Run,
+        settings: &HeightSettings,
+        round: u64,
+        made: usize,
+    ) -> bool {
+        let manifest = &run.rules.manifest;
+        let probes = self.is_on && !run.follows && run.config.gradient == Gradient::Probe;
+        let asks = !manifest.is_released() && manifest.subspace.staleness > 1;
+        probes && asks && self.round == round && made < usual_probes(run, settings)
+    }
+
     /// Goes to the beginning of a round.
     pub(super) fn enter(&mut self, round: u64) {
         (self.round, self.position) = (round, 0);
     }
+}
+
+/// Number of slots that a probing node fills in a round, unless it would wait for others' local steps.
+fn usual_probes(run: &Run, settings: &HeightSettings) -> usize {
+    settings.subspace().assignment_len.min(PROBES * run.rules.manifest.probe_factor())
 }
 
 /// Moves a mean towards a new value. It follows within a few rounds.
@@ -245,7 +265,7 @@ impl SubspaceTraining {
                 Gradient::Probe if self.others_take_steps(run, now) => {
                     settings.subspace().assignment_len
                 }
-                Gradient::Probe => settings.subspace().assignment_len.min(PROBES * factor),
+                Gradient::Probe => usual_probes(run, settings),
             };
             // A closed round has changed the model. Auditors could not repeat what was measured after that.
             if self.worker.position >= most || self.worker.round < self.rounds.closed {
