@@ -59,6 +59,16 @@ const RARE_MARGIN: f64 = 1.1;
 const OUTLYING: f32 = 6.0;
 const CLIP_MARGIN: f64 = 1.1;
 
+/// Whether a hidden layer gets clipped features, if the table has outliers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clipping {
+    /// Unless its trial is clearly worse with them.
+    ByTrial,
+    /// In any case. Normalized steps on small minibatches, as those of SPSA, give a rare large gradient no more weight than any other.
+    /// So the error on outliers would grow unchecked.
+    Always,
+}
+
 /// A model without its penalty.
 #[derive(Default)]
 struct Shape {
@@ -67,11 +77,11 @@ struct Shape {
 }
 
 /// The model that suits a table of numbers, and the accuracy or R² that its trial has reached on the held-out rows, if there was one.
-pub fn choose(dataset: &Arc<Dataset>, seed: u64) -> (ModelSpec, Option<f64>) {
+pub fn choose(dataset: &Arc<Dataset>, clipping: Clipping, seed: u64) -> (ModelSpec, Option<f64>) {
     let is_small = dataset.train.rows() < SMALL_TABLE;
     let usual_l2 = if is_small { 1.0 / dataset.train.rows() as f64 } else { 0.0 };
     let margin = if has_rare_class(dataset) { RARE_MARGIN } else { clearly_lower(is_small) };
-    let (shape, trial) = best_model(dataset, margin, seed);
+    let (shape, trial) = best_model(dataset, margin, clipping, seed);
     let spec = spec(dataset, shape, trial.as_ref().map_or(usual_l2, |trial| trial.l2));
     let score = |trial: Trial| {
         let model = TableModel::new(&spec, Arc::clone(dataset)).ok()?;
@@ -91,15 +101,20 @@ pub fn choose_for(dataset: &Arc<Dataset>, rows: usize, seed: u64) -> ModelSpec {
     let margin = if is_small_part { f64::INFINITY } else { clearly_lower(own < SMALL_TABLE) };
     let (shape, trial) = match has_one_class || own < TELLING_ROWS.min(rows / 2) {
         true => (Shape { hidden: usual_hidden(dataset), clips: false }, None),
-        false => best_model(dataset, margin, seed),
+        false => best_model(dataset, margin, Clipping::ByTrial, seed),
     };
     let usual_penalty = f64::from(rows < SMALL_TABLE || dataset.features <= WIDE);
     spec(dataset, shape, trial.map_or(usual_penalty, |trial| trial.l2 * own as f64) / rows as f64)
 }
 
 /// The better model, and its trial. A hidden layer must lower the loss to the part `margin`.
-fn best_model(dataset: &Arc<Dataset>, margin: f64, seed: u64) -> (Shape, Option<Trial>) {
-    let (shape, deep) = best_deep_model(dataset, seed);
+fn best_model(
+    dataset: &Arc<Dataset>,
+    margin: f64,
+    clipping: Clipping,
+    seed: u64,
+) -> (Shape, Option<Trial>) {
+    let (shape, deep) = best_deep_model(dataset, clipping, seed);
     match deep {
         None if dataset.train.rows() >= SMALL_TABLE || margin.is_infinite() => (shape, None),
         deep => match (best_penalty(dataset, &[], seed), deep) {
@@ -110,13 +125,19 @@ fn best_model(dataset: &Arc<Dataset>, margin: f64, seed: u64) -> (Shape, Option<
 }
 
 /// The better model with a hidden layer, and its trial.
-fn best_deep_model(dataset: &Arc<Dataset>, seed: u64) -> (Shape, Option<Trial>) {
+fn best_deep_model(
+    dataset: &Arc<Dataset>,
+    clipping: Clipping,
+    seed: u64,
+) -> (Shape, Option<Trial>) {
     let hidden = usual_hidden(dataset);
     let plain = best_penalty(dataset, &hidden, seed);
     let has_outliers = matches!(&dataset.train.features, Features::F32(all) if all.iter().any(|value| value.abs() > OUTLYING));
     let clipped = (has_outliers && plain.is_some()).then(|| clipped(Arc::clone(dataset))).flatten();
     match (clipped.and_then(|clipped| best_penalty(&clipped, &hidden, seed)), plain) {
-        (Some(clipped), Some(plain)) if clipped.loss < CLIP_MARGIN * plain.loss => {
+        (Some(clipped), Some(plain))
+            if clipping == Clipping::Always || clipped.loss < CLIP_MARGIN * plain.loss =>
+        {
             (Shape { hidden, clips: true }, Some(clipped))
         }
         (_, plain) => (Shape { hidden, clips: false }, plain),
@@ -139,7 +160,8 @@ fn spec(dataset: &Dataset, Shape { hidden, clips }: Shape, l2: f64) -> ModelSpec
 /// The held-out quality of the model that [`choose`] takes, after training on all training rows. `None` if that takes more than seconds.
 pub fn train_alone(dataset: &Dataset, seed: u64) -> Option<Evaluation> {
     let dataset = &Arc::new(Dataset { logit_offsets: Vec::new(), ..dataset.clone() });
-    let model = TableModel::new(&choose(dataset, seed).0, Arc::clone(dataset)).ok()?;
+    let model =
+        TableModel::new(&choose(dataset, Clipping::ByTrial, seed).0, Arc::clone(dataset)).ok()?;
     let rows = KeyedRng::from_seed("rumormill v20 alone", seed, 0)
         .permutation(dataset.train.rows() as u32);
     let steps = (ALONE_EPOCHS * rows.len() / BATCH).clamp(ALONE_STEPS_MIN, ALONE_STEPS_MAX);
@@ -255,7 +277,8 @@ mod tests {
         let source =
             DataSource { data: "points.csv".into(), test: None, format: None, content, columns };
         let dataset = source.load(&|_| Ok(Found::bytes(text.clone().into_bytes()))).unwrap();
-        let ModelSpec::Mlp { hidden, l2, .. } = choose(&Arc::new(dataset), 1).0 else {
+        let ModelSpec::Mlp { hidden, l2, .. } = choose(&Arc::new(dataset), Clipping::ByTrial, 1).0
+        else {
             panic!("classes")
         };
         (!hidden.is_empty(), l2)
@@ -278,7 +301,13 @@ mod tests {
             let text: String = (0..600).map(row).collect();
             let raw =
                 crate::data::tabular::parse(text.as_bytes(), false, &Default::default()).unwrap();
-            choose(&Arc::new(Dataset::with_targets("points", raw, None).unwrap()), 1).0.clips()
+            choose(
+                &Arc::new(Dataset::with_targets("points", raw, None).unwrap()),
+                Clipping::ByTrial,
+                1,
+            )
+            .0
+            .clips()
         };
         assert_eq!([1.0, 10.0].map(clips), [false, true]);
     }

@@ -34,6 +34,23 @@ fn the_best_model_of_a_node_is_that_of_its_log_and_of_a_restart() {
 }
 
 #[test]
+fn a_node_rebuilds_the_smaller_first_layer_from_the_run_file() {
+    // The classes are the colors of a chessboard with four squares.
+    let row = |row| format!("{},{},{}\n", row % 20, row / 20, (row % 20 < 10) == (row < 200));
+    let table = "x,y,label\n".to_owned() + &String::from_iter((0..400).map(row));
+    for method in ["spsa", "sparse"] {
+        let home = Home::new();
+        std::fs::write(home.path("board.csv"), &table).unwrap();
+        home.run(&format!("init --members 1 --data board.csv --rounds 200 --method {method}"), 0);
+        let file = std::fs::read_to_string(home.path("run.toml")).unwrap();
+        assert!(file.contains("base_halvings = 2"), "{file}");
+        let node = home.run(NODE, 0).json();
+        assert!(number(&node["accuracy"]) > 0.8, "{node}");
+        assert_eq!(home.run("verify a --json", 0).json()["state_hash"], node["state_hash"]);
+    }
+}
+
+#[test]
 fn a_run_with_friends_can_begin_with_an_earlier_model() {
     let home = Home::new();
     let earlier =

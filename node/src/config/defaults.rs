@@ -7,7 +7,7 @@ use rumormill::data::schema::Schema;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
 use rumormill::data::{Dataset, Features};
-use rumormill::model::cross_validation::{SMALL_TABLE, choose, choose_for};
+use rumormill::model::cross_validation::{Clipping, SMALL_TABLE, choose, choose_for};
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageTask};
@@ -29,6 +29,7 @@ pub(super) fn model(
     named: ModelSpec,
     dataset: &Arc<Dataset>,
     schema: Option<&Schema>,
+    choice: GradientChoice,
 ) -> (ModelSpec, Option<f64>) {
     match named {
         ModelSpec::Language(mut spec) => {
@@ -48,7 +49,10 @@ pub(super) fn model(
         _ if is_chosen(args) && !matches!(dataset.train.features, Features::Text(_)) => {
             match schema {
                 Some(schema) => (choose_for(dataset, schema.rows as usize, args.seed), None),
-                None => choose(dataset, args.seed),
+                None if choice == GradientChoice::Probe => {
+                    choose(dataset, Clipping::Always, args.seed)
+                }
+                None => choose(dataset, Clipping::ByTrial, args.seed),
             }
         }
         named => (named, None),

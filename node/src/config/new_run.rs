@@ -76,7 +76,7 @@ impl RunArgs {
         }
         let (mut loaded, trial_score) = match program::session(&self.inputs)? {
             Some(session) => (program::load_new(self, &session)?, None),
-            None => self.load_files(schema.as_ref())?,
+            None => self.load_files(schema.as_ref(), choice)?,
         };
         let loading_s = began.elapsed().as_secs_f64();
         let method = method.unwrap_or_else(|| method::usual(&loaded, schema.is_some()));
@@ -179,6 +179,9 @@ impl RunArgs {
         })?;
         run.manifest.subspace.scale_exponent =
             exponent.unwrap_or(run.manifest.subspace.scale_exponent);
+        // The guard does not go below the first learning rate, and the noise of such long steps would drown a smaller first layer.
+        let halvings = if self.step == StepChoice::Auto { run.manifest.base_halvings } else { 0 };
+        let step = step / f64::from(1 << halvings);
         run.manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
         Ok(())
     }
@@ -201,7 +204,11 @@ impl RunArgs {
     }
 
     /// Loads the data, and builds the base model. Also returns the score that a trial of the model has reached.
-    fn load_files(&self, schema: Option<&Schema>) -> Result<(Loaded, Option<f64>)> {
+    fn load_files(
+        &self,
+        schema: Option<&Schema>,
+        choice: GradientChoice,
+    ) -> Result<(Loaded, Option<f64>)> {
         let (named, earlier) = self.named_spec()?;
         let source = self.inputs.source(&named);
         let load =
@@ -213,7 +220,7 @@ impl RunArgs {
             crate::config::hub::located(weights.as_ref())?;
         }
         let (spec, trial_score) =
-            busy("choosing a model", || defaults::model(self, named, &dataset, schema));
+            busy("choosing a model", || defaults::model(self, named, &dataset, schema, choice));
         let (objective, mut base) = busy("preparing model and data", || {
             model(&spec, &dataset, self.seed, Math::Portable, &self.inputs)
         })?;

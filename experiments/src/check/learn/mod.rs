@@ -251,6 +251,26 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_probes_alone_makes_all_its_probes() {
+        let case = Case::draw(207, &["--rounds=200".into()]).unwrap();
+        let run = case.prepare().unwrap();
+        assert_eq!((case.nodes, case.simulate(&run).unwrap().gradients(&run).1), (1, 200));
+    }
+
+    #[test]
+    fn spsa_needs_clipped_outliers_even_if_the_trials_do_not() {
+        let plain = score(127, &["--model=regression:64:3.5e-5", "--rounds=2000"], |_| {});
+        let clipped = score(127, &[], |_| {});
+        assert!(clipped > plain + 0.1, "{clipped} {plain}");
+    }
+
+    #[test]
+    fn a_fast_liar_does_not_outrun_slow_members() {
+        // Two of the three honest members are so slow that whole heights lack their records.
+        assert!(below("", 196) < USUAL_POINTS);
+    }
+
+    #[test]
     fn early_stopping_would_cut_spsa_short() {
         let (whole, stopped) =
             (score(315, &[], |_| {}), score(315, &[], |run| run.validation_rows = 428));
