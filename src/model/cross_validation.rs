@@ -93,7 +93,7 @@ pub fn choose(dataset: &Arc<Dataset>, clipping: Clipping, seed: u64) -> (ModelSp
 
 /// The model for members that have `rows` rows together, of which this dataset has a part. A small part, or one that lacks classes,
 /// cannot show what a hidden layer would learn from all rows, so these get one. A class that is rare here need not be so in the run.
-pub fn choose_for(dataset: &Arc<Dataset>, rows: usize, seed: u64) -> ModelSpec {
+pub fn choose_for(dataset: &Arc<Dataset>, rows: usize, clipping: Clipping, seed: u64) -> ModelSpec {
     let own = dataset.train.rows();
     let has_one_class = dataset.has_one_class();
     let is_small_part =
@@ -101,7 +101,7 @@ pub fn choose_for(dataset: &Arc<Dataset>, rows: usize, seed: u64) -> ModelSpec {
     let margin = if is_small_part { f64::INFINITY } else { clearly_lower(own < SMALL_TABLE) };
     let (shape, trial) = match has_one_class || own < TELLING_ROWS.min(rows / 2) {
         true => (Shape { hidden: usual_hidden(dataset), clips: false }, None),
-        false => best_model(dataset, margin, Clipping::ByTrial, seed),
+        false => best_model(dataset, margin, clipping, seed),
     };
     let usual_penalty = f64::from(rows < SMALL_TABLE || dataset.features <= WIDE);
     spec(dataset, shape, trial.map_or(usual_penalty, |trial| trial.l2 * own as f64) / rows as f64)

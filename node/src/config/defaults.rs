@@ -47,12 +47,13 @@ pub(super) fn model(
             (ModelSpec::Language(spec), None)
         }
         _ if is_chosen(args) && !matches!(dataset.train.features, Features::Text(_)) => {
+            let clipping =
+                if choice == GradientChoice::Probe { Clipping::Always } else { Clipping::ByTrial };
             match schema {
-                Some(schema) => (choose_for(dataset, schema.rows as usize, args.seed), None),
-                None if choice == GradientChoice::Probe => {
-                    choose(dataset, Clipping::Always, args.seed)
+                Some(schema) => {
+                    (choose_for(dataset, schema.rows as usize, clipping, args.seed), None)
                 }
-                None => choose(dataset, Clipping::ByTrial, args.seed),
+                None => choose(dataset, clipping, args.seed),
             }
         }
         named => (named, None),

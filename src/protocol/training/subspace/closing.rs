@@ -1,7 +1,7 @@
 //! When a round closes.
 //!
 //! A member's *quota* is the number of records that others expect of it in a round: its median in a certified height. A
-//! round closes when half of the quotas are here. So a fast node does not wait for a slow one, or for a distant one. After
+//! round closes when half of the quotas are here. So a fast node seldom waits for a slow one, or for a distant one. After
 //! a patience time it closes anyway. A node's own probes count only once it has made all of them. If nodes may not run ahead, a round waits for nearly all quotas. With local steps, it
 //! waits for them too, but only for a *grace time* after the first half. It also waits for its [references](super::references). Closing is local and tentative: records that come
 //! later change coefficients ([`super::rounds`]).
@@ -107,19 +107,22 @@ impl SubspaceTraining {
         while self.rounds.closed < deciding.state().rounds(&run.rules.manifest) {
             let round = self.rounds.closed;
             let Some([held, wanted]) = self.count(run, deciding, round) else { break };
+            let manifest = &run.rules.manifest;
+            let has_barrier = manifest.subspace.staleness == 1 && !manifest.has_local_steps();
+            let may_close = 16 * held >= wanted * if has_barrier { BARRIER_16 } else { ENOUGH_16 };
             let is_in_vain = self.follows_in_vain(run, deciding)
-                || (16 * held >= wanted * ENOUGH_16 && self.would_be_void(run, deciding, round));
+                || (may_close && self.awaits_references(run, deciding, round));
             let [nearly_all, half] =
                 [BARRIER_16, ENOUGH_16].map(|part| !is_in_vain && 16 * held >= wanted * part);
-            let enough = match run.rules.manifest.subspace.staleness {
-                _ if run.rules.manifest.has_local_steps() => {
+            let enough = match () {
+                () if manifest.has_local_steps() => {
                     let begun = || now + self.closing.grace(&round_trip_s);
                     self.closing.grace_due =
                         half.then(|| self.closing.grace_due.unwrap_or_else(begun));
                     nearly_all || self.closing.grace_due.is_some_and(|due| due <= now)
                 }
-                1 => nearly_all,
-                _ => half,
+                () if has_barrier => nearly_all,
+                () => half,
             };
             let is_over = |due: Option<Time>| due.is_some_and(|due| due <= now);
             let impatient = !enough && is_over(self.patience_due(run, deciding));
@@ -224,24 +227,23 @@ impl SubspaceTraining {
             && !deciding.has_newcomer()
     }
 
-    /// Whether a round still lacks references. Fast members would otherwise go on so quickly that no record of the slow ones came in time.
-    fn would_be_void(&self, run: &Run, deciding: &Deciding, round: u64) -> bool {
-        let rules = &run.rules;
-        let Some(settings) = deciding.settings(rules.height_of(round)) else { return false };
-        let first = (round + 1).saturating_sub(references::rounds(&rules.manifest).into());
-        let has_sent_in = |origin: Origin, round: u64| {
-            let height = rules.height_of(round);
-            if height >= deciding.certified() {
-                let records = self.records_of(run, deciding, round);
-                return records.is_some_and(|(all, within)| !all.part(within, origin).is_empty());
-            }
-            // A certified height counts if all its rounds do.
-            let outcome = deciding.state().outcome(height);
-            round == rules.first_round(height)
-                && outcome.is_some_and(|own| own.present.get(origin.index()) == Some(&true))
+    /// Whether a round waits for references. Fast members would otherwise go on so quickly that no record of the slow ones came in time.
+    fn awaits_references(&self, run: &Run, deciding: &Deciding, round: u64) -> bool {
+        let (rules, is_single) = (&run.rules, !run.rules.manifest.has_local_steps());
+        let settings = deciding.settings(rules.height_of(round));
+        let Some(settings) = settings.filter(|own| own.subspace().duty.is_some()) else {
+            return false;
         };
-        let has_sent = |origin| (first..=round).rev().any(|round| has_sent_in(origin, round));
-        matches!(Heard::of(settings, has_sent), Heard::Void)
+        let first = (round + 1).saturating_sub(references::rounds(&rules.manifest).into());
+        // A member that has skipped this round will not come back to it.
+        let end = if is_single { rules.first_round(deciding.chain.open().end) } else { 0 };
+        let rounds = (first..=round).rev().chain(round + 1..end);
+        let held = Vec::from_iter(rounds.filter_map(|round| self.records_of(run, deciding, round)));
+        let has_sent =
+            |origin| held.iter().any(|(all, within)| !all.part(*within, origin).is_empty());
+        // A height has many single steps, and each would take a patience time.
+        let is_urgent = || is_single && (self.is_overdue(run) || deciding.has_newcomer());
+        matches!(Heard::of(settings, has_sent), Heard::Void) && !is_urgent()
     }
 
     /// Members of which no records of a round are held.
@@ -286,7 +288,7 @@ impl SubspaceTraining {
             let rounds = f64::from(run.rules.manifest.rounds_per_height);
             return Time::from_secs_f64(FOLLOWER_PATIENCE_S / rounds);
         }
-        let round_s = self.own_round_s(run).unwrap_or(0.0);
+        let round_s = self.own_round_s(run).unwrap_or(0.0) + self.between_pieces_s(run);
         let base = run.config.patience.max(Time::from_secs_f64(6.0 * round_s));
         Time(base.0.saturating_mul(1 << self.closing.impatient.min(5)))
     }

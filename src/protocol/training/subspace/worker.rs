@@ -119,6 +119,16 @@ fn usual_probes(run: &Run, settings: &HeightSettings) -> usize {
     settings.subspace().assignment_len.min(PROBES * run.rules.manifest.probe_factor())
 }
 
+/// How often the gradient clock fires per second, after a task that took this time. `None` if the next task begins at once.
+fn clock_rate(clock: GradientClock, task_s: f64) -> Option<f64> {
+    match clock {
+        GradientClock::Auto => None,
+        GradientClock::PerSecond(rate) => Some(rate),
+        GradientClock::Share(share) if share >= 1.0 => None,
+        GradientClock::Share(share) => Some(share / ((1.0 - share) * task_s.max(1e-6))),
+    }
+}
+
 /// Moves a mean towards a new value. It follows within a few rounds.
 fn follow(mean: &mut Option<f64>, value: f64) {
     *mean = Some(mean.map_or(value, |mean| mean + (value - mean) / 4.0));
@@ -323,13 +333,9 @@ impl SubspaceTraining {
         let took = now.since(self.worker.since).as_secs_f64();
         self.worker.task_s =
             Some(self.worker.task_s.map_or(took, |mean| mean + (took - mean) / 16.0));
-        let rate = match run.config.clock {
-            GradientClock::Auto => return,
-            GradientClock::PerSecond(rate) => rate,
-            GradientClock::Share(share) if share >= 1.0 => return,
-            GradientClock::Share(share) => share / ((1.0 - share) * took.max(1e-6)),
-        };
-        self.worker.due = Some(now + self.worker.clock.wait(rate));
+        if let Some(rate) = clock_rate(run.config.clock, took) {
+            self.worker.due = Some(now + self.worker.clock.wait(rate));
+        }
     }
 
     /// Adds the bytes of measured projected gradients to this node's own records, or to its own audits. Returns whether a path of local
@@ -453,6 +459,13 @@ impl SubspaceTraining {
             Gradient::Probe => PROBES / PIECE,
         };
         self.worker.task_s.map(|task_s| task_s * pieces as f64)
+    }
+
+    /// Seconds that a probing node waits for its gradient clock within a round, on average.
+    pub(super) fn between_pieces_s(&self, run: &Run) -> f64 {
+        let task_s = self.worker.task_s.filter(|_| run.config.gradient == Gradient::Probe);
+        let rate = task_s.and_then(|task_s| clock_rate(run.config.clock, task_s));
+        rate.map_or(0.0, |rate| (PROBES / PIECE - 1) as f64 / rate)
     }
 
     /// Whether this node is measuring something for a height before round `end`: records, or a part of its report.
