@@ -271,6 +271,6 @@ fn protocol_21_with_the_subspace_method() {
     let case = Case { lies: &[FaultKind::SignFlip], ..Case::new(6, [300, 40], settings) };
     assert_eq!(
         case.digests(|event| matches!(event, Event::Convicted { .. })),
-        "24 192628e6b7e4b92f fe4a7ad809ee41be fca8f78c5a57e2c1"
+        "24 192628e6b7e4b92f fe4a7ad809ee41be 8f9e63221864be52"
     );
 }
