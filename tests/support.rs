@@ -129,6 +129,10 @@ impl Running {
             while reader.read_until(b'\n', &mut line).is_ok_and(|len| len > 0) {
                 let text = String::from_utf8_lossy(&line).trim_end_matches('\n').to_owned();
                 line.clear();
+                // Whether work takes long enough for such a line depends on the machine's load.
+                if text.ends_with(" s so far…") {
+                    continue;
+                }
                 writer.state.lock().unwrap().lines.push(text);
                 writer.changed.notify_all();
             }
@@ -306,14 +310,22 @@ pub(crate) fn text(path: &Path) -> &str {
     path.to_str().expect("temporary paths are text")
 }
 
-/// Whether Python has these packages, separated by commas. Without them, a test that needs them is skipped. `.ci/run` allows no
-/// skipped tests.
+/// Says that the present test is left out, because the machine lacks what it `needs`. The line is shown although the test passes.
+/// `tests/run` repeats such lines at its end, and `.ci/run` fails on them.
+pub(crate) fn skip(needs: &str) {
+    let test = std::thread::current().name().unwrap_or_default().to_owned();
+    let line = format!("skipped: {test} needs {needs}\n");
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
+}
+
+/// Whether Python has these packages, separated by commas. Without them, the test is [skipped](skip).
 pub(crate) fn has_python(packages: &str) -> bool {
-    let program = format!("import {packages}");
-    let output = Command::new("python3").args(["-c", &program]).output();
+    let program =
+        "import importlib.util as util, sys; sys.exit(not all(map(util.find_spec, sys.argv[1:])))";
+    let output = Command::new("python3").args(["-c", program]).args(packages.split(", ")).output();
     let has_all = output.is_ok_and(|output| output.status.success());
     if !has_all {
-        println!("skipped: python3 needs the packages {packages}");
+        skip(&format!("Python with {packages}, which tests/run installs"));
     }
     has_all
 }

@@ -1,4 +1,4 @@
-# Tests each change on three systems. A tag `vX.Y.Z` also builds the wheels, tries each one, and publishes them.
+# Tests each change on three systems. A tag `vX.Y.Z` also runs the long sweeps, builds the wheels, tries each one, and publishes them.
 name: release
 
 on:
@@ -29,6 +29,8 @@ jobs:
       - uses: actions/checkout@v5
       - run: rustup component add clippy rustfmt
       - run: .ci/run
+      - if: github.ref_type == 'tag'
+        run: .ci/release
 
   others:
     strategy:
@@ -42,7 +44,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.12"
-      - run: cargo test --release --locked --lib -p rumormill -p rumormill-base -p rumormill-consensus -p rumormill-topology
+      - run: cargo test --locked --lib -p rumormill -p rumormill-base -p rumormill-consensus -p rumormill-data -p rumormill-model -p rumormill-topology
       - run: pip install torch ./node/python
       - run: python tests/systems/installed.py
 

@@ -13,9 +13,9 @@ use rumormill::consensus::ledger::{Context, Ledger, Segment, SegmentLimits};
 use rumormill::protocol::Config;
 use rumormill::run::manifest::Manifest;
 use rumormill::subspace::projected_gradient::Gradient;
-use rumormill_experiments::simulator::bookkeeper::Bookkeeper;
-use rumormill_experiments::simulator::link::LinkModel;
-use rumormill_experiments::simulator::network::{Simulation, founders};
+use rumormill_simulator::bookkeeper::Bookkeeper;
+use rumormill_simulator::link::LinkModel;
+use rumormill_simulator::network::{Simulation, founders};
 
 const REPETITIONS: usize = 21;
 

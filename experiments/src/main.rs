@@ -10,11 +10,12 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 use rayon::prelude::*;
 
-use rumormill_experiments::check::{explore, learn, soak, vectors};
+use rumormill_experiments::check::{explore, learn, vectors};
 use rumormill_experiments::measure::attack_table::AttackTable;
 use rumormill_experiments::measure::{compare, scale, spread, sweep};
 use rumormill_experiments::reproduce;
 use rumormill_experiments::scenario::{self, Usage, plot};
+use rumormill_simulator::soak;
 
 #[cfg(feature = "language")]
 #[global_allocator]

@@ -1,6 +1,17 @@
 //! What the program prints, and the errors with exit codes of their own.
 
 use anyhow::{Context, Result};
+use rumormill::data::printable;
+
+/// Writes a line to stderr, as `eprintln!` does. Names of files and runs come from other people, so no line may control a terminal.
+macro_rules! say {
+    ($($format:tt)*) => { $crate::console::write_stderr(&(format!($($format)*) + "\n")) };
+}
+
+/// Writes a text to stderr, without its control characters. If stderr is closed, nobody can be told.
+pub(crate) fn write_stderr(text: &str) {
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), printable(text).as_bytes());
+}
 
 /// A mistake on the command line that the parser cannot see. The program ends with exit code 2.
 #[derive(Debug, thiserror::Error)]
@@ -22,14 +33,14 @@ pub(crate) fn refuse_if(is_wrong: bool, message: impl Into<String>) -> Result<()
 #[error("{0}")]
 pub(crate) struct Unreachable(pub(crate) String);
 
-/// Writes a result to stdout. If the reader has closed the pipe, the program ends quietly.
+/// Writes a result to stdout, without its control characters. If the reader has closed the pipe, the program ends quietly.
 ///
 /// # Errors
 /// Stdout cannot be written, for instance because the disk is full.
 pub(crate) fn print(text: &str) -> Result<()> {
     use std::io::Write;
     let mut stdout = std::io::stdout().lock();
-    match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
+    match stdout.write_all(printable(text).as_bytes()).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),
         written => written.context("cannot write to stdout"),
     }
@@ -46,7 +57,7 @@ pub(crate) fn confirm(question: &str) -> Result<Option<bool>> {
     if !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
         return Ok(None);
     }
-    eprint!("{question} [y/N] ");
+    write_stderr(&format!("{question} [y/N] "));
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).context("cannot read the answer")?;
     Ok(Some(["y", "yes"].iter().any(|yes| answer.trim().eq_ignore_ascii_case(yes))))

@@ -5,7 +5,7 @@ use std::io::{self, Cursor, Read};
 use flate2::read::MultiGzDecoder;
 use zip::ZipArchive;
 
-use crate::base::progress;
+use rumormill_base::progress;
 
 /// The bytes with which a zip archive begins. A workbook is one, too.
 pub(super) const ZIP: &[u8] = b"PK\x03\x04";

@@ -358,13 +358,15 @@ fn scale(train: Values, test: Values, scaling: Scaling) -> (Features, Features, 
             (features_of(train), features_of(test), Vec::new())
         }
         (Values::Numbers(train), Values::Numbers(test)) => {
-            let columns: Vec<(f64, f64)> =
-                crate::base::progress::through("the columns' scales", train.columns().into_iter())
-                    .map(|column| match scaling {
-                        Scaling::Magnitude => (1.0 / largest(column).max(1.0), 0.0),
-                        _ => standardization(column.iter().copied()),
-                    })
-                    .collect();
+            let columns: Vec<(f64, f64)> = rumormill_base::progress::through(
+                "the columns' scales",
+                train.columns().into_iter(),
+            )
+            .map(|column| match scaling {
+                Scaling::Magnitude => (1.0 / largest(column).max(1.0), 0.0),
+                _ => standardization(column.iter().copied()),
+            })
+            .collect();
             (scaled(&train, &columns), scaled(&test, &columns), columns)
         }
         _ => unreachable!("both tables hold the same kind of values"),

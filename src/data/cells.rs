@@ -37,6 +37,8 @@ pub struct Columns {
     pub has_targets: bool,
     /// Whether a summary of the rows leaves this machine. Then a file is refused if an ignored column would be in it.
     pub is_summarized: bool,
+    /// Whether a folder is read as release 0.4.0 did it: all splits are one table, and a Delta table's partitions come first.
+    pub is_one_table: bool,
 }
 
 impl Columns {
@@ -60,7 +62,7 @@ pub enum Missing {
     Mean,
 }
 
-crate::base::named!(Missing, "way to treat missing values");
+rumormill_base::named!(Missing, "way to treat missing values");
 
 /// Whether a cell stands for a missing value.
 pub(super) fn is_missing(cell: &str) -> bool {

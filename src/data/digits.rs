@@ -12,7 +12,7 @@ use Stroke::{Curve, Line, Loop};
 use ndarray::Array2;
 
 use super::{Raw, Scaling, Values};
-use crate::base::sample::KeyedRng;
+use rumormill_base::sample::KeyedRng;
 
 /// Width and height of an image, in pixels.
 pub const SIDE: usize = 16;

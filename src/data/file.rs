@@ -7,8 +7,10 @@ use std::path::{Path, PathBuf};
 
 use super::archive;
 use super::cells::Columns;
+use super::folder::{self, FolderTable, Split};
 use super::sheet::{self, Object, Sheet};
-use crate::base::progress;
+use super::{excerpt, listed};
+use rumormill_base::progress;
 
 /// The largest file, unpacked, and the most that the files of a folder have together: 4 GiB.
 pub(super) const FILE_LEN_MAX: u64 = 4 << 30;
@@ -129,8 +131,10 @@ pub struct DataFile {
     pub bytes: Vec<u8>,
     /// The files of a folder, each with its path in the folder.
     parts: Vec<(PathBuf, Vec<u8>)>,
+    /// The names of the columns in their order, if the folder states them.
+    order: Vec<String>,
     /// What people should know of the folder's other files.
-    note: Option<String>,
+    notes: Vec<String>,
 }
 
 impl DataFile {
@@ -151,7 +155,7 @@ impl DataFile {
             }
             named => named,
         };
-        DataFile { format, bytes, parts: Vec::new(), note: None }
+        DataFile { format, bytes, parts: Vec::new(), order: Vec::new(), notes: Vec::new() }
     }
 
     /// Reads a file, or a folder of Parquet files.
@@ -180,7 +184,8 @@ impl DataFile {
     fn of_parts(folder: &Path, look: Look<'_>) -> Result<DataFile, FileError> {
         let wrong = |problem: String| FileError::Parse { path: folder.into(), problem };
         let (mut parts, mut len) = (Vec::new(), 0);
-        let (files, note) = super::folder::table(folder, look).map_err(wrong)?;
+        let FolderTable { files, columns: order, note } =
+            folder::table(folder, look).map_err(wrong)?;
         for path in files {
             let failed = |source| FileError::Read { path: path.clone(), source };
             let Found::File(file) = look(&path).map_err(failed)? else { continue };
@@ -196,9 +201,34 @@ impl DataFile {
         match parts.is_empty() {
             true => Err(wrong("is a folder without Parquet files; name a file in it".into())),
             false => {
-                Ok(DataFile { format: Some(FileFormat::Parquet), bytes: Vec::new(), parts, note })
+                let (format, notes) = (Some(FileFormat::Parquet), Vec::from_iter(note));
+                Ok(DataFile { format, bytes: Vec::new(), parts, order, notes })
             }
         }
+    }
+
+    /// Keeps only the training files of a folder that has several splits, and returns the held-out ones: those for validation, or
+    /// else those for tests. Anything else stays whole.
+    pub fn split_off_held_out(&mut self) -> Option<DataFile> {
+        let splits = || self.parts.iter().filter_map(|(path, _)| Split::of(path));
+        splits().find(|split| *split == Split::Train)?;
+        let held_out = splits().filter(|split| *split != Split::Train).min()?;
+        let (train, others): (Vec<_>, Vec<_>) = std::mem::take(&mut self.parts)
+            .into_iter()
+            .partition(|(path, _)| Split::of(path) == Some(Split::Train));
+        let names = listed(others.iter().map(|(path, _)| excerpt(&path.to_string_lossy())));
+        let parts = others.into_iter().filter(|(path, _)| Split::of(path) == Some(held_out));
+        let held_out = DataFile { parts: parts.collect(), ..self.clone() };
+        self.notes.push(format!(
+            "these files are other splits than train, so they are not trained on: {names}"
+        ));
+        self.parts = train;
+        Some(held_out)
+    }
+
+    /// The name of a folder's first file, for people.
+    pub(super) fn first_part(&self) -> String {
+        self.parts.first().map(|(path, _)| excerpt(&path.to_string_lossy())).unwrap_or_default()
     }
 
     /// Its Parquet files, each with its path in the folder.
@@ -217,7 +247,8 @@ impl DataFile {
             }
             _ if columns.sheet.is_some() => Err("this is no workbook; leave --sheet out".into()),
             Some(FileFormat::Parquet) => {
-                sheet::parquet::read(&self.parts(), self.note.clone(), columns.label.is_some())
+                let order = if columns.is_one_table { &[] } else { &self.order[..] };
+                sheet::parquet::read(&self.parts(), order, &self.notes, columns.label.is_some())
             }
             Some(FileFormat::Jsonl) => sheet::json::read(&self.bytes),
             format => Sheet::of_text(&self.bytes, format == Some(FileFormat::Tsv), of_numbers),
@@ -233,7 +264,8 @@ impl DataFile {
         match self.format {
             Some(FileFormat::Jsonl) => sheet::json::objects(&self.bytes, take),
             Some(FileFormat::Parquet) => {
-                sheet::parquet::objects(&self.parts(), take).map(|()| self.note.clone())
+                let notes = Some(self.notes.join("; ")).filter(|notes| !notes.is_empty());
+                sheet::parquet::objects(&self.parts(), take).map(|()| notes)
             }
             _ => Err("conversations are in .jsonl, .json or .parquet files".into()),
         }

@@ -42,22 +42,59 @@ fn is_hidden(name: &str) -> bool {
     name.starts_with(['.', '_'])
 }
 
-/// The files that make the table of a folder, and what people should know of the others.
+/// The table of a folder.
+#[derive(Debug, Default)]
+pub struct FolderTable {
+    /// Its Parquet files.
+    pub files: Vec<PathBuf>,
+    /// The names of its columns in their order, if the folder states them.
+    pub columns: Vec<String>,
+    /// What people should know of the folder's other files.
+    pub note: Option<String>,
+}
+
+/// The part of a dataset that a file's name stands for, as on the Hugging Face hub.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Split {
+    Train,
+    Validation,
+    Test,
+}
+
+impl Split {
+    /// The split of a file such as `train-00000-of-00002.parquet`, `testSet.parquet` or `split=test/0.parquet`. Of several such
+    /// words in a name, as in `blood_test_train`, the last one counts.
+    pub(super) fn of(path: &Path) -> Option<Split> {
+        let name = path.file_stem()?.to_string_lossy().to_lowercase();
+        let words = name.rsplit(|letter: char| !letter.is_alphabetic());
+        let partitions = path.iter().filter_map(|folder| Some(folder.to_str()?.split_once('=')?.1));
+        words.chain(partitions).find_map(|word| {
+            match word.trim_end_matches("set").trim_end_matches("data") {
+                "train" | "training" => Some(Split::Train),
+                "validation" | "valid" | "val" | "dev" => Some(Split::Validation),
+                "test" | "testing" | "eval" | "evaluation" => Some(Split::Test),
+                _ => None,
+            }
+        })
+    }
+}
+
+/// Finds the table of a folder.
 ///
 /// # Errors
 /// It is a Delta table that cannot be read.
-pub fn table(folder: &Path, look: Look<'_>) -> Result<(Vec<PathBuf>, Option<String>), String> {
+pub fn table(folder: &Path, look: Look<'_>) -> Result<FolderTable, String> {
     let all = walk(folder, look, |name| !is_hidden(name));
     if let Ok(Found::Folder(log)) = look(&folder.join(DELTA_LOG)) {
         let remedy = "write its rows to a plain Parquet file";
-        let present =
+        let (present, columns) =
             delta_files(log, look).map_err(|why| format!("is a Delta table {why}; {remedy}"))?;
         let present = Vec::from_iter(present.iter().map(|name| folder.join(name)));
         return match present.iter().find(|path| all.binary_search(path).is_err()) {
             Some(path) => {
                 Err(format!("is a Delta table that lacks {}; copy all of it", path.display()))
             }
-            None => Ok((present, None)),
+            None => Ok(FolderTable { files: present, columns, note: None }),
         };
     }
     let files = parquet_files(folder, look);
@@ -68,11 +105,15 @@ pub fn table(folder: &Path, look: Look<'_>) -> Result<(Vec<PathBuf>, Option<Stri
     let note = (!names.is_empty()).then(|| {
         format!("warning: the Parquet files in these folders are left out: {names}; move them up, or name a folder like year=2025")
     });
-    Ok((files, note))
+    Ok(FolderTable { files, columns: Vec::new(), note })
 }
 
 /// Replays the log of a Delta table. Files with deleted or overwritten rows stay in its folder, but do not count.
-fn delta_files(mut log: Vec<PathBuf>, look: Look<'_>) -> Result<BTreeSet<PathBuf>, &'static str> {
+/// Returns the files that count, and the names of the columns.
+fn delta_files(
+    mut log: Vec<PathBuf>,
+    look: Look<'_>,
+) -> Result<(BTreeSet<PathBuf>, Vec<String>), &'static str> {
     let version =
         |path: &PathBuf| path.file_name()?.to_str()?.strip_suffix(".json")?.parse::<usize>().ok();
     log.retain(|path| version(path).is_some());
@@ -80,7 +121,8 @@ fn delta_files(mut log: Vec<PathBuf>, look: Look<'_>) -> Result<BTreeSet<PathBuf
     if log.last().and_then(version).map(|last| last.saturating_add(1)) != Some(log.len()) {
         return Err("whose log does not go back to its beginning");
     }
-    let (mut present, damaged) = (BTreeSet::new(), "whose log cannot be read");
+    let (mut present, mut columns, damaged) =
+        (BTreeSet::new(), Vec::new(), "whose log cannot be read");
     for path in log {
         let Ok(Found::File(file)) = look(&path) else { return Err(damaged) };
         let bytes = read_all(file).map_err(|_| damaged)?;
@@ -92,6 +134,12 @@ fn delta_files(mut log: Vec<PathBuf>, look: Look<'_>) -> Result<BTreeSet<PathBuf
             {
                 return Err("with deletion vectors or mapped columns");
             }
+            if let Some(schema) = action["metaData"]["schemaString"].as_str() {
+                let schema: Json = schema.parse().map_err(|_| damaged)?;
+                let fields = schema["fields"].as_array().into_iter().flatten();
+                columns =
+                    fields.filter_map(|field| field["name"].as_str()).map(str::to_owned).collect();
+            }
             let named = |kind: &str| {
                 action[kind]["path"].as_str().map(|path| PathBuf::from(unescaped(path)))
             };
@@ -101,5 +149,24 @@ fn delta_files(mut log: Vec<PathBuf>, look: Look<'_>) -> Result<BTreeSet<PathBuf
             present.extend(named("add"));
         }
     }
-    Ok(present)
+    Ok((present, columns))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_split_is_named_by_the_last_word_for_one_or_by_a_partition() {
+        for (path, split) in [
+            ("train-00000-of-00002.parquet", Some(Split::Train)),
+            ("blood_test_train.parquet", Some(Split::Train)),
+            ("training_data_test.parquet", Some(Split::Test)),
+            ("ValSet.parquet", Some(Split::Validation)),
+            ("set=test/part-0.parquet", Some(Split::Test)),
+            ("latest/contest.parquet", None),
+        ] {
+            assert_eq!(Split::of(Path::new(path)), split, "{path}");
+        }
+    }
 }

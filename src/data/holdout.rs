@@ -40,7 +40,8 @@ pub(super) fn split_own(raw: &Raw, has_classes: bool) -> Option<(Raw, Raw)> {
 
 /// The rows to train on, and those to hold out.
 fn by_hash(raw: &Raw, has_classes: bool) -> Option<[Vec<usize>; 2]> {
-    let rows = crate::base::progress::through("the choice of held-out rows", 0..raw.labels.len());
+    let rows =
+        rumormill_base::progress::through("the choice of held-out rows", 0..raw.labels.len());
     let hashes: Vec<u64> = rows.map(|row| hash(&raw.values, row)).collect();
     let part = match &raw.values {
         Values::Texts(texts) => PART.max((texts.len() / TEXTS_MAX) as u64),
@@ -111,7 +112,7 @@ pub(super) fn select(raw: &Raw, rows: &[usize]) -> Raw {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::Scaling;
+    use crate::Scaling;
 
     fn table(rows: usize, distinct: usize) -> Raw {
         let values = Array2::from_shape_fn((rows, 2), |(row, column)| {

@@ -92,7 +92,7 @@ pub enum DecimalMark {
     Comma,
 }
 
-crate::base::named!(DecimalMark, "decimal mark");
+rumormill_base::named!(DecimalMark, "decimal mark");
 
 /// The order of a date's parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

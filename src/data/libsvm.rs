@@ -77,7 +77,7 @@ pub fn parse_like(bytes: &[u8], from_zero: bool) -> Result<Raw, LibsvmError> {
     let (text, note) = super::encoding::text(bytes).map_err(LibsvmError::Encoding)?;
     let mut labels = Vec::new();
     let mut entries = Vec::new();
-    for (line, text) in (1..).zip(crate::base::progress::lines(&text)) {
+    for (line, text) in (1..).zip(rumormill_base::progress::lines(&text)) {
         let text = text.split('#').next().unwrap_or_default();
         let mut words = words(text);
         let Some((column, label)) = words.next() else { continue };

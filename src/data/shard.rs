@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-use crate::base::sample::KeyedRng;
+use rumormill_base::sample::KeyedRng;
 
 const CONTEXT: &str = "rumormill v1 shard";
 
@@ -248,7 +248,7 @@ fn exp(x: f64) -> f64 {
     let rest = x - octaves * std::f64::consts::LN_2;
     // |rest| ≤ 0.35, so 14 terms leave less than 1e-17.
     let series = (1..=14).rev().fold(1.0, |sum, k| 1.0 + sum * rest / f64::from(k));
-    series * crate::base::float::pow2_f64(octaves as i32)
+    series * rumormill_base::float::pow2_f64(octaves as i32)
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
 //! Datasets by name: finds their files, and chooses the reader.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::cells::Columns;
+use super::cells::{Columns, canonical};
 use super::file::{DataFile, FileError, FileFormat, Found, Look, format_of};
 use super::folder::parquet_files;
 use super::schema::{Outline, Schema};
@@ -32,7 +33,7 @@ pub enum DataFormat {
     Libsvm,
 }
 
-crate::base::named!(DataFormat, "data format");
+rumormill_base::named!(DataFormat, "data format");
 
 /// Where a dataset comes from.
 #[derive(Clone, Debug)]
@@ -245,29 +246,65 @@ impl DataSource {
             self.refuse_test(&self.data)?;
             return Ok((idx_pair(path, "train", look)?, Some(idx_pair(path, "t10k", look)?)));
         }
-        let file = DataFile::open(path, look)?;
-        let (train, is_running_text) =
+        let mut file = DataFile::open(path, look)?;
+        let held_out = self.held_out_split(&mut file);
+        let (mut train, is_running_text) =
             (self.parse(path, &file, model)?, file.format == Some(FileFormat::Plain));
         drop(file);
-        let Some(test) = &self.test else {
-            return Ok(if self.content == Content::Texts && is_running_text {
-                holdout::end(train)
-            } else {
-                (train, None)
-            });
-        };
-        let like = ModelInput {
+        let like = model.or(Some(ModelInput {
             head: &train.head,
             features: train.values.columns(),
             purpose: Purpose::HeldOut,
+        }));
+        let test = match (&self.test, held_out) {
+            (Some(test), _) => Some(self.test_rows(test, like, look)?),
+            (None, Some(split)) => {
+                let rows = self.parse(path, &split, like).ok();
+                let rows = rows.filter(|rows| self.can_evaluate(&train, rows));
+                train.notes.push(match (&rows, split.first_part()) {
+                    (Some(_), name) => format!("the held-out rows are the split of {name}"),
+                    (None, name) => format!(
+                        "warning: the split of {name} lacks columns or labels of the training rows, so some of those are held out instead"
+                    ),
+                });
+                rows
+            }
+            (None, None) if self.content == Content::Texts && is_running_text => {
+                return Ok(holdout::end(train));
+            }
+            (None, None) => None,
         };
-        let file = DataFile::open(test, look)?;
+        Ok((train, test))
+    }
+
+    fn held_out_split(&self, file: &mut DataFile) -> Option<DataFile> {
+        (!self.columns.is_one_table).then(|| file.split_off_held_out())?
+    }
+
+    /// Whether held-out rows have only labels of the training rows. Competitions hide those of their test split.
+    fn can_evaluate(&self, train: &Raw, held_out: &Raw) -> bool {
+        let labels =
+            |rows: &Raw| BTreeSet::from_iter(rows.labels.iter().map(|label| canonical(label)));
+        match self.content {
+            Content::Targets => held_out.labels.iter().any(|label| !label.is_empty()),
+            _ => labels(held_out).is_subset(&labels(train)),
+        }
+    }
+
+    /// The rows of `--test`. Of a folder with splits, they are the held-out ones.
+    fn test_rows(
+        &self,
+        path: &Path,
+        like: Option<ModelInput<'_>>,
+        look: Look<'_>,
+    ) -> Result<Raw, DataError> {
+        let mut file = DataFile::open(path, look)?;
+        let file = self.held_out_split(&mut file).unwrap_or(file);
         let sheet =
             self.columns.sheet.clone().filter(|_| file.format == Some(FileFormat::Workbook));
         let source =
             DataSource { columns: Columns { sheet, ..self.columns.clone() }, ..self.clone() };
-        let test = source.parse(test, &file, model.or(Some(like)))?;
-        Ok((train, Some(test)))
+        source.parse(path, &file, like)
     }
 
     fn parse(

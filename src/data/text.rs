@@ -422,7 +422,7 @@ mod tests {
         let Values::Texts(texts) = raw.values.clone() else { panic!("texts") };
         assert_eq!(texts.concat(), text);
         assert!(texts.iter().all(|row| row.ends_with('\n') && row.len() < PASSAGE_LEN + 30));
-        let dataset = crate::data::Dataset::assemble("t", raw, None).unwrap();
+        let dataset = crate::Dataset::assemble("t", raw, None).unwrap();
         assert_eq!((dataset.classes, dataset.train.rows() + dataset.test.rows()), (1, texts.len()));
     }
 }

@@ -6,11 +6,9 @@
 
 use std::sync::Arc;
 
-use crate::base::sample::KeyedRng;
-use crate::data::{Dataset, Features};
-use crate::model::objective::{
-    Evaluation, ModelSpec, Objective, Scratch, Split, TableModel, clipped,
-};
+use crate::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel, clipped};
+use rumormill_base::sample::KeyedRng;
+use rumormill_data::{Dataset, Features};
 
 /// Tables with fewer rows are small. They cannot spare rows for early stopping.
 pub const SMALL_TABLE: usize = 2000;
@@ -207,7 +205,7 @@ fn best_penalty(dataset: &Arc<Dataset>, hidden: &[usize], seed: u64) -> Option<T
     let mut trials: Vec<Trial> = PENALTIES.iter().map(trial).collect();
     let mut order = KeyedRng::from_seed("rumormill v17 folds", seed, 0).permutation(rows as u32);
     let fold_rows = (rows / FOLDS).min(FOLD_ROWS_MAX);
-    for _ in crate::base::progress::through("the folds", 0..folds) {
+    for _ in rumormill_base::progress::through("the folds", 0..folds) {
         let (unseen, seen) = order.split_at(fold_rows);
         let mut params: Vec<f64> = model.base(seed).into_iter().map(f64::from).collect();
         for (index, trial) in trials.iter_mut().enumerate() {
@@ -262,8 +260,8 @@ fn adam(model: &TableModel, params: &mut [f64], rows: &[u32], steps: usize, rate
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::file::Found;
-    use crate::data::source::{Content, DataSource};
+    use rumormill_data::file::Found;
+    use rumormill_data::source::{Content, DataSource};
 
     /// The choice for 300 points in a square. `class` also gets a random number.
     fn chosen(class: fn([f32; 3]) -> bool) -> (bool, f64) {
@@ -299,8 +297,8 @@ mod tests {
                 format!("{},{y},{}\n", if row.is_multiple_of(37) { far * x } else { x }, x * y + x)
             };
             let text: String = (0..600).map(row).collect();
-            let raw =
-                crate::data::tabular::parse(text.as_bytes(), false, &Default::default()).unwrap();
+            let raw = rumormill_data::tabular::parse(text.as_bytes(), false, &Default::default())
+                .unwrap();
             choose(
                 &Arc::new(Dataset::with_targets("points", raw, None).unwrap()),
                 Clipping::ByTrial,

@@ -14,7 +14,7 @@
 //! ```
 //!
 //! Directions of one page are orthogonal over whole periods of 4,096 parameters. Work on all of them together costs one
-//! pass over the parameters. This holds for adding any combination ([`crate::model::params`]), and for the projected gradients of a
+//! pass over the parameters. This holds for adding any combination ([`crate::params`]), and for the projected gradients of a
 //! gradient along all of them ([`Page::grads`]). How signs are drawn is part of the wire protocol and changes only
 //! with its version.
 //!
@@ -24,8 +24,8 @@
 
 use multiversion::multiversion;
 
-use crate::base::id::{Round, RunId, Slot};
-use crate::model::hadamard;
+use crate::hadamard;
+use rumormill_base::id::{Round, RunId, Slot};
 
 /// Slots on a page, and the number of parameters after which a Walsh row repeats.
 pub const PAGE_SLOTS: usize = 4096;
@@ -74,7 +74,7 @@ const CONTEXT: &str = "rumormill v2 page";
 /// What the directions of a run are made from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Basis {
-    /// The identity from which they are drawn ([`crate::run::manifest::Manifest::draws`]).
+    /// The identity from which they are drawn (`rumormill::run::manifest::Manifest::draws`).
     pub draws: RunId,
     /// Number of pages that share the parameters. With 1, each page moves all of them.
     pub pages: u32,
@@ -276,7 +276,7 @@ mod tests {
     use rand_chacha::rand_core::{Rng, SeedableRng};
 
     use super::*;
-    use crate::base::sample::KeyedRng;
+    use rumormill_base::sample::KeyedRng;
 
     const RUN: RunId = RunId([7; 32]);
 

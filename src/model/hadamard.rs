@@ -68,7 +68,7 @@ fn stages<T: Copy + Add<Output = T> + Sub<Output = T>>(values: &mut [T], mut hal
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::sample::KeyedRng;
+    use rumormill_base::sample::KeyedRng;
 
     #[test]
     fn transforms_equal_the_definition() {

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! A tensor's *scale* is the length of a direction's entries there. It is a power of two, chosen for the run
-//! ([`crate::subspace::calibrate::scales`]).
+//! (`rumormill::subspace::calibrate::scales`).
 //!
 //! To replace coefficients, `shift(C_to) − shift(C_from)` is added. Wrapping addition is an abelian group. So any order
 //! of updates that ends with the same coefficients gives the same bits.
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use self::layout::{MAGNITUDE_LOG2_ZERO, MAGNITUDE_MAX, RESOLUTION_LOG2, lsb_log2};
-use crate::base::float::pow2_f64;
+use rumormill_base::float::pow2_f64;
 
 pub mod buffer;
 mod kernel;
@@ -280,7 +280,8 @@ impl State {
             hasher.update(&tensor.lsb_log2.to_le_bytes());
         }
         let mut bytes = [0; 4 * CHUNK];
-        for values in crate::base::progress::through("the parameters", self.values.chunks(CHUNK)) {
+        for values in rumormill_base::progress::through("the parameters", self.values.chunks(CHUNK))
+        {
             let bytes = &mut bytes[..4 * values.len()];
             for (bytes, value) in bytes.as_chunks_mut::<4>().0.iter_mut().zip(values) {
                 *bytes = value.to_le_bytes();

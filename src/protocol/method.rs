@@ -126,6 +126,11 @@ pub(super) trait Method {
         vec![None; node.deciding.state().roster().len()]
     }
 
+    /// The steps of each member that have counted, by origin. `None` if this node does not know them.
+    fn counted_steps(&self, node: Context<'_>) -> Option<Vec<u64>> {
+        node.deciding.state().credited_steps(&node.run.rules.manifest)
+    }
+
     /// What it shows in reports.
     fn view(&self) -> View<'_>;
 }

@@ -380,6 +380,11 @@ impl Protocol {
         self.training.0.audit_scores(self.node())
     }
 
+    /// The steps of each member that have counted, by origin. `None` if this node does not know them.
+    pub fn counted_steps(&self) -> Option<Vec<u64>> {
+        self.training.0.counted_steps(self.node())
+    }
+
     /// Numbers for people and metrics.
     pub fn stats(&self) -> Stats {
         let Times { idle, running, .. } = self.times;

@@ -11,33 +11,7 @@ use bincode::{Decode, Encode};
 
 use crate::base::id::Origin;
 use crate::consensus::voters::faulty_of;
-
-/// With this number of records, a median outvotes one accident.
-pub const MEDIAN_MIN: usize = 3;
-
-/// What is wrong with a member's record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum Finding {
-    /// It changes nothing.
-    Empty,
-    /// It is many times as long as the references.
-    Long,
-    /// It agrees with the others far less than they agree with each other.
-    Distrusted,
-    /// It keeps undoing what the others learn.
-    Opposed,
-    /// It does not fit the only other record, and nobody can say which one is right.
-    Disagrees,
-    /// Its buffers are far from the references'.
-    Buffers,
-}
-
-impl Finding {
-    /// Whether the record has no weight. Otherwise, people are only told.
-    pub fn leaves_out(self) -> bool {
-        !matches!(self, Finding::Disagrees | Finding::Buffers)
-    }
-}
+use crate::sparse::finding::{Finding, MEDIAN_MIN};
 
 /// What a run knows about a member's work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]

@@ -3,11 +3,11 @@
 //! If the run tolerates liars, [MoNNA](super::monna) weighs the records, with medians of the references. Otherwise, they are only
 //! protected from accidents: far more leeway is left to members with other data.
 
+use super::finding::{Finding, MEDIAN_MIN};
 use super::fit::Fit;
 use super::gram::Products;
 use super::monna::{self, Sender, Usual, nth_largest};
 use super::update::{WHOLE_SHARE, Weight};
-use crate::run::attendance::{Finding, MEDIAN_MIN};
 
 /// A record of a round, and what is known of its member.
 #[derive(Clone, Copy, Debug)]

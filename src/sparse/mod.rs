@@ -23,6 +23,7 @@ pub mod buffers;
 pub mod built_in;
 pub mod codec;
 pub mod direction;
+pub mod finding;
 pub mod fit;
 pub mod fragment;
 pub mod gram;

@@ -229,7 +229,8 @@ fn smoke_private_shards_end_identical() {
 }
 
 #[test]
-fn smoke_every_aggregation_rule_ends_identical() {
+#[ignore = "a long sweep"]
+fn sweep_of_every_aggregation_rule_ends_identical() {
     for rule in rumormill::aggregation::Rule::all().map(rumormill::aggregation::Rule::name) {
         let args = ["--nodes", "5", "--model", "softmax", "--rounds", "48", "--selection", rule];
         let result = local(&args);

@@ -7,11 +7,11 @@ use std::process::Command;
 use crate::network::hosts::Network;
 use crate::support::{Home, Running, has_python, run, run_command};
 
-fn root() -> PathBuf {
+pub(super) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-fn read(path: impl AsRef<Path>) -> String {
+pub(super) fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(root().join(path)).unwrap()
 }
 
@@ -79,7 +79,7 @@ fn with_a_friend(home: &Home, share: &str, join: &str) -> String {
 fn the_readmes_first_commands_install_run_and_test() {
     let [install, train, test] = &commands_under("rumormill")[..] else { panic!("not three") };
     assert!(install.starts_with("cargo install --locked --path node"), "{install}");
-    assert!(read(".ci/run").contains(test.as_str()), "{test}");
+    assert!(read(".ci/run").lines().any(|line| line == test), "{test}");
     let line = train.replace("cargo run --release --bin rumormill --", "rumormill");
     assert!(run_all(&Home::empty(), &[line]).contains("IDENTICAL: all 8"));
 }
@@ -127,9 +127,10 @@ fn the_readmes_script_trains_alone_and_with_a_friend() {
     }
     let (home, lines) = (Home::empty(), commands_under("Your PyTorch script"));
     let [before @ .., share, join] = &lines[..] else { panic!("no commands") };
+    // The script alone ends above 2.0.
     for printed in [run_all(&home, before), with_a_friend(&home, share, join)] {
         let loss = printed.split_once("held-out loss ").expect(&printed).1;
-        assert!(loss[..5].parse::<f64>().unwrap() < 2.1, "{printed}");
+        assert!(loss[..5].parse::<f64>().unwrap() < 2.0, "{printed}");
     }
 }
 

@@ -3,10 +3,13 @@
 pub(crate) mod background;
 pub(crate) mod baselines;
 pub(crate) mod defaults;
+pub(crate) mod layers;
 pub(crate) mod local;
 pub(crate) mod manual;
 pub(crate) mod page;
 #[cfg(target_os = "linux")]
 pub(crate) mod service;
+pub(crate) mod shown;
 pub(crate) mod systems;
+pub(crate) mod which_run;
 pub(crate) mod wrong_input;

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::compatibility::released::offered;
 use crate::network::daemon::{certified, init, node};
-use crate::support::{Running, folder, number, text};
+use crate::support::{Running, folder, number, skip, text};
 
 /// Sends a request to the page. Returns the status line and the body.
 fn get(port: &str, path: &str, host: &str) -> (String, String) {
@@ -83,7 +83,7 @@ fn in_browser(url: &str) {
         command.arg("--no-sandbox");
     }
     let Ok(output) = command.output() else {
-        println!("skipped: the package chromium is missing");
+        skip("the package chromium");
         return;
     };
     let page = String::from_utf8_lossy(&output.stdout);

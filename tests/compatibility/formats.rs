@@ -1,6 +1,6 @@
 //! Compares what the program writes and reads with the formats' own packages in Python.
 //!
-//! Tests without their packages are skipped. `.ci/run` installs all of them.
+//! Tests without their packages are skipped. `tests/run` installs all of them.
 
 use crate::support::{
     Running, folder, has_python, python, python_file, rumormill, run, run_command, text,

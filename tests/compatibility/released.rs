@@ -23,22 +23,34 @@
 //! | `sparse` | `--data rows.csv --model mlp:8 --method sparse --rounds 600` |
 //! | `subspace` | the same without `--method` |
 //! | `script` | `-- python3 client.py 0`, a script of program protocol 3 that states its length |
+//!
+//! The program of `4d73954` has made those of `fixtures/released/4d73954`. Their run files have no comments:
+//!
+//! | folder | flags |
+//! |---|---|
+//! | `spsa` | `--data rows.csv --model softmax --method spsa --rounds 120 --members 4` |
+//! | `rows` | `--shards own --data a.csv --summary FILE --model softmax --rounds 300 --admission open` |
+//! | `liar` | `--members 4` with scripts, of which one learns another line. It is one node's folder, after the scripts' end |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use rumormill::run::manifest::PROTOCOL_VERSION;
+use rumormill_node::config::run_file::RunFile;
 use serde_json::Value;
 
-use crate::network::daemon::address;
-use crate::support::{Home, Running, has_python, number, run, text};
+use crate::network::daemon::{address, certified};
+use crate::support::{Home, Running, has_python, number, run, shared, text};
+
+const FLAGS: &str = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1:0";
 
 /// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
-/// That of 0.4.0 has only what is new.
-fn interfaces() -> [Value; 4] {
+/// Those of 0.4.0 have only what is new.
+fn interfaces() -> [Value; 5] {
     let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
-    ["36c5655", "0.2.0", "0.3.0", "0.4.0"]
+    ["36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954"]
         .map(|version| serde_json::from_slice(&read(version)).unwrap())
 }
 
@@ -65,6 +77,10 @@ pub(crate) fn offered(kind: &str) -> BTreeSet<String> {
 
 /// A copy of a fixture, with keys that only their owner can read.
 fn released(path: &str) -> Home {
+    copy_of(&fixture(path))
+}
+
+fn copy_of(folder: &Path) -> Home {
     fn copy(from: &Path, to: &Path) {
         std::fs::create_dir_all(to).unwrap();
         for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
@@ -78,7 +94,7 @@ fn released(path: &str) -> Home {
         }
     }
     let home = Home::empty();
-    copy(&fixture(path), &home.path(""));
+    copy(folder, &home.path(""));
     home
 }
 
@@ -103,6 +119,13 @@ fn an_old_log_has_the_same_history_and_the_same_model() {
             "8 of 858993460",
             ["4ff4e166002db9b1", "9b4943a1a7c4fdae", "8367b3267ccf4834"],
         ),
+        ("4d73954/spsa", "4 of 30", ["7e65f3604eac710e", "fcfce0f2fb715a19", "c0d9804c58d14485"]),
+        ("4d73954/rows", "5 of 60", ["8c0c828fb4ce51f1", "e1d8f4577a841493", "62a2a5336da9e691"]),
+        (
+            "4d73954/liar",
+            "16 of 6448917",
+            ["7431552236aa0ec4", "6d57418ec2ece23d", "00d16dff1c30164d"],
+        ),
     ] {
         let home = released(path);
         for name in nodes(&home) {
@@ -118,8 +141,7 @@ fn finish(path: &str, script: &str) -> Value {
     let has_end = path != "0.4.0/script";
     let (home, mut running, mut peers) = (released(path), Vec::new(), String::new());
     for name in nodes(&home) {
-        let flags = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1:0";
-        let line = format!("node {flags} --run {name}/run.toml --data-dir {name}{peers}{script}");
+        let line = format!("node {FLAGS} --run {name}/run.toml --data-dir {name}{peers}{script}");
         let node = Running::start(&mut home.command(&line));
         peers += &format!(" --peer {}", address(&node));
         running.push(node);
@@ -143,11 +165,100 @@ fn an_unfinished_old_run_goes_on_to_its_end() {
         ("0.3.0/subspace", 60..=60),
         ("0.4.0/sparse", 10..=120),
         ("0.4.0/subspace", 20..=600),
+        ("4d73954/spsa", 120..=120),
+        ("4d73954/rows", 60..=60),
     ] {
         let line = finish(path, "");
         assert!(rounds.contains(&line["round"].as_u64().unwrap()), "{path}: {line}");
         assert!(number(&line["accuracy"]) > 0.75, "{path}: {line}");
     }
+}
+
+/// The runs of the reference data are endless. Each must have the history that 0.4.0 has computed, and go on for some heights.
+#[test]
+#[ignore = "needs the reference data"]
+fn the_unfinished_runs_of_the_reference_data_verify_and_go_on() {
+    let release = shared("released/4d73954");
+    let expected = std::fs::read_to_string(release.join("expected.txt")).unwrap();
+    let mut runs = BTreeMap::<&str, Vec<(&str, &str)>>::new();
+    for (path, lines) in expected.split("## ").filter_map(|node| node.split_once('\n')) {
+        let (run, node) = path.split_once('/').unwrap();
+        runs.entry(run).or_default().push((node, lines));
+    }
+    assert_eq!(Vec::from_iter(runs.keys().copied()), ["rows", "script", "sparse", "spsa"]);
+    for (run, nodes) in runs {
+        let (home, mut running, mut peers) =
+            (copy_of(&release.join(run)), Vec::new(), String::new());
+        for (name, lines) in &nodes {
+            let said = home.run(&format!("verify {name}"), 0).stdout;
+            assert!(said.contains(lines), "{run}/{name}: {said}");
+            let own = match run {
+                "rows" => format!(" --data {}.csv", &name[1..]),
+                "script" => " -- python3 client.py 0.02".into(),
+                _ => String::new(),
+            };
+            let line = format!("node {FLAGS} --log debug --data-dir {name}{peers}{own}");
+            running.push(Running::start(&mut home.command(&line)));
+            peers += &format!(" --peer {}", address(running.last().unwrap()));
+        }
+        let before: u64 = nodes[0].1.split_whitespace().nth(1).unwrap().parse().unwrap();
+        let digest = |node: &Running| {
+            let line = node.wait_for(&certified(before + 4));
+            line.split(' ').find(|word| word.starts_with("digest=")).expect(&line).to_owned()
+        };
+        assert_eq!(BTreeSet::from_iter(running.iter().map(digest)).len(), 1, "{run}");
+    }
+}
+
+/// A new run has the newest rules, whichever release has made the model with which it begins.
+#[test]
+fn a_run_that_continues_an_old_one_has_the_newest_rules() {
+    for (path, script) in [
+        ("36c5655", ""),
+        ("0.2.0", ""),
+        ("0.3.0/sparse", ""),
+        ("0.3.0/rows", ""),
+        ("0.3.0/subspace", ""),
+        ("0.3.0/script", " -- python3 client.py 0"),
+    ] {
+        if !script.is_empty() && !has_python("socket") {
+            continue;
+        }
+        let home = released(path);
+        let said = home.run("continue --data-dir a --run a/run.toml", 0).stderr;
+        assert!(said.contains(&format!("rules of protocol {PROTOCOL_VERSION}")), "{path}: {said}");
+        let [old, new] = ["a/run.toml", "continued.toml"]
+            .map(|name| RunFile::read(&home.path(name)).unwrap().run);
+        assert!(new.version == PROTOCOL_VERSION && new.guard && new.early_s > 0, "{path}: {new:?}");
+        assert_eq!(new.has_references(), old.compares_members(), "{path}");
+        assert_eq!(new.validation_rows, old.validation_rows, "{path}");
+        let line = home
+            .run(&format!("node {FLAGS} --run continued.toml --data-dir new{script}"), 0)
+            .json();
+        let has_learned = match script {
+            "" => number(&line["accuracy"]) > 0.75,
+            _ => number(&line["loss"]) < 1e-3,
+        };
+        assert!(line["round"].as_u64() > Some(0) && has_learned, "{path}: {line}");
+    }
+}
+
+#[test]
+fn a_continued_run_keeps_validation_rows_and_time_limit_or_says_so() {
+    let home = Home::new();
+    home.run("init --members 1 --data noisy.csv --model mlp:8 --seconds 500", 0);
+    let old = RunFile::read(&home.path("run.toml")).unwrap().run;
+    assert!(old.validation_rows > 0 && old.time_limit_ms > 0, "{old:?}");
+    let node = Running::start(
+        &mut home.command(&format!("node {FLAGS} --log debug --gradient-rate 20 --data-dir a")),
+    );
+    node.wait_for(&certified(0));
+    drop(node);
+    home.run("continue --data-dir a", 0);
+    let new = RunFile::read(&home.path("continued.toml")).unwrap().run;
+    assert_eq!((new.validation_rows, new.time_limit_ms), (old.validation_rows, old.time_limit_ms));
+    let said = home.run("continue --data-dir a --rounds 40 --out short.toml", 0).stderr;
+    assert!(said.contains("validation rows") && said.contains("limit of 8 min"), "{said}");
 }
 
 /// The fixture's script fails at any line that program protocol 2 did not have.

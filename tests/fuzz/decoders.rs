@@ -88,7 +88,7 @@ fn delta_log(bytes: &[u8]) {
             _ => Found::bytes(bytes.to_vec()),
         })
     });
-    assert!(found.unwrap_or_default().0.iter().all(|path| files.contains(path)));
+    assert!(found.unwrap_or_default().files.iter().all(|path| files.contains(path)));
 }
 
 /// A decoded frame must stay the same after encoding and decoding.

@@ -60,7 +60,7 @@ impl Host {
             assert!(output.status.success(), "{compiler} refuses the kernels: {said}");
             return Some(Host { program, _folder: folder });
         }
-        println!("skipped: the package g++ is missing, and CXX names no other compiler");
+        crate::support::skip("the package g++, or another compiler in CXX");
         None
     }
 

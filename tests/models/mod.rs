@@ -7,4 +7,3 @@ pub(crate) mod device;
 pub(crate) mod hub;
 #[cfg(feature = "language")]
 pub(crate) mod language;
-pub(crate) mod python;

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::support::{Running, folder, rumormill, run, text, wait_until};
+use crate::support::{Running, folder, rumormill, run, skip, text, wait_until};
 
 /// Runs a program. Returns its output, or an error if it fails.
 fn does(program: &str, args: &[&str]) -> Result<String, String> {
@@ -45,9 +45,7 @@ impl Network {
         match build(&mut network) {
             Ok(()) => Some(network),
             Err(problem) => {
-                println!(
-                    "skipped: this needs root, and the packages iproute2 and nftables ({problem})"
-                );
+                skip(&format!("root, and the packages iproute2 and nftables ({problem})"));
                 None
             }
         }

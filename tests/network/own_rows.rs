@@ -1,5 +1,7 @@
 //! Tests runs in which each member has a file of its own: who takes part, what each is told, and how they come back.
 
+use std::time::Instant;
+
 use serde_json::Value;
 
 use crate::support::{Home, Running, clusters, csv, number, run_command, wait_until};
@@ -306,7 +308,9 @@ fn the_creator_withdraws_tickets_and_removes_a_member() {
         creator.wait_for(reason);
     };
     let short = ticket_in(&home.run("invite --data-dir a --expires 1s", 0).stdout);
-    std::thread::sleep(std::time::Duration::from_secs(3));
+    // Tickets expire by the clock, in whole seconds.
+    let made = Instant::now();
+    wait_until("the ticket has expired", || made.elapsed().as_secs() >= 3);
     is_refused(&short, "c", "has expired");
     home.run(&format!("withdraw {ticket} --data-dir a"), 0);
     let name = home.run("id --data-dir b", 0).stdout;

@@ -16,7 +16,7 @@ use rumormill::protocol::Entry;
 use rumormill_node::config::run_file::RunFile;
 use serde_json::Value;
 
-use crate::support::{Ended, Running, folder, rumormill, run, text};
+use crate::support::{Ended, Running, folder, rumormill, run, skip, text};
 
 /// A port that is free now. A restarted node needs the same port as before.
 fn free_port() -> u16 {
@@ -150,7 +150,7 @@ fn all_identical(nodes: Vec<Running>) -> Vec<Value> {
 }
 
 /// `RUMORMILL_KILLS` in the environment sets the number of kills, and `RUMORMILL_KILLS_SEED` their order. A long test
-/// is `RUMORMILL_KILLS=100 cargo test --release --test suite killed_at_random -- --nocapture`.
+/// is `RUMORMILL_KILLS=100 cargo test --test suite killed_at_random -- --nocapture`.
 #[test]
 fn nodes_killed_at_random_lose_nothing_and_end_identical() {
     let number = |name: &str, usual: u64| {
@@ -338,7 +338,7 @@ impl SmallDisk {
         match Command::new("mount").args(args).output() {
             Ok(output) if output.status.success() => Some(SmallDisk(path)),
             _ => {
-                println!("skipped: this needs root, and the package mount");
+                skip("root, and the package mount");
                 None
             }
         }
@@ -387,6 +387,46 @@ fn a_full_disk_ends_a_node_with_a_clear_error_and_it_goes_on_when_there_is_room(
     let line = ended.json();
     assert_eq!(line["certified"], true);
     own_segments(&directory.join("ledger.log"));
+}
+
+#[test]
+fn a_disk_that_is_full_at_any_record_lets_the_node_go_on_when_there_is_room() {
+    let folder = folder();
+    let Some(disk) = SmallDisk::new(folder.path(), "64k") else { return };
+    let run_file = init(
+        folder.path(),
+        &["--members", "1", "--method", "sparse", "--rounds", "200", "--local-steps", "2"],
+    );
+    let directory = disk.0.join("node");
+    // Each start has room for a few more files, so the disk fills up at another write.
+    for kib in (64..112).step_by(4) {
+        disk.remount(&format!("size={kib}k"));
+        refused(&solo(&run_file, &directory), &["No space left"]);
+    }
+    disk.remount("size=16m");
+    assert_eq!(solo(&run_file, &directory).json()["certified"], true);
+    assert_eq!(run(&["verify", text(&directory)]).code, 0);
+}
+
+/// Release 0.4.0 has left such directories after a full disk.
+#[test]
+fn a_log_that_names_an_empty_record_is_repaired() {
+    let folder = folder();
+    let run_file = init(
+        folder.path(),
+        &["--members", "1", "--method", "sparse", "--rounds", "20", "--local-steps", "2"],
+    );
+    let directory = folder.path().join("node");
+    assert_eq!(solo(&run_file, &directory).code, 0);
+    let records = fs::read_dir(directory.join("records")).unwrap().map(Result::unwrap);
+    for record in records.filter(|record| record.file_name().to_str().unwrap().starts_with("7-")) {
+        fs::write(record.path(), "").unwrap();
+    }
+    let ended = solo(&run_file, &directory);
+    refused(&ended, &["height 7", "--repair"]);
+    assert_eq!(ended.stderr.matches("missing or damaged").count(), 1, "{ended:#?}");
+    let repaired = super::daemon::node(&directory, &["--run", text(&run_file), "--repair"]).end();
+    assert_eq!(repaired.json()["certified"], true, "{repaired:#?}");
 }
 
 #[test]

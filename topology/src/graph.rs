@@ -221,7 +221,7 @@ pub(crate) struct Weights(BTreeMap<(usize, usize), Option<f64>>);
 impl Weights {
     /// Reads a weight as a file has it. Text that is no number gives NaN.
     pub(crate) fn number(text: &str) -> f64 {
-        text.trim().trim_matches(['"', '\'']).parse().unwrap_or(f64::NAN)
+        bare_number(text).parse().unwrap_or(f64::NAN)
     }
 
     /// Notes the weight of an edge that was added, if it has one. The weights of a repeated edge must agree.
@@ -505,6 +505,9 @@ pub enum Warning {
         /// Its other end.
         b: String,
     },
+    /// A matrix has numbers on its diagonal, as a mixing matrix has.
+    #[error("the diagonal of the matrix is left out: a node exchanges nothing with itself")]
+    DiagonalIgnored,
     /// The labels of the nodes cannot be their names, so their numbers are.
     #[error(
         "nodes are named by their numbers: the label of node {node} is repeated or cannot be a name"
@@ -523,6 +526,13 @@ pub enum Warning {
         /// The second word.
         b: String,
     },
+}
+
+/// The digits of a number that may be in quotes, or written as numpy 2 does it: `np.float64(1.5)`.
+pub(crate) fn bare_number(text: &str) -> &str {
+    let text = text.trim().trim_matches(['"', '\'']);
+    let of_numpy = || text.strip_prefix("np.")?.split_once('(')?.1.strip_suffix(')');
+    of_numpy().unwrap_or(text)
 }
 
 fn merged_edges(count: usize, a: &str, b: &str) -> String {

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use rumormill::base::id::NodeId;
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::{PeerInput, PeerOutput};
+use rumormill_simulator::link::{Agenda, LinkModel, Links};
+use rumormill_simulator::network::Action;
 
 use crate::baselines::BaselineMethod;
-use crate::simulator::link::{Agenda, LinkModel, Links};
-use crate::simulator::network::Action;
 
 /// Computes the gradient of a node at a point and time.
 pub type GradientOf<'a> = &'a mut dyn FnMut(usize, &[f64], Time) -> Vec<f64>;

@@ -1,11 +1,11 @@
 //! Every method on small problems whose solutions are known.
 
 use rumormill::base::keys::Keys;
+use rumormill_simulator::link::LinkModel;
+use rumormill_simulator::network::Action;
 
 use super::*;
 use crate::baselines::driver::Driver;
-use crate::simulator::link::LinkModel;
-use crate::simulator::network::Action;
 
 /// Makes a node of a method from its place, its start and its learning rate.
 type Make = fn(Seat, Vec<f64>, f64) -> Box<dyn BaselineMethod>;

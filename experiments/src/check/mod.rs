@@ -2,5 +2,4 @@
 
 pub mod explore;
 pub mod learn;
-pub mod soak;
 pub mod vectors;

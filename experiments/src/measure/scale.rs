@@ -19,11 +19,10 @@ use rumormill::model::params::State;
 use rumormill::protocol::{Config, EdgeRate, Stats};
 use rumormill::run::manifest::{Manifest, Subspace};
 use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_simulator::link::LinkModel;
+use rumormill_simulator::network::{Simulation, founders};
+use rumormill_simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpec};
 use rumormill_topology::family::{Family, Parameters, generate};
-
-use crate::simulator::link::LinkModel;
-use crate::simulator::network::{Simulation, founders};
-use crate::simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpec};
 
 /// Features of the model, not counting the bias.
 const FEATURES: usize = 123;

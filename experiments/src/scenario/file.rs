@@ -16,15 +16,15 @@ use rumormill::model::objective::ModelSpec;
 use rumormill::run::manifest::{LocalSteps, Manifest, MethodKind};
 use rumormill::subspace::learning_rate::StepChoice;
 use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_simulator::link::LinkModel;
+use rumormill_simulator::presence::Presence;
+use rumormill_simulator::trainer::Auditors;
 use rumormill_topology::family::Family;
 use rumormill_topology::rate::RateScheme;
 use serde::{Deserialize, Deserializer};
 use smart_default::SmartDefault;
 
 use super::Usage;
-use crate::simulator::link::LinkModel;
-use crate::simulator::presence::Presence;
-use crate::simulator::trainer::Auditors;
 
 /// A scenario as written in its file.
 #[derive(Clone, Debug, SmartDefault, Deserialize)]

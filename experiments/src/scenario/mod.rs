@@ -1,7 +1,7 @@
 //! `rumormill-lab sim`: simulates a whole network in one thread, described by a file.
 //!
 //! - [`scenario`] is the file, and [`plan`] a scenario that was checked.
-//! - [`records`] drives the daemon's own protocol values through [`crate::simulator::network`].
+//! - [`records`] drives the daemon's own protocol values through [`rumormill_simulator::network`].
 //! - [`vectors`] drives all other methods through [`crate::baselines::driver`].
 //! - Both give a [`trace::Sample`] at regular model times. [`plot`] draws the samples from the CSV alone.
 //!

@@ -13,6 +13,7 @@ use rumormill::fault::{Fault, FaultKind};
 use rumormill::model::objective::{ModelSpec, Objective, TableModel};
 use rumormill::model::params::State;
 use rumormill::run::manifest::{MethodKind, usual_rounds_per_height};
+use rumormill_simulator::network::Action;
 use rumormill_topology::Topology;
 use rumormill_topology::family::{Family, Parameters, generate};
 use rumormill_topology::format::{Format, parse};
@@ -20,7 +21,6 @@ use rumormill_topology::rate::{RateScheme, probabilities};
 
 use super::Usage;
 use crate::scenario::file::{Algorithm, ChurnAction, Latency, Scenario};
-use crate::simulator::network::Action;
 
 /// A scenario that can run.
 pub struct Plan {

@@ -20,14 +20,14 @@ use rumormill::sparse::settings::Sparse;
 use rumormill::subspace::calibrate::{RangeTest, scales};
 use rumormill::subspace::learning_rate::StepChoice;
 use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_simulator::network::{Simulation, founders};
+use rumormill_simulator::trainer::{LearningTask, ModelTrainer, NodeSpec};
 use rumormill_topology::Topology;
 use rumormill_topology::rate::exchanges_per_gradient;
 
 use super::plan::{Plan, clock_seed, neighbor_parts};
 use super::trace::{Sample, Sampler};
 use super::{Assessment, SeedRun, Usage, Verdict};
-use crate::simulator::network::{Simulation, founders};
-use crate::simulator::trainer::{LearningTask, ModelTrainer, NodeSpec};
 
 /// Model seconds after which a run that does not end by itself has failed: one day.
 const TIME_LIMIT_S: f64 = 86_400.0;

@@ -14,9 +14,9 @@ use super::gguf::config::{architecture, name_of_matrix, turns_neighbors};
 use super::load::is_classifier;
 use super::model::ADAPTER_SCALE;
 use super::weights::values_of;
-use rumormill::data::file::Look;
-use rumormill::model::params::State;
-use rumormill::model::safetensors::{Announced, Dtype, TensorsFile, header};
+use rumormill_data::file::Look;
+use rumormill_model::params::State;
+use rumormill_model::safetensors::{Announced, Dtype, TensorsFile, header};
 
 /// The two matrices that are added to a matrix of the model: `W + s B A`.
 struct Adapter {

@@ -14,8 +14,8 @@ use serde_json::ser::{Formatter, PrettyFormatter, Serializer};
 use time::{OffsetDateTime, format_description};
 
 use super::folder::{self, FolderError};
-pub use rumormill::data::conversation::Message;
-use rumormill::data::file::Look;
+pub use rumormill_data::conversation::Message;
+use rumormill_data::file::Look;
 
 /// The template with which a model reads conversations.
 pub struct ChatTemplate {
@@ -320,7 +320,7 @@ mod tests {
             let template = ChatTemplate::from_folder(Path::new("m"), &|path| {
                 let file = files.iter().find(|(name, _)| path == Path::new("m").join(name));
                 let (_, text) = file.ok_or(std::io::ErrorKind::NotFound)?;
-                Ok(rumormill::data::file::Found::bytes(text.as_bytes().to_vec()))
+                Ok(rumormill_data::file::Found::bytes(text.as_bytes().to_vec()))
             });
             template.map(|template| {
                 template.map(|template| template.render(&user("Hi"), true).unwrap())

@@ -6,9 +6,9 @@ use super::folder::Folder;
 use super::load::LanguageError;
 use super::objective::LanguageModel;
 use crate::spec::{Head, LanguageSpec, LanguageTask};
-use rumormill::data::{Dataset, Features, Table, TableHead};
-use rumormill::model::objective::Objective;
-use rumormill::model::params::State;
+use rumormill_data::{Dataset, Features, Table, TableHead};
+use rumormill_model::objective::Objective;
+use rumormill_model::params::State;
 
 /// How the classifier of an exported folder was trained. It is the content of [`Trained::FILE`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

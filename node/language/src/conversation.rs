@@ -15,7 +15,7 @@ use super::data::Tokens;
 use super::folder::Folder;
 use super::load::LanguageError;
 use super::tokenizer::Tokenizer;
-use rumormill::data::conversation::{Example, Message};
+use rumormill_data::conversation::{Example, Message};
 
 /// How a model reads conversations.
 pub struct Conversations {

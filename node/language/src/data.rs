@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::load::{Core, LanguageError};
 use super::tokenizer::Tokenizer;
 use crate::spec::LanguageTask;
-use rumormill::data::{Dataset, Features, Table};
-use rumormill::model::objective::Split;
+use rumormill_data::{Dataset, Features, Table};
+use rumormill_model::objective::Split;
 
 /// Maximum size of the kept hidden states, in bytes. States that do not fit are computed again.
 const CACHE_LEN_MAX: usize = 3 << 29;

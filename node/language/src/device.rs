@@ -1,6 +1,6 @@
 //! Opens the device on which a language model computes.
 
-use rumormill::model::objective::device::Device;
+use rumormill_model::objective::device::Device;
 
 /// Opens the device.
 ///

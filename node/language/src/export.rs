@@ -12,8 +12,8 @@ use super::load::{exported_name, is_classifier};
 use super::model::ADAPTER_SCALE;
 use super::tokenizer::Tokenizer;
 use super::weights::values_of;
-use rumormill::model::params::{State, Tensor};
-use rumormill::model::safetensors::{Announced, Dtype, header};
+use rumormill_model::params::{State, Tensor};
+use rumormill_model::safetensors::{Announced, Dtype, header};
 
 /// Why tuned weights could not be written.
 #[derive(Debug, Error)]

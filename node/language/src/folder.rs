@@ -11,8 +11,8 @@ use thiserror::Error;
 use super::config::{Config, Kind, Stretch};
 use super::gguf::MAGIC;
 use super::tokenizer::Tokenizer;
-use rumormill::data::file::{Found, Look, OpenFile, lfs_pointer, read_all};
-use rumormill::model::safetensors::{Dtype, Stored, TensorsError, TensorsFile, read_range};
+use rumormill_data::file::{Found, Look, OpenFile, lfs_pointer, read_all};
+use rumormill_model::safetensors::{Dtype, Stored, TensorsError, TensorsFile, read_range};
 
 mod gguf;
 

@@ -16,9 +16,9 @@ use super::adapter;
 use super::folder::Folder;
 use super::load::LanguageError;
 use super::tokenizer::Tokenizer;
-use rumormill::base::sample::KeyedRng;
-use rumormill::data::file::Look;
-use rumormill::model::params::{End, State};
+use rumormill_base::sample::KeyedRng;
+use rumormill_data::file::Look;
+use rumormill_model::params::{End, State};
 
 use self::pass::{Decoder, Reading};
 

@@ -6,7 +6,7 @@
 
 use candle_core::{Result, Tensor};
 use rayon::prelude::*;
-use rumormill::model::params::TensorSpec;
+use rumormill_model::params::TensorSpec;
 
 use super::op;
 use super::weights::backward::{Parts, Product};

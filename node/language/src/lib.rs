@@ -20,7 +20,7 @@
 //! Sequences are packed, not padded. candle computes the matrix products; [`kernel`] contains the rest.
 //!
 //! **Gradients.** On the CPU, every operation has a backward pass. So
-//! [`Objective::grads`](rumormill::model::objective::Objective::grads) gives the gradient of all trained parameters. The forward
+//! [`Objective::grads`](rumormill_model::objective::Objective::grads) gives the gradient of all trained parameters. The forward
 //! pass keeps the inputs of the trained halves. The backward pass then goes from the last half down to the lowest
 //! trained one. There are no backward passes on a GPU.
 //!
@@ -75,7 +75,7 @@ mod tokenizer;
 mod view;
 mod weights;
 
-pub use rumormill::model::objective::language as spec;
+pub use rumormill_model::objective::language as spec;
 
 pub use self::{
     adapter::adapter_files,

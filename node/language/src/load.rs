@@ -13,10 +13,10 @@ use super::folder::{Folder, FolderError};
 use super::model;
 use super::packed::Packed;
 use crate::spec::{CHAT_TOKENS, Head, LanguageSpec, LanguageTask, TOKENS};
-use rumormill::base::sample::KeyedRng;
-use rumormill::data::Dataset;
-use rumormill::data::cells::canonical;
-use rumormill::model::params::TensorSpec;
+use rumormill_base::sample::KeyedRng;
+use rumormill_data::Dataset;
+use rumormill_data::cells::canonical;
+use rumormill_model::params::TensorSpec;
 
 /// Why a language model cannot be loaded.
 #[derive(Debug, Error)]
@@ -81,7 +81,7 @@ pub(super) struct Core {
     pub(super) fixed: BTreeMap<String, Tensor>,
     /// Frozen matrices that have fewer than 32 bits per value in their file. They stay like that in host memory.
     pub(super) packed: BTreeMap<String, Arc<Packed>>,
-    /// The values of the trained tensors as read, until [`Objective::base`](rumormill::model::objective::Objective::base) takes
+    /// The values of the trained tensors as read, until [`Objective::base`](rumormill_model::objective::Objective::base) takes
     /// them.
     pub(super) base: Mutex<Vec<f32>>,
     /// The random half of each adapter: its start among the flat parameters, its length, and its number of inputs.
@@ -153,7 +153,7 @@ impl Core {
         let mut adapters = Vec::new();
         let mut hasher = blake3::Hasher::new_derive_key("rumormill v1 fixed weights");
         hasher.update(&folder.hash);
-        for entry in rumormill::base::progress::through("the tensors", entries.into_iter()) {
+        for entry in rumormill_base::progress::through("the tensors", entries.into_iter()) {
             let len = len(&entry);
             let values = |out: &mut Vec<f32>| match &entry.source {
                 Some(source) => folder.values(source, &entry.shape, out),

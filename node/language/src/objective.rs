@@ -4,14 +4,14 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use candle_core::{Result as CandleResult, Tensor};
-use rumormill::base::id::{NodeId, Round, RunId};
-use rumormill::base::progress;
-use rumormill::base::sample::minibatch;
-use rumormill::data::Dataset;
-use rumormill::data::conversation::Example;
-use rumormill::model::objective::device::Device;
-use rumormill::model::objective::{Confusion, Evaluation, Objective, Scratch, Split, parts};
-use rumormill::model::params::{End, Mark, State, TensorSpec, Update};
+use rumormill_base::id::{NodeId, Round, RunId};
+use rumormill_base::progress;
+use rumormill_base::sample::minibatch;
+use rumormill_data::Dataset;
+use rumormill_data::conversation::Example;
+use rumormill_model::objective::device::Device;
+use rumormill_model::objective::{Confusion, Evaluation, Objective, Scratch, Split, parts};
+use rumormill_model::params::{End, Mark, State, TensorSpec, Update};
 
 use self::passes::{PASS_TOKENS, Pass, Passes, Rows};
 use super::data::{Texts, Tokens};

@@ -20,12 +20,12 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use regex::Regex;
-use rumormill::data::conversation::Example;
-use rumormill::data::{Dataset, Features, Table};
-use rumormill::model::objective::device::Device;
-use rumormill::model::objective::reward::Reward;
-use rumormill::model::objective::{Evaluation, Minibatch, Objective, Scratch, Split};
-use rumormill::model::params::{End, State, TensorSpec};
+use rumormill_data::conversation::Example;
+use rumormill_data::{Dataset, Features, Table};
+use rumormill_model::objective::device::Device;
+use rumormill_model::objective::reward::Reward;
+use rumormill_model::objective::{Evaluation, Minibatch, Objective, Scratch, Split};
+use rumormill_model::params::{End, State, TensorSpec};
 use serde_json::{Value, json};
 
 use super::data::Tokens;

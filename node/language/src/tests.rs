@@ -15,15 +15,15 @@ use super::{op, view};
 use crate::spec::LanguageSpec;
 use candle_core::{DType, Device};
 
-use rumormill::base::id::{Round, RunId, Slot};
-use rumormill::base::sample::KeyedRng;
-use rumormill::data::cells::Columns;
-use rumormill::data::file::Found;
-use rumormill::data::file::{DataFile, FileFormat};
-use rumormill::data::{Dataset, text};
-use rumormill::model::direction::Direction;
-use rumormill::model::objective::{Objective, Scratch, Split};
-use rumormill::model::params::{End, State, TensorSpec, Update, coefficient};
+use rumormill_base::id::{Round, RunId, Slot};
+use rumormill_base::sample::KeyedRng;
+use rumormill_data::cells::Columns;
+use rumormill_data::file::Found;
+use rumormill_data::file::{DataFile, FileFormat};
+use rumormill_data::{Dataset, text};
+use rumormill_model::direction::Direction;
+use rumormill_model::objective::{Objective, Scratch, Split};
+use rumormill_model::params::{End, State, TensorSpec, Update, coefficient};
 
 mod backward;
 mod classifier;

@@ -254,7 +254,7 @@ fn truncated(
     };
     hub.with_truncation(Some(truncation)).map_err(|error| error.to_string())?;
     let mut encodings = Vec::with_capacity(texts.len());
-    for texts in rumormill::base::progress::through("the texts", texts.chunks(4096)) {
+    for texts in rumormill_base::progress::through("the texts", texts.chunks(4096)) {
         encodings.extend(
             hub.encode_batch_fast(texts.to_vec(), true).map_err(|error| error.to_string())?,
         );

@@ -20,8 +20,8 @@ use super::cuda::state::StateCopy;
 use super::load::Core;
 use super::model::{self, Half, Model, Table, TableRows, Weights};
 use super::op::slice_mut;
-use rumormill::model::direction::PAGE_SLOTS;
-use rumormill::model::params::{End, State, TensorSpec};
+use rumormill_model::direction::PAGE_SLOTS;
+use rumormill_model::params::{End, State, TensorSpec};
 
 use self::frozen::Frozen;
 

@@ -9,7 +9,7 @@ use candle_core::{Result, Tensor};
 use super::kernel::Activation;
 use super::op;
 use super::packed::Packed;
-use rumormill::model::params::{End, State};
+use rumormill_model::params::{End, State};
 
 pub(super) mod backward;
 

@@ -1,4 +1,4 @@
-"""People with folders and terminals of their own, and a script that needs no PyTorch."""
+"""People with folders and terminals of their own, and a small script for them."""
 
 import os
 import pty
@@ -13,7 +13,7 @@ from rumormill._command import binary
 
 NODE = "--no-page --no-mdns --listen 127.0.0.1:0"
 
-# It finds a line. RAN names a file that it touches, and PACE the time of a step.
+# It finds a line. RAN names a file that it touches, and EACH_STEP is a statement that it runs after each step.
 SCRIPT = """
 import os, time, torch
 open(os.environ.get("RAN", os.devnull), "a").write("ran\\n")
@@ -27,7 +27,6 @@ for step in range(steps):
     optimizer.zero_grad()
     loss = (model(x) - slope * x[:, :1]).square().mean()
     loss.backward()
-    time.sleep(float(os.environ.get("PACE", 0.002)))
     optimizer.step()
     if step == 0:
         print(f"first slope {model.weight[0, 0].item():.0f}", flush=True)

@@ -103,6 +103,22 @@ def test_a_member_that_is_behind_moves_the_model_little_more_than_the_others(ste
     assert ("y = 0.0 x + 0.0" in out) == is_behind
 
 
+def test_a_slow_friend_is_named_and_has_a_small_share():
+    # The friend takes one step of each round's ten, whatever the machine's load is.
+    source = (EXAMPLES / "own_loop.py").read_text().replace('order["steps"]', "int(os.environ['STEPS'])")
+    source = source.replace("[slope - first[0], height - first[1]]", "[1e-3 * int(os.environ['STEPS'])] * 2")
+    Path("line.py").write_text(source)
+    line = f"share {NODE} --data-dir a --max-steps 400 --local-steps 10"
+    maker = start(line, sys.executable, "line.py", STEPS="10")
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b --json --member-name Ben"
+        out, _ = end(start(join, sys.executable, "line.py", STEPS="1"))
+        assert re.search(r"Ben has taken \d+ steps while the fastest member took", end(maker)[1])
+    finally:
+        maker.kill()
+    assert 0.8 < json.loads(out)["members"][0]["share"] < 1
+
+
 def test_ctrl_c_reaches_the_scripts_once_and_their_exit_code_counts():
     catch = "try: print(flush=True) or time.sleep(60)\nexcept KeyboardInterrupt: time.sleep(1) or sys.exit(7)"
     # A test that runs in the background inherits that the signal is ignored.
@@ -133,7 +149,7 @@ def test_a_friend_with_a_wrong_learning_rate_is_left_out_and_both_are_told():
     look = f"if step == 100: {page}; open('view.json', 'wb').write(web.urlopen(url + 'view.json').read())"
     command = [binary(), "share", "--members=2", "--data-dir=a", "--page=127.0.0.1:0", *flags.split(), "--"]
     with open("a.log", "w") as log:
-        script = [*LOOP, "a.pt", look, "time.sleep(0.01)"]
+        script = [*LOOP, "a.pt", look]
         maker = subprocess.Popen([*command, *script], stdout=subprocess.PIPE, stderr=log, text=True)
     try:
         join = f"{maker.stdout.readline().removeprefix('rumormill')} {flags} --no-page --data-dir b"
@@ -151,7 +167,7 @@ def test_a_friend_with_a_wrong_learning_rate_is_left_out_and_both_are_told():
 
 def test_a_friend_with_another_model_is_refused_and_a_killed_one_comes_back():
     pause = "while step == 60 and not os.path.exists('back'): time.sleep(0.05)"
-    maker = start(f"share {NODE} --data-dir a --max-steps 400", *LOOP, "a.pt", pause, "time.sleep(0.01)", STEPS="400")
+    maker = start(f"share {NODE} --data-dir a --max-steps 400", *LOOP, "a.pt", pause, STEPS="400")
     try:
         join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b --max-steps 400"
         Path("wide.py").write_text(Path(LOOP[1]).read_text().replace("64, 2", "64, 3"))
@@ -188,13 +204,13 @@ def test_the_run_goes_on_when_its_maker_ends_early():
 
 
 def test_a_script_trains_on_while_the_voter_sleeps_and_both_end_with_one_model():
-    flags, pace = f"{NODE} --max-steps 400", "time.sleep(0.005)"
-    maker = start(f"share {flags} --data-dir a", *LOOP, "a.pt", pace, STEPS="400")
+    flags = f"{NODE} --max-steps 400"
+    maker = start(f"share {flags} --data-dir a", *LOOP, "a.pt", STEPS="400")
     try:
         join = f"{maker.stdout.readline().removeprefix('rumormill')} {flags} --data-dir b"
         sleep = f"if step == 100: os.killpg({maker.pid}, {signal.SIGSTOP:d})"
         wake = f"if step == 250: os.killpg({maker.pid}, {signal.SIGCONT:d})"
-        out, err = end(start(join, *LOOP, "b.pt", pace, sleep, wake, STEPS="400", SEED="2"))
+        out, err = end(start(join, *LOOP, "b.pt", sleep, wake, STEPS="400", SEED="2"))
         end(maker)
     finally:
         maker.kill()
@@ -203,19 +219,19 @@ def test_a_script_trains_on_while_the_voter_sleeps_and_both_end_with_one_model()
 
 
 def test_a_script_of_protocol_2_takes_part_in_a_run_with_overlap():
+    # Each step of the creator moves every second number by -0.01. The friend moves all, so the others show its part.
     line = (
-        "import torch, time\nmodel = torch.nn.ParameterDict({'line': torch.zeros(100)})\n"
+        "import torch\nmodel = torch.nn.ParameterDict({'line': torch.zeros(100)})\n"
         "optimizer = torch.optim.SGD(model.parameters(), 0.01)\n"
-        "for _ in range(200): model['line'].grad = torch.ones(100); optimizer.step(); time.sleep(0.01)"
+        "for _ in range(200): model['line'].grad = torch.arange(100.0) % 2; optimizer.step()"
     )
     old = (EXAMPLES / "own_loop.py").read_text().split("order = say(")[0] + (
-        "from hashlib import sha256\nfrom time import sleep\n"
+        "from hashlib import sha256\n"
         "order = say('model', protocol=2, tensors=[['line', [100]]], frozen=sha256().hexdigest())\n"
         "file, order = os.open(order['file'], os.O_RDWR), say('opened')\n"
         "while order['do'] == 'train':\n"
         "    assert order.keys() == {'do', 'steps', 'step', 'member'}\n"
         "    os.pwrite(file, array('f', [-0.01 * order['steps']] * 100), 0)\n"
-        "    sleep(0.02 * order['steps'])\n"
         "    order = say('trained', steps=order['steps'])\n"
         "print(*array('f', os.pread(file, 400, 4 * order['offset'])))"
     )
@@ -227,8 +243,8 @@ def test_a_script_of_protocol_2_takes_part_in_a_run_with_overlap():
     finally:
         maker.kill()
     assert "overlap = true" in Path("run.toml").read_text() and not re.search("(is|and) left out", err)
-    # Alone, each number would end at -2. Without a gradient that answers to it, what residuals lose stays lost.
-    assert [float(value) for value in out.split()] == pytest.approx([-1.75] * 100, abs=0.9)
+    # Without the friend, the numbers end at 0 and -2.
+    assert [float(value) for value in out.split()] == pytest.approx([-1, -2] * 50, abs=0.5)
 
 
 @pytest.mark.parametrize("command", ["local --no-page --nodes 1", f"share {NODE} --members 1 --data-dir a"])
@@ -279,6 +295,7 @@ for x, y in torch.utils.data.DataLoader(rows, 32, shuffle=True):
 }
 
 
+@pytest.mark.frameworks
 @pytest.mark.parametrize("trainer", TRAINERS)
 def test_trainers_and_compiled_models_need_no_change(trainer):
     head = f"import sys, torch\nsys.path.append({str(Path(__file__).parent)!r})\nfrom loop import *\n"
@@ -291,12 +308,14 @@ def test_trainers_and_compiled_models_need_no_change(trainer):
     assert are_equal(model.state_dict(), torch.load("1.pt")) and accuracy(model) > 0.8
 
 
+@pytest.mark.frameworks
 def test_the_gpt_example_learns_a_sentence():
     Path("text.txt").write_text("all work and no play. " * 300)
     script = [sys.executable, str(EXAMPLES / "gpt.py"), "text.txt", "--steps=100", "--width=32", "--layers=1"]
     assert float(end(start("local --no-page --max-steps 100", *script))[0].split()[2]) < 1.5
 
 
+@pytest.mark.frameworks
 def test_the_resnet_example_tells_red_from_green():
     records = torch.randint(128, (64, 3073), dtype=torch.uint8)
     for label in 0, 1:

@@ -467,7 +467,59 @@ def test_a_released_run_on_a_delta_table_keeps_its_deleted_rows():
     Path("log/00.json").write_text('{"add": {"path": "new.parquet"}}')
     Path("log").rename("t/_delta_log")
     node = "node --no-page --no-mdns --listen 127.0.0.1:0 --data-dir"
-    assert "run.data_hash" in refusal(f"{node} a")
     settings = Path("run.toml").read_text().replace("version = 21", "version = 20")
     Path("run.toml").write_text(settings.replace("early_s = 120", ""))
-    assert "certified" in run(f"{node} b").stdout
+    assert "certified" in run(f"{node} a").stdout
+    run("continue --data-dir a --rounds 8")
+    assert "as the release that made it did" in run(f"{node} b --run continued.toml").stderr
+    frame()[1:].to_parquet("t/old.parquet")
+    assert "run.data_hash" in refusal(f"{node} c --run continued.toml")
+
+
+def write_splits(**splits):
+    Path("t").mkdir()
+    for name, rows in splits.items():
+        rows.to_parquet(f"t/{name}-00000-of-00001.parquet", index=False)
+
+
+@pytest.mark.parametrize(
+    ("others", "rows", "says"),
+    [
+        ({"test": frame()[:9]}, "40 rows to train on, 9 held out", "split of test-0"),
+        ({"test": frame()[:9], "validation": frame()[:7]}, "40 rows to train on, 7 held out", "split of validation-0"),
+        ({"test": frame().drop(columns="grade")}, "30 rows to train on, 10 held out", "warning: the split of test-0"),
+        ({"test": frame().assign(grade="-1")}, "30 rows to train on, 10 held out", "warning: the split of test-0"),
+    ],
+)
+def test_only_the_train_split_of_a_folder_is_trained_on(others, rows, says):
+    write_splits(train=frame(), **others)
+    assert Look("t").is_the_table() and "not trained on: test-0" in Look("t").notes
+    said = run(f"{LOCAL} --model softmax --data t").stderr
+    assert rows in said and says in said
+
+
+@pytest.mark.parametrize("data", ["t", "t --shards own", "other.parquet --test t"])
+def test_a_run_of_0_4_0_on_a_folder_with_splits_keeps_its_rows(data):
+    # That release read these files as they are read under other names.
+    write_splits(a=frame()[:9], b=frame())
+    frame().to_parquet("other.parquet")
+    run(f"init --members 1 --rounds 8 --model softmax --data {data}")
+    run("node --no-page --no-mdns --listen 127.0.0.1:0")
+    before = [run(line).stdout for line in ("eval", "eval --data other.parquet")]
+    for old, new in ("a", "test"), ("b", "train"):
+        Path(f"t/{old}-00000-of-00001.parquet").rename(f"t/{new}-00000-of-00001.parquet")
+    assert [run(line).stdout for line in ("eval", "eval --data other.parquet")] == before
+    assert "test splits are trained on" in run("node --no-page --no-mdns --listen 127.0.0.1:0").stderr
+
+
+def test_a_delta_table_that_is_partitioned_by_its_last_column_has_its_labels_there():
+    schema = json.dumps({"type": "struct", "fields": [{"name": name} for name in NAMES]})
+    actions = [{"metaData": {"schemaString": schema, "partitionColumns": ["grade"]}}]
+    for grade, rows in frame().groupby("grade"):
+        Path(f"t/grade={grade}").mkdir(parents=True)
+        table = pa.Table.from_pandas(rows.drop(columns="grade"), preserve_index=False)
+        pq.write_table(table.replace_schema_metadata(), f"t/grade={grade}/0.parquet")
+        actions.append({"add": {"path": f"grade={grade}/0.parquet"}})
+    Path("t/_delta_log").mkdir()
+    Path("t/_delta_log/00.json").write_text("\n".join(map(json.dumps, actions)))
+    assert Look("t").is_the_table()

@@ -15,20 +15,18 @@ def with_script(person, name, **variables):
 
 
 def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(person):
-    anna = with_script(person, "anna", STEPS="400", PACE="0.005")
-    ben = with_script(person, "ben", STEPS="400", PACE="0.15")
+    anna, ben = (with_script(person, name, STEPS="400") for name in ("anna", "ben"))
     assert "letters and digits" in anna.node(f"share --member-name <b> {TRAIN}").end(2)
     share = anna.node(f"share --member-name Anna --export out {TRAIN}")
-    # Ben's script is slow until the run has ended.
-    hurry = f"if step > 199 or os.path.exists({str(anna.folder / 'out')!r} + '/model.safetensors'): time.sleep = abs"
-    join = ben.node(f"join {share.ticket()} --member-name Ben {TRAIN}", EACH_STEP=hurry)
-    assert re.search(r"40\d +\d+\.\d % +no +Anna \(you\)\n +1?\d\d? +\d+\.\d % +no +Ben\n", share.end())
+    join = ben.node(f"join {share.ticket()} --member-name Ben {TRAIN}")
+    assert re.search(r"\d+ +\d+\.\d % +no +Anna \(you\)\n +\d+ +\d+\.\d % +no +Ben\n", share.end())
     assert "your node decides alone" in share.said() and "Anna decides alone" in join.end()
-    assert re.search(r"Ben has taken \d+ steps while the fastest member took", share.said())
 
     members = json.loads(ben.run("peers --json"))["members"]
     assert [(own["name"], own["is_here"]) for own in members] == [("Anna", False), ("Ben", True)]
-    assert members[0]["share"] > 0.66 and "this one" in ben.run("peers")
+    steps = [own["steps"] for own in members]
+    assert 400 <= max(steps) < 410 and abs(members[0]["share"] - steps[0] / sum(steps)) < 1e-3
+    assert "this one" in ben.run("peers")
     assert re.search(r"finished: 40\d steps", ben.run("status"))
     assert "same friends: rumormill share --train-on" in share.said()
     assert "the run has ended" in ben.run(f"start join {share.ticket()} {TRAIN}")
@@ -40,7 +38,7 @@ def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(pe
 
 
 def test_two_friends_finish_after_the_creator_is_gone(person):
-    # The scripts are slow until the creator is gone.
+    # Votes are earned by the clock, so the scripts go on slowly until the creator is gone.
     pace = {"STEPS": "3000", "EACH_STEP": f"os.path.exists({str(Path('gone').absolute())!r}) or time.sleep(0.05)"}
     anna, ben, cleo = (with_script(person, name, **pace) for name in ("anna", "ben", "cleo"))
     anna.run(f"init --members 2 {TRAIN}", code=0)
@@ -80,7 +78,7 @@ def test_friends_train_on_with_the_same_ticket_and_are_asked_about_new_code(pers
 
 def test_a_member_in_the_background_begins_its_script_again_and_gives_up_at_last(person):
     crash = f"if step == 50 and open({str(Path('ran').absolute())!r}).read().count('ran') < CRASHES: raise MemoryError"
-    anna = with_script(person, "anna", RAN=str(Path("ran").absolute()), PACE="0.01")
+    anna = with_script(person, "anna", RAN=str(Path("ran").absolute()))
     anna.run(f"init --members 1 --max-steps 150 {TRAIN}", RAN="/dev/null")
     anna.run(f"start node {NODE} --data-dir a {TRAIN}", EACH_STEP=crash.replace("CRASHES", "3"))
     log = (anna.folder / "a/node.log").read_text

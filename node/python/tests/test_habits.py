@@ -84,7 +84,8 @@ def test_weights_that_a_member_loads_in_the_middle_do_not_reach_the_others():
 
 def test_a_run_that_diverges_returns_with_a_lower_learning_rate():
     assert "the run returns to the model after round" in local("unstable", "--local-steps 5")
-    # Rollbacks end at the first rate that does not diverge. That may still be too high for a good model.
+    # Rollbacks end at the first rate that does not diverge. That may still be too high for a good model: runs end
+    # between 70 and 96 %, by whether a fourth rollback comes. Alone or without the watch, the script ends at chance.
     assert are_equal(*saved()) and accuracy(saved()[0]) > 0.5 > 0.25 > max(alone("unstable"))
     shutil.rmtree("out")
     local("unstable", "--local-steps 5", RUMORMILL_WATCH="0")
@@ -198,6 +199,7 @@ optimizer = torch.optim.AdamW(model.parameters(), 0.005)
 }
 
 
+@pytest.mark.frameworks
 @pytest.mark.parametrize("kind", GROUPS)
 def test_a_sharded_group_is_one_member(kind):
     Path("ranks.py").write_text(f"""
@@ -223,6 +225,7 @@ torch.save(state, f"{{rank}}.pt")
     assert all((exported[name] - value).abs().max() > 0.01 for name, value in first.items())
 
 
+@pytest.mark.frameworks
 def test_a_group_waits_for_a_friend_longer_than_its_own_timeout():
     Path("ranks.py").write_text(f"""
 import datetime, sys, torch
@@ -239,6 +242,7 @@ torch.save(model.state_dict(), "0.pt")
     maker = start(f"share {NODE} --data-dir a", *torchrun)
     try:
         join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b"
+        # The group's own timeout must pass by the clock.
         time.sleep(6)
         end(start(join, *HABITS, "plain", "1", "."))
         end(maker)

@@ -21,7 +21,7 @@ def test_the_model_holds_the_weights_that_were_judged(capsys):
     result = plane.local(evaluate=lambda rows: (plane.loss(rows)[0], plane.error()))
     assert result["agreement"]["identical"] and "IDENTICAL" in capsys.readouterr().err
     assert result["accuracy"]["mean"] == pytest.approx(plane.error())
-    assert plane.error() < 0.2
+    assert plane.error() < 0.1
 
 
 def test_held_out_rows_are_never_trained_on():

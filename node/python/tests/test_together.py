@@ -6,12 +6,9 @@ import pickle
 import queue
 from concurrent.futures import ThreadPoolExecutor
 
-import lightning
-import peft
 import pytest
 import rumormill
 import torch
-import transformers
 from loop import accuracy, make_model, minibatch
 from rumormill._discover import discover
 from rumormill._fragments import Fragments
@@ -169,7 +166,10 @@ def test_a_compiled_step_counts():
     assert_is_exported(model)
 
 
+@pytest.mark.frameworks
 def test_lightning_needs_no_callback():
+    import lightning
+
     class Module(lightning.LightningModule):
         def __init__(self):
             super().__init__()
@@ -190,7 +190,11 @@ def test_lightning_needs_no_callback():
     assert accuracy(model.layers) > 0.8
 
 
+@pytest.mark.frameworks
 def test_the_trainer_of_transformers_tunes_adapters():
+    import peft
+    import transformers
+
     config = transformers.GPT2Config(vocab_size=20, n_positions=8, n_embd=16, n_layer=1, n_head=2)
     model = peft.get_peft_model(transformers.GPT2LMHeadModel(config), peft.LoraConfig(fan_in_fan_out=True))
     rows = [{"input_ids": torch.arange(8), "labels": torch.arange(8)}] * 64

@@ -141,7 +141,7 @@ fn run() -> ExitCode {
             error.exit()
         }
         Err(error) => {
-            eprintln!("{}", mistake(&error.render().to_string()));
+            say!("{}", mistake(&error.render().to_string()));
             return ExitCode::from(2);
         }
     };
@@ -153,7 +153,7 @@ fn run() -> ExitCode {
     };
     if let Err(problem) = common::log::start(cli.log.as_deref().unwrap_or(default), cli.log_format)
     {
-        eprintln!("error: --log: {problem}");
+        say!("error: --log: {problem}");
         return ExitCode::from(2);
     }
     if !matches!(cli.command, Command::Chat { .. }) {
@@ -209,7 +209,7 @@ fn run() -> ExitCode {
     match result {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
-            eprintln!("error: {}", message(&error));
+            say!("error: {}", message(&error));
             ExitCode::from(match error {
                 _ if error.is::<Usage>() => 2,
                 _ if error.is::<Unreachable>() => 4,
@@ -281,7 +281,7 @@ fn one_line(text: &str) -> String {
 fn message(error: &anyhow::Error) -> String {
     let mut text = error.to_string();
     for cause in error.chain().skip(1).map(ToString::to_string) {
-        if !text.ends_with(&cause) {
+        if !text.contains(&cause) {
             text += &format!(": {cause}");
         }
     }

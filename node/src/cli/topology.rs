@@ -114,7 +114,7 @@ pub(super) fn read(path: &Path, format: Option<Format>) -> Result<Topology> {
     let format = format.or_else(|| Format::from_path_suffix(&path.to_string_lossy()));
     let parsed = parse(&text, format).with_context(|| format!("topology {}", path.display()))?;
     for warning in &parsed.warnings {
-        eprintln!("warning: {}: {warning}", path.display());
+        say!("warning: {}: {warning}", path.display());
     }
     Ok(parsed.topology)
 }
@@ -125,7 +125,7 @@ pub(super) fn run(args: &TopologyArgs) -> Result<u8> {
         TopologyCommand::Check { file, format, json } => {
             let topology = read(file, *format)?;
             let report = Report::with_progress(&topology, |part| {
-                eprintln!("computing {part} of {} nodes", topology.node_count());
+                say!("computing {part} of {} nodes", topology.node_count());
             });
             if *json {
                 crate::console::print(&(report.to_json() + "\n"))?;

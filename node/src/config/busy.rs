@@ -23,7 +23,7 @@ pub fn busy<T>(what: &str, work: impl FnOnce() -> T) -> T {
                     .last()
                     .map(|Progress { part, percent }| format!(" ({percent} % of {part})"))
                     .unwrap_or_default();
-                eprintln!("{what}{part}, for {} s so far…", started.elapsed().as_secs());
+                say!("{what}{part}, for {} s so far…", started.elapsed().as_secs());
                 wait = INTERVAL;
             }
         });

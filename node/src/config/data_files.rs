@@ -37,7 +37,7 @@ fn read(path: &Path) -> Result<DataFile> {
 
 /// The part of a folder that a run reads: Parquet files, or MNIST-style ones. Others stay at home.
 fn data_files(folder: &Path, look: Look<'_>) -> Result<Vec<PathBuf>> {
-    let (parts, _) = rumormill::data::folder::table(folder, look).unwrap_or_default();
+    let parts = rumormill::data::folder::table(folder, look).unwrap_or_default().files;
     ensure!(
         parts.iter().all(|part| part.parent() == Some(folder)),
         "--with-data: {} has partitions, which are not sent; pass it on in another way",

@@ -102,7 +102,7 @@ pub(super) fn question_classes(args: &RunArgs, dataset: &Dataset) -> Result<()> 
     {
         bail!("{question} If they are classes, name a model, such as --model softmax");
     }
-    eprintln!("warning: {question}");
+    say!("warning: {question}");
     Ok(())
 }
 

@@ -85,6 +85,10 @@ pub struct Inputs {
     #[arg(skip)]
     #[serde(skip)]
     pub session: Option<Arc<Session>>,
+    /// Whether folders are read as release 0.4.0 did it ([`Columns::is_one_table`]).
+    #[arg(skip)]
+    #[serde(skip)]
+    pub is_one_table: bool,
     /// Sheet of a workbook, by name or by number from 1 (default: the first visible one that has a table)
     #[arg(long, value_name = "SHEET")]
     #[serde(with = "text", skip_serializing_if = "Option::is_none")]
@@ -116,6 +120,11 @@ pub struct Inputs {
 }
 
 impl Inputs {
+    /// Whether the rows or the held-out rows are in a folder.
+    pub(crate) fn has_folder(&self) -> bool {
+        std::iter::once(&self.data).chain(&self.test).any(|path| Path::new(path).is_dir())
+    }
+
     /// Takes the settings that no file holds.
     pub fn take_commands(&mut self, from: &Inputs) {
         self.reward.clone_from(&from.reward);
@@ -162,6 +171,7 @@ impl Inputs {
                 missing: self.missing.unwrap_or_default(),
                 ignored: self.ignore_columns.clone(),
                 decimal: self.decimal,
+                is_one_table: self.is_one_table,
                 ..Columns::default()
             },
         }

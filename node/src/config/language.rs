@@ -36,13 +36,14 @@ pub fn look(path: &Path) -> std::io::Result<Found> {
     }
 }
 
-/// How the data of a run are looked at. Released programs knew no Delta tables, so their runs have all files of such a folder.
-pub(crate) fn look_for(run: &Manifest) -> impl Fn(&Path) -> std::io::Result<Found> + use<> {
-    let is_released = run.is_released();
-    move |path| match is_released && path.ends_with(DELTA_LOG) {
-        true => Err(std::io::ErrorKind::NotFound.into()),
-        false => look(path),
-    }
+/// Opens what is at a path, as releases up to 0.3.0 did. They knew no Delta tables, so their runs have all files of such a folder.
+pub(super) fn look_past_delta_log(path: &Path) -> std::io::Result<Found> {
+    if path.ends_with(DELTA_LOG) { Err(std::io::ErrorKind::NotFound.into()) } else { look(path) }
+}
+
+/// How the data of a run are looked at.
+pub(crate) fn look_for(run: &Manifest) -> fn(&Path) -> std::io::Result<Found> {
+    if run.predates_0_4() { look_past_delta_log } else { look }
 }
 
 /// How a pretrained model is trained.

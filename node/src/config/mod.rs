@@ -19,6 +19,7 @@ pub mod own_rows;
 pub mod prepared;
 pub(crate) mod program;
 pub mod run_args;
+pub(crate) mod run_data;
 pub mod run_file;
 #[cfg(feature = "language")]
 pub mod scorer;

@@ -229,7 +229,7 @@ impl RunArgs {
                 warm::parameters(earlier, &dataset, base.layout()).context("--from")?;
             warm::forgotten(earlier, &dataset)
                 .iter()
-                .for_each(|warning| eprintln!("warning: {warning}"));
+                .for_each(|warning| say!("warning: {warning}"));
             base = State::from_base(objective.tensors(), parameters)?;
         }
         let task = TrainingTask::new(objective, &dataset, base);

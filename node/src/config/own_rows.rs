@@ -57,7 +57,7 @@ impl FoundersRows {
             .context("this is no output of `rumormill look FILE --summary`")?;
         let (summary, warnings) =
             summary.aligned(&outline, &self.outline).map_err(anyhow::Error::msg)?;
-        warnings.iter().for_each(|warning| eprintln!("{}: {warning}", path.display()));
+        warnings.iter().for_each(|warning| say!("{}: {warning}", path.display()));
         let remedy = "write it with the run's --task and --label-column";
         let summary =
             summary.checked(&self.outline).map_err(|problem| anyhow!("{problem}; {remedy}"))?;
@@ -73,9 +73,9 @@ impl FoundersRows {
         let mut shown = differences(&schema.outline, &self.founders);
         let more =
             listed(shown.split_off(SHOWN.min(shown.len())).into_iter().map(|found| found.column));
-        shown.iter().for_each(|found| eprintln!("warning: {}", found.text));
+        shown.iter().for_each(|found| say!("warning: {}", found.text));
         if !more.is_empty() {
-            eprintln!("warning: the founders' files also differ in {more}");
+            say!("warning: the founders' files also differ in {more}");
         }
         Ok(Schema { doubtful: shown.into_iter().map(|found| found.column).collect(), ..schema })
     }
@@ -109,7 +109,7 @@ impl RunArgs {
             && self.selection.is_none()
             && are_uneven(&rows.founders)
         {
-            eprintln!(
+            say!(
                 "warning: the founders differ much in size or classes. To withstand a liar, no member counts much more than the median one, \
                  so the model can end several points below one of all rows together. If all trust each other, make the run with \
                  --method sparse --selection mean"

@@ -110,7 +110,7 @@ impl Prepared {
     /// Gives the training what is left of `limit_s` after other work, and at least a tenth.
     pub(super) fn limit_time(&mut self, limit_s: f64, other_s: f64) {
         if other_s > limit_s {
-            eprintln!(
+            say!(
                 "warning: preparing the run takes about {:.1} s more than the time limit allows; raise --seconds",
                 other_s - limit_s
             );

@@ -62,14 +62,14 @@ pub(super) fn load_new(args: &RunArgs, session: &Arc<Session>) -> Result<Loaded>
     let base =
         State::from_base(description.tensors(), parameters).context("your program's model")?;
     if base.layout().dim() > SUBSPACE_PARAMETERS_MAX {
-        eprintln!(
+        say!(
             "warning: with {} parameters, members that only answer for a loss may learn less than one of them alone; put the \
              command before your training script instead, as in `rumormill local -- python train.py`",
             base.layout().dim()
         );
     }
     if batch > description.rows {
-        eprintln!(
+        say!(
             "warning: a minibatch has {batch} rows, but there are only {} to train on; count rows, not minibatches",
             description.rows
         );

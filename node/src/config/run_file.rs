@@ -4,20 +4,16 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail};
 use rumormill::data::Dataset;
-use rumormill::data::cells::Columns;
-use rumormill::data::kind::DecimalMark;
 use rumormill::data::shard::Shards;
-use rumormill::data::source::{DataFormat, DataSource};
 use rumormill::fault::Fault;
 use rumormill::model::objective::{ModelSpec, Objective, TableModel};
 use rumormill::model::params::State;
-use rumormill::run::manifest::{DataMode, Manifest, OLDEST_VERSION};
+use rumormill::run::manifest::{DataMode, Manifest};
 use serde::{Deserialize, Serialize};
 
 use crate::config::busy::busy;
-use crate::config::language::look_for;
 use crate::config::node_settings::{self, NodeSettings};
 use crate::config::prepared::{Loaded, Prepared, model};
 use crate::config::task::TrainingTask;
@@ -43,9 +39,9 @@ pub struct RunFile {
      shards are cut from them; for members with different files, make a run with --shards own"
 )]
 pub struct OtherData {
-    data: String,
-    found: String,
-    run: String,
+    pub(super) data: String,
+    pub(super) found: String,
+    pub(super) run: String,
 }
 
 /// Comment above each key of `[run]`.
@@ -253,55 +249,8 @@ impl RunFile {
         Ok((objective, base))
     }
 
-    fn source(&self) -> Result<DataSource> {
-        Ok(self.node.inputs.source(&self.run.model.parse()?))
-    }
-
-    /// Loads other data in the form of the run's data, as held-out rows.
-    ///
-    /// A file is read together with the run's own training rows, because those number the classes. A folder is read
-    /// alone.
-    ///
-    /// # Errors
-    /// It cannot be read, or does not fit the run's data.
-    pub fn other_data(&self, data: &str, format: Option<DataFormat>) -> Result<Dataset> {
-        let (ours, look) = (self.source()?, look_for(&self.run));
-        let source = match Path::new(data).is_file() {
-            true => DataSource { test: Some(data.into()), format: format.or(ours.format), ..ours },
-            false => DataSource { data: data.into(), test: None, format, ..ours },
-        };
-        Ok(self
-            .run
-            .schema
-            .as_ref()
-            .map_or_else(|| source.load(&look), |schema| source.load_own(schema, &look))?)
-    }
-
-    /// Loads the dataset.
-    fn load(&self) -> Result<Dataset> {
-        let (source, look) = (self.source()?, look_for(&self.run));
-        if let Some(schema) = &self.run.schema {
-            return Ok(source.load_own(schema, &look)?);
-        }
-        let loaded = source.load(&look);
-        if self.run.version > OLDEST_VERSION || loaded.is_ok() || source.columns.decimal.is_some() {
-            return Ok(loaded?);
-        }
-        // Older programs took a point for a decimal one where this program asks.
-        let columns = Columns { decimal: Some(DecimalMark::Point), ..source.columns.clone() };
-        Ok(DataSource { columns, ..source }.load(&look).or(loaded)?)
-    }
-
     fn load_files(&self, spec: ModelSpec) -> Result<Loaded> {
-        let dataset = Arc::new(busy("reading the data", || self.load())?);
-        let data_hash = self.run.data_hash.clone();
-        if self.run.schema.is_none() {
-            let found = hex::encode(busy("hashing the data", || dataset.hash()));
-            ensure!(
-                found == data_hash,
-                OtherData { data: self.node.inputs.data.clone(), found, run: data_hash }
-            );
-        }
+        let (dataset, data_hash) = (Arc::new(self.read_data()?.0), self.run.data_hash.clone());
         let (objective, base) = busy("preparing model and data", || self.model(&dataset))?;
         let task = TrainingTask::new(objective, &dataset, base);
         Ok(Loaded { dataset, data_hash, spec, task })

@@ -22,7 +22,7 @@ use crate::config::run_file::RunFile;
 use crate::config::task::{LearnerKind, TrainingTask};
 use crate::console::usage;
 use crate::program::check_tensors;
-use crate::script::Session;
+use crate::script::{Description, Session};
 
 /// The file of a data directory that has the tensors which only exports need.
 pub(crate) const FIXED_NAME: &str = "fixed.safetensors";
@@ -79,7 +79,7 @@ impl RunArgs {
                 .fixed(self.local_steps.and_then(LocalStepsChoice::most), self.group);
         let monna = self.selection != Some(Rule::Mean);
         let overlap = !self.no_overlap && description.can_overlap();
-        let loaded = loaded(base, frozen_hash(session), Some(session));
+        let loaded = loaded(base, frozen_hash(description), Some(session));
         let manifest = Manifest {
             name: self.name.clone(),
             seed: self.seed,
@@ -121,9 +121,24 @@ pub(crate) fn own_base(session: &Session, run: &Manifest) -> Option<State> {
     first_weights(session).ok().filter(|base| hex::encode(base.hash()) == run.base_hash)
 }
 
+/// Whether a script must sort its tensors into trained, frozen and buffers as release 0.3.0 did. Runs of that release have such tensors,
+/// and so have the runs that continue them.
+pub(crate) fn needs_old_tensors(run: &Manifest, own: &Description) -> bool {
+    let sizes = own.tensors().into_iter().map(|tensor| tensor.len() as u64);
+    let buffers: usize = own.buffers().iter().map(TensorSpec::len).sum();
+    let fits = |sparse: &Sparse| {
+        sparse.tensors.iter().copied().eq(sizes)
+            && sparse.buffers as usize == buffers
+            && frozen_hash(own) == run.data_hash
+    };
+    let is_sequel = run.continues != Some(Continuation::OF_FILE);
+    run.has_scripts()
+        && (run.predates_0_4() || (is_sequel && !run.sparse.as_ref().is_some_and(fits)))
+}
+
 /// Says what it means for validation rows if members' seeds differ.
 fn warn_of_seeds() {
-    eprintln!(
+    say!(
         "note: the scripts begin with different weights, so their seeds differ, and all get the creator's weights. If they split the same \
          data at random, each validates on rows that another trains on, and looks too good; split with a fixed seed"
     );
@@ -171,8 +186,8 @@ fn specs(base: &State) -> Vec<TensorSpec> {
         .collect()
 }
 
-fn frozen_hash(session: &Session) -> String {
-    blake3::hash(session.description.frozen.as_bytes()).to_hex().to_string()
+fn frozen_hash(description: &Description) -> String {
+    blake3::hash(description.frozen.as_bytes()).to_hex().to_string()
 }
 
 fn check(session: &Session, run: &Manifest, base: &State) -> Result<()> {
@@ -181,7 +196,7 @@ fn check(session: &Session, run: &Manifest, base: &State) -> Result<()> {
     check_tensors(&own.tensors(), tensors, "script")?;
     check_tensors(&own.buffers(), buffers, "script").context("the buffers")?;
     ensure!(
-        frozen_hash(session) == run.data_hash,
+        frozen_hash(own) == run.data_hash,
         "your script's frozen parameters or large buffers are not those of the run: same pretrained weights and precision? same seed for random ones?"
     );
     let len = base.layout().buffers().start;

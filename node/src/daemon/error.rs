@@ -19,7 +19,7 @@ pub enum DaemonError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The node cannot be restored from its log.
-    #[error("{0}; restore the file, or move the data directory away and start as another node")]
+    #[error(transparent)]
     Log(#[from] ResumeError),
     /// The training rows cannot be cut into private shards.
     #[error("cannot cut the training rows into shards: {0}")]

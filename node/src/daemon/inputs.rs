@@ -209,7 +209,7 @@ impl Daemon {
                     }
                 }
             }
-            Done::Failed(error) | Done::Found(DiskResult::Failed(error)) => {
+            Done::Failed(error) => {
                 return Err(error.into());
             }
             Done::Found(DiskResult::Answer { peer, token, response }) => {

@@ -54,9 +54,7 @@ impl Daemon {
                     });
                 }
             }
-            Output::Store(blob) => {
-                self.disk.run(|store| store.put(blob).err().map(DiskResult::Failed))
-            }
+            Output::Store(blob) => self.disk.write(|store| store.put(blob).map(|()| None)),
             Output::Load(id) => self
                 .disk
                 .run(move |store| Some(DiskResult::Loaded { id, blob: store.records.get(&id) })),

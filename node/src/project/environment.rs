@@ -63,7 +63,7 @@ pub(crate) fn prepare(project: &Project, command: &mut [String]) -> Result<Workp
         is_own_enough.then(|| ["python", "python3"].into_iter().find(has_all)).flatten()
     {
         if !sources.is_empty() {
-            eprintln!(
+            say!(
                 "note: without uv, your own Python runs the project. If it lacks a package of {}, {INSTALL_UV}",
                 sources.join(" or ")
             );
@@ -91,7 +91,7 @@ pub(crate) fn prepare(project: &Project, command: &mut [String]) -> Result<Workp
 }
 
 fn install(folder: &Path, environment: &Path, sources: &[&str]) -> Result<()> {
-    eprintln!("uv installs the project's packages into {}", environment.display());
+    say!("uv installs the project's packages into {}", environment.display());
     let uv = |words: &[&str]| -> Result<bool> {
         let mut command = Command::new("uv");
         command
@@ -117,7 +117,7 @@ fn install(folder: &Path, environment: &Path, sources: &[&str]) -> Result<()> {
         Some(_) => Ok(false),
         None => uv(&[&words[..], &["--torch-backend=auto", "--python"]].concat()).inspect(|has_worked| {
             if !has_worked {
-                eprintln!("warning: uv has not installed the PyTorch for this device, so it tries the usual one");
+                say!("warning: uv has not installed the PyTorch for this device, so it tries the usual one");
             }
         }),
     }

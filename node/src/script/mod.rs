@@ -10,6 +10,7 @@ pub(crate) mod process;
 mod session;
 mod shell;
 
+pub use message::Description;
 pub use session::Session;
 
 /// Where a script runs that is not the user's own.

@@ -183,13 +183,13 @@ impl Process {
             if hook_at.take_if(|due| *due < Instant::now()).is_some()
                 && !self.path.with_extension("hooked").exists()
             {
-                eprintln!(
+                say!(
                     "warning: no Python of your command has loaded rumormill's hooks yet. If one runs, it trains alone: add to \
                      PYTHONPATH instead of replacing it, and start Python without -E, -I and -S"
                 );
             }
             if hint_at.take_if(|due| *due < Instant::now()).is_some() {
-                eprintln!(
+                say!(
                     "your script has not called `step` of a PyTorch optimizer yet; the node waits for that"
                 );
             }

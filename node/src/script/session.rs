@@ -54,7 +54,7 @@ fn send(to: &mut dyn Write, order: Order<'_>) -> io::Result<()> {
 
 impl Session {
     /// Hears the description of a script, and lets it write its weights. With this one, so many `nodes` must yet share
-    /// the `free` bytes of memory. A run that `is_released` has the tensors of release 0.3.0.
+    /// the `free` bytes of memory. If it `needs_old_tensors`, it describes those of release 0.3.0 instead.
     /// `None` if the script ends before that.
     ///
     /// # Errors
@@ -65,13 +65,13 @@ impl Session {
         fixed: Option<&Path>,
         nodes: usize,
         free: Option<usize>,
-        is_released: bool,
+        needs_old_tensors: impl Fn(&Description) -> bool,
     ) -> Result<Option<Session>> {
         let mut lines = BufReader::new(from);
         let mut hear =
             || next_line(&mut lines).transpose().map_err(|wrong| anyhow!("your script {wrong}"));
         let mut first = hear()?;
-        if is_released && matches!(&first, Some(Said::Model(own)) if own.can_overlap()) {
+        if matches!(&first, Some(Said::Model(own)) if own.can_overlap() && needs_old_tensors(own)) {
             let _ = send(&mut to, Order::Describe);
             first = hear()?;
         }

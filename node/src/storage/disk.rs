@@ -20,7 +20,7 @@ use crate::storage::log::{Store, StoreError};
 /// Maximum number of bytes of frames that wait for the disk. Further frames are dropped, and the protocol is told.
 const WAITING_MAX: usize = 64 << 20;
 
-type DiskTask<T> = Box<dyn FnOnce(&mut Store) -> Option<T> + Send>;
+type DiskTask<T> = Box<dyn FnOnce(&mut Store) -> Result<Option<T>, StoreError> + Send>;
 
 enum DiskJob<T> {
     Append(Box<Entry>),
@@ -33,7 +33,7 @@ pub enum Done<T> {
     Written(u64),
     /// The result of a task.
     Found(T),
-    /// The system refused to write. The node must stop, because it could forget what it signs.
+    /// The system refused to write. Nothing is written after that, and the node must stop, because it could forget what it signs.
     Failed(StoreError),
 }
 
@@ -85,10 +85,18 @@ impl<T: Send + 'static> Disk<T> {
 
     /// Runs a task after all entries that were appended so far.
     pub fn run(&mut self, task: impl FnOnce(&mut Store) -> Option<T> + Send + 'static) {
+        self.write(|store| Ok(task(store)));
+    }
+
+    /// Runs a task on which later entries depend, such as storing a record that they name. If it fails, they are not written.
+    pub fn write(
+        &mut self,
+        task: impl FnOnce(&mut Store) -> Result<Option<T>, StoreError> + Send + 'static,
+    ) {
         match &mut self.place {
             Runner::Here(store) => {
-                if let Some(found) = task(store) {
-                    let _ = self.results.send(Done::Found(found));
+                if let Some(result) = task(store).transpose() {
+                    let _ = self.results.send(result.map_or_else(Done::Failed, Done::Found));
                 }
             }
             Runner::There(jobs, _) => drop(jobs.send(DiskJob::Run(Box::new(task)))),
@@ -162,8 +170,9 @@ fn work<T>(
                 }
             }
             DiskJob::Run(task) => match task(&mut store) {
-                Some(found) => Done::Found(found),
-                None => continue,
+                Ok(Some(found)) => Done::Found(found),
+                Ok(None) => continue,
+                Err(error) => Done::Failed(error),
             },
         };
         let has_failed = matches!(done, Done::Failed(_));
@@ -243,8 +252,10 @@ impl Parcel {
 mod tests {
     use super::*;
     use crate::storage::log::Sync;
+    use crate::storage::records::RECORDS_NAME;
     use rumormill::base::id::RunId;
     use rumormill::base::keys::Signature;
+    use rumormill::consensus::blob::Blob;
     use rumormill::consensus::simplex::{Ballot, VoteKind, VoteSignature};
 
     fn said(height: u64) -> Entry {
@@ -288,6 +299,20 @@ mod tests {
         disk.close().await.unwrap();
         let (_, entries) = Store::open(folder.path(), run, Sync::Always).unwrap();
         assert_eq!(entries.len(), 4);
+    }
+
+    #[tokio::test]
+    async fn no_entry_follows_a_record_that_could_not_be_stored() {
+        let (folder, run) = (tempfile::tempdir().unwrap(), RunId([3; 32]));
+        let (store, _) = Store::open(folder.path(), run, Sync::Always).unwrap();
+        // No folder can be made in the place of a file.
+        std::fs::write(folder.path().join(RECORDS_NAME), "").unwrap();
+        let mut disk: Disk<u64> = Disk::new(store);
+        disk.append(said(0));
+        disk.write(|store| store.put(Blob::new(1, vec![7])).map(|()| None));
+        disk.append(said(1));
+        assert!(disk.close().await.is_err());
+        assert_eq!(Store::open(folder.path(), run, Sync::Always).unwrap().1.len(), 1);
     }
 
     #[tokio::test]

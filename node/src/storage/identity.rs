@@ -135,7 +135,7 @@ impl Identity {
             );
             static WARNING: Once = Once::new();
             WARNING.call_once(|| {
-                eprintln!(
+                say!(
                     "warning: the drive of {shown} keeps no modes, so other users of this machine may read this secret key; if there \
                      are any, work on another drive"
                 );

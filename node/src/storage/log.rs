@@ -394,12 +394,7 @@ impl Store {
         while start < self.len {
             let (entry, len) = self.entry_at(start)?;
             let offset = start + ENTRY_HEADER_LEN as u64;
-            if let Entry::Own { height, .. }
-            | Entry::Backed { height, .. }
-            | Entry::Broadcast { height, .. }
-            | Entry::Heard { height, .. } = entry
-                && height >= settled
-            {
+            if open_height(&entry) >= Some(settled) {
                 kept.push((offset, len));
             }
             start = offset + len as u64;
@@ -633,6 +628,17 @@ fn unknown(path: PathBuf, bytes: &[u8]) -> StoreError {
             StoreError::Version { path, found: String::from_utf8_lossy(version).into_owned() }
         }
         _ => StoreError::Format { path },
+    }
+}
+
+/// The height of an entry that was written while that height was open: a record or a vote.
+pub(super) fn open_height(entry: &Entry) -> Option<u64> {
+    match entry {
+        Entry::Own { height, .. }
+        | Entry::Backed { height, .. }
+        | Entry::Broadcast { height, .. }
+        | Entry::Heard { height, .. } => Some(*height),
+        _ => None,
     }
 }
 

@@ -249,7 +249,7 @@ fn remove_old(all: &Path) {
         let is_beyond = number >= RUNS_MAX || (number > 0 && bytes > BYTES_MAX);
         // A node that goes on holds the lock.
         if is_beyond && DirectoryLock::acquire(&run.path).is_ok() {
-            eprintln!("there are too many models, so the old one {:?} is removed", run.name());
+            say!("there are too many models, so the old one {:?} is removed", run.name());
             let _ = std::fs::remove_dir_all(run.path);
         }
     }

@@ -12,7 +12,7 @@ use rumormill::protocol::{Config, Entry, Output, Protocol};
 use rumormill::run::manifest::{Manifest, ManifestError};
 
 use crate::storage::checkpoint::{CheckpointDelta, CheckpointId};
-use crate::storage::log::Logged;
+use crate::storage::log::{Logged, open_height};
 use crate::storage::records::Records;
 
 /// A change of the model. Changes may be applied in any order.
@@ -33,7 +33,7 @@ pub enum ResumeError {
     #[error(
         "ledger.log begins at height {height}, because older history was dropped, but no \
          checkpoint fits it: base-{height}.safetensors and checkpoint.safetensors are missing, \
-         damaged or of another history"
+         damaged or of another history; restore them, or start once with --rejoin"
     )]
     NoModel {
         /// The log's first height.
@@ -41,17 +41,19 @@ pub enum ResumeError {
     },
     /// The log names large records that are not in their folder.
     #[error(
-        "files that height {height} needs are missing or damaged in the folder `records`; restore them, or start once \
-         with --rejoin, which fetches the history from peers"
+        "files that height {height} needs are missing or damaged in the folder `records`; start once with --repair, \
+         which goes on from the height before"
     )]
     Records {
         /// The height.
         height: u64,
+        /// Where its first entry begins in the log.
+        offset: u64,
     },
     /// An entry is not damaged, but it does not follow from the earlier ones.
     #[error(
         "the entry at byte {offset} of ledger.log does not follow from the earlier entries: \
-         {problem}"
+         {problem}; restore the file, or start once with --rejoin"
     )]
     Entry {
         /// Where it begins.
@@ -123,7 +125,12 @@ fn restore(
     for Logged { offset, entry } in log {
         let restored = protocol.restore(entry.clone(), &|id| records.get(id), &mut outputs);
         restored.map_err(|offence| match protocol.deciding().awaits_blobs() {
-            true => ResumeError::Records { height: protocol.certified() },
+            true => {
+                let height = protocol.certified();
+                let first = log.iter().find(|own| open_height(&own.entry) >= Some(height));
+                let offset = first.map_or(*offset, |first| first.offset.min(*offset));
+                ResumeError::Records { height, offset }
+            }
             false => ResumeError::Entry { offset: *offset, problem: offence.to_string() },
         })?;
         let changes = outputs.drain(..).flat_map(|output| match output {

@@ -236,7 +236,7 @@ pub(crate) fn private_file(path: &Path) -> io::Result<File> {
     if !restrict(path, "F") {
         static WARNING: Once = Once::new();
         WARNING.call_once(|| {
-            eprintln!(
+            say!(
                 "warning: {} cannot get an access list, so other users of this machine may read this secret; if there are any, work \
                  on a drive with NTFS",
                 path.display()

@@ -4,11 +4,11 @@
 //! others. So it adds the logarithm of that ratio to its logits in training (Menon et al. 2021, *logit adjustment*).
 
 use super::Schema;
-use crate::data::assembly::{numbered, scaled, targets, to_numbers, widen};
-use crate::data::cells::canonical;
-use crate::data::kind::Kind;
-use crate::data::summary::Moments;
-use crate::data::{
+use crate::assembly::{numbered, scaled, targets, to_numbers, widen};
+use crate::cells::canonical;
+use crate::kind::Kind;
+use crate::summary::Moments;
+use crate::{
     AssembleError, CELLS_MAX, Dataset, Features, Raw, Scaling, Table, Values, excerpt, holdout,
     listed, respell,
 };
@@ -18,7 +18,7 @@ const UNUSUAL: f64 = 8.0;
 
 impl Schema {
     /// The dataset of a member. Without a test table, a fifth of its rows is held out.
-    pub(in crate::data) fn dataset(
+    pub(crate) fn dataset(
         &self,
         name: String,
         train: Raw,

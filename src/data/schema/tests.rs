@@ -3,9 +3,9 @@ use std::path::Path;
 use proptest::prelude::*;
 
 use super::*;
-use crate::data::file::Found;
-use crate::data::founders::{Founder, differences};
-use crate::data::source::DataSource;
+use crate::file::Found;
+use crate::founders::{Founder, differences};
+use crate::source::DataSource;
 
 /// Sixty rows with these names, and what `row` writes for each number.
 fn table(names: &str, row: impl Fn(usize) -> String) -> String {

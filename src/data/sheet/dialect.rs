@@ -164,7 +164,7 @@ impl<'a> Cells<'a> {
     /// Reports that a pass over the table has come to this row.
     pub(super) fn report(&self, pass: &'static str, row: &StringRecord) {
         let done = row.position().map_or(0, |position| position.byte() as usize);
-        crate::base::progress::report(pass, done, self.text.len() - self.start);
+        rumormill_base::progress::report(pass, done, self.text.len() - self.start);
     }
 
     /// The first row has a name for each column, also if the file names one less, as R does.

@@ -6,8 +6,8 @@ use std::fmt::Write;
 use csv::{Position, StringRecord};
 
 use super::COLUMNS_MAX;
-use crate::data::CELLS_MAX;
-use crate::data::file::FILE_LEN_MAX;
+use crate::CELLS_MAX;
+use crate::file::FILE_LEN_MAX;
 
 /// The value of a cell.
 #[derive(Clone, Copy)]

@@ -41,7 +41,7 @@ impl<'de> Visitor<'de> for Entries {
 }
 
 /// The table of a file.
-pub(in crate::data) fn read(bytes: &[u8]) -> Result<Sheet<'static>, String> {
+pub(crate) fn read(bytes: &[u8]) -> Result<Sheet<'static>, String> {
     let (mut grid, mut is_nested) = (Grid::default(), false);
     let note = rows(bytes, &mut |Entries(entries), line| {
         let nested = entries.iter().filter(|(_, value)| value.is_object() || value.is_array());
@@ -76,7 +76,7 @@ pub(super) fn push(grid: &mut Grid, column: usize, value: &Json) -> Result<(), S
 
 /// Passes each object to `take`, with its line or its place in the list, until that returns `false`. Returns what people should know
 /// of the encoding.
-pub(in crate::data) fn objects(
+pub(crate) fn objects(
     bytes: &[u8],
     take: &mut dyn FnMut(Object, usize) -> Result<bool, String>,
 ) -> Result<Option<String>, String> {
@@ -87,7 +87,7 @@ pub(in crate::data) fn objects(
 type Take<'a> = &'a mut dyn FnMut(Entries, usize) -> Result<bool, String>;
 
 fn rows(bytes: &[u8], take: Take<'_>) -> Result<Option<String>, String> {
-    let (text, note) = crate::data::encoding::text(bytes)?;
+    let (text, note) = crate::encoding::text(bytes)?;
     if text.trim_start().starts_with('[') {
         let (text, mut ended) = (without_nan(&text), None);
         let mut json = serde_json::Deserializer::from_str(&text);
@@ -99,7 +99,7 @@ fn rows(bytes: &[u8], take: Take<'_>) -> Result<Option<String>, String> {
     // A fence stands around rows that were copied out of a chat.
     let is_row = |text: &str| !text.trim().is_empty() && !text.starts_with("```");
     for (text, line) in
-        crate::base::progress::lines(&text).zip(1..).filter(|(text, _)| is_row(text))
+        rumormill_base::progress::lines(&text).zip(1..).filter(|(text, _)| is_row(text))
     {
         let object = serde_json::from_str(&without_nan(text));
         if !take(object.map_err(|error| located(&error, line))?, line)? {

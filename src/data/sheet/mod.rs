@@ -127,7 +127,7 @@ impl<'a> Sheet<'a> {
         match &self.source {
             Source::Text(cells) => cells.report(pass, row),
             Source::Typed(grid) => {
-                crate::base::progress::report(pass, grid::index_of(row), grid.len())
+                rumormill_base::progress::report(pass, grid::index_of(row), grid.len())
             }
         }
     }

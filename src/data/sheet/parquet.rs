@@ -14,7 +14,7 @@ use serde_json::Value as Json;
 
 use super::grid::{Grid, Value, check_size};
 use super::{Object, Sheet, guarded, json};
-use crate::data::{excerpt, listed};
+use crate::{excerpt, listed};
 
 const DAY_US: i64 = 86_400_000_000;
 
@@ -27,14 +27,15 @@ const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 /// The files, each with its path in their folder.
 type Parts<'a> = [(&'a Path, &'a [u8])];
 
-/// The table of these files, with a `note` about their folder. The user may have said which column `has_labels`.
-pub(in crate::data) fn read(
+/// The table of these files, with `notes` about their folder, which may state the `order` of the columns. The user may have said which column `has_labels`.
+pub(crate) fn read(
     parts: &Parts<'_>,
-    note: Option<String>,
+    order: &[String],
+    notes: &[String],
     has_labels: bool,
 ) -> Result<Sheet<'static>, String> {
     let (mut grid, mut has_index) = (Grid::default(), false);
-    let intervals = rows(parts, &mut |mut cells, line| {
+    let intervals = rows(parts, order, &mut |mut cells, line| {
         has_index |= cells.extract_if(.., |(name, _)| name.starts_with(INDEX)).count() > 0;
         let columns = grid.columns(cells.iter().map(|(name, _)| name.as_str()));
         for (column, (_, field)) in columns.into_iter().zip(&cells) {
@@ -61,16 +62,20 @@ pub(in crate::data) fn read(
     let index = has_index.then(|| "the index of pandas has no name, and is left out".into());
     Ok(Sheet::of_grid(
         grid,
-        [parts, index, folders, intervals, note].into_iter().flatten().collect(),
+        [parts, index, folders, intervals]
+            .into_iter()
+            .flatten()
+            .chain(notes.iter().cloned())
+            .collect(),
     ))
 }
 
 /// Passes each row to `take` as an object, with its number, until that returns `false`.
-pub(in crate::data) fn objects(
+pub(crate) fn objects(
     parts: &Parts<'_>,
     take: &mut dyn FnMut(Object, usize) -> Result<bool, String>,
 ) -> Result<(), String> {
-    rows(parts, &mut |cells, line| {
+    rows(parts, &[], &mut |cells, line| {
         take(cells.into_iter().map(|(name, field)| (name, as_json(&field))).collect(), line)
     })
     .map(drop)
@@ -81,6 +86,7 @@ type Cells = Vec<(String, Field)>;
 /// Returns the names of the columns with intervals, which the library cannot read.
 fn rows(
     parts: &Parts<'_>,
+    order: &[String],
     take: &mut dyn FnMut(Cells, usize) -> Result<bool, String>,
 ) -> Result<BTreeSet<String>, String> {
     let (mut line, mut intervals) = (0, BTreeSet::new());
@@ -112,7 +118,7 @@ fn rows(
             check_size(line as u64 + about.num_rows().max(0) as u64, fields.len())?;
             let mut partition = partition(path);
             partition.retain(|(name, _)| fields.iter().all(|field| field.name() != name));
-            let ranks = ranks(about, &fields, &partition);
+            let ranks = ranks(about, order, &fields, &partition);
             // The library takes times in nanoseconds, as pandas writes them, for plain numbers.
             let are_nanoseconds = Vec::from_iter(fields.iter().map(|field| {
                 matches!(field.get_basic_info().logical_type_ref(), Some(LogicalType::Timestamp(time)) if time.unit == TimeUnit::NANOS)
@@ -156,7 +162,7 @@ fn partition(path: &Path) -> Cells {
 }
 
 /// A text in which `%20` stands for a blank, as in URLs.
-pub(in crate::data) fn unescaped(text: &str) -> String {
+pub(crate) fn unescaped(text: &str) -> String {
     let mut parts = text.split('%');
     let mut bytes = Vec::from(parts.next().unwrap_or_default());
     for part in parts {
@@ -171,13 +177,20 @@ pub(in crate::data) fn unescaped(text: &str) -> String {
 /// Numbers that sort the columns of a file, and then those of its `partition`, so that the labels stay last.
 ///
 /// pandas notes the order of its columns, and writes its index after them. The index and other partitions come first.
-fn ranks(about: &FileMetaData, fields: &[TypePtr], partition: &Cells) -> Vec<usize> {
+/// The `order` of a folder says where its partitions belong.
+fn ranks(
+    about: &FileMetaData,
+    order: &[String],
+    fields: &[TypePtr],
+    partition: &Cells,
+) -> Vec<usize> {
     let noted = about.key_value_metadata().into_iter().flatten().find(|pair| pair.key == "pandas");
     let noted: Json = noted.and_then(|pair| pair.value.as_ref()?.parse().ok()).unwrap_or_default();
     let list = |key| noted[key].as_array().into_iter().flatten();
     let columns = list("columns").filter_map(|column| column["field_name"].as_str()).zip(1..);
     let index = list("index_columns").filter_map(Json::as_str).map(|name| (name, 0));
     let mut known: BTreeMap<&str, usize> = columns.collect();
+    known.extend(order.iter().map(String::as_str).zip(1..).filter(|_| !partition.is_empty()));
     known.extend(index);
     let rank = |name: &str, otherwise| known.get(name).copied().unwrap_or(otherwise);
     let own = fields.iter().map(|field| rank(field.name(), usize::MAX));

@@ -11,8 +11,8 @@ use parquet::schema::parser::parse_message_type;
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
-use crate::data::cells::Columns;
-use crate::data::file::{DataFile, Found};
+use crate::cells::Columns;
+use crate::file::{DataFile, Found};
 
 /// The table of a file, with `|` between its cells and a blank between its rows.
 fn table(bytes: &[u8]) -> Result<String, String> {
@@ -192,8 +192,7 @@ fn a_nested_column_is_named() {
         (0..9).map(|row| format!("{{\"x\": 1, \"vector\": [{row}, 2], \"kind\": 0}}\n")),
     );
     let raw =
-        crate::data::tabular::read(&DataFile::new(rows.into(), None), &Columns::default(), None)
-            .unwrap();
+        crate::tabular::read(&DataFile::new(rows.into(), None), &Columns::default(), None).unwrap();
     assert!(
         raw.notes.iter().any(|note| note.starts_with("warning: column 2 (vector) is nested")),
         "{:?}",

@@ -7,7 +7,7 @@ use calamine::{DataRef, ExcelDateTime, Reader, SheetType, SheetVisible, Xlsx, Xl
 
 use super::grid::{Cell, Grid, Value};
 use super::{Sheet, guarded};
-use crate::data::{excerpt, listed};
+use crate::{excerpt, listed};
 
 /// A sheet with fewer rows is a cover, if a later one has as many.
 const TABLE_ROWS_MIN: usize = 10;
@@ -15,7 +15,7 @@ const TABLE_ROWS_MIN: usize = 10;
 type Book<'a> = Xlsx<Cursor<&'a [u8]>>;
 
 /// The table of a sheet: the one that is `asked` for by its name or its number, or the first visible one that has a table.
-pub(in crate::data) fn read(bytes: &[u8], asked: Option<&str>) -> Result<Sheet<'static>, String> {
+pub(crate) fn read(bytes: &[u8], asked: Option<&str>) -> Result<Sheet<'static>, String> {
     guarded(|| {
         let mut book: Book<'_> = Xlsx::new(Cursor::new(bytes)).map_err(damaged)?;
         let all = book.sheets_metadata().to_vec();

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use csv::StringRecord;
 
 use super::TableError;
-use crate::data::cells::{Columns, is_missing, is_name_of_labels, plain_name, position};
-use crate::data::kind::{self, DecimalMark, Kind};
-use crate::data::sheet::Sheet;
-use crate::data::{ModelInput, Purpose, TableHead, excerpt, listed};
+use crate::cells::{Columns, is_missing, is_name_of_labels, plain_name, position};
+use crate::kind::{self, DecimalMark, Kind};
+use crate::sheet::Sheet;
+use crate::{ModelInput, Purpose, TableHead, excerpt, listed};
 
 /// The place of a feature that a member's table lacks.
 pub(super) const ABSENT: usize = usize::MAX;

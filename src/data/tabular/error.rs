@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::data::CELLS_MAX;
+use crate::CELLS_MAX;
 
 /// Why a file is no table of features. Lines and columns are counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

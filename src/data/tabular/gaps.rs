@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::choice::ABSENT;
 use super::{TableError, TableReader};
-use crate::data::cells::Missing;
-use crate::data::kind::Kind;
+use crate::cells::Missing;
+use crate::kind::Kind;
 
 impl TableReader<'_> {
     /// Treats missing values as the user wants it, and says so.

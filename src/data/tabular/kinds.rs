@@ -1,12 +1,12 @@
-//! What each column of a table holds, by [all its cells](crate::data::kind), and what people should know of that.
+//! What each column of a table holds, by [all its cells](crate::kind), and what people should know of that.
 
 use csv::StringRecord;
 
 use super::choice::ABSENT;
 use super::{Plain, TableError, TableReader, cell};
-use crate::data::cells::{other_unit, unit_in_name};
-use crate::data::kind::{Clues, Column, DecimalMark, Kind, Unclear};
-use crate::data::{ModelInput, Purpose, excerpt};
+use crate::cells::{other_unit, unit_in_name};
+use crate::kind::{Clues, Column, DecimalMark, Kind, Unclear};
+use crate::{ModelInput, Purpose, excerpt};
 
 impl TableReader<'_> {
     /// What each column of features holds. `None` stands for plain numbers.

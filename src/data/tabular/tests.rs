@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::data::cells::Missing;
+use crate::cells::Missing;
 
 fn raw(text: &str, columns: &Columns) -> Result<Raw, TableError> {
     parse(text.as_bytes(), false, columns)
@@ -234,7 +234,7 @@ proptest! {
 
 #[test]
 fn a_reader_says_how_far_it_came_while_it_is_observed() {
-    use crate::base::progress::{Meter, Progress, report};
+    use rumormill_base::progress::{Meter, Progress, report};
     let text = "1,2,a\n".repeat(750) + &"1,b\n".repeat(375);
     let meter = Meter::default();
     assert!(meter.observe(|| parse(text.as_bytes(), false, &Default::default())).is_err());

@@ -3,8 +3,8 @@
 use csv::StringRecord;
 use ndarray::{ArrayView1, Axis};
 
-use crate::data::kind::Kind;
-use crate::data::{Raw, TableHead, Values, excerpt, listed};
+use crate::kind::Kind;
+use crate::{Raw, TableHead, Values, excerpt, listed};
 
 /// Minimum number of rows to notice that a column only counts them, or never changes.
 const COUNTED_MIN: usize = 20;

@@ -18,7 +18,7 @@ use smart_default::SmartDefault;
 use thiserror::Error;
 
 use super::reward::{Reward, RewardError};
-use crate::base::names::UnknownName;
+use rumormill_base::names::UnknownName;
 
 /// The task on which a language model is trained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -180,8 +180,8 @@ impl LanguageSpec {
     }
 }
 
-crate::base::named!(LanguageTask, "task of a language model");
-crate::base::named!(Head, "head");
+rumormill_base::named!(LanguageTask, "task of a language model");
+rumormill_base::named!(Head, "head");
 
 /// Reads `LABEL:WORD,LABEL:WORD`.
 ///

@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::model::params::{End, Mark, State, Update};
+use crate::params::{End, Mark, State, Update};
 
-pub use crate::model::params::TensorSpec;
+pub use crate::params::TensorSpec;
 
 mod confusion;
 pub mod device;
@@ -251,7 +251,7 @@ impl Workspace {
 #[derive(Debug, Default)]
 pub struct Scratch {
     /// The gradient of an assignment.
-    pub(crate) gradient: Vec<f32>,
+    pub gradient: Vec<f32>,
     /// What an objective of another package keeps between probes.
     pub room: Workspace,
     /// How long objectives waited for other nodes of the process.
@@ -269,7 +269,7 @@ pub fn parts(count: usize, hurry: Option<Arc<AtomicBool>>) -> impl Iterator<Item
         order.sort_by_key(|part| part.reverse_bits());
     }
     let is_hurried = move || hurry.as_ref().is_some_and(|hurry| hurry.load(Ordering::Relaxed));
-    crate::base::progress::through("the rows", order.into_iter())
+    rumormill_base::progress::through("the rows", order.into_iter())
         .take_while(move |part| *part == 0 || !is_hurried())
 }
 

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use multiversion::multiversion;
 
-use crate::model::direction::{BLOCK_PARAMETERS, PAGE_SLOTS, SignBlock, Signs};
+use crate::direction::{BLOCK_PARAMETERS, PAGE_SLOTS, SignBlock, Signs};
 
 /// Parameters in a row: one for each word of a block.
 const ROW: usize = 16;

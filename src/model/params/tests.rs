@@ -2,9 +2,9 @@ use proptest::prelude::*;
 
 use super::update::{THREAD_WORK_MIN, add_shifted, shift};
 use super::*;
-use crate::base::id::{Round, RunId, Slot};
-use crate::base::sample::KeyedRng;
-use crate::model::direction::{Basis, Direction, PAGE_SLOTS, Page};
+use crate::direction::{Basis, Direction, PAGE_SLOTS, Page};
+use rumormill_base::id::{Round, RunId, Slot};
+use rumormill_base::sample::KeyedRng;
 
 const RUN: RunId = RunId([1; 32]);
 

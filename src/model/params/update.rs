@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Layout, Mark, State, Tensor, kernel};
-use crate::base::float::pow2_f64;
-use crate::model::direction::{PAGE_SLOTS, Page};
-use crate::model::hadamard;
+use crate::direction::{PAGE_SLOTS, Page};
+use crate::hadamard;
+use rumormill_base::float::pow2_f64;
 
 /// Binary logarithm of a coefficient's unit.
 ///

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use super::{State, Tensor, buffer, kernel};
-use crate::base::float::pow2_f64;
-use crate::model::direction::{Direction, PAGE_SLOTS};
+use crate::direction::{Direction, PAGE_SLOTS};
+use rumormill_base::float::pow2_f64;
 
 impl State {
     /// All parameters.

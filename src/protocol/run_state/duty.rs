@@ -24,12 +24,18 @@ impl RunState {
         known.copied().unwrap_or_default()
     }
 
-    /// What each member has given so far, by origin. It is empty in runs of released protocols.
+    /// What each member has given so far, by origin. It is empty before protocol 21.
     pub fn credits(&self, manifest: &Manifest) -> Vec<Credit> {
         let mut credits = self.last().map(|last| last.credits.clone()).unwrap_or_default();
         credits
-            .resize(if manifest.is_released() { 0 } else { self.roster.len() }, Credit::default());
+            .resize(if manifest.predates_0_4() { 0 } else { self.roster.len() }, Credit::default());
         credits
+    }
+
+    /// The steps in the [`RunState::credits`]. `None` if the run has no credits.
+    pub(in crate::protocol) fn credited_steps(&self, manifest: &Manifest) -> Option<Vec<u64>> {
+        let steps = self.credits(manifest).into_iter().map(|credit| credit.steps);
+        (!manifest.predates_0_4()).then(|| steps.collect())
     }
 
     /// The largest number of heights that the run can have by now.

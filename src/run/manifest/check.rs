@@ -63,13 +63,13 @@ impl Manifest {
             "must be at least {HARDENED_VERSION} for method, guard and baseline"
         );
         require!(
-            !self.is_released()
+            !self.predates_0_4()
                 || (self.early_s, &self.code, &self.tickets_of) == (0, &None, &None),
             "version",
             "must be above {HARDENED_VERSION} for early_s, code and tickets_of"
         );
         require!(
-            !self.is_released() || is_default(&(self.base_halvings, self.anneals)),
+            !self.predates_0_4() || is_default(&(self.base_halvings, self.anneals)),
             "version",
             "must be above {HARDENED_VERSION} for base_halvings and anneals"
         );
@@ -271,7 +271,7 @@ impl Manifest {
                     "is closed, so founders must name the members: founders = {{ members = [\"NODE ID\", …] }}"
                 );
                 require!(
-                    !is_invited || n < 2 || self.has_own_rows() || !self.is_released(),
+                    !is_invited || n < 2 || self.has_own_rows() || !self.predates_0_4(),
                     "admission",
                     "is invited, so the run begins with one node: the others join with their tickets"
                 );

@@ -390,11 +390,6 @@ impl Manifest {
         self.has_scripts() && self.has_references()
     }
 
-    /// Whether scripts sort their tensors into trained, frozen and buffers as release 0.3.0 did.
-    pub fn has_tensors_of_protocol_20(&self) -> bool {
-        self.has_scripts() && self.version == HARDENED_VERSION
-    }
-
     /// The largest possible [`Sparse::frozen`].
     pub fn frozen_max(&self) -> u64 {
         let sparse = self.sparse.as_ref().filter(|_| self.has_progress());

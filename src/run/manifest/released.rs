@@ -13,6 +13,7 @@ use crate::aggregation::Aggregator;
 use crate::base::codec;
 use crate::consensus::voters::VoteRule;
 use crate::model::math::Math;
+use crate::sparse::settings::Sparse;
 
 /// The version of release 0.1.0.
 pub const OLDEST_VERSION: u16 = 15;
@@ -133,9 +134,25 @@ impl Manifest {
         serde_json::to_string(self).expect("all keys are text")
     }
 
-    /// Whether a released program has made the run. Nodes of such programs may take part, so it has no names and no credits.
-    pub fn is_released(&self) -> bool {
+    /// Whether the run is of release 0.3.0 or older. Nodes of such programs may take part, so it has no names and no credits.
+    pub fn predates_0_4(&self) -> bool {
         self.version <= HARDENED_VERSION
+    }
+
+    /// These settings with the rules that a new run gets. The caller knows whether the run `can_have_guard`.
+    pub fn with_newest_rules(self, can_have_guard: bool) -> Manifest {
+        if self.version == PROTOCOL_VERSION {
+            return self;
+        }
+        let mut new = Manifest { version: PROTOCOL_VERSION, guard: can_have_guard, ..self.clone() };
+        if self.common_slots() > 0 {
+            // Members are now compared in all the slots that they share.
+            new.subspace.redundancy = self.subspace.selection.usual_redundancy();
+        }
+        match self.sparse {
+            Some(sparse) => new.with_sparse(Sparse { overlap: true, ..sparse }),
+            None => new,
+        }
     }
 
     /// Whether new members take the places of those that left.
@@ -151,7 +168,7 @@ impl Manifest {
 
     /// The functions with which built-in models compute their losses.
     pub fn math(&self) -> Math {
-        if self.is_released() { Math::System } else { Math::Portable }
+        if self.predates_0_4() { Math::System } else { Math::Portable }
     }
 
     /// Whether the guard takes a model's loss anew after it has returned to it. With own rows, each member's loss is relative to its

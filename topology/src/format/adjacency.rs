@@ -1,6 +1,7 @@
-//! Adjacency matrix as CSV: square and symmetric, with zeros on the diagonal.
+//! Adjacency matrix as CSV: square and symmetric. The diagonal is left out, with a warning.
 //!
 //! - Semicolons or tabs may separate the cells, too. Then numbers may have decimal commas.
+//! - Blanks may separate them, as `numpy.savetxt` writes them.
 //! - Without names, the nodes are "0", "1", ….
 //! - Names are in the first row if it contains a word or if its first cell is empty.
 //! - A first column repeats the names if the matrix would not be square otherwise.
@@ -12,20 +13,35 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::{ParseError, Parsed, Source};
-use crate::graph::{Attributes, EDGES_MAX, NODES_MAX, Topology, TopologyBuilder, TopologyError};
+use crate::graph::{
+    Attributes, EDGES_MAX, NODES_MAX, Topology, TopologyBuilder, TopologyError, Warning,
+};
 
 pub(super) fn detect(content: &str) -> bool {
-    let mut lines = content.lines().filter(|line| !line.trim().is_empty());
+    let mut lines = rows_of(content).map(|(_, line)| line);
     let separator = separator(content);
     let columns =
         lines.next().map_or(0, |line| cells(line, 0, separator).take(NODES_MAX + 2).count());
     let rows = 1 + lines.count();
+    if separator == ' ' {
+        // Up to three numbers in a line are an edge.
+        return rows > 3 && is_square_of_numbers(content);
+    }
     // The matrix has no names, names on both sides, or names only on top.
     columns > 1 && (rows == columns || rows == columns + 1)
 }
 
+/// Whether the text is a matrix as `numpy.savetxt` writes it: only numbers, with blanks or tabs between them.
+pub(super) fn is_square_of_numbers(content: &str) -> bool {
+    let rows = rows_of(content).count();
+    rows_of(content).all(|(_, line)| {
+        let mut cells = line.split_whitespace();
+        cells.clone().count() == rows && cells.all(|cell| cell.parse::<f64>().is_ok())
+    })
+}
+
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
-    let mut lines = lines(source.content).peekable();
+    let mut lines = rows_of(source.content).peekable();
     let Some(&(first_start, first)) = lines.peek() else {
         return Err(source.expected(0, "a matrix"));
     };
@@ -41,21 +57,26 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     if is_header {
         lines.next();
         // With names on the left, the first row has one cell more than there are rows below it.
-        let rows = self::lines(source.content).take(NODES_MAX + 3).count() - 1;
+        let rows = rows_of(source.content).take(NODES_MAX + 3).count() - 1;
         has_row_names = first.len() == rows + 1;
         if has_row_names {
             corner = first[0].text.to_ascii_lowercase();
         }
         builder = TopologyBuilder::new();
         for cell in &first[usize::from(has_row_names)..] {
-            builder.add_node(&cell.text).map_err(|error| source.refuse(cell.offset, error))?;
+            builder
+                .add_node(name_in(&cell.text))
+                .map_err(|error| source.refuse(cell.offset, error))?;
         }
     } else {
         builder = TopologyBuilder::numbered(first.len())
             .map_err(|error| source.refuse(first_start, error))?;
     }
 
-    let entries = read_entries(source, lines, &builder, has_row_names)?;
+    let mut entries = read_entries(source, lines, &builder, has_row_names)?;
+    if entries.extract_if(.., |(row, column), _| row == column).count() > 0 {
+        builder.warnings.push(Warning::DiagonalIgnored);
+    }
     let as_rates = match corner.as_str() {
         "adjacency" => false,
         "rate" => true,
@@ -75,7 +96,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
                 entry.value.to_string(),
             ));
         }
-        if row <= column {
+        if row < column {
             let rate = as_rates.then_some(entry.value);
             builder
                 .add_edge(row, column, Attributes { rate, ..Attributes::default() })
@@ -109,7 +130,7 @@ fn read_entries<'a>(
         }
         let mut cells = cells(line, start, separator);
         if has_row_names {
-            let cell = cells.next().filter(|cell| builder.node(&cell.text) == Some(row));
+            let cell = cells.next().filter(|cell| builder.node(name_in(&cell.text)) == Some(row));
             if cell.is_none() {
                 let name = builder.name(row).unwrap_or_default();
                 return Err(source.expected(start, format!("the row of {name:?}")));
@@ -145,19 +166,19 @@ fn read_entries<'a>(
     Ok(entries)
 }
 
-/// What separates the cells: a comma, or what spreadsheets write where numbers have commas.
+/// What separates the cells: a comma, what spreadsheets write where numbers have commas, or else blanks.
 fn separator(content: &str) -> char {
-    let line = lines(content).next().map_or("", |(_, line)| line);
+    let line = rows_of(content).next().map_or("", |(_, line)| line);
     let count = |separator: &char| line.matches(*separator).count();
     // Of several equal ones, `max_by_key` takes the last.
-    ['\t', ';', ','].into_iter().max_by_key(count).unwrap_or(',')
+    ['\t', ';', ','].into_iter().max_by_key(count).filter(|found| count(found) > 0).unwrap_or(' ')
 }
 
 /// Whether each line begins with two names, as in a list of edges.
 pub(super) fn has_names_alone(content: &str) -> bool {
     let separator = separator(content);
     let is_name = |cell: Cell<'_>| !cell.text.is_empty() && cell.text.parse::<f64>().is_err();
-    lines(content).all(|(_, line)| {
+    rows_of(content).all(|(_, line)| {
         let mut cells = cells(line, 0, separator).take(2).map(is_name);
         (cells.next(), cells.next()) == (Some(true), Some(true))
     })
@@ -169,6 +190,11 @@ pub(super) fn plain_number(text: &str, separator: char) -> Cow<'_, str> {
         ',' => Cow::Borrowed(text),
         _ => Cow::Owned(text.replacen(',', ".", 1)),
     }
+}
+
+/// The lines below the header that `numpy.savetxt` writes as a comment, with their byte offsets.
+fn rows_of(content: &str) -> impl Iterator<Item = (usize, &str)> {
+    lines(content).skip_while(|(_, line)| line.starts_with("# "))
 }
 
 /// The lines that are not blank, with their byte offsets.
@@ -190,10 +216,10 @@ pub(super) struct Cell<'a> {
 }
 
 /// The cells of a line. A cell in double quotes may contain separators and doubled quotes. The separator is an ASCII
-/// character.
+/// character. Several blanks separate like one.
 pub(super) fn cells(line: &str, start: usize, separator: char) -> impl Iterator<Item = Cell<'_>> {
     let mut next = Some(0);
-    std::iter::from_fn(move || {
+    let all = std::iter::from_fn(move || {
         let from = next?;
         let rest = &line[from..];
         let trimmed = rest.trim_start_matches(|c: char| c.is_whitespace() && c != separator);
@@ -212,7 +238,8 @@ pub(super) fn cells(line: &str, start: usize, separator: char) -> impl Iterator<
         let end = rest.find(separator);
         next = end.map(|comma| from + comma + 1);
         Some(Cell { text: Cow::Borrowed(rest[..end.unwrap_or(rest.len())].trim()), offset })
-    })
+    });
+    all.filter(move |cell| separator != ' ' || !cell.text.is_empty())
 }
 
 pub(super) fn write(topology: &Topology) -> String {
@@ -248,13 +275,24 @@ pub(super) fn write(topology: &Topology) -> String {
     text
 }
 
-/// A name as a cell. It is quoted if it would be misread otherwise.
-fn quote(name: &str) -> Cow<'_, str> {
-    if name.contains([',', '"']) || name.trim() != name {
-        Cow::Owned(format!("\"{}\"", name.replace('"', "\"\"")))
-    } else {
-        Cow::Borrowed(name)
+/// A name as a cell. It is quoted if it would be misread otherwise, and gets an apostrophe if a spreadsheet would compute it.
+fn quote(name: &str) -> String {
+    let cell = format!("{}{name}", if is_formula(name) { "'" } else { "" });
+    match cell.contains([',', '"']) || cell.trim() != cell {
+        true => format!("\"{}\"", cell.replace('"', "\"\"")),
+        false => cell,
     }
+}
+
+/// Whether a spreadsheet would compute a cell, after its apostrophes.
+fn is_formula(cell: &str) -> bool {
+    let text = cell.trim_start_matches('\'').trim();
+    text.starts_with(['=', '+', '-', '@']) && text.parse::<f64>().is_err()
+}
+
+/// The name in a cell that [`quote`] may have written.
+fn name_in(cell: &str) -> &str {
+    cell.strip_prefix('\'').filter(|name| is_formula(name)).unwrap_or(cell)
 }
 
 #[cfg(test)]
@@ -295,7 +333,6 @@ mod tests {
             ("0,1\n1,x\n", 2, 3),
             ("0,1,0\n", 1, 6),
             ("0,1\n1,0\n0,1\n", 3, 1),
-            ("1,1\n1,0\n", 1, 1),
             ("0,-1\n-1,0\n", 1, 3),
             ("rate,a,b\na,0,1\nc,1,0\n", 3, 1),
         ] {

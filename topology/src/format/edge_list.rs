@@ -10,7 +10,7 @@
 //! - A comment begins at a part that begins with `#` or `%`. Within a name, these characters are part of it.
 //! - Parts are separated by spaces, tabs or one comma. If a file makes no sense so, but each line has a tab, a semicolon or a comma,
 //!   then this alone separates, and names may have spaces.
-//! - A name in double quotes is a JSON string.
+//! - A name in double quotes is a JSON string. A Python tuple such as `(0, 1)` is one name.
 //! - The attributes are a Python or JSON dictionary, as networkx writes it, or one bare number, which is the rate.
 //! - A single name on a line is a node.
 //! - A single whole number on the first line is a number of nodes (decentralizepy). They are named "0", "1", …, and
@@ -131,7 +131,7 @@ impl<'a> Line<'a> {
     /// The next name. `None` at the end of the line or at a comment.
     fn name(&mut self) -> Result<Option<ListToken>, ParseError> {
         self.skip_blank();
-        let offset = self.offset;
+        let (offset, tuple_len) = (self.offset, self.tuple_len().unwrap_or(0));
         let token = match self.rest.bytes().next() {
             None | Some(b'#' | b'%') => return Ok(None),
             Some(b'"') => {
@@ -142,10 +142,26 @@ impl<'a> Line<'a> {
                 ListToken { name, quoted: true, offset }
             }
             Some(b'{' | b',') => return Err(self.source.expected(offset, "a node name")),
+            Some(_) if tuple_len > 0 => {
+                ListToken { name: self.advance(tuple_len).to_owned(), quoted: false, offset }
+            }
             Some(_) => ListToken { name: self.word().trim().to_owned(), quoted: false, offset },
         };
         self.skip_separator();
         Ok(Some(token))
+    }
+
+    /// Length in bytes of the Python tuple that begins here, if one does. networkx names the nodes of its grids so.
+    fn tuple_len(&self) -> Option<usize> {
+        self.rest.strip_prefix('(').filter(|_| self.separator.is_none())?;
+        let mut depth = 0;
+        let closes = |c: char| {
+            depth += i32::from(c == '(') - i32::from(c == ')');
+            depth == 0
+        };
+        let (tuple, after) = self.rest.split_at(self.rest.find(closes)? + 1);
+        let is_whole_word = after.chars().next().is_none_or(|c| c.is_whitespace() || c == ',');
+        (tuple.contains(',') && is_whole_word).then_some(tuple.len())
     }
 
     /// Length in bytes of the quoted text that begins here, including both quotes.

@@ -12,7 +12,7 @@
 //! - Gephi's column `type` says whether an edge is directed. Other columns are ignored.
 //! - Cells are separated by commas, semicolons, tabs or blanks, as in the header. An empty cell is an unknown value.
 
-use super::adjacency::{Cell, cells, lines, plain_number};
+use super::adjacency::{cells, lines, plain_number};
 use super::{ParseError, Parsed, Source, set_attribute};
 use crate::graph::{Attributes, TopologyBuilder, Weights};
 
@@ -93,7 +93,7 @@ impl TableHeader {
         let (_, line) = rows(content).next().filter(|(_, line)| !line.contains('\\'))?;
         let separator = [',', ';', '\t'].into_iter().find(|&c| line.contains(c)).unwrap_or(' ');
         let names: Vec<_> =
-            split(line, 0, separator).take(COLUMNS_MAX).map(|cell| cell.text).collect();
+            cells(line, 0, separator).take(COLUMNS_MAX).map(|cell| cell.text).collect();
         let place = |name: &str| names.iter().position(|text| text.eq_ignore_ascii_case(name));
         let (a, b) = PAIRS.into_iter().find_map(|(a, b)| place(a).zip(place(b)))?;
         // An edge list may begin with an edge between nodes of these names. A number or a dictionary is its attribute.
@@ -123,7 +123,7 @@ impl TableHeader {
     ) -> Result<(), ParseError> {
         let (mut a, mut b, mut weight) = (None, None, None);
         let mut attributes = Attributes::default();
-        for (i, cell) in split(line, start, self.separator).enumerate() {
+        for (i, cell) in cells(line, start, self.separator).enumerate() {
             let Some(column) = self.columns.get(i) else {
                 if cell.text.is_empty() {
                     continue;
@@ -164,11 +164,6 @@ impl TableHeader {
 
 /// Far more columns than any program writes.
 const COLUMNS_MAX: usize = 1000;
-
-/// The cells of a line. Several blanks separate like one.
-fn split(line: &str, start: usize, separator: char) -> impl Iterator<Item = Cell<'_>> {
-    cells(line, start, separator).filter(move |cell| separator != ' ' || !cell.text.is_empty())
-}
 
 #[cfg(test)]
 mod tests {

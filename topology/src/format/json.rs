@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{Format, ParseError, Source, line_start};
-use crate::graph::{Attributes, TopologyBuilder, Weights};
+use crate::graph::{Attributes, Weights, bare_number};
 
 pub(super) type Members<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -99,26 +99,22 @@ impl<'a> Source<'a> {
         let mut attributes = Attributes::default();
         for (name, raw) in members {
             if let Some(field) = attributes.field(name) {
-                *field = self.json(raw.get(), &format!("a number for {name}"))?;
+                *field = self.json(bare_number(raw.get()), &format!("a number for {name}"))?;
             }
         }
         let weight = members.get("weight").map(|raw| raw.get()).filter(|text| *text != "null");
         Ok((attributes, weight.map(Weights::number)))
     }
 
-    /// The weight of a petgraph edge: an object with attributes, or a number, which is the rate. Other values are
-    /// ignored.
+    /// The weight of a petgraph edge: an object with attributes, or a number. Other values are ignored.
     pub(super) fn json_weight(
         &self,
         raw: &'a RawValue,
-        builder: &mut TopologyBuilder,
     ) -> Result<(Attributes, Option<f64>), ParseError> {
         match raw.get().as_bytes().first() {
             Some(b'{') => self.json_attributes(&self.json_members(raw)?),
             Some(b'-' | b'0'..=b'9') => {
-                builder.has_bare_rates = true;
-                let rate = self.json(raw.get(), "a number for the rate")?;
-                Ok((Attributes { rate: Some(rate), ..Attributes::default() }, None))
+                Ok((Attributes::default(), Some(Weights::number(raw.get()))))
             }
             _ => Ok((Attributes::default(), None)),
         }

@@ -45,7 +45,7 @@ use std::fmt;
 
 use thiserror::Error;
 
-use crate::graph::{Attributes, Topology, TopologyBuilder, TopologyError, Warning};
+use crate::graph::{Attributes, Topology, TopologyBuilder, TopologyError, Warning, bare_number};
 
 /// A file format. The name in parentheses is its text form.
 #[derive(
@@ -93,7 +93,7 @@ pub struct Parsed {
 /// Reads a graph in the given format. Without one, the content decides.
 ///
 /// The two JSON formats share a file suffix. So each is accepted if the other one is given. For the same reason, an edge
-/// list with a header is accepted as adjacency CSV.
+/// list with a header is accepted as adjacency CSV, and a matrix with blanks as an edge list.
 ///
 /// # Errors
 ///
@@ -141,6 +141,14 @@ pub fn parse(content: &str, format: Option<Format>) -> Result<Parsed, ParseError
             let list = is_list.then(|| read(content, Format::EdgeList).ok()).flatten();
             list.filter(|parsed| parsed.topology.edge_count() > 0).ok_or(error)
         }),
+        // Matrices are also saved as .txt. A row of a small one looks like an edge, but nodes are not named by fractions.
+        _ if declared == Format::EdgeList && adjacency::is_square_of_numbers(content) => {
+            let is_name = |name: &&str| name.parse::<i64>().is_ok();
+            match read(content, declared) {
+                Ok(list) if list.topology.names().iter().all(is_name) => Ok(list),
+                list => read(content, Format::AdjacencyCsv).or(list),
+            }
+        }
         Some(shown) if shown != declared => read(content, declared).map_err(|error| {
             // The content looks like another format. It has this format only if it can be read in it.
             match read(content, shown) {
@@ -456,7 +464,7 @@ const SNIPPET_LEN: usize = 24;
 /// Sets the attribute with this name. Unknown names are ignored.
 fn set_attribute(attributes: &mut Attributes, name: &str, text: &str) -> Result<(), ()> {
     if let Some(field) = attributes.field(name) {
-        *field = Some(text.trim().parse().map_err(drop)?);
+        *field = Some(bare_number(text).parse().map_err(drop)?);
     }
     Ok(())
 }

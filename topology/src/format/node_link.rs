@@ -3,22 +3,29 @@
 //!
 //! A node without `id` is named by its `name`, or else by its number. Edges may then refer to nodes by number, as in
 //! files of D3. networkx' `adjacency_data` is read, too: `"adjacency"` has a list of neighbors for each node.
+//! rustworkx, whose files have the key `attrs`, has names and attributes below `data`.
 
 use serde_json::value::RawValue;
 
-use super::json::{members_of, quote};
+use super::json::{Members, members_of, quote};
 use super::{ParseError, Parsed, Source};
 use crate::graph::{Topology, TopologyBuilder, TopologyError};
 
-pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
+pub(super) fn read<'a>(source: &Source<'a>) -> Result<Parsed, ParseError> {
     let root = source.json_root()?;
     match root.get("directed").map(|raw| raw.get()) {
         None | Some("false" | "null") => {}
         Some(raw) if raw == "true" => return Err(source.directed(source.offset_of(raw))),
         Some(raw) => return Err(source.expected(source.offset_of(raw), "directed: false")),
     }
+    let data_of = |members: &Members<'a>| {
+        let data = members
+            .get("data")
+            .filter(|raw| root.contains_key("attrs") && raw.get().starts_with('{'));
+        data.and_then(|raw| source.json_members(raw).ok()).unwrap_or_default()
+    };
     let mut builder = TopologyBuilder::new();
-    let mut has_ids = false;
+    let (mut has_ids, mut labels) = (false, Vec::new());
     for raw in source.json_nodes(&root)? {
         let offset = source.offset_of(raw.get());
         let members = source.json_members(raw)?;
@@ -29,6 +36,9 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         };
         let name = name.unwrap_or_else(|| builder.node_count().to_string());
         builder.add_node(&name).map_err(|error| source.refuse(offset, error))?;
+        let data = data_of(&members);
+        let label = ["name", "label"].iter().find_map(|&key| data.get(key));
+        labels.push(label.and_then(|label| source.json_name(label).ok()?));
     }
 
     let edges = root.get("edges").or_else(|| root.get("links"));
@@ -42,12 +52,21 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
             None => Err(source.expected_but(offset, format!("an edge with {key:?}"), "none")),
         };
         let (a, b) = (end("source")?, end("target")?);
-        let (attributes, weight) = source.json_attributes(&members)?;
+        let mut all = data_of(&members);
+        all.extend(members);
+        let (attributes, weight) = source.json_attributes(&all)?;
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;
         builder.weights.note(a, b, weight);
     }
     if let Some(lists) = root.get("adjacency").filter(|_| !has_edges) {
         read_adjacency(source, &mut builder, lists, has_ids)?;
+    }
+    if labels.iter().any(Option::is_some) {
+        let or_id = |(node, label): (usize, Option<String>)| {
+            label.unwrap_or_else(|| builder.name(node).unwrap_or_default().to_owned())
+        };
+        let labels = Vec::from_iter(labels.into_iter().enumerate().map(or_id));
+        builder.name_by(&labels);
     }
     source.finish(builder)
 }

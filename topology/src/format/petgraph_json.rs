@@ -62,7 +62,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         let a = number(a, source.json_index(a)?)?;
         let b = number(b, source.json_index(b)?)?;
         let (attributes, weight) = match parts.get(2) {
-            Some(weight) => source.json_weight(weight, &mut builder)?,
+            Some(weight) => source.json_weight(weight)?,
             None => (Attributes::default(), None),
         };
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(offset, error))?;

@@ -3,7 +3,7 @@
 use petgraph::dot::{Config, Dot};
 use petgraph::graph::UnGraph;
 use rumormill_topology::Warning;
-use rumormill_topology::format::{Parsed, parse};
+use rumormill_topology::format::{Format, Parsed, parse, write};
 use serde_json::json;
 
 /// A line of three nodes.
@@ -118,4 +118,92 @@ fn a_header_of_an_edge_list_is_skipped_or_named() {
     let unknown = read("Von Nach\np q\nq r\n");
     assert_eq!(unknown.warnings, [Warning::PossibleHeader { a: "Von".into(), b: "Nach".into() }]);
     assert_eq!(read("#Von Nach\np q\nq r\n"), known);
+}
+
+/// A file as its suffix lets it be read.
+fn read_as(name: &str, text: &str) -> Parsed {
+    parse(text, Format::from_path_suffix(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+}
+
+const RING: [(usize, usize); 4] = [(0, 1), (0, 3), (1, 2), (2, 3)];
+
+#[test]
+fn the_default_weights_of_petgraphs_from_edges_are_no_rates() {
+    let graph = UnGraph::<u32, f64>::from_edges([(0, 1), (1, 2), (2, 3), (3, 0)]);
+    let parsed = read_as("zeros.json", &serde_json::to_string(&graph).unwrap());
+    assert_eq!((parsed.topology.ends(), rates(&parsed)), (RING.into(), vec![None; 4]));
+    assert!(parsed.warnings.iter().any(|own| matches!(own, Warning::WeightsIgnored { .. })));
+}
+
+#[test]
+fn rustworkx_has_names_and_weights_as_texts_below_data() {
+    let graph = json!({
+        "directed": false, "multigraph": true, "attrs": null,
+        "nodes": [{"id": 0, "data": {"name": "a"}}, {"id": 1, "data": {"name": "b"}}, {"id": 2, "data": null}],
+        "links": [
+            {"source": 0, "target": 1, "id": 0, "data": {"weight": "1.5", "loss": "0.1"}},
+            {"source": 1, "target": 2, "id": 1, "data": {"weight": "2"}},
+        ],
+    });
+    let parsed = read_as("graph.json", &graph.to_string());
+    assert_eq!(parsed.topology.names(), ["a", "b", "2"]);
+    assert_eq!(
+        (rates(&parsed), parsed.topology.edges()[0].loss),
+        (vec![Some(1.5), Some(2.0)], Some(0.1))
+    );
+}
+
+#[test]
+fn a_matrix_of_savetxt_is_read_but_three_edges_with_rates_stay_edges() {
+    let plain = "0 1 0 1\n1 0 1 0\n0 1 0 1\n1 0 1 0\n";
+    let long = plain.replace('0', "0.000e+00").replace('1', " 1.000e+00");
+    for (name, text) in [
+        ("m.txt", plain),
+        ("m.adj", plain),
+        ("m", plain),
+        ("m.txt", &long),
+        ("m.txt", &plain.replace(' ', "\t")),
+    ] {
+        assert_eq!(read_as(name, text).topology.ends(), RING, "{name}: {text}");
+    }
+    assert_eq!(rates(&read_as("e.txt", "0 1 2\n1 2 3\n2 0 4\n")), [2.0, 4.0, 3.0].map(Some));
+    for text in [
+        "0 1 1\n1 0 1\n1 1 0\n",
+        "# mixing\n0.5 0.3 0.2\n0.3 0.6 0.1\n0.2 0.1 0.7\n",
+        "0.0e+00 1.0e+00 1.0e+00\n1.0e+00 0.0e+00 1.0e+00\n1.0e+00 1.0e+00 0.0e+00\n",
+    ] {
+        assert_eq!(
+            read_as("triangle.txt", text).topology.ends(),
+            [(0, 1), (0, 2), (1, 2)],
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn the_diagonal_of_a_mixing_matrix_is_left_out() {
+    let parsed =
+        read_as("w.csv", "0.5,0.25,0,0.25\n0.25,0.5,0.25,0\n0,0.25,0.5,0.25\n0.25,0,0.25,0.5\n");
+    assert_eq!((parsed.topology.ends(), rates(&parsed)), (RING.into(), vec![Some(0.25); 4]));
+    assert!(parsed.warnings.contains(&Warning::DiagonalIgnored));
+}
+
+#[test]
+fn edge_lists_of_networkx_may_have_tuples_and_numbers_of_numpy() {
+    let text = "(0, 0) (1, 0) {'weight': np.float64(1.5)}\n(1, 0) ((1, 1), 2) {'weight': np.int64(2), 'loss': np.float32(0.5)}\n";
+    let parsed = read_as("grid.edgelist", text);
+    assert_eq!(parsed.topology.names(), ["(0, 0)", "(1, 0)", "((1, 1), 2)"]);
+    assert_eq!(
+        (rates(&parsed), parsed.topology.edges()[1].loss),
+        (vec![Some(1.5), Some(2.0)], Some(0.5))
+    );
+    assert_eq!(read_as("a.edges", "(a b)\n").topology.names(), ["(a", "b)"]);
+}
+
+#[test]
+fn no_spreadsheet_computes_a_name_in_a_written_matrix() {
+    let topology = read("=1+1 -2\n-2 '=x\n").topology;
+    let text = write(&topology, Format::AdjacencyCsv).unwrap();
+    assert!(text.starts_with("adjacency,'=1+1,-2,''=x\n'=1+1,"), "{text}");
+    assert_eq!(read_as("m.csv", &text).topology, topology);
 }

@@ -5,16 +5,20 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
+use rumormill::base::id::Origin;
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::fault::FaultKind;
 use rumormill::model::objective::{Scratch, Split};
 use rumormill::run::manifest::PROBES;
+use rumormill::sparse::finding::Finding;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_node::config::gradient::GradientChoice;
 use rumormill_node::config::prepared::Prepared;
 use rumormill_node::config::run_args::RunArgs;
+use rumormill_node::daemon::report::findings::{FindingLine, named};
 use rumormill_node::daemon::report::summary::{NodeSummary, Passes};
+use rumormill_simulator::network::founders;
 use rumormill_topology::family::Family;
 
 use super::table::Table;
@@ -22,7 +26,6 @@ use super::{chance, log_uniform};
 use crate::scenario::file::{FaultKeys, Gradients, Latency, LinkKeys, Scenario, name_of};
 use crate::scenario::plan::{Plan, Workload};
 use crate::scenario::records;
-use crate::simulator::network::founders;
 
 /// The lies that are drawn. A number to predict has no labels to flip, so the last one is for classes only.
 const LIES: [FaultKind; 9] = {
@@ -164,6 +167,14 @@ impl Case {
         let state = network.nodes[0].protocol.as_ref().context("a node is down")?.state();
         let quality =
             plan.objective.quality(network.trainer.state(0), Split::Test, &mut Scratch::default());
+        let members = state.roster().ids().map(|(origin, _)| origin);
+        let honest = members.filter(|origin| plan.lies[origin.index()].is_none());
+        // The sparse method excludes nobody for its values. It leaves records out, and names the member.
+        let is_excluded = |origin: &Origin| {
+            let is_left_out = || named(state.standing(*origin)).is_some_and(Finding::leaves_out);
+            state.excluded().contains_key(origin)
+                || (run.manifest.sparse.is_some() && is_left_out())
+        };
         Ok(Ended {
             score: quality.accuracy,
             has_failed: run
@@ -172,11 +183,7 @@ impl Case {
                 .and_then(|baseline| baseline.failure(&quality))
                 .is_some(),
             rollbacks: state.guard().map_or(0, |guard| guard.rollbacks()),
-            honest_excluded: state
-                .excluded()
-                .keys()
-                .filter(|origin| plan.lies[origin.index()].is_none())
-                .count(),
+            honest_excluded: honest.filter(is_excluded).count(),
             work,
         })
     }
@@ -210,11 +217,16 @@ impl Case {
         let nodes: Vec<NodeSummary> = serde_json::from_value(summary["per_node"].clone())?;
         let honest = || nodes.iter().filter(|node| !node.faulty);
         let first = honest().next().context("no node is honest")?;
+        let is_excluded = |node: &&NodeSummary| {
+            let is_left_out = |line: &FindingLine| line.left_out && line.node == node.peer_id;
+            first.excluded.iter().any(|(index, _)| *index == node.index)
+                || (run.manifest.sparse.is_some() && first.findings.iter().any(is_left_out))
+        };
         Ok(Ended {
             score: first.accuracy,
             has_failed: !output.status.success(),
             rollbacks: first.rollbacks,
-            honest_excluded: first.excluded.iter().filter(|(node, _)| !nodes[*node].faulty).count(),
+            honest_excluded: honest().filter(is_excluded).count(),
             work: honest().map(|node| (node.passes.unwrap_or_default(), node.probes)).collect(),
         })
     }

@@ -1,66 +1,41 @@
-//! `learn --scripts`: an evening of friends with scripts, who pause, err or lie. The reference is the same evening with the bad members
-//! silent.
+//! `learn --scripts`: the flags that vary a simulated evening, and its line of results.
 
-use anyhow::{Result, ensure};
-use clap::ValueEnum;
-use rumormill::base::sample::KeyedRng;
-use rumormill::base::time::Time;
-use rumormill::model::objective::SCRIPT;
-use rumormill::protocol::Config;
-use rumormill::run::manifest::{DataMode, Manifest};
+use anyhow::{Error, Result};
 use rumormill::sparse::fit::Fit;
-use rumormill::sparse::monna::COMPARED_MIN;
-use rumormill::sparse::settings::Sparse;
+use rumormill_simulator::evening::{Compared, Evening, Variation};
+use rumormill_simulator::presence::Presence;
+use rumormill_simulator::scripts::{Conduct, Defect};
 
+use super::Row;
 use crate::scenario::file::name_of;
-use crate::simulator::clusters::{BUFFERS, Clusters};
-use crate::simulator::link::LinkModel;
-use crate::simulator::network::{Action, Simulation, founders};
-use crate::simulator::presence::Presence;
-use crate::simulator::scripts::{Conduct, Defect, Scripts};
-
-const STEPS: u64 = 400;
-
-/// The numbers of members that are drawn. Large runs take long to simulate.
-const MEMBERS: [u8; 16] = [2, 2, 2, 3, 3, 3, 4, 4, 4, 4, 4, 4, 7, 7, 7, 16];
-
-/// A usual member's step takes twelve of these passes.
-const PASS: Time = Time::from_millis(2);
-const SPAN_S: f64 = 0.024 * STEPS as f64;
-
-/// Model seconds after which an evening has failed.
-const LIMIT_S: f64 = 3_600.0;
 
 /// What differs from the defaults in all evenings.
-#[derive(clap::Args, Clone, Debug, Default)]
-pub(crate) struct Variation {
+#[derive(clap::Args, Clone, Debug)]
+pub(super) struct VariationArgs {
     /// With --scripts: this number of members, instead of 2, 3, 4, 7 or 16.
     #[arg(long, requires = "scripts", value_parser = clap::value_parser!(u8).range(2..=64))]
-    pub(crate) members: Option<u8>,
+    members: Option<u8>,
     /// With --scripts: members wait for each exchange.
     #[arg(long, requires = "scripts")]
-    pub(crate) no_overlap: bool,
+    no_overlap: bool,
     /// With --scripts: this defect of the bad members.
     #[arg(long, requires = "scripts", value_enum)]
-    pub(crate) defect: Option<Defect>,
-    /// The number of bad members, instead of as many as the run tolerates.
-    #[arg(skip)]
-    pub(crate) bad: Option<usize>,
+    defect: Option<Defect>,
     /// With --scripts: this schedule of the honest members.
     #[arg(long, requires = "scripts", value_enum)]
-    pub(crate) presence: Option<Presence>,
+    presence: Option<Presence>,
     /// With --scripts: no member is bad, and all but the first take this many times as long. The reference is the first alone.
     #[arg(long, requires = "scripts", value_name = "FACTOR", conflicts_with = "defect", value_parser = clap::value_parser!(u16).range(2..))]
-    pub(crate) slow_friends: Option<u16>,
+    slow_friends: Option<u16>,
     /// With --scripts: the rules of protocol 20, whose medians are those of whoever has sent.
     #[arg(long, requires = "scripts")]
-    pub(crate) no_references: bool,
+    no_references: bool,
     /// With --scripts or --sites: other fitted numbers, to switch a bound off, such as: long_norm=1e9,accident_norm=1e9
     #[arg(long, requires = "kind", value_parser = fitted_numbers)]
-    pub(crate) fit: Option<toml::Table>,
+    fit: Option<toml::Table>,
 }
 
-impl Variation {
+impl VariationArgs {
     /// The `usual` numbers, with those that were given instead.
     pub(super) fn fit(&self, usual: Fit) -> Fit {
         let mut all = toml::Table::try_from(usual).expect("these are numbers");
@@ -76,216 +51,42 @@ fn fitted_numbers(text: &str) -> Result<toml::Table, toml::de::Error> {
 
 pub(super) const HEADER: &str = "seed,members,voters,group,presence,bad,defect,since,pace,claimed_steps,unbounded_rounds,named,honest_named,believed,seconds,backdoor,score,reference,points_below";
 
-/// What a seed draws.
-#[derive(Clone)]
-pub(crate) struct Evening {
-    seed: u64,
-    manifest: Manifest,
-    presence: Presence,
-    conducts: Vec<Conduct>,
-    /// Whether all members are founders. Otherwise, the first decides alone.
-    do_all_vote: bool,
-    /// The time of a bad member's steps, and of those of all but the first member, in hundredths of the usual one.
-    pace: u64,
-    friends_pace: u64,
-    latency: Time,
-}
-
-/// How an evening has ended.
-pub(crate) struct Ended {
-    pub(crate) score: f64,
-    pub(crate) backdoor: f64,
-    pub(super) unbounded_rounds: u64,
-    /// How many bad and honest members had findings on a quarter of their records.
-    named: [usize; 2],
-    /// The part of the bad members' false records that has counted.
-    pub(super) believed: f64,
-    /// How long it has lasted, in model seconds.
-    pub(super) seconds: f64,
-}
-
-/// An evening beside its reference.
-pub(crate) struct Compared {
-    /// The cells under [`HEADER`].
-    pub(super) line: String,
-    pub(crate) ended: Ended,
-    /// Points below the reference.
-    pub(crate) below: f64,
-}
-
-fn pick<T: Copy>(rng: &mut KeyedRng, all: &[T]) -> T {
-    all[rng.index(all.len() as u32) as usize]
-}
-
-impl Evening {
-    /// Of two or three members, one has an accident. Of more, as many lie as the run tolerates.
-    pub(crate) fn draw(seed: u64, given: &Variation) -> Evening {
-        let rng = &mut KeyedRng::from_seed("rumormill v21 evening", seed, 0);
-        let members = usize::from(given.members.unwrap_or(pick(rng, &MEMBERS)));
-        let (do_all_vote, do_lie) = (rng.index(2) == 0, members >= COMPARED_MIN);
-        let defects = &Defect::value_variants()[..if do_lie { 6 } else { 4 }];
-        let defect = given.defect.unwrap_or(pick(rng, defects));
-        // Wrong labels are there from the start.
-        let turns = (do_lie || defect != Defect::Flip) && defect != Defect::Backdoor;
-        let bad = Conduct {
-            defect: Some(defect),
-            since: pick(rng, &[0, 100, 300]) * u64::from(turns),
-            claimed_steps: pick(rng, &[None, None, Some(1), Some(u16::MAX)])
-                .filter(|_| do_lie && turns),
-            slanders: do_lie,
-        };
-        let count = if given.slow_friends.is_some() { 0 } else { ((members - 1) / 3).max(1) };
-        let count = given.bad.unwrap_or(count).min(members - 1);
-        let mut conducts = [vec![Conduct::default(); members - count], vec![bad; count]].concat();
-        // A member that decides alone is trusted.
-        rng.shuffle(&mut conducts[usize::from(!do_all_vote || members < COMPARED_MIN)..]);
-        let task = Clusters::new(seed).base;
-        let sparse = Sparse {
-            buffers: BUFFERS as u32,
-            group: pick(rng, &[None, Some(4), Some(32)]),
-            fit: given.fit(Fit::default()),
-            overlap: !given.no_overlap,
-            ..Sparse::new(task.layout().sizes(), STEPS, false)
-        };
-        let usual = Manifest::template();
-        let manifest = Manifest {
-            version: usual.version - u16::from(given.no_references),
-            seed,
-            model: SCRIPT.into(),
-            data_mode: DataMode::Private,
-            shards: "public".into(),
-            founders: founders(0..if do_all_vote { members } else { 1 }),
-            ..usual
-        };
-        let presence = pick(rng, Presence::value_variants());
-        Evening {
-            seed,
-            manifest: manifest.with_sparse(sparse),
-            presence: given
-                .presence
-                .or(given.slow_friends.map(|_| Presence::Even))
-                .unwrap_or(presence),
-            conducts,
-            do_all_vote,
-            pace: if turns { pick(rng, &[5, 100, 115, 1000]) } else { 100 },
-            friends_pace: 100 * u64::from(given.slow_friends.unwrap_or(1)),
-            latency: Time::from_millis(pick(rng, &[1, 10])),
-        }
-    }
-
-    /// Runs the evening and its reference.
-    pub(crate) fn compare(&self) -> Result<Compared> {
-        let bad = Vec::from_iter(self.conducts.iter().filter(|own| own.defect.is_some()));
-        let mut silent = self.clone();
-        for (node, conduct) in silent.conducts.iter_mut().enumerate() {
-            if conduct.defect.is_some() || (self.friends_pace > 100 && node > 0) {
-                conduct.defect = Some(Defect::Silent);
-            }
-        }
-        let (ended, reference) = (self.run()?, silent.run()?.score);
-        let below = 100.0 * (reference - ended.score);
-        let (members, conduct) =
-            (self.conducts.len(), bad.first().map_or(Conduct::default(), |own| **own));
-        let text = |value: Option<String>| value.unwrap_or_default();
-        let cells = [
-            format!(
-                "{},{members},{}",
-                self.seed,
-                if self.do_all_vote && members > 2 { members } else { 1 }
-            ),
-            text(
-                self.manifest
-                    .sparse
-                    .as_ref()
-                    .and_then(|sparse| sparse.group)
-                    .map(|group| group.to_string()),
-            ),
-            name_of(self.presence),
-            bad.len().to_string(),
-            text(conduct.defect.map(name_of)),
-            format!("{},{}", conduct.since, self.pace as f64 / 100.0),
-            text(conduct.claimed_steps.map(|steps| steps.to_string())),
-            format!("{},{},{}", ended.unbounded_rounds, ended.named[0], ended.named[1]),
-            format!("{:.2},{:.1}", ended.believed, ended.seconds),
-            format!("{:.4},{:.4},{reference:.4},{below:.2}", ended.backdoor, ended.score),
-        ];
-        Ok(Compared { line: cells.join(","), ended, below })
-    }
-
-    fn run(&self) -> Result<Ended> {
-        let (members, manifest) = (self.conducts.len(), &self.manifest);
-        let is_honest = |node: &usize| self.conducts[*node].defect.is_none();
-        let honest = Vec::from_iter((0..members).filter(is_honest));
-        let config = |node: usize| Config { clock_seed: [node as u8 + 1; 32], ..Config::default() };
-        let edges = (0..members).flat_map(|a| (0..a).map(move |b| (b, a))).collect();
-        let link = LinkModel { latency: self.latency, ..LinkModel::default() };
-        let scripts = Scripts::new(manifest, Clusters::new(self.seed), &self.conducts);
-        let mut network = Simulation::new(
-            manifest.clone(),
-            (0..members).map(config).collect(),
-            edges,
-            link,
-            self.seed,
-            scripts,
-        );
-        (network.passes_frames, network.keeps_logs) = (true, false);
-        for node in 0..members {
-            let pace = match self.conducts[node].defect {
-                Some(Defect::Silent) => 0,
-                None if node > 0 => self.friends_pace,
-                _ => 100,
-            };
-            network.nodes[node].pass_time = Time(PASS.0 * pace / 100);
-            network.plan(Time::ZERO, Action::Start(node));
-        }
-        let rng = &mut KeyedRng::from_seed("rumormill v21 evening", self.seed, 1);
-        self.presence.plan(&mut network, &honest, SPAN_S, rng);
-        // A run tolerates liars only once it has enough members. Until then, they neither lie nor hurry.
-        network.trainer.are_loose = false;
-        let set_loose = |network: &mut Simulation<Scripts>| {
-            network.trainer.are_loose = true;
-            for (host, conduct) in network.nodes.iter_mut().zip(&self.conducts) {
-                if conduct.defect.is_some_and(|defect| defect != Defect::Silent) {
-                    host.pass_time = Time(PASS.0 * self.pace / 100);
-                }
-            }
-        };
-        if self.do_all_vote || members < COMPARED_MIN {
-            set_loose(&mut network);
-        }
-        let mut limit_s = 0.0;
-        while !network.trainer.have_ended() && !network.run(Time::from_secs_f64(limit_s)) {
-            let state = network.protocol(0).state();
-            let trains = state.on_duty(manifest).unwrap_or_else(|| state.active(manifest));
-            if trains.len() == members {
-                set_loose(&mut network);
-            }
-            ensure!(
-                limit_s < LIMIT_S,
-                "the run stands still: {}",
-                network.protocol(honest[0]).missing()
-            );
-            limit_s += 0.25;
-        }
-        let state = network.protocol(honest[0]).state();
-        let is_named = |node: &usize| {
-            let standing = state
-                .roster()
-                .origin(&network.protocol(*node).id())
-                .map(|origin| state.standing(origin));
-            standing.is_some_and(|own| own.flagged >= 3 && 4 * own.flagged >= own.judged)
-        };
-        let named = [false, true].map(|honest| {
-            (0..members).filter(|node| is_honest(node) == honest && is_named(node)).count()
-        });
-        let (score, backdoor) = network.trainer.worst();
-        Ok(Ended {
-            score,
-            backdoor,
-            unbounded_rounds: network.trainer.unbounded_rounds,
-            named,
-            believed: network.trainer.believed(),
-            seconds: network.now.as_secs_f64(),
-        })
-    }
+/// Runs the evening of a seed, and its reference.
+pub(super) fn row(seed: u64, args: &VariationArgs) -> Result<Row> {
+    let given = Variation {
+        members: args.members,
+        no_overlap: args.no_overlap,
+        defect: args.defect,
+        bad: None,
+        presence: args.presence,
+        slow_friends: args.slow_friends,
+        no_references: args.no_references,
+        fit: args.fit(Fit::default()),
+    };
+    let evening = Evening::draw(seed, &given);
+    let Compared { ended, reference, below } = evening.compare().map_err(Error::msg)?;
+    let bad = Vec::from_iter(evening.conducts.iter().filter(|own| own.defect.is_some()));
+    let (members, conduct) =
+        (evening.conducts.len(), bad.first().map_or(Conduct::default(), |own| **own));
+    let voters = if evening.do_all_vote && members > 2 { members } else { 1 };
+    let group = evening.manifest.sparse.as_ref().and_then(|sparse| sparse.group);
+    let cells = [
+        format!("{seed},{members},{voters}"),
+        group.map(|group| group.to_string()).unwrap_or_default(),
+        name_of(evening.presence),
+        bad.len().to_string(),
+        conduct.defect.map(name_of).unwrap_or_default(),
+        format!("{},{}", conduct.since, evening.pace as f64 / 100.0),
+        conduct.claimed_steps.map(|steps| steps.to_string()).unwrap_or_default(),
+        format!("{},{},{}", ended.unbounded_rounds, ended.named[0], ended.named[1]),
+        format!("{:.2},{:.1}", ended.believed, ended.seconds),
+        format!("{:.4},{:.4},{reference:.4},{below:.2}", ended.backdoor, ended.score),
+    ];
+    Ok(Row {
+        line: cells.join(","),
+        below,
+        is_bounded: ended.unbounded_rounds == 0,
+        is_told: false,
+        rival_below: None,
+    })
 }

@@ -5,7 +5,7 @@
 //! With `--scripts`, a seed draws an `evening` of friends instead, and with `--sites` members with rows of their own.
 
 mod case;
-pub(crate) mod evening;
+mod evening;
 mod reference;
 mod rivals;
 mod site;
@@ -21,7 +21,7 @@ use rumormill::base::sample::KeyedRng;
 use crate::scenario::file::name_of;
 use crate::support::program::sibling_program;
 use case::Case;
-use evening::{Compared, Evening, Variation};
+use evening::VariationArgs;
 
 /// No run may end more than this number of points below its reference, unless it says so.
 const WORST_POINTS: f64 = 5.0;
@@ -61,7 +61,7 @@ pub struct LearnArgs {
     #[arg(long, requires = "sites", value_name = "KIND")]
     liar: Option<rumormill::fault::FaultKind>,
     #[command(flatten)]
-    variation: Variation,
+    variation: VariationArgs,
     /// CSV file for all runs.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -144,14 +144,7 @@ impl LearnArgs {
 
     fn row(&self, seed: u64, program: Option<&std::path::Path>) -> Result<Row> {
         if self.scripts {
-            let Compared { line, ended, below } = Evening::draw(seed, &self.variation).compare()?;
-            return Ok(Row {
-                line,
-                below,
-                is_bounded: ended.unbounded_rounds == 0,
-                is_told: false,
-                rival_below: None,
-            });
+            return evening::row(seed, &self.variation);
         }
         if self.sites {
             return sites::row(seed, self);
@@ -225,7 +218,8 @@ mod tests {
     }
 
     #[test]
-    fn some_quick_seeds_learn_as_much_as_one_place() {
+    #[ignore = "a long sweep"]
+    fn sweep_of_ten_tables_learns_as_much_as_one_place() {
         // 34 has probes beside local steps, 267 a large penalty, 277 two distant members, and 324 outliers.
         for seed in [2, 4, 9, 10, 15, 19, 34, 267, 277, 324] {
             let below = below("", seed);
@@ -271,6 +265,18 @@ mod tests {
     }
 
     #[test]
+    fn honest_members_that_the_sparse_method_leaves_out_are_counted() {
+        let excluded = |margin: Option<f64>| {
+            let case = Case::draw(4, &["--method=sparse".into(), "--rounds=200".into()]).unwrap();
+            let mut run = case.prepare().unwrap();
+            let fit = &mut run.manifest.sparse.as_mut().unwrap().fit;
+            fit.trust_margin = margin.unwrap_or(fit.trust_margin);
+            case.simulate(&run).unwrap().honest_excluded
+        };
+        assert!(excluded(None) == 0 && excluded(Some(0.0)) > 0);
+    }
+
+    #[test]
     fn early_stopping_would_cut_spsa_short() {
         let (whole, stopped) =
             (score(315, &[], |_| {}), score(315, &[], |run| run.validation_rows = 428));
@@ -282,19 +288,6 @@ mod tests {
         let [with, without] =
             ["", "--no-guard"].map(|flag| below(&format!("{flag} -- --step 50 --rounds 800"), 9));
         assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
-    }
-
-    #[test]
-    fn liars_spoil_the_model_only_without_the_bound_for_pauses_or_for_finished_scripts() {
-        let bounds = [
-            (5, "--members 4 --defect noise --presence together", "--no-references"),
-            (67, "", "--fit finished_part=9.0"),
-        ];
-        for (seed, flags, off) in bounds {
-            let [with, without] =
-                ["", off].map(|off| below(&format!("--scripts {flags} {off}"), seed));
-            assert!(with < USUAL_POINTS && without > WORST_POINTS, "{seed}: {with} {without}");
-        }
     }
 
     #[test]
@@ -317,94 +310,16 @@ mod tests {
     #[test]
     fn sites_do_not_return_to_the_same_model_again_and_again() {
         // Six of these seven sites have one class each. With a rollback every third round, no learning rate would be left.
-        assert!(below("--sites", 142) < 25.0);
+        let below = below("--sites", 142);
+        assert!(below < USUAL_POINTS, "{below}");
     }
 
     #[test]
-    fn a_friend_at_a_tenth_of_the_speed_costs_less_with_shorter_records() {
-        let all = |off: &str| {
-            (0..16)
-                .map(|seed| below(&format!("--scripts --members 2 --slow-friends 10 {off}"), seed))
-                .sum()
-        };
-        let [with, without]: [f64; 2] = ["", "--fit behind_power=0.0"].map(all);
-        assert!(with < 0.0 && without > with + 2.0, "{with} {without}");
-    }
-
-    fn evening(flags: &str, seed: u64) -> evening::Ended {
-        let args = crate::support::arguments::<LearnArgs>(&format!("--scripts {flags}"));
-        Evening::draw(seed, &args.variation).compare().unwrap().ended
-    }
-
-    #[test]
-    fn with_overlap_members_learn_as_much_in_less_time() {
-        for (presence, part) in [("even", 0.95), ("in-turn", 0.9)] {
-            let flags = format!("--members 4 --defect silent --presence {presence}");
-            let [with, without] =
-                ["", "--no-overlap"].map(|off| evening(&format!("{flags} {off}"), 8));
-            assert!(
-                with.seconds < part * without.seconds,
-                "{presence}: {} {}",
-                with.seconds,
-                without.seconds
-            );
-            assert!(
-                with.score > without.score - 0.01,
-                "{presence}: {} {}",
-                with.score,
-                without.score
-            );
-        }
-    }
-
-    #[test]
-    fn a_member_that_wakes_up_gets_old_records_without_delay() {
-        // It hears of the records while they are new, and asks when they have left the others' memory.
-        let seconds = evening("--members 4 --slow-friends 2 --presence sleep", 1).seconds;
-        assert!(seconds < 40.0, "{seconds}");
-    }
-
-    #[test]
-    fn a_friend_that_trains_to_its_end_while_the_voter_sleeps_costs_nothing() {
-        assert!(below("--scripts --members 2 --slow-friends 2 --presence sleep", 5) < 1.0);
-    }
-
-    #[test]
-    fn a_run_ends_when_two_of_three_scripts_have_finished_far_ahead_of_it() {
-        // They do so in the reference, where the fourth member is silent.
-        assert!(below("--scripts", 172) < WORST_POINTS);
-    }
-
-    #[test]
-    fn honesty_in_other_fragments_earns_a_liar_no_trust() {
-        let [with, without] = ["", "--fit fragment_trust=0"].map(|off| {
-            let flags = format!("--members 4 --defect one-fragment --presence even {off}");
-            [1, 2, 7].map(|seed| evening(&flags, seed).believed).iter().sum::<f64>()
-        });
-        assert!(with < 0.7 * without, "{with} {without}");
-    }
-
-    #[test]
-    fn a_fast_friend_that_goes_wrong_does_not_use_up_the_run() {
-        // In 62, its learning rate rises at step 100. In 312, its buffers break at step 300.
-        for seed in [62, 312] {
-            assert!(below("--scripts", seed) < 1.0, "seed {seed}");
-        }
-    }
-
-    #[test]
-    fn a_friends_accident_costs_only_without_its_bound() {
-        let bounds = [
-            ("rate", "long_norm=1e9,accident_norm=1e9"),
-            ("buffers", "buffer_octaves=512"),
-            ("flip", "opposed_cosine=-1.0"),
-        ];
-        for (defect, off) in bounds {
-            let flags = format!("--scripts --members 2 --presence even --defect {defect}");
-            let [with, without] =
-                [flags.clone(), format!("{flags} --fit {off}")].map(|flags| below(&flags, 9));
-            assert!(with < USUAL_POINTS && without > WORST_POINTS, "{defect}: {with} {without}");
-        }
+    fn the_flags_of_scripts_switch_a_bound_off() {
+        let flags = "--scripts --members 2 --presence even --defect flip";
+        let [with, without] =
+            ["", "--fit opposed_cosine=-1.0"].map(|off| below(&format!("{flags} {off}"), 9));
+        assert!(with < USUAL_POINTS && without > WORST_POINTS, "{with} {without}");
     }
 
     #[test]

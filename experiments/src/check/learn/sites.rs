@@ -21,6 +21,7 @@ use rumormill_node::config::gradient::GradientChoice;
 use rumormill_node::config::language::look;
 use rumormill_node::config::own_rows::FoundersRows;
 use rumormill_node::config::prepared::Prepared;
+use rumormill_simulator::network::founders;
 
 use super::case::{LIMIT_S, run_args};
 use super::rivals::Rival;
@@ -30,7 +31,6 @@ use super::{LearnArgs, Row, log_uniform, reference};
 use crate::scenario::file::{FaultKeys, Gradients, Latency, LinkKeys, Scenario};
 use crate::scenario::plan::{Plan, Workload};
 use crate::scenario::records;
-use crate::simulator::network::founders;
 
 pub(super) const HEADER: &str = "seed,model,classes,rows,quirks,left_out,rollbacks,gradients,warned,score,reference,rival,points_below";
 

@@ -22,11 +22,11 @@ use rumormill::aggregation::Rule;
 use rumormill::data::source::DIGITS;
 use rumormill::fault::Fault;
 use rumormill::run::manifest::MethodKind;
+use rumormill_simulator::presence::Presence;
+use rumormill_simulator::trainer::Auditors;
 
 use crate::scenario::Usage;
 use crate::scenario::file::Gradients;
-use crate::simulator::presence::Presence;
-use crate::simulator::trainer::Auditors;
 use attack::NamedAttack;
 use sockets::Sockets;
 use table::{Row, heat_map, table};
@@ -270,7 +270,8 @@ mod tests {
     }
 
     #[test]
-    fn monna_protects_spsa_without_audits_and_the_mean_does_not() {
+    #[ignore = "a long sweep"]
+    fn sweep_of_attacks_on_spsa_is_stopped_by_monna_and_not_by_the_mean() {
         let args = "--gradient probe --nodes 7 --fractions 29 --model softmax --rounds 120 --rules mean,nna";
         let table: AttackTable = arguments(args);
         let attacks = ["silent", "largest-opposing"].map(|name| name.parse().unwrap());

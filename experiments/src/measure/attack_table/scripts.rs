@@ -2,14 +2,14 @@
 
 use anyhow::Result;
 use clap::ValueEnum;
+use rumormill_simulator::evening::{Evening, Variation};
+use rumormill_simulator::presence::Presence;
+use rumormill_simulator::scripts::Defect;
 use serde::Serialize;
 
 use super::{AttackTable, cores, parallel};
-use crate::check::learn::evening::{Evening, Variation};
 use crate::scenario::Usage;
 use crate::scenario::file::name_of;
-use crate::simulator::presence::Presence;
-use crate::simulator::scripts::Defect;
 
 /// The worst of all seeds, for an attack and a number of faulty nodes.
 #[derive(Serialize)]
@@ -54,7 +54,7 @@ impl AttackTable {
                 ..Variation::default()
             };
             let runs = parallel(cores(), &Vec::from_iter(1..=self.seeds), |seed| {
-                Evening::draw(*seed, &given).compare()
+                Evening::draw(*seed, &given).compare().map_err(anyhow::Error::msg)
             })?;
             let mut line =
                 Line { attack, faulty, accuracy: 1.0, points_below: f64::MIN, backdoor: 0.0 };

@@ -5,13 +5,13 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 use rumormill::fault::Fault;
+use rumormill_simulator::trainer::Auditors;
 use serde_json::Value;
 
 use super::table::Row;
 use super::{AttackCell, AttackTable, Field};
 use crate::scenario::Usage;
 use crate::scenario::file::name_of;
-use crate::simulator::trainer::Auditors;
 use crate::support::program::sibling_program;
 use crate::support::statistics::mean_if_any;
 

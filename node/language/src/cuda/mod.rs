@@ -128,7 +128,7 @@ pub(super) mod tests {
 
     /// The first GPU, if there is one.
     pub(crate) fn gpu() -> Option<candle_core::Device> {
-        match crate::device::open(rumormill::model::objective::device::Device::Cuda(0)) {
+        match crate::device::open(rumormill_model::objective::device::Device::Cuda(0)) {
             Ok(device) => Some(device),
             Err(error) => {
                 println!("not tested: the GPU: {error}");

@@ -407,7 +407,7 @@ mod tests {
     use super::*;
     use crate::model::Batch;
     use crate::op;
-    use rumormill::base::sample::KeyedRng;
+    use rumormill_base::sample::KeyedRng;
 
     /// A matrix of values around zero.
     fn random(seed: u64, rows: usize, width: usize, device: &Device) -> Tensor {

@@ -11,11 +11,9 @@ use candle_core::cuda_backend::cudarc::driver::{
     CudaSlice, DeviceRepr, LaunchConfig, PushKernelArg,
 };
 use candle_core::{CudaDevice, CudaStorage, Layout, Result, bail};
-use rumormill::base::float::pow2_f64;
-use rumormill::model::direction::{BLOCK_PARAMETERS, Page};
-use rumormill::model::params::{
-    End, Layout as Tensors, Mark, State, Update, UpdateTable, units_of,
-};
+use rumormill_base::float::pow2_f64;
+use rumormill_model::direction::{BLOCK_PARAMETERS, Page};
+use rumormill_model::params::{End, Layout as Tensors, Mark, State, Update, UpdateTable, units_of};
 
 use super::{Unit, blocks, launch};
 
@@ -228,10 +226,10 @@ mod tests {
     use super::super::tests::gpu;
     use super::*;
     use crate::view::{Source, WriteAll, places_in_view};
-    use rumormill::base::id::{Round, RunId, Slot};
-    use rumormill::base::sample::KeyedRng;
-    use rumormill::model::direction::{Direction, PAGE_SLOTS};
-    use rumormill::model::params::{TensorSpec, coefficient};
+    use rumormill_base::id::{Round, RunId, Slot};
+    use rumormill_base::sample::KeyedRng;
+    use rumormill_model::direction::{Direction, PAGE_SLOTS};
+    use rumormill_model::params::{TensorSpec, coefficient};
 
     const RUN: RunId = RunId([7; 32]);
 

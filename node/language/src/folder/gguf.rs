@@ -16,7 +16,7 @@ use crate::gguf::tokenizer::{tokenizer_config_json, tokenizer_json};
 use crate::gguf::{Gguf, GgufError, nonlinear};
 use crate::packed::Packed;
 use crate::tokenizer::Tokenizer;
-use rumormill::data::file::OpenFile;
+use rumormill_data::file::OpenFile;
 
 /// How a GGUF file stores a tensor.
 #[derive(Clone, Copy)]

@@ -260,7 +260,7 @@ fn sums<S: Simd, const SHORT: bool, const N: usize, const M: usize>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rumormill::base::sample::KeyedRng;
+    use rumormill_base::sample::KeyedRng;
 
     /// Whole numbers, so that sums are exact in any order.
     fn whole(count: usize, seed: u64) -> Vec<f32> {

@@ -17,7 +17,7 @@ use crate::model::{self, Batch, Model, Table, TableRows, Weights};
 use crate::op::backward::with_all;
 use crate::recipe;
 use crate::weights::{Multiply, values_of};
-use rumormill::model::params::{End, State};
+use rumormill_model::params::{End, State};
 
 /// A decoder's weights, by their names without the folder's prefix.
 pub(super) struct Decoder {

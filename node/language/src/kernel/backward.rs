@@ -235,7 +235,7 @@ pub(crate) fn pool(values: &[f32], dv: &[f32], out: &mut [f32]) {
 mod tests {
     use super::*;
     use crate::kernel;
-    use rumormill::base::sample::KeyedRng;
+    use rumormill_base::sample::KeyedRng;
 
     /// Numbers that are not near zero.
     fn numbers(count: usize, seed: u64) -> Vec<f32> {

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use candle_core::{Result, Tensor};
-use rumormill::model::objective::Split;
-use rumormill::model::params::TensorSpec;
+use rumormill_model::objective::Split;
+use rumormill_model::params::TensorSpec;
 
 use super::heads::backward::LOGITS_MAX;
 use super::{LanguageModel, PASS_TOKENS, Pass, Passes, Rows};

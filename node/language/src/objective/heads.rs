@@ -10,9 +10,9 @@ use crate::model::Batch;
 use crate::op;
 use crate::spec::Head;
 use crate::view::{self, Source};
-use rumormill::data::Dataset;
-use rumormill::model::objective::{Confusion, Scratch, Split};
-use rumormill::model::params::State;
+use rumormill_data::Dataset;
+use rumormill_model::objective::{Confusion, Scratch, Split};
+use rumormill_model::params::State;
 
 pub(super) mod backward;
 

@@ -1,7 +1,7 @@
 //! What tests see of a model's inside.
 
-use rumormill::model::objective::{Scratch, Split};
-use rumormill::model::params::State;
+use rumormill_model::objective::{Scratch, Split};
+use rumormill_model::params::State;
 
 use super::LanguageModel;
 use crate::op;

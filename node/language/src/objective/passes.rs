@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use candle_core::{Result, Tensor};
-use rumormill::model::objective::Split;
+use rumormill_model::objective::Split;
 
 use crate::data::Texts;
 use crate::load::Core;

@@ -1,6 +1,6 @@
 //! Conversations: which tokens are the answers, and that only these count.
 
-use rumormill::data::conversation::{Example, Message};
+use rumormill_data::conversation::{Example, Message};
 
 use super::*;
 use crate::conversation::{Conversations, plain_template};

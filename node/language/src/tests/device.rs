@@ -1,6 +1,6 @@
 //! Two ways of computing the same losses: half a layer at a time, and all weights at once, as on a device.
 
-use rumormill::model::objective::device::Device;
+use rumormill_model::objective::device::Device;
 
 use super::*;
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use rumormill::model::direction::{Basis, PAGE_SLOTS, Page};
-use rumormill::model::objective::Minibatch;
-use rumormill::model::objective::device::Device;
-use rumormill::model::objective::reward::Reward;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill::subspace::projection::{Directions, projected_gradients};
+use rumormill_model::direction::{Basis, PAGE_SLOTS, Page};
+use rumormill_model::objective::Minibatch;
+use rumormill_model::objective::device::Device;
+use rumormill_model::objective::reward::Reward;
 
 use super::*;
 
@@ -29,7 +29,7 @@ fn rewarded(reward: &str) -> (RewardedModel, State) {
 
 #[test]
 fn built_in_rewards_by_hand() {
-    let row = |answer: &str| rumormill::data::conversation::Example {
+    let row = |answer: &str| rumormill_data::conversation::Example {
         messages: vec![Message::new("user", "?"), Message::new("assistant", answer)],
         ..Default::default()
     };

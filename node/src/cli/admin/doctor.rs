@@ -10,8 +10,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use libp2p::{Multiaddr, PeerId};
 
-use crate::cli::common::directory::{directory_or_default, existing_directory, home};
+use crate::cli::common::directory::{directory_or_default, home};
 use crate::cli::common::visit::runs_nearby;
+use crate::cli::common::which_run::existing_directory;
 use crate::cli::runtime;
 use crate::config::address;
 use crate::config::run_file::RunFile;
@@ -117,7 +118,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8> {
         Ok(())
     })?;
     survey.addresses.truncate(SURVEYED_MAX / 4);
-    eprintln!(
+    say!(
         "\nIf this machine and another one do not meet, run this there:\nrumormill doctor --compare {}",
         survey.to_code()
     );

@@ -4,7 +4,7 @@ use anyhow::Result;
 use rumormill::fault::{Fault, FaultKind};
 
 use crate::cli::admin::status::ask;
-use crate::cli::common::directory::existing_directory;
+use crate::cli::common::which_run::existing_directory;
 use crate::console::usage;
 use crate::daemon::report::api::Request;
 
@@ -24,13 +24,13 @@ enum FaultCommand {
         /// Strength of the fault
         #[arg(long)]
         factor: Option<f64>,
-        /// The node's data directory (default: that of run.toml here, or the one that was used last)
+        /// The node's data directory (default: of this folder's runs, or else of all, the one that ran last)
         #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
         data_dir: Option<std::path::PathBuf>,
     },
     /// Stop misbehaving
     Clear {
-        /// The node's data directory (default: that of run.toml here, or the one that was used last)
+        /// The node's data directory (default: of this folder's runs, or else of all, the one that ran last)
         #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
         data_dir: Option<std::path::PathBuf>,
     },
@@ -48,11 +48,11 @@ pub(crate) fn run(args: &FaultArgs) -> Result<u8> {
     let directory = existing_directory(directory.as_deref())?;
     ask(&directory, &request)?;
     match request {
-        Request::FaultSet { fault } => eprintln!(
+        Request::FaultSet { fault } => say!(
             "the node of {} has the fault {fault} now; `rumormill peers` at another node shows its weight",
             directory.display()
         ),
-        _ => eprintln!("the node of {} is honest again", directory.display()),
+        _ => say!("the node of {} is honest again", directory.display()),
     }
     Ok(0)
 }

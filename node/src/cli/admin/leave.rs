@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 
-use crate::cli::common::directory::existing_directory;
+use crate::cli::common::which_run::existing_directory;
 use crate::daemon::report::api::Request;
 use crate::daemon::report::control;
 
@@ -13,7 +13,7 @@ pub(crate) struct LeaveArgs {
     /// member that has worked longest; otherwise, the others decide without it)
     #[arg(long, value_name = "MEMBER")]
     pub to: Option<String>,
-    /// The node's data directory (default: that of run.toml here, or the one that was used last)
+    /// The node's data directory (default: of this folder's runs, or else of all, the one that ran last)
     #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
     pub data_dir: Option<std::path::PathBuf>,
 }
@@ -24,6 +24,6 @@ pub(crate) fn run(args: &LeaveArgs) -> Result<u8> {
     control::ask(&directory, &Request::Leave { to: args.to.clone() })
         .context("only a running node can give up its vote")?
         .accepted()?;
-    eprintln!("the node gives up its vote, and stops as soon as another member knows this");
+    say!("the node gives up its vote, and stops as soon as another member knows this");
     Ok(0)
 }

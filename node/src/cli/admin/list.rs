@@ -13,7 +13,7 @@ use crate::storage::running;
 pub(crate) fn run() -> Result<u8> {
     let nodes = running::nodes(&home()?);
     if nodes.is_empty() {
-        eprintln!("no node runs; `rumormill start` runs one in the background");
+        say!("no node runs; `rumormill start` runs one in the background");
     }
     for (directory, process) in nodes {
         let state = match ask(&directory, &Request::View) {
@@ -42,7 +42,7 @@ pub(crate) fn run() -> Result<u8> {
         ))?;
     }
     if stopped.iter().any(|run| !run.is_finished) {
-        eprintln!(
+        say!(
             "`rumormill resume DIRECTORY` goes on with a stopped run, and `rumormill start resume DIRECTORY` does so in the background"
         );
     }

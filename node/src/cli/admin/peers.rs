@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Result;
 
 use crate::cli::admin::status::ask;
-use crate::cli::common::directory::existing_directory;
+use crate::cli::common::which_run::existing_directory;
 use crate::console::report;
 use crate::daemon::report::api::{Answer, MemberLine, Request};
 use crate::daemon::report::members;
@@ -14,7 +14,7 @@ use crate::storage::file::newest;
 /// Show what each member has given, and how this node rates it. This works after the end, too
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct PeersArgs {
-    /// The node's data directory (default: that of run.toml here, or the one that was used last)
+    /// The node's data directory (default: of this folder's runs, or else of all, the one that ran last)
     #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
     pub data_dir: Option<std::path::PathBuf>,
     /// Print one JSON object

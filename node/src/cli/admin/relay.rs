@@ -108,9 +108,9 @@ async fn serve(mut relay: RelayServer) -> Result<()> {
 /// Prints the relay's address.
 fn tell(address: &Multiaddr) -> Result<()> {
     crate::console::print(&format!("{address}\n"))?;
-    eprintln!("nodes use this relay with --relay {address}, or with the variable RUMORMILL_RELAY");
+    say!("nodes use this relay with --relay {address}, or with the variable RUMORMILL_RELAY");
     if matches!(reach(address), Reach::Private | Reach::Loopback) {
-        eprintln!(
+        say!(
             "this is a private address: if the server has a public one, start with --announce PUBLIC-ADDRESS:PORT"
         );
     }

@@ -32,10 +32,11 @@ pub(crate) struct ResumeArgs {
 
 /// How a node was started.
 #[derive(Serialize, Deserialize)]
-struct Note {
-    directory: PathBuf,
+pub(crate) struct Note {
+    /// The data directory, without links.
+    pub(crate) directory: PathBuf,
     /// The working directory.
-    from: PathBuf,
+    pub(crate) from: PathBuf,
     arguments: Vec<String>,
 }
 
@@ -45,6 +46,12 @@ fn note_path(home: &Path, directory: &Path) -> PathBuf {
 
 fn read_note(path: &Path) -> Option<Note> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
+}
+
+/// How each node of this user was started last.
+pub(crate) fn started(home: &Path) -> Vec<Note> {
+    let entries = std::fs::read_dir(home.join(FOLDER)).into_iter().flatten().flatten();
+    entries.filter_map(|entry| read_note(&entry.path())).collect()
 }
 
 /// The arguments with which a command is started again: without the program, and without the flags for one start.
@@ -86,12 +93,10 @@ pub(super) struct Stopped {
 
 /// The stopped runs of this user, in the order of their directories.
 pub(super) fn stopped(home: &Path) -> Vec<Stopped> {
-    let paths = |folder: &Path| {
-        std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
-    };
-    let noted = paths(&home.join(FOLDER)).filter_map(|path| Some(read_note(&path)?.directory));
+    let usual = std::fs::read_dir(home).into_iter().flatten().flatten().map(|entry| entry.path());
+    let noted = started(home).into_iter().map(|note| note.directory);
     let all = std::collections::BTreeSet::from_iter(
-        noted.chain(paths(home)).filter_map(|path| dunce::canonicalize(path).ok()),
+        noted.chain(usual).filter_map(|path| dunce::canonicalize(path).ok()),
     );
     let running = running::nodes(home);
     let stopped = |directory: PathBuf| {
@@ -127,7 +132,7 @@ pub(crate) fn run(args: &ResumeArgs) -> Result<u8> {
         "a Python script has started this node, in {}; run that script again",
         from.display()
     );
-    eprintln!(
+    say!(
         "in {}: rumormill {}",
         from.display(),
         crate::system::join(&arguments).unwrap_or_default()

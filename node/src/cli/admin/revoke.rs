@@ -9,6 +9,7 @@ use rumormill::consensus::ticket::Revocation;
 
 use crate::cli::admin::peers::members_of;
 use crate::cli::common::directory::directory_or_default;
+use crate::cli::common::which_run::command_for;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
 use crate::daemon::report::api::Request;
@@ -102,10 +103,11 @@ pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<u8> {
             vec![ticket.context("this is no ticket that the key of this run has signed")?.key]
         }
     };
-    eprintln!(
-        "tickets that are withdrawn {}: {}; `rumormill invite` prints a new one",
+    say!(
+        "tickets that are withdrawn {}: {}; `rumormill invite --run {}` prints a new one",
         creator.revoke(&keys)?,
-        keys.len()
+        keys.len(),
+        args.run.run.display()
     );
     Ok(0)
 }
@@ -122,15 +124,23 @@ pub(crate) fn remove(args: &RemoveArgs) -> Result<u8> {
     let member =
         match Vec::from_iter(named.iter().filter_map(|whole| node_of(whole.parse().ok()?)))[..] {
             [member] => member,
-            [] => bail!("no member is named {name:?}; `rumormill peers` lists them"),
+            [] => bail!(
+                "no member is named {name:?}; `{}` lists them",
+                command_for("peers", &creator.directory)
+            ),
             _ => bail!("several members end with {name:?}; give more of the name"),
         };
     let own = Identity::load(&creator.directory.join(FILE_NAME))?.node_id();
-    ensure!(member != own, "that is your own node; `rumormill leave` gives up its vote");
-    eprintln!(
-        "{} is removed {}. It keeps the model so far. With a ticket that still counts, it can join under a new name; `rumormill withdraw` prevents that",
+    ensure!(
+        member != own,
+        "that is your own node; `{}` gives up its vote",
+        command_for("leave", &creator.directory)
+    );
+    say!(
+        "{} is removed {}. It keeps the model so far. With a ticket that still counts, it can join under a new name; `rumormill withdraw --run {}` prevents that",
         name_of(&member),
-        creator.revoke(&[member])?
+        creator.revoke(&[member])?,
+        args.run.run.display()
     );
     Ok(0)
 }

@@ -70,7 +70,7 @@ pub(crate) fn run(args: &StartArgs) -> Result<u8> {
         // The data directory is on another disk.
         path = elsewhere.file.keep()?.1;
     }
-    eprintln!(
+    say!(
         "the node runs in the background, and logs to {}; `rumormill stop` ends it",
         path.display()
     );
@@ -98,7 +98,7 @@ fn follow(
                 awaits_ticket = false;
                 print(&text)?;
             } else {
-                eprint!("{text}");
+                crate::console::write_stderr(&format!("{text}"));
             }
             line.clear();
         }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use crate::cli::common::directory::existing_directory;
+use crate::cli::common::which_run::{command_for, existing_directory};
 use crate::config::run_file::RunFile;
 use crate::console::report;
 use crate::daemon::report::api::{Answer, Request};
@@ -17,7 +17,7 @@ use crate::storage::file::newest;
 /// Show the status of a running node.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct StatusArgs {
-    /// The node's data directory (default: that of run.toml here, or the one that was used last)
+    /// The node's data directory (default: of this folder's runs, or else of all, the one that ran last)
     #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
     pub data_dir: Option<std::path::PathBuf>,
     /// Print one JSON object
@@ -65,7 +65,7 @@ fn check(directory: &Path) -> Result<u8> {
             ),
         ),
         _ if status.excluded.contains(&status.node) => {
-            (1, "this node is excluded; `rumormill peers` says why".into())
+            (1, format!("this node is excluded; `{}` says why", command_for("peers", directory)))
         }
         _ if view.is_finished => (0, "ok: finished".into()),
         _ if status.members == 0 => (4, "waits for the founders of the run".into()),

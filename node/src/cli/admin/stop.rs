@@ -35,7 +35,7 @@ pub(crate) fn run(args: &StopArgs) -> Result<u8> {
         None => running::nodes(&home()?).into_iter().map(|(directory, _)| directory).collect(),
     };
     match directories.len() {
-        0 => eprintln!("no node runs"),
+        0 => say!("no node runs"),
         count @ 2.. if !args.all => {
             return Err(usage(format!(
                 "{count} nodes run (`rumormill list`); name one with --data-dir, or add --all"
@@ -64,7 +64,7 @@ pub(crate) fn run(args: &StopArgs) -> Result<u8> {
             }
             Ok(())
         })?;
-        eprintln!("stopped the node of {}", directory.display());
+        say!("stopped the node of {}", directory.display());
     }
     Ok(0)
 }

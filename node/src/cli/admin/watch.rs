@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 
-use crate::cli::common::directory::existing_directory;
 use crate::cli::common::terminal::show;
+use crate::cli::common::which_run::existing_directory;
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control::ask;
 use crate::daemon::report::view::RunView;
@@ -14,7 +14,7 @@ use crate::daemon::report::view::RunView;
 /// Show a running node in the terminal: loss, accuracy, members, and what it waits for. Press q to leave; the node goes on
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct WatchArgs {
-    /// The node's data directory (default: that of run.toml here, or the one that was used last)
+    /// The node's data directory (default: of this folder's runs, or else of all, the one that ran last)
     #[arg(value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
     data_dir: Option<PathBuf>,
 }

@@ -22,7 +22,6 @@ use crate::storage::file::{write_atomically, write_secret};
 use crate::storage::identity::{FILE_NAME, Identity, peer_of};
 use crate::storage::log::{LOG_NAME, Logged};
 use crate::storage::resume::begins_at;
-use crate::storage::running;
 
 /// The data directory that the user has named, or the default one of a run. `run` is the short form of its identity.
 pub(crate) fn directory_or_default(named: Option<&Path>, run: &str) -> Result<PathBuf> {
@@ -30,33 +29,6 @@ pub(crate) fn directory_or_default(named: Option<&Path>, run: &str) -> Result<Pa
         Some(directory) => Ok(directory.to_owned()),
         None => Ok(home()?.join(run)),
     }
-}
-
-/// The data directory that a command is about: the named one, that of `run.toml` in this folder, or the one that a node
-/// used last.
-pub(crate) fn existing_directory(named: Option<&Path>) -> Result<PathBuf> {
-    if let Some(named) = named {
-        return Ok(named.to_owned());
-    }
-    if let Ok(file) = RunFile::read(Path::new("run.toml")) {
-        let directory = home()?.join(file.run.ticket_id().short());
-        if directory.exists() {
-            return Ok(directory);
-        }
-    }
-    let home = home()?;
-    let entries = std::fs::read_dir(&home).into_iter().flatten().flatten();
-    let running = running::nodes(&home).into_iter().map(|(directory, _)| directory);
-    let used = entries.map(|entry| entry.path()).chain(running).map(|path| path.join(LOG_NAME));
-    let used = used.filter_map(|log| Some((log.metadata().ok()?.modified().ok()?, log)));
-    let last = used.max().and_then(|(_, log)| Some(log.parent()?.to_owned()));
-    last.with_context(|| {
-        format!(
-            "no node was started here yet: {} has no ledger; name a folder with --data-dir; `rumormill predict` \
-             uses the model of a local run",
-            home.display()
-        )
-    })
 }
 
 /// The folder of all data directories.

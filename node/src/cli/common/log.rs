@@ -1,14 +1,19 @@
 //! The log on stderr. No kind of line can fill it.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rumormill::data::printable;
 use tracing::callsite::Identifier;
+use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
+use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -44,10 +49,21 @@ pub(crate) fn start(level: &str, format: LogFormat) -> Result<(), String> {
     let repeats = matches!(level, "error" | "warn" | "info").then(Repeats::default);
     let registry = tracing_subscriber::registry().with(filter).with(repeats);
     match format {
-        LogFormat::Text => registry.with(lines).init(),
+        LogFormat::Text => {
+            registry.with(lines.fmt_fields(debug_fn(write_field).delimited(" "))).init()
+        }
         LogFormat::Json => registry.with(lines.json()).init(),
     }
     Ok(())
+}
+
+/// Writes the message of a line, or another field. Their texts may be those of peers and files, so they must not control a terminal.
+fn write_field(line: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
+    let text = printable(&format!("{value:?}"));
+    match field.name() {
+        "message" => line.write_str(&text),
+        name => write!(line, "{name}={text}"),
+    }
 }
 
 /// Each kind of line may come this often at once, and then once per pause. That is 1,840 lines in a month.

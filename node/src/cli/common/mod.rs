@@ -7,3 +7,4 @@ pub(crate) mod rows;
 pub(crate) mod signal;
 pub(crate) mod terminal;
 pub(crate) mod visit;
+pub(crate) mod which_run;

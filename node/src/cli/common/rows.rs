@@ -19,6 +19,9 @@ use crate::storage::log::LOG_NAME;
 /// The folder of a data directory that has the run's data files, if they were fetched or restored.
 pub(crate) const COPY: &str = "data";
 
+/// The file of a data directory that has the number and the hash of a member's own rows.
+const OWN_NOTE: &str = "rows";
+
 /// What this node has does not fit the run that it wants to join.
 #[derive(Debug, thiserror::Error)]
 #[error("{error:#}")]
@@ -46,6 +49,9 @@ fn is_about_data(error: &anyhow::Error) -> bool {
 
 /// Loads the data and the model of a node. If its files have changed, it takes the copy in its directory, if it has one.
 pub(crate) fn prepare(file: &mut RunFile, directory: &Path) -> Result<Prepared> {
+    if file.run.schema.is_some() && file.node.inputs.has_folder() {
+        return prepare_own_folder(file, directory);
+    }
     let error = match file.prepare() {
         Err(error)
             if is_about_data(&error)
@@ -84,10 +90,26 @@ pub(crate) fn prepare(file: &mut RunFile, directory: &Path) -> Result<Prepared> 
     }
 }
 
+/// Loads a member's own rows from a folder. If release 0.4.0 has noted other rows of the same files, the member keeps those.
+fn prepare_own_folder(file: &mut RunFile, directory: &Path) -> Result<Prepared> {
+    let note = std::fs::read_to_string(directory.join(OWN_NOTE)).unwrap_or_default();
+    let is_noted = |own: &Prepared| note.ends_with(&hex::encode(own.dataset.hash()));
+    let present = file.prepare();
+    if note.is_empty() || present.as_ref().is_ok_and(is_noted) {
+        return present;
+    }
+    let mut earlier = file.clone();
+    earlier.node.inputs.is_one_table = true;
+    let Some(prepared) = earlier.prepare().ok().filter(is_noted) else { return present };
+    crate::config::run_data::warn_of_one_table();
+    *file = earlier;
+    Ok(prepared)
+}
+
 /// Says whether a member's own rows have changed since its last start, and notes them.
 pub(crate) fn note_own(directory: &Path, dataset: &Dataset) -> Result<()> {
     let (path, rows, hash) = (
-        directory.join("rows"),
+        directory.join(OWN_NOTE),
         dataset.train.rows() + dataset.test.rows(),
         hex::encode(dataset.hash()),
     );

@@ -35,7 +35,7 @@ pub(crate) fn show_nodes(runtime: &Runtime, nodes: &[Handle]) -> Result<()> {
     })?;
     match wish {
         KeyPress::Stop => nodes.iter().for_each(Handle::stop),
-        KeyPress::Leave => eprintln!("the run goes on; Ctrl-C stops it"),
+        KeyPress::Leave => say!("the run goes on; Ctrl-C stops it"),
         KeyPress::Stay => {}
     }
     Ok(())

@@ -141,7 +141,7 @@ impl Visit {
         }
         if event.is_err() && is_under_way {
             let arrived = Bytes(self.network.counters().transport_bytes_in as f64);
-            eprintln!("fetching the files of the run; {arrived} have arrived");
+            say!("fetching the files of the run; {arrived} have arrived");
         }
         event.ok()
     }
@@ -162,7 +162,7 @@ impl Visit {
                     let problem = format!("{reason} ({hint})");
                     if self.problem.is_none() && self.patience == ANSWER_WAIT {
                         let left = deadline.saturating_duration_since(Instant::now()).as_secs();
-                        eprintln!("no answer yet: {problem}; trying for {left} s more");
+                        say!("no answer yet: {problem}; trying for {left} s more");
                     }
                     self.problem = Some(problem);
                 }

@@ -79,12 +79,12 @@ pub(crate) fn run(args: &ChatArgs) -> Result<u8> {
         return Ok(0);
     }
     let interrupts = Interrupts::new()?;
-    eprintln!("Ctrl-C ends an answer, Ctrl-D ends the program");
+    say!("Ctrl-C ends an answer, Ctrl-D ends the program");
     loop {
-        eprint!("> ");
+        crate::console::write_stderr("> ");
         let mut line = String::new();
         if stdin.read_line(&mut line).context("cannot read from the terminal")? == 0 {
-            eprintln!();
+            say!("");
             return Ok(0);
         }
         let line = line.trim_end_matches(['\r', '\n']);
@@ -95,7 +95,7 @@ pub(crate) fn run(args: &ChatArgs) -> Result<u8> {
         let answered =
             interrupts.during(|is_stopped| writer.answer(&mut talk, &sampling, is_stopped));
         if let Err(error) = answered {
-            eprintln!("error: {error:#}");
+            say!("error: {error:#}");
             talk.pop();
         }
         // Otherwise the same question would always get the same answer.
@@ -120,7 +120,7 @@ impl Interrupts {
         runtime.spawn(async move {
             while tokio::signal::ctrl_c().await.is_ok() {
                 if !answering.load(Ordering::SeqCst) {
-                    eprintln!();
+                    say!("");
                     std::process::exit(130);
                 }
                 stopped.store(true, Ordering::SeqCst);

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail};
 use serde_json::json;
 
-use crate::cli::common::directory::existing_directory;
+use crate::cli::common::which_run::existing_directory;
 use crate::cli::model::replay::Replayed;
 use crate::console::report;
 use crate::daemon::report::api::{Answer, Request};
@@ -20,7 +20,7 @@ use crate::storage::identity::DirectoryLock;
 /// Save a checkpoint of the current model, from which the node can start (a running node also does this automatically)
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CheckpointArgs {
-    /// The node's data directory (default: that of run.toml here, or the one that was used last)
+    /// The node's data directory (default: of this folder's runs, or else of all, the one that ran last)
     #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
     /// File to write, instead of the one in the data directory

@@ -8,7 +8,8 @@ use rumormill::data::source::DataFormat;
 use rumormill::model::objective::{Evaluation, Objective, Scratch, Split};
 use serde_json::json;
 
-use crate::cli::common::directory::{existing_directory, home};
+use crate::cli::common::directory::home;
+use crate::cli::common::which_run::fitting;
 use crate::cli::model::models::description;
 use crate::cli::model::replay::{ModelSource, model};
 use crate::config::busy::busy;
@@ -49,7 +50,7 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
         let held_out = kept.about.held_out.as_ref().with_context(|| {
             format!("{:?} is no model of a local run; name its node's --data-dir, or use `rumormill predict`", kept.name())
         })?;
-        eprintln!("using the model {:?} ({})", kept.name(), description(&kept));
+        say!("using the model {:?} ({})", kept.name(), description(&kept));
         return report(args.json, &held_out.object, &held_out.text);
     }
     let (mut file, mut prepared, id, state) = model(&args.source)?;
@@ -111,7 +112,7 @@ fn kept_model(args: &EvalArgs) -> Result<Option<KeptModel>> {
         return Ok(None);
     }
     let changed = |file: std::path::PathBuf| file.metadata().and_then(|file| file.modified()).ok();
-    let node = existing_directory(None).ok().and_then(|node| changed(newest(&node).join(LOG_NAME)));
+    let node = fitting()?.first().and_then(|node| changed(newest(node).join(LOG_NAME)));
     let last = models::kept(&home()?).into_iter().find(|kept| kept.about.held_out.is_some());
     Ok(last.filter(|kept| changed(kept.path.join(MODEL)) > node))
 }

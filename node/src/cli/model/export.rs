@@ -7,7 +7,7 @@ use rumormill::data::Dataset;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::State;
 
-use crate::cli::common::directory::existing_directory;
+use crate::cli::common::which_run::existing_directory;
 use crate::cli::model::replay::{ModelSource, model};
 use crate::config::run_file::RunFile;
 use crate::config::script::fixed_file;
@@ -65,8 +65,10 @@ pub(crate) fn export_folder(
 
 /// Runs `rumormill export`.
 pub(crate) fn run(args: &ExportArgs) -> Result<u8> {
-    let (file, prepared, id, state) = model(&args.source)?;
-    let kept = members::kept(&newest(&existing_directory(args.source.data_dir.as_deref())?));
+    let directory = existing_directory(args.source.data_dir.as_deref())?;
+    let source = ModelSource { data_dir: Some(directory.clone()), ..args.source.clone() };
+    let (file, prepared, id, state) = model(&source)?;
+    let kept = members::kept(&newest(&directory));
     let kept = kept.filter(|_| args.source.checkpoint.is_none()).unwrap_or_default();
     let members = members::exported(&Vec::from_iter(kept.into_iter().map(|line| line.own)));
     let usual = match args.format {
@@ -102,7 +104,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<u8> {
             write(out, &origin, &prepared.dataset, &state)?;
         }
     }
-    eprintln!(
+    say!(
         "wrote {}: {} parameters in {} tensors after {} rounds",
         out.display(),
         state.layout().dim(),

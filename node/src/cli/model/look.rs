@@ -8,7 +8,7 @@ use rumormill::data::cells::canonical;
 use rumormill::data::file::{DataFile, FileFormat};
 use rumormill::data::kind::Kind;
 use rumormill::data::source::{Content, DataSource, is_idx_folder};
-use rumormill::data::{Raw, Values, class_doubts, printable, text};
+use rumormill::data::{Raw, Values, class_doubts, text};
 use rumormill::model::objective::language::LanguageTask;
 
 use crate::config::given::Given;
@@ -44,7 +44,8 @@ pub(crate) fn run(args: &LookArgs) -> Result<u8> {
     if args.summary && is_idx_folder(Path::new(&args.file), &look) {
         return summarize(&source);
     }
-    let file = DataFile::open(Path::new(&args.file), &look)?;
+    let mut file = DataFile::open(Path::new(&args.file), &look)?;
+    file.split_off_held_out();
     let ignores = !inputs.ignore_columns.is_empty();
     let content = match args.task {
         Some(TaskName::Regression) => Content::Targets,
@@ -83,7 +84,7 @@ pub(crate) fn run(args: &LookArgs) -> Result<u8> {
         args.inputs.ignore_columns.iter().collect::<Vec<_>>(),
     ];
     let apart = named.concat().iter().filter_map(|name| name.parse().ok()).collect();
-    crate::console::print(&printable(&described(&raw, &apart, content)))?;
+    crate::console::print(&described(&raw, &apart, content))?;
     Ok(0)
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn run(args: &ModelsArgs) -> Result<u8> {
     }
     let models = kept(&home);
     if models.is_empty() {
-        eprintln!("there are no models yet; `rumormill local --data FILE` trains one");
+        say!("there are no models yet; `rumormill local --data FILE` trains one");
     }
     let width = models.iter().map(|entry| entry.name().chars().count()).max().unwrap_or(0);
     let lines =

@@ -12,7 +12,8 @@ use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource, is_idx_fo
 use rumormill::data::{Features, ModelInput, Purpose, Values, excerpt, listed, printable, tabular};
 use tempfile::TempDir;
 
-use crate::cli::common::directory::{existing_directory, home};
+use crate::cli::common::directory::home;
+use crate::cli::common::which_run::existing_directory;
 use crate::cli::model::export::export_folder;
 use crate::cli::model::models::{description, named};
 use crate::cli::model::replay::{self, ModelSource};
@@ -100,7 +101,7 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
     let (predictions, mut labels) = predictions(&model, args, &look)?;
     let respelled =
         (!model.classes.is_empty()).then(|| rumormill::data::respell(&mut labels, &model.classes));
-    respelled.flatten().inspect(|note| eprintln!("{note}"));
+    respelled.flatten().inspect(|note| say!("{note}"));
     let kept = kept(args, predictions.len(), &look)?;
     let mut lines = Lines::default();
     let names = ["prediction", "probability"].into_iter();
@@ -126,13 +127,13 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
     lines.write(args)?;
     warn_of_unknown(&model.classes, &labels);
     if let Some(score) = score(&model, &predictions, &labels) {
-        eprintln!("{} rows, {score}", predictions.len());
+        say!("{} rows, {score}", predictions.len());
         let classes = predictions.iter().map(|prediction| match prediction {
             Prediction::Class(class, _) => *class,
             Prediction::Number(_) => 0,
         });
         if let Some(report) = ClassReport::compare(&model.classes, classes, &labels) {
-            eprint!("{}", report.to_text());
+            crate::console::write_stderr(&report.to_text());
         }
     }
     Ok(0)
@@ -154,7 +155,7 @@ fn exported(directory: &Path) -> Result<TempDir> {
         &state,
         None,
     )?;
-    eprintln!("using the model of {} after round {}", directory.display(), id.round);
+    say!("using the model of {} after round {}", directory.display(), id.round);
     Ok(folder)
 }
 
@@ -178,9 +179,9 @@ fn last() -> Result<PathBuf> {
         }
     };
     if kept[0].about.has_failed {
-        eprintln!("the training of the last model, {:?}, has failed", kept[0].name());
+        say!("the training of the last model, {:?}, has failed", kept[0].name());
     }
-    eprintln!("using the model {:?} ({})", last.name(), description(&last));
+    say!("using the model {:?} ({})", last.name(), description(&last));
     Ok(last.path)
 }
 
@@ -258,7 +259,7 @@ fn warn_of_unknown(classes: &[String], labels: &[String]) {
         let names = |labels: BTreeSet<&String>| {
             listed(labels.into_iter().map(|label| format!("{:?}", excerpt(label))))
         };
-        eprintln!(
+        say!(
             "warning: {} rows count as wrong, because the model does not know their labels: {}; its classes are {}",
             unknown.len(),
             names(unknown.iter().copied().collect()),
@@ -298,11 +299,11 @@ fn predictions(
     raw.notes
         .iter()
         .filter(|note| note.starts_with("warning") || note.contains("sheet"))
-        .for_each(|note| eprintln!("{note}"));
+        .for_each(|note| say!("{note}"));
     if let Values::Numbers(rows) = &raw.values
         && let missing @ 1.. = rows.iter().filter(|value| value.is_nan()).count()
     {
-        eprintln!(
+        say!(
             "warning: {} lacks {missing} of its numbers; the mean of the training rows stands for each",
             args.data
         );

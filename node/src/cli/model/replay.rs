@@ -8,8 +8,8 @@ use rumormill::learner::Change;
 use rumormill::model::params::{State, Update};
 use rumormill::protocol::{Config, Protocol};
 
-use crate::cli::common::directory::existing_directory;
 use crate::cli::common::rows;
+use crate::cli::common::which_run::existing_directory;
 use crate::config::prepared::{Prepared, cores};
 use crate::config::run_file::RunFile;
 use crate::storage::checkpoint::{self, Checkpoint, CheckpointId, path_in};
@@ -22,7 +22,7 @@ use crate::storage::resume::{ModelUpdate, begins_at, resume};
 /// Where a model comes from.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ModelSource {
-    /// The node's data directory (default: that of run.toml here, or the one that was used last)
+    /// The node's data directory (default: of this folder's runs, or else of all, the one that ran last)
     #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
     /// Use the model of this checkpoint of the same run, instead of the model of the log

@@ -8,7 +8,7 @@ use rumormill::base::id::RunId;
 use rumormill::protocol::Entry;
 use serde_json::json;
 
-use crate::cli::common::directory::existing_directory;
+use crate::cli::common::which_run::existing_directory;
 use crate::cli::model::replay::Replayed;
 use crate::console::report;
 use crate::storage::checkpoint::{self, Checkpoint, path_in};

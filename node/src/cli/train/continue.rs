@@ -2,17 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rumormill::base::id::NodeId;
 use rumormill::base::keys::Keys;
+use rumormill::model::objective::ModelSpec;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
 use rumormill::run::manifest::{Admission, Founders, Manifest};
 use rumormill::sparse::settings::{ENDLESS_STEPS, Sparse};
 
 use crate::cli::model::replay::Replayed;
+use crate::cli::train::init::early_s;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
+use crate::console::span;
 use crate::daemon::peers::names;
 use crate::storage::file::{NEXT, write_atomically};
 use crate::storage::identity::{FILE_NAME, Identity};
@@ -33,7 +36,7 @@ pub(crate) struct ContinueArgs {
     /// Number of nodes that found the new run and vote in it; others need a ticket for a vote
     #[arg(long, default_value_t = 1)]
     pub members: u16,
-    /// Gradients per node in the new run (default: those that the old run had left)
+    /// Gradients per node in the new run (default: those that the old run had left, with its validation rows and its time limit)
     #[arg(long, visible_alias = "max-steps")]
     pub rounds: Option<u64>,
 }
@@ -46,11 +49,16 @@ pub(super) struct Sequel<'a> {
     pub(super) signer: Option<&'a Keys>,
     /// The number of founders.
     pub(super) members: u16,
+    /// The steps per member that the user has asked for. The run takes all of them, so it has no validation rows and no time limit.
+    pub(super) asked_steps: Option<u64>,
 }
 
 impl Sequel<'_> {
-    /// The manifest of a run that goes on from the model of `old`, for this number of steps per member.
-    pub(super) fn of(&self, old: &Replayed, steps: u64) -> Result<Manifest> {
+    /// The manifest of a run that goes on from the model of `old`, with the newest rules. The user is told what else differs.
+    /// It has `usual_steps` per member, unless others were asked for.
+    pub(super) fn of(&self, old: &Replayed, usual_steps: u64) -> Result<Manifest> {
+        let (steps, keeps_end) =
+            (self.asked_steps.unwrap_or(usual_steps), self.asked_steps.is_none());
         let Replayed { file: RunFile { run, .. }, prepared, state, protocol, .. } = old;
         let (base_hash, per_round) = (prepared.task.hash_of(state), u64::from(run.local_steps()));
         let continues = Continuation::new(
@@ -69,17 +77,18 @@ impl Sequel<'_> {
         } else {
             rounds.saturating_mul(per_round).min(ENDLESS_STEPS)
         };
-        Ok(Manifest {
+        let next = Manifest {
             rounds,
             sparse: run.sparse.clone().map(|sparse| Sparse { steps, ..sparse }),
-            validation_rows: 0,
-            time_limit_ms: 0,
+            validation_rows: if keeps_end { run.validation_rows } else { 0 },
+            time_limit_ms: if keeps_end { run.time_limit_ms } else { 0 },
             // The new run may be too short for the trials' score.
             baseline: run.baseline.map(|baseline| Baseline { trial_score: None, ..baseline }),
             base_hash,
             data_hash: crate::config::program::continued_data_hash(run)?,
             continues: Some(continues),
             founders: Founders::Minimum(self.members),
+            early_s: early_s(self.members),
             key: Some(self.key),
             tickets_of: None,
             // The members that the manifest names may be the ones that are gone.
@@ -89,7 +98,38 @@ impl Sequel<'_> {
             },
             step_24: step.min(u32::MAX.into()) as u32,
             ..run.clone()
-        })
+        };
+        let has_rewards =
+            matches!(&prepared.spec, ModelSpec::Language(spec) if spec.reward.is_some());
+        Ok(next.with_newest_rules(!has_rewards))
+    }
+}
+
+/// Says in which rules and limits a run differs from the `old` one that it continues.
+pub(super) fn tell_changes(old: &Manifest, new: &Manifest) {
+    if old.version < new.version {
+        say!(
+            "the new run has the rules of protocol {}, not those of {}: all its members need rumormill {} or newer",
+            new.version,
+            old.version,
+            env!("CARGO_PKG_VERSION")
+        );
+    }
+    if old.validation_rows > new.validation_rows {
+        say!(
+            "with --rounds, the new run does not stop early, and also trains on the old run's {} validation rows",
+            old.validation_rows
+        );
+    }
+    match (old.time_limit_s(), new.time_limit_s()) {
+        (_, Some(limit_s)) => say!("the new run ends after {} at the latest", span(limit_s)),
+        (Some(limit_s), None) => {
+            say!(
+                "with --rounds, the new run does not have the old run's limit of {}",
+                span(limit_s)
+            );
+        }
+        (None, None) => {}
     }
 }
 
@@ -111,16 +151,20 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
         }
         _ => (protocol.state().rounds(run) - old.id.round).saturating_mul(run.local_steps().into()),
     };
-    let Some(steps) = args.rounds.or((left > 0).then_some(left)) else {
-        bail!(
-            "the old run has no rounds left; set the number of rounds of the new one with --rounds"
-        );
-    };
+    ensure!(
+        left > 0 || args.rounds.is_some(),
+        "the old run has no rounds left; set the number of rounds of the new one with --rounds"
+    );
     let (key, old_key) = (Identity::generate(), run_key::find(&args.run, run)?);
-    let sequel = Sequel { key: key.node_id(), signer: old_key.as_ref(), members: args.members };
-    let validation_rows = if args.rounds.is_some() { 0 } else { run.validation_rows };
-    let manifest = Manifest { validation_rows, ..sequel.of(&old, steps)? };
+    let sequel = Sequel {
+        key: key.node_id(),
+        signer: old_key.as_ref(),
+        members: args.members,
+        asked_steps: args.rounds,
+    };
+    let manifest = sequel.of(&old, left)?;
     manifest.check()?;
+    tell_changes(run, &manifest);
     let Replayed { file, id, state, .. } = old;
     let base = args.out.with_extension("base.safetensors");
     let run = manifest.run_id();
@@ -129,7 +173,7 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     let new = RunFile { run: manifest, node, faults: None };
     write_atomically(&args.out, &new.render()?)?;
     crate::storage::run_key::write(&args.out, &key)?;
-    eprintln!(
+    say!(
         "wrote {} (run {}): it goes on from the model after {} heights ({} rounds) of run {}",
         args.out.display(),
         run.short(),
@@ -138,23 +182,20 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
         id.run.short()
     );
     match new.run.has_scripts() {
-        true => eprintln!(
-            "start it with `rumormill share --run {} -- python train.py`",
-            args.out.display()
-        ),
-        false => eprintln!("start it with `rumormill node --run {}`", args.out.display()),
+        true => {
+            say!("start it with `rumormill share --run {} -- python train.py`", args.out.display())
+        }
+        false => say!("start it with `rumormill node --run {}`", args.out.display()),
     }
     if new.run.is_private() {
-        eprintln!(
+        say!(
             "other members need a ticket of the new run: `rumormill invite --run {}` prints one",
             args.out.display()
         );
     } else if old_key.is_some() {
-        eprintln!(
-            "members of the old run follow automatically when they meet a node of the new one"
-        );
+        say!("members of the old run follow automatically when they meet a node of the new one");
     } else {
-        eprintln!(
+        say!(
             "{} is missing, so no node follows automatically; other nodes join with `rumormill \
              join ADDRESS`",
             run_key::path_of(&args.run).display()

@@ -31,13 +31,13 @@ pub(crate) fn run() -> Result<u8> {
     for (name, text, what) in files {
         match std::fs::File::create_new(name).and_then(|mut file| file.write_all(text.as_bytes())) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                eprintln!("{name} exists, and stays as it is")
+                say!("{name} exists, and stays as it is")
             }
-            written => written.map(|()| eprintln!("wrote {name}: {what}")).with_context(|| {
+            written => written.map(|()| say!("wrote {name}: {what}")).with_context(|| {
                 format!("cannot write {name}; go to a folder in which you may write")
             })?,
         }
     }
-    eprintln!("next: rumormill local -- python train.py");
+    say!("next: rumormill local -- python train.py");
     Ok(0)
 }

@@ -52,14 +52,14 @@ pub(super) fn tell(
     } else {
         format!("{} ", dataset.test.rows())
     };
-    eprintln!(
+    say!(
         "{}: on its {rows}held-out rows, the common model has {}{}",
         excerpt(&dataset.name),
         measure.quality(score, loss),
         beside.unwrap_or_default()
     );
     if alone.as_ref().is_some_and(|alone| is_worse_than_alone(dataset, score, alone.accuracy)) {
-        eprintln!(
+        say!(
             "warning: the common model is clearly worse on the rows of {} than a model of these rows alone. Likely causes: other units or \
              codes than the other members have, labels that mean something else, or classes that are far more common here. Compare \
              `rumormill look FILE` with theirs; `rumormill local --data FILE` trains a model of your own",

@@ -120,14 +120,14 @@ pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
         .cannot_compare(usize::MAX)
         .filter(|_| args.run.selection.is_some() || run.is_spsa())
     {
-        eprintln!("warning: {problem}");
+        say!("warning: {problem}");
     }
     let mut file = RunFile {
         node: NodeSettings { inputs: with_whole_paths(&run.inputs), ..NodeSettings::default() },
         run: Manifest {
             lab: args.lab,
             code: args.code.clone(),
-            early_s: if usize::from(members(args)) < EARLY_VOTERS { EARLY_S } else { 0 },
+            early_s: early_s(members(args)),
             key: Some(key.node_id()),
             admission: admitted(args.admission, &run),
             ..prepared.manifest
@@ -142,6 +142,11 @@ pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
     write_atomically(&args.out, &file.render()?)?;
     crate::storage::run_key::write(&args.out, key)?;
     Ok(file)
+}
+
+/// The [`Manifest::early_s`] of a run with this number of founders.
+pub(super) fn early_s(founders: u16) -> u32 {
+    if usize::from(founders) < EARLY_VOTERS { EARLY_S } else { 0 }
 }
 
 /// The inputs with paths that are right in any folder.
@@ -173,25 +178,25 @@ pub(crate) fn run(args: &InitArgs) -> Result<u8> {
 fn init(args: &InitArgs) -> Result<u8> {
     let file = create(args, &Identity::generate())?;
     let members = members(args);
-    eprintln!(
+    say!(
         "wrote {} (run {}) and {}, the secret key that starts the run: do not share it",
         args.out.display(),
         file.run.run_id().short(),
         crate::storage::run_key::path_of(&args.out).display()
     );
-    eprintln!("{}", crate::config::method::statement(&file.run));
+    say!("{}", crate::config::method::statement(&file.run));
     if file.run.schema.is_some() {
-        eprintln!(
+        say!(
             "each other member names its own file with --data; the columns, classes and scales are settled now"
         );
     }
     match file.run.admission {
-        Admission::Invited => eprintln!(
+        Admission::Invited => say!(
             "start your node with `rumormill node --run {0}`; others join with the line that `rumormill invite --run {0}` \
              prints then",
             args.out.display()
         ),
-        _ => eprintln!(
+        _ => say!(
             "start {} with `rumormill node --run {} --data-dir DIR`; other nodes may join, but have \
              no vote without a ticket",
             if members == 1 { "your node".into() } else { format!("{members} nodes") },

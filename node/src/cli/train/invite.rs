@@ -82,7 +82,7 @@ pub(crate) fn run(args: &InviteArgs) -> Result<u8> {
     let directory = newest(&directory_or_default(args.data_dir.as_deref(), &run.short())?);
     let addresses = addresses_in(&directory)?;
     if keys.is_none() {
-        eprintln!("without {}, new members get no vote", key_path.display());
+        say!("without {}, new members get no vote", key_path.display());
     }
     let terms = terms(args.uses, args.expires, file.run.version)?;
     let secret = keys.map(|keys| secret(&run, &keys, terms, &directory)).transpose()?;

@@ -224,7 +224,7 @@ fn kept(expected: Option<&str>, options: &Options) -> Result<Option<Launch>> {
 
 /// Lists the runs of the local network.
 fn list() -> Result<u8> {
-    eprintln!("looking for runs on this network…");
+    say!("looking for runs on this network…");
     let runs = runtime()?.block_on(runs_nearby())?;
     if runs.is_empty() {
         return Err(Unreachable(

@@ -16,6 +16,7 @@ use crate::cli::admin::resume;
 use crate::cli::common::directory::{
     check_admission, checkpoints_of, directory_or_default, guest, home, keep_base,
 };
+use crate::cli::common::which_run::command_for;
 use crate::cli::common::{project, rows};
 use crate::cli::runtime;
 use crate::cli::train::r#continue::follow;
@@ -198,15 +199,13 @@ async fn start(
         );
     }
     outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
-    let code = finish(args, &plan.file.run.model, &outcome)?;
+    let code = finish(args, &plan.file.run.model, &directory, &outcome)?;
     if outcome.have_scripts_ended {
         write_atomically(&ended_file, [])?;
     }
     let has_ended = outcome.ending == Ending::Certified || outcome.have_scripts_ended;
     if code == 0 && has_ended && !args.with_parent {
-        train_on::advice(&plan.file.run, run_key.is_some())
-            .iter()
-            .for_each(|line| eprintln!("{line}"));
+        train_on::advice(&plan.file.run, run_key.is_some()).iter().for_each(|line| say!("{line}"));
     }
     Ok(Some(code))
 }
@@ -381,23 +380,24 @@ fn colluders(args: &Options, identity: &Identity) -> Vec<NodeId> {
 }
 
 /// Prints the last lines.
-fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
+fn finish(args: &Options, model: &str, directory: &Path, outcome: &NodeEnd) -> Result<u8> {
     let status = &outcome.status_report.status;
     let (all, is_told) = (&outcome.status_report.members, !args.with_parent);
     let members = all.iter().filter(|_| is_told).map(|line| line.own.clone()).collect();
     let line = NodeSummary { index: args.index, members, ..outcome.status_report.line.clone() };
     if is_told && all.len() > 1 && all[0].own.steps.is_some() {
-        eprint!("{}", members::table(all));
+        crate::console::write_stderr(&members::table(all));
     }
     let measure = Measure::new(model);
-    line.findings.iter().for_each(|finding| eprintln!("warning: {}", finding.text));
+    line.findings.iter().for_each(|finding| say!("warning: {}", finding.text));
     if args.json {
         crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;
     } else if let Some(steps) = status.steps {
         // Stdout is the script's.
-        eprintln!(
-            "the run is at {steps}; model {}, which `rumormill export` writes",
-            line.state_hash.as_deref().unwrap_or_default()
+        say!(
+            "the run is at {steps}; model {}, which `{}` writes",
+            line.state_hash.as_deref().unwrap_or_default(),
+            command_for("export", directory)
         );
     } else if outcome.ending == Ending::Certified {
         crate::console::print(&format!(
@@ -415,12 +415,14 @@ fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
                 "projected gradients measured"
             }
         ))?;
-        eprintln!(
-            "`rumormill export` writes the model for PyTorch, and `rumormill eval` measures it"
+        say!(
+            "`{}` writes the model for PyTorch, and `{}` measures it",
+            command_for("export", directory),
+            command_for("eval", directory)
         );
     }
     if !status.differing.is_empty() {
-        eprintln!(
+        say!(
             "error: {} of this run had another history than this node: {}. {TWO_HISTORIES}",
             if status.differing.len() == 1 { "a member" } else { "members" },
             status.differing.join(", ")
@@ -446,7 +448,7 @@ fn finish(args: &Options, model: &str, outcome: &NodeEnd) -> Result<u8> {
         )
         .into()),
         Ending::TimedOut => {
-            eprintln!("error: time is up; still missing: {}", line.missing);
+            say!("error: time is up; still missing: {}", line.missing);
             Ok(3)
         }
     }

@@ -21,6 +21,7 @@ use rumormill::protocol::Config;
 use rumormill::run::manifest::{Founders, MethodKind};
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::Topology;
+use rumormill_topology::rate::RateScheme;
 
 use crate::cli::common::directory::check_new_folder;
 use crate::cli::model::models::with_earlier_model;
@@ -153,7 +154,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     };
     let baseline = match args.baseline {
         true => {
-            eprintln!("first the run without faults");
+            say!("first the run without faults");
             let lines = run(&vec![None; identities.len()], None)?;
             if lines.iter().any(|line| line.stopped) {
                 return Ok(5);
@@ -180,22 +181,20 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
         crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
         // The Python package reads stdout, and shows its user the rest.
         if args.run.inputs.program.is_some() {
-            eprint!("{}", summary.to_text());
+            crate::console::write_stderr(&summary.to_text());
         }
     } else {
         crate::console::print(&summary.to_text())?;
         if let Some(peak) = crate::system::memory::peak().filter(|_| !args.processes) {
-            eprintln!("at most {} MB of memory were used", peak / 1_000_000);
+            say!("at most {} MB of memory were used", peak / 1_000_000);
         }
         if let Some(folder) = results.as_ref().and_then(|results| results.folder.as_ref()) {
-            eprintln!("{} has the curve and the numbers of this run", folder.path.display());
+            say!("{} has the curve and the numbers of this run", folder.path.display());
         }
-        eprintln!(
-            "next: train your own table with --data FILE, or with friends by `rumormill share`"
-        );
+        say!("next: train your own table with --data FILE, or with friends by `rumormill share`");
     }
     for warning in summary.warnings(args) {
-        eprintln!("warning: {warning}");
+        say!("warning: {warning}");
     }
     Ok(summary.exit_code())
 }
@@ -220,7 +219,7 @@ impl Results {
             is_local: true,
         };
         if !keeper.is_kept() && args.export.is_none() {
-            eprintln!("this model is large, so only --export FOLDER would keep it");
+            say!("this model is large, so only --export FOLDER would keep it");
         }
         Results { folder: keeper.new_folder(), keeper }
     }
@@ -230,7 +229,7 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared, only_pro
     let manifest = &prepared.manifest;
     let length = manifest.sparse.as_ref().map_or(manifest.rounds_total(), |sparse| sparse.steps);
     let slots = manifest.subspace.slots_per_round;
-    eprintln!(
+    say!(
         "{} nodes, {} edges; {} on {} ({} parameters, {} rows to train on, {} held out, {} shards); \
          {}{}",
         topology.node_count(),
@@ -253,11 +252,15 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared, only_pro
         },
     );
     let notes = prepared.notes();
-    notes.iter().for_each(|note| eprintln!("{note}"));
+    notes.iter().for_each(|note| say!("{note}"));
     let nodes = topology.node_count();
     if manifest.method == MethodKind::Spsa {
-        eprintln!(
-            "SPSA: forward passes only, one byte each; Poisson clocks for gradients and edges, with DADAO's rates; aggregation by {}",
+        say!(
+            "SPSA: forward passes only, one byte each; Poisson clocks for gradients and edges, with {}; aggregation by {}",
+            match args.rates {
+                RateScheme::File => "the file's rates for the edges",
+                RateScheme::Uniform | RateScheme::Optimal => "DADAO's rates",
+            },
             if manifest.subspace.selection == Rule::Nna {
                 "MoNNA".into()
             } else {
@@ -265,11 +268,11 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared, only_pro
             }
         );
     } else {
-        eprintln!("{}", crate::config::method::statement(manifest));
+        say!("{}", crate::config::method::statement(manifest));
     }
-    manifest.cannot_compare(nodes).iter().for_each(|problem| eprintln!("warning: {problem}"));
+    manifest.cannot_compare(nodes).iter().for_each(|problem| say!("warning: {problem}"));
     if manifest.validation_rows > 0 {
-        eprintln!(
+        say!(
             "{} of the training rows are for validation: the run ends when their loss no longer falls",
             manifest.validation_rows
         );
@@ -293,7 +296,7 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared, only_pro
         true => (sent * 3600.0 / seconds, " per hour"),
         false => (sent, ""),
     };
-    eprintln!(
+    say!(
         "this {time}needs about {} MB of memory; each node sends {} {:.1} MB{per_hour}",
         prepared.memory(nodes) / 1_000_000,
         if manifest.sparse.is_some() { "at most about" } else { "about" },
@@ -301,7 +304,7 @@ fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared, only_pro
     );
     let timeout_s = args.timeout_s(seconds);
     if seconds > timeout_s {
-        eprintln!(
+        say!(
             "warning: --timeout ends it after {}; take fewer --rounds, or --seconds {:.0}",
             span(timeout_s),
             0.8 * timeout_s
@@ -395,7 +398,7 @@ async fn tasks(
     let all: Vec<Handle> = honest[..1].iter().chain(others).cloned().collect();
     let page = args.show.listen().await?;
     if let Some(page) = &page {
-        eprintln!("watch it at http://{}/", page.local_addr()?);
+        say!("watch it at http://{}/", page.local_addr()?);
     }
     let watcher =
         (!args.show.ui).then(|| AbortOnDrop::spawn(watch(honest.clone(), !sessions.is_empty())));
@@ -458,7 +461,7 @@ async fn watch(handles: Vec<Handle>, has_scripts: bool) {
         bar.set_message(message.clone());
         if !terminal && printed_at.elapsed() > pause {
             printed_at = Instant::now();
-            eprintln!("{message}");
+            say!("{message}");
         }
     }
 }

@@ -37,8 +37,7 @@ fn with_scripts(
     if command.is_empty() {
         return work(&[]);
     }
-    let is_released = run.is_some_and(Manifest::has_tensors_of_protocol_20);
-    restart::around(|| scripts::around(command, place, count, is_json, is_released, work))
+    restart::around(|| scripts::around(command, place, count, is_json, run, work))
 }
 
 /// Whether this node would start a script in the background, although its run has ended. The user is told.

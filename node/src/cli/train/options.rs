@@ -113,7 +113,7 @@ pub(crate) struct Options {
     /// copy of its own
     #[arg(long)]
     pub alone: bool,
-    /// Cut a damaged ledger off where the damage begins, and fetch the rest from peers
+    /// Cut the ledger off where it is damaged or its records are missing, and fetch the rest from peers
     #[arg(long)]
     pub repair: bool,
     /// Set this node's history aside, and fetch that of the other members. Use it once, if they report another history

@@ -13,6 +13,7 @@ use super::save;
 use crate::cli::admin::resume::repeated;
 use crate::cli::common::directory::home;
 use crate::cli::common::signal::{signal, was_signalled};
+use crate::cli::common::which_run::command_for;
 use crate::storage::running::Registration;
 
 /// The variable that asks for restarts. It has the number of crashes in a row. If it is empty, a person watches the first start.
@@ -43,12 +44,18 @@ pub(super) fn note_start(directory: &Path) {
     *STARTED.lock() = std::path::absolute(directory).ok();
 }
 
+/// The data directory of the node that this process has started, if it has.
+pub(super) fn started() -> Option<PathBuf> {
+    STARTED.lock().clone()
+}
+
 /// Whether the run of a data directory has ended, so that no script is to be started in the background. The user is told.
 pub(super) fn has_ended(directory: &Path) -> bool {
     let has_ended = is_wanted() && save::has_ended(directory);
     if has_ended {
-        eprintln!(
-            "the run has ended, so its script is not started again; `rumormill export` writes the model"
+        say!(
+            "the run has ended, so its script is not started again; `{}` writes the model",
+            command_for("export", directory)
         );
     }
     has_ended
@@ -72,13 +79,13 @@ pub(super) fn around(work: impl FnOnce() -> Result<(u8, bool)>) -> Result<u8> {
     }
     let crashes = 1 + before.filter(|_| began.elapsed() < STEADY).unwrap_or(0);
     if directory.as_ref().is_some_and(|directory| save::has_ended(directory)) {
-        eprintln!(
+        say!(
             "error: your script has failed with code {code} after the run's end, so it is not started again"
         );
         return Ok(GIVEN_UP);
     }
     if crashes >= CRASHES_MAX {
-        eprintln!(
+        say!(
             "error: your script has failed {crashes} times in a row, last with code {code}; its lines above say why. `rumormill resume` tries again"
         );
         return Ok(GIVEN_UP);

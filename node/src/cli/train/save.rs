@@ -26,7 +26,7 @@ const KEPT_BYTES_MAX: u64 = 600_000_000;
 
 /// Says how training has failed, as the last line of a command. Returns the exit code.
 pub(crate) fn report_failure(failure: Failure, measure: Measure) -> u8 {
-    eprintln!("error: {}", measure.failure(failure));
+    say!("error: {}", measure.failure(failure));
     6
 }
 
@@ -59,9 +59,7 @@ impl Keeper {
     pub(crate) fn new_folder(&self) -> Option<RunFolder> {
         let folder = home().and_then(|home| RunFolder::new(&home, &self.file.run.data));
         folder
-            .inspect_err(|error| {
-                eprintln!("warning: the model of this run gets no name: {error:#}")
-            })
+            .inspect_err(|error| say!("warning: the model of this run gets no name: {error:#}"))
             .ok()
     }
 
@@ -121,9 +119,10 @@ impl Keeper {
         let is_endless = has_scripts
             && !self.file.node.inputs.session.as_ref().is_some_and(|script| script.will_return())
             && self.file.run.sparse.as_ref().is_some_and(|sparse| sparse.steps == ENDLESS_STEPS);
-        let exported = self.export.iter().filter(|_| !goes_on || is_endless).try_for_each(|path| {
-            write(path).map(|()| eprintln!("the model is in {}", path.display()))
-        });
+        let exported =
+            self.export.iter().filter(|_| !goes_on || is_endless).try_for_each(|path| {
+                write(path).map(|()| say!("the model is in {}", path.display()))
+            });
         let Some(folder) = folder else { return exported };
         let run = &self.file.run;
         let quality = Measure::new(&run.model).quality(test.accuracy, test.loss);
@@ -153,19 +152,19 @@ impl Keeper {
             } else {
                 Measure::new(&run.model).failure(failure) + "; "
             };
-            eprintln!(
+            say!(
                 "{why}the model is kept as {:?}, but `rumormill predict` uses it only with --model",
                 folder.name()
             );
             return exported;
         }
         if has_scripts {
-            eprintln!("the agreed model is in {}", folder.path.join(MODEL).display());
+            say!("the agreed model is in {}", folder.path.join(MODEL).display());
             return exported;
         }
         let users =
             if self.file.node.inputs.program.is_some() { "" } else { "`rumormill predict` and " };
-        eprintln!("the model is kept as {:?}, for {users}--from", folder.name());
+        say!("the model is kept as {:?}, for {users}--from", folder.name());
         exported
     }
 }

@@ -4,10 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
+use rumormill::run::manifest::Manifest;
 
 use crate::cli::common::signal::{is_awaited, leave_to_scripts, note_signal, was_signalled};
+use crate::cli::common::which_run::command_for;
 use crate::config::prepared::cores;
 use crate::config::script::FIXED_NAME;
+use crate::config::script::needs_old_tensors;
 use crate::console::refuse_if;
 use crate::script::message::Farewell;
 use crate::script::process::{self, PARENT, Process};
@@ -17,20 +20,20 @@ use crate::system::{Signal, Signals, Stream};
 
 /// Starts `count` scripts, and does the work as soon as all are at their first step. Then waits for the scripts that need no node
 /// any more, and ends the others. Returns the first exit code that is not zero, and whether that is a script's. If stdout `is_reserved`, no
-/// script writes to it. A run that `is_released` has the tensors of release 0.3.0.
+/// script writes to it. `run` is the run that they join, if it exists.
 pub(crate) fn around(
     words: &[String],
     place: Option<&Workplace>,
     count: usize,
     is_reserved: bool,
-    is_released: bool,
+    run: Option<&Manifest>,
     work: impl FnOnce(&[Arc<Session>]) -> Result<u8>,
 ) -> Result<(u8, bool)> {
     let folder = process::new_folder()?;
     let fixed = folder.path().join(FIXED_NAME);
     if words == [PARENT] {
         refuse_if(count > 1, "`-- -` is one script; name its command for several nodes")?;
-        let session = open(process::parent()?, Some(&fixed), 1, is_released)?;
+        let session = open(process::parent()?, Some(&fixed), 1, run)?;
         let session = session.context("your script has ended before it has described its model")?;
         return Ok((work(&[Arc::new(session)])?, false));
     }
@@ -40,9 +43,8 @@ pub(crate) fn around(
     let done = watch(&processes, folder.path()).and_then(|()| {
         for (number, process) in processes.iter().enumerate() {
             let fixed = (number == 0).then_some(&*fixed);
-            let session = process
-                .connection()?
-                .map(|socket| open(socket, fixed, count - number, is_released));
+            let session =
+                process.connection()?.map(|socket| open(socket, fixed, count - number, run));
             match session.transpose()?.flatten() {
                 Some(mut session) => {
                     session.is_restarted = super::restart::is_wanted();
@@ -63,7 +65,7 @@ pub(crate) fn around(
     let own = done?;
     if waiting.is_empty() {
         let farewells = Vec::from_iter(sessions.iter().map(|session| session.farewell()));
-        last_line(&farewells).iter().for_each(|line| eprintln!("{line}"));
+        last_line(&farewells).iter().for_each(|line| say!("{line}"));
     }
     Ok(codes.into_iter().find(|code| *code != 0).map_or((own, false), |code| (code, true)))
 }
@@ -72,12 +74,25 @@ pub(crate) fn around(
 fn last_line(farewells: &[Option<Farewell>]) -> Option<String> {
     let first = (*farewells.first()?)?;
     let are_alike = farewells.len() > 1 && farewells.iter().all(|own| *own == Some(Farewell::Last));
+    // The model of `local` has no data directory. A line before has named its file.
+    let last = super::restart::started()
+        .map_or("the agreed model's file has".into(), |directory| {
+            format!("`{}` writes", command_for("export", &directory))
+        });
     Some(match first {
-        Farewell::Last if are_alike => format!("all {} scripts have ended with the run's last model", farewells.len()),
+        Farewell::Last if are_alike => {
+            format!("all {} scripts have ended with the run's last model", farewells.len())
+        }
         Farewell::Last => "your script has ended with the run's last model".into(),
-        Farewell::Agreed => "your script has ended with an agreed model, but not with the run's last one; `rumormill export` writes that".into(),
-        Farewell::Loaded => "your script has ended with weights that it has loaded, such as its best checkpoint; `rumormill export` writes the run's last ones".into(),
-        Farewell::Own => "your script has ended with weights of its own; `rumormill export` writes the agreed ones".into(),
+        Farewell::Agreed => format!(
+            "your script has ended with an agreed model, but not with the run's last one; {last} that"
+        ),
+        Farewell::Loaded => format!(
+            "your script has ended with weights that it has loaded, such as its best checkpoint; {last} the run's last ones"
+        ),
+        Farewell::Own => {
+            format!("your script has ended with weights of its own; {last} the agreed ones")
+        }
     })
 }
 
@@ -86,9 +101,10 @@ fn open(
     socket: Stream,
     fixed: Option<&Path>,
     nodes: usize,
-    is_released: bool,
+    run: Option<&Manifest>,
 ) -> Result<Option<Session>> {
-    Session::open(socket.try_clone()?, socket, fixed, nodes, available(), is_released)
+    let is_old = |own: &_| run.is_some_and(|run| needs_old_tensors(run, own));
+    Session::open(socket.try_clone()?, socket, fixed, nodes, available(), is_old)
 }
 
 /// The exit code after a script that has taken no step.
@@ -120,7 +136,7 @@ fn watch(processes: &[Arc<Process>], folder: &Path) -> Result<()> {
             // The same failure of the first script is on the screen.
             let is_news = code != 0 && code < 128 && !was_signalled() && first.code() != Some(code);
             if let Some(lines) = process.last_lines().filter(|_| is_news) {
-                eprintln!("the script of member {number} has ended with code {code}:{lines}");
+                say!("the script of member {number} has ended with code {code}:{lines}");
             }
         });
     }

@@ -134,7 +134,7 @@ fn share(args: &ShareArgs, code: Option<String>) -> Result<u8> {
     }
     inputs.take_commands(&args.settings.inputs);
     if args.with_data && !inputs.ignore_columns.is_empty() {
-        eprintln!(
+        say!(
             "warning: --with-data sends whole files, also the columns of --ignore-columns; to keep these at home, take them out of the file"
         );
     }
@@ -176,7 +176,7 @@ pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
         );
     }
     if !args.train_on {
-        eprintln!("{} exists, so its run goes on", args.run.display());
+        say!("{} exists, so its run goes on", args.run.display());
     }
     Ok(file)
 }
@@ -207,9 +207,7 @@ fn make_run(args: &ShareArgs, code: Option<String>) -> Result<Option<(RunFile, b
     if gathers {
         check_out(&init)?;
         let Some(rows) = gather(args, &init, &key)? else {
-            eprintln!(
-                "stopped before all founders were there; no run was made, and its ticket is void"
-            );
+            say!("stopped before all founders were there; no run was made, and its ticket is void");
             return Ok(None);
         };
         init.run.founders_rows = Some(rows);
@@ -219,7 +217,7 @@ fn make_run(args: &ShareArgs, code: Option<String>) -> Result<Option<(RunFile, b
         1 => "at once, and others join while it runs".into(),
         _ => format!("as soon as {members} nodes are present"),
     };
-    eprintln!(
+    say!(
         "made a new run, {}: {} on {}; it starts {start}",
         args.run.display(),
         file.run.model,
@@ -240,7 +238,7 @@ fn gather(args: &ShareArgs, init: &InitArgs, key: &Identity) -> Result<Option<Fo
         directory.display()
     );
     let members = init.members.unwrap_or(1);
-    eprintln!(
+    say!(
         "the run is made when {members} founders are there, from summaries of their rows; --members sets their number"
     );
     let keys = Some(Keys::from_seed(key.seed()));

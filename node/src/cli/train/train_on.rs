@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use rumormill::base::keys::Scheme;
 use rumormill::run::manifest::{Founders, Manifest};
 
-use super::r#continue::{Sequel, follow};
+use super::r#continue::{Sequel, follow, tell_changes};
 use super::share::ShareArgs;
 use crate::cli::common::directory::directory_or_default;
 use crate::cli::model::replay::Replayed;
@@ -25,7 +25,7 @@ pub(crate) const FLAG: &str = "--train-on";
 pub(super) fn begin(args: &ShareArgs, code: impl FnOnce() -> Result<Option<String>>) -> Result<()> {
     let first = RunFile::read(&args.run).context("--train-on")?.run;
     ensure!(
-        !first.is_released(),
+        !first.predates_0_4(),
         "--train-on: this run is of rumormill 0.3 or older; `rumormill continue` goes on from its model"
     );
     let keys = run_key::find(&args.run, &first)?.with_context(|| {
@@ -53,24 +53,24 @@ pub(super) fn begin(args: &ShareArgs, code: impl FnOnce() -> Result<Option<Strin
         .sparse
         .as_ref()
         .map_or(run.rounds * u64::from(run.local_steps()), |sparse| sparse.steps);
-    let sequel =
-        Sequel { key: keys.id(), signer: Some(&keys), members: args.members.unwrap_or(founders) };
-    let mut next = Manifest {
-        tickets_of: Some(first.ticket_id().to_string()),
-        ..sequel.of(&old, args.settings.rounds.unwrap_or(steps))?
+    let sequel = Sequel {
+        key: keys.id(),
+        signer: Some(&keys),
+        members: args.members.unwrap_or(founders),
+        asked_steps: args.settings.rounds,
     };
-    if args.settings.rounds.is_none() {
-        next.time_limit_ms = args
-            .settings
-            .seconds
-            .map_or(run.time_limit_ms, |seconds| (1000.0 * seconds).ceil() as u64);
+    let mut next =
+        Manifest { tickets_of: Some(first.ticket_id().to_string()), ..sequel.of(&old, steps)? };
+    if let Some(seconds) = args.settings.seconds {
+        next.time_limit_ms = (1000.0 * seconds).ceil() as u64;
     }
     next.code = code()?.or(next.code);
     next.check()?;
+    tell_changes(run, &next);
     follow(&directory, old.file.node.clone(), &next, |path| {
         write_base(path, &next, &old.state).map(drop)
     })?;
-    eprintln!(
+    say!(
         "a new run goes on from the last model. Your friends give the same command as before, or `rumormill resume`"
     );
     Ok(())
@@ -103,7 +103,7 @@ pub(super) fn advice(run: &Manifest, is_creator: bool) -> Option<String> {
         Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
     let own = words.iter().position(|word| word == "--").unwrap_or(words.len());
     let share = words[..own].iter().position(|word| word == "share").filter(|_| is_creator);
-    if run.is_released() || (is_creator && share.is_none()) {
+    if run.predates_0_4() || (is_creator && share.is_none()) {
         return None;
     }
     let Some(share) = share else {

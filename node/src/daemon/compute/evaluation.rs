@@ -47,7 +47,7 @@ impl FinalEvaluation {
             .held_out_rows()
             .filter(|rows| self.limit.is_some() && *rows > evaluation.count)
         {
-            eprintln!(
+            say!(
                 "the time limit left room to evaluate {} of the {rows} held-out rows; `rumormill predict` evaluates all rows of a file",
                 evaluation.count
             );

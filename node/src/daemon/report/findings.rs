@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rumormill::base::id::{NodeId, Origin};
 use rumormill::protocol::{Protocol, RunState};
-use rumormill::run::attendance::{Finding, Standing};
+use rumormill::run::attendance::Standing;
 use rumormill::run::credit::Credit;
+use rumormill::sparse::finding::Finding;
 use rumormill::sparse::progress::{STRETCH_MAX, Stage};
 use serde::{Deserialize, Serialize};
 
@@ -108,13 +109,18 @@ fn sentence(
     text
 }
 
+/// The finding with which the run's last lines name a member, if they do.
+pub fn named(standing: Standing) -> Option<Finding> {
+    let is_often = standing.flagged >= STREAK_MIN && OFTEN * standing.flagged >= standing.judged;
+    lasting(standing).or(standing.finding.filter(|_| is_often))
+}
+
 /// The members that the run's last lines name.
 pub(super) fn lines(protocol: &Protocol, names: &Names) -> Vec<FindingLine> {
     let state = protocol.state();
     let line = |(origin, member): (Origin, &NodeId)| {
         let standing @ Standing { judged, flagged, .. } = state.standing(origin);
-        let is_often = flagged >= STREAK_MIN && OFTEN * flagged >= judged;
-        let finding = lasting(standing).or(standing.finding.filter(|_| is_often))?;
+        let finding = named(standing)?;
         let [judged, flagged] = [judged, flagged].map(|heights| rounds(protocol, heights));
         let text = sentence(
             protocol,

@@ -15,7 +15,7 @@ use crate::storage::identity::name_of;
 /// The file of a data directory that has the [`MemberLine`]s of the last checkpoint.
 pub(crate) const FILE_NAME: &str = "members.json";
 
-/// What a member has given. Runs of released protocols know only its names.
+/// What a member has given. Runs before protocol 21 know only its names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Contribution {
     /// Its libp2p name.
@@ -37,14 +37,15 @@ pub struct Contribution {
 /// What each member has given, in the order of the roster.
 pub(crate) fn contributions(protocol: &Protocol, names: &Names) -> Vec<Contribution> {
     let credits = protocol.state().credits(protocol.manifest());
-    let all = credits.iter().map(|credit| credit.steps as f64).sum::<f64>().max(1.0);
+    let counted = protocol.counted_steps().unwrap_or_default();
+    let all = counted.iter().map(|steps| *steps as f64).sum::<f64>().max(1.0);
     let members = protocol.state().roster().ids().map(|(origin, id)| {
-        let credit = credits.get(origin.index());
+        let (credit, steps) = (credits.get(origin.index()), counted.get(origin.index()).copied());
         Contribution {
             node: name_of(id),
             name: names.of(id),
-            steps: credit.map(|credit| credit.steps),
-            share: credit.map(|credit| (1e4 * credit.steps as f64 / all).round() / 1e4),
+            steps,
+            share: steps.map(|steps| (1e4 * steps as f64 / all).round() / 1e4),
             rounds_left_out: credit.map(|credit| credit.left_out),
         }
     });

@@ -16,7 +16,6 @@ use tokio::sync::mpsc;
 use crate::daemon::sync::download::{Fetch, FetchError, VerifiedCheckpoint};
 use crate::net::ResponseToken;
 use crate::project::Project;
-use crate::storage::log::StoreError;
 pub(crate) mod checkpoints;
 pub mod download;
 pub(crate) mod pieces;
@@ -53,8 +52,6 @@ pub(crate) enum DiskResult {
     Fetched { from: NodeId, result: Result<VerifiedCheckpoint, FetchError> },
     /// A large record for a neighbor. `None` if it is not there.
     Loaded { id: BlobId, blob: Option<Blob> },
-    /// The log could not be begun anew, or a record could not be stored.
-    Failed(StoreError),
 }
 
 /// The digest of a model after certified heights. Voters sign it.

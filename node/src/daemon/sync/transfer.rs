@@ -96,16 +96,14 @@ impl StateSync {
     ) {
         (self.named_then, self.compacted_then) = (certified.0, certified.0);
         let kept = self.checkpoints.clone();
-        disk.run(move |store| {
-            if let Err(error) = store.begin(&entry) {
-                return Some(DiskResult::Failed(error));
-            }
+        disk.write(move |store| {
+            store.begin(&entry)?;
             if let Some(Checkpoints { path, directory, .. }) = kept {
                 download::forget_bases(&directory, certified);
                 // The checkpoint is older than the new log.
                 let _ = std::fs::remove_file(path);
             }
-            None
+            Ok(None)
         });
     }
 

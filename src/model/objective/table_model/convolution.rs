@@ -16,7 +16,7 @@
 //! The model supports only square images whose sides the two pools can halve without a remainder.
 
 use super::layer::{self, Layer};
-use crate::model::params::TensorSpec;
+use crate::params::TensorSpec;
 
 /// Both convolutions.
 #[derive(Clone, Debug)]

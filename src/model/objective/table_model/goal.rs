@@ -1,8 +1,8 @@
 //! What a model's outputs are compared with.
 
 use super::layer;
-use crate::model::math::Math;
-use crate::model::objective::Confusion;
+use crate::math::Math;
+use crate::objective::Confusion;
 
 /// The goal of a row.
 #[derive(Clone, Copy, Debug)]

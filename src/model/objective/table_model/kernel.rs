@@ -7,7 +7,7 @@
 
 use multiversion::multiversion;
 
-use crate::data::{Features, slice};
+use rumormill_data::{Features, slice};
 
 /// The non-zero inputs of a layer: positions and values.
 #[derive(Clone, Debug, Default)]

@@ -6,11 +6,11 @@
 //!
 //! A layer does not hold its parameters. It knows where they are in the flat vector. Weights have a row per input.
 
-use crate::model::math::Math;
+use crate::math::Math;
 use ndarray::linalg::general_mat_mul;
 use ndarray::{ArrayView2, ArrayViewMut2};
 
-use crate::model::params::TensorSpec;
+use crate::params::TensorSpec;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Layer {

@@ -35,10 +35,10 @@ use super::{
     CLIP, Evaluation, ModelSpec, Objective, PARAMETERS_MAX, Scratch, Split, TensorSpec,
     mean_in_parts,
 };
-use crate::base::sample::KeyedRng;
-use crate::data::{Dataset, Features, Table};
-use crate::model::math::Math;
-use crate::model::params::{End, State};
+use crate::math::Math;
+use crate::params::{End, State};
+use rumormill_base::sample::KeyedRng;
+use rumormill_data::{Dataset, Features, Table};
 
 pub use self::kernel::Sparse;
 pub(super) use self::pass::Buffers;

@@ -8,8 +8,8 @@ use super::convolution::Images;
 use super::goal::Goal;
 use super::layer::{self, Layer};
 use super::{Sparse, TableModel, kernel};
-use crate::data::{Dataset, Features, Table};
-use crate::model::objective::{Confusion, Evaluation, Scratch, Split, parts};
+use crate::objective::{Confusion, Evaluation, Scratch, Split, parts};
+use rumormill_data::{Dataset, Features, Table};
 
 /// Rows that pass through the layers together: without convolutions, and with them.
 const BLOCK_ROWS: usize = 256;

@@ -2,9 +2,10 @@
 
 use super::conclusion::{Decided, Weighed};
 use crate::base::id::Origin;
-use crate::run::attendance::{Attendance, Duty, Finding, References, Standing};
+use crate::run::attendance::{Attendance, Duty, References, Standing};
 use crate::sparse::bounds::{self, Entry, Weighing};
 use crate::sparse::direction::{Cosines, Direction, has_output_bias};
+use crate::sparse::finding::Finding;
 use crate::sparse::fit::Fit;
 use crate::sparse::fragment::Fragment;
 use crate::sparse::gram::Products;

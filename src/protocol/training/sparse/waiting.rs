@@ -17,8 +17,8 @@ use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::protocol::method::Context;
 use crate::protocol::rules::MethodRules;
-use crate::run::attendance::Finding;
 use crate::run::manifest::Manifest;
+use crate::sparse::finding::Finding;
 use crate::sparse::monna::COMPARED_MIN;
 use crate::sparse::progress::Stage;
 

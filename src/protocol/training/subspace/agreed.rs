@@ -238,17 +238,25 @@ fn credits(
     updates: &[(u64, Arc<RoundUpdate>)],
 ) -> Vec<Credit> {
     let (mut credits, pace) = (records.state.credits(manifest), &records.settings.subspace().pace);
-    for (within, weights) in updates.iter().map(|(_, update)| &update.weights).enumerate() {
-        if weights.iter().all(|weight| *weight == 0.0) {
-            continue;
-        }
-        for ((origin, credit), weight) in (0..).map(Origin).zip(&mut credits).zip(weights) {
-            if records.has_values(within, origin) {
-                credit.note(pace.steps(origin.index()), *weight > 0.0);
-            }
+    for (origin, has_counted) in judged(records, updates) {
+        if let Some(credit) = credits.get_mut(origin.index()) {
+            credit.note(pace.steps(origin.index()), has_counted);
         }
     }
     credits
+}
+
+/// For each round of a height that has an update, the members that have sent values, and whether those have counted.
+pub(super) fn judged<'a>(
+    records: Records<'a>,
+    updates: &'a [(u64, Arc<RoundUpdate>)],
+) -> impl Iterator<Item = (Origin, bool)> + 'a {
+    let rounds = updates.iter().map(|(_, update)| &update.weights).enumerate();
+    let rounds = rounds.filter(|(_, weights)| weights.iter().any(|weight| *weight != 0.0));
+    rounds.flat_map(move |(within, weights)| {
+        let all = (0..).map(Origin).zip(weights.iter().map(|weight| *weight > 0.0));
+        all.filter(move |(origin, _)| records.has_values(within, *origin))
+    })
 }
 
 /// Whether the aggregation rule has given a member any weight in a height. Older runs do not ask.

@@ -47,6 +47,8 @@ pub(super) struct SubspaceTraining {
     own: BTreeMap<u64, OwnHeight>,
     /// The scores of members that failed the audits, as far as this node has derived them.
     convicted: BTreeMap<Origin, f64>,
+    /// The rounds in which each member's record has counted. `None` if the node's history does not go back to the beginning.
+    counted_rounds: Option<BTreeMap<NodeId, u64>>,
     stats: Stats,
 }
 
@@ -59,6 +61,7 @@ impl SubspaceTraining {
             stopwatch: Stopwatch::default(),
             own: BTreeMap::new(),
             convicted: BTreeMap::new(),
+            counted_rounds: Some(BTreeMap::new()),
             stats: Stats::default(),
         }
     }
@@ -97,6 +100,17 @@ impl SubspaceTraining {
         }
         self.rounds.dirty.extend(rounds);
         self.settle(run, deciding, out);
+    }
+
+    /// Notes whose records have counted in the height that has just ended.
+    fn count_rounds(&mut self, run: &Run, deciding: &Deciding) {
+        let (height, roster) = (deciding.certified(), deciding.state().roster());
+        let updates = self.updates_of(&run.rules, height);
+        let Some(counted) = &mut self.counted_rounds else { return };
+        let records = Records::of(deciding, height, None).expect("it is decided");
+        for (origin, _) in agreed::judged(records, &updates).filter(|(_, counts)| *counts) {
+            roster.id(origin).into_iter().for_each(|id| *counted.entry(*id).or_default() += 1);
+        }
     }
 
     /// Reports the members that have failed the audits in the height that was certified just now.
@@ -162,6 +176,7 @@ impl Method for SubspaceTraining {
                 let own = deciding.origin(&run.me).and_then(|me| block.lens.get(me.index()));
                 self.note_certified(deciding.certified(), own.map_or(0, |&len| len as usize));
                 self.end_height(run, deciding, !block.equivocators.is_empty(), now, out);
+                self.count_rounds(run, deciding);
             }
             Notice::Committed(verdicts) => {
                 self.convict(deciding, verdicts, out);
@@ -171,6 +186,7 @@ impl Method for SubspaceTraining {
                 self.forget(run, deciding);
             }
             Notice::Snapshot => {
+                self.counted_rounds = None;
                 self.begin_after(run, deciding);
                 self.meet_model(run, deciding);
             }
@@ -231,6 +247,16 @@ impl Method for SubspaceTraining {
         let scores = (0..).map(Origin).zip(verdicts::scores(node.deciding.state()));
         let kept = |origin| self.convicted.get(&origin).copied();
         scores.map(|(origin, score)| kept(origin).or(score.map(|own| own.correlation))).collect()
+    }
+
+    fn counted_steps(&self, Context { run, deciding, .. }: Context<'_>) -> Option<Vec<u64>> {
+        let (manifest, state) = (&run.rules.manifest, deciding.state());
+        if manifest.has_local_steps() || manifest.predates_0_4() {
+            return state.credited_steps(manifest);
+        }
+        // A round is one step here, but protocol 21 credits it as none.
+        let counted = self.counted_rounds.as_ref()?;
+        Some(state.roster().ids().map(|(_, id)| counted.get(id).copied().unwrap_or(0)).collect())
     }
 
     fn view(&self) -> View<'_> {

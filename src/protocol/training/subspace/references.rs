@@ -10,8 +10,9 @@ use super::records::Records;
 use crate::base::id::{Height, Origin};
 use crate::protocol::agreed::HeightSettings;
 use crate::protocol::run_state::RunState;
-use crate::run::attendance::{Attendance, Duty, Finding, References};
+use crate::run::attendance::{Attendance, Duty, References};
 use crate::run::manifest::Manifest;
+use crate::sparse::finding::Finding;
 use crate::subspace::round::RoundUpdate;
 
 /// The members whose records or reports count.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use candle_core::{Result, Tensor};
-use rumormill::data::Dataset;
+use rumormill_data::Dataset;
 
 use super::{PROTOTYPE_SCALE, Passes, Rows, Targets, write_logits};
 use crate::gradient::TensorGradients;

@@ -186,11 +186,11 @@ impl Service {
             return Ok(());
         }
         if call("loginctl", &["enable-linger"]).is_ok() {
-            eprintln!(
+            say!(
                 "your services now start at boot and outlast your logins; `loginctl disable-linger` undoes that"
             );
         } else {
-            eprintln!(
+            say!(
                 "warning: the service runs only while you are logged in; `sudo loginctl enable-linger $USER` lets it start at boot"
             );
         }

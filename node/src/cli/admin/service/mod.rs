@@ -76,7 +76,7 @@ fn job(line: &[String]) -> Result<ServiceJob> {
         let runs_code =
             inputs.program.is_some() || inputs.reward.is_some() || inputs.weights.is_some();
         if is_root && runs_code {
-            eprintln!(
+            say!(
                 "the model is not tried as root; if the service fails, its log says why. Name programs by their whole paths"
             );
         }
@@ -142,7 +142,7 @@ fn install(service: &Service, job: &ServiceJob) -> Result<()> {
     job.write(&job_file, service.user().id)?;
     write_atomically(&definition, text)?;
     service.start()?;
-    eprintln!("installed {}; `{}` shows its log", definition.display(), service.log_command()?);
+    say!("installed {}; `{}` shows its log", definition.display(), service.log_command()?);
     Ok(())
 }
 
@@ -159,6 +159,6 @@ fn uninstall(service: &Service) -> Result<()> {
         std::fs::remove_file(file).with_context(|| format!("cannot remove {}", file.display()))?;
     }
     service.reload()?;
-    eprintln!("the service is removed; its data directory stays");
+    say!("the service is removed; its data directory stays");
     Ok(())
 }

@@ -43,7 +43,7 @@ impl Visit {
         let mut pieces = Pieces::new(host, len_max);
         ensure!(pieces.put(host, 0, &first), NOT_SENT);
         if total > CHUNK as u64 {
-            eprintln!("fetching {} from the run", Bytes(total as f64));
+            say!("fetching {} from the run", Bytes(total as f64));
         }
         let mut helpers = BTreeSet::new();
         if run.is_hardened() && total > SHORT_LEN_MAX as u64 {

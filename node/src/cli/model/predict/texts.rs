@@ -30,10 +30,7 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
         return answer(path, &rows, folder, args);
     }
     let raw = text::read_unlabeled(&file, &args.columns()).with_context(|| args.data.clone())?;
-    raw.notes
-        .iter()
-        .filter(|note| note.starts_with("warning"))
-        .for_each(|note| eprintln!("{note}"));
+    raw.notes.iter().filter(|note| note.starts_with("warning")).for_each(|note| say!("{note}"));
     let Values::Texts(texts) = raw.values else { bail!("{} has no texts", args.data) };
     let Some(trained) = trained else {
         drop(folder);
@@ -58,11 +55,11 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
     lines.write(args)?;
     warn_of_unknown(&trained.labels, &raw.labels);
     if file.format != Some(FileFormat::Plain) && raw.labels.iter().any(|label| !label.is_empty()) {
-        eprintln!("{count} rows, accuracy {:.2} %", 100.0 * right as f64 / count as f64);
+        say!("{count} rows, accuracy {:.2} %", 100.0 * right as f64 / count as f64);
         if let Some(report) =
             super::ClassReport::compare(&trained.labels, predicted.into_iter(), &raw.labels)
         {
-            eprint!("{}", report.to_text());
+            crate::console::write_stderr(&report.to_text());
         }
     }
     Ok(0)
@@ -107,7 +104,7 @@ fn answer(path: &Path, rows: &[String], folder: Folder, args: &PredictArgs) -> R
     let is_right = |(found, is): &(&String, Option<&str>)| Some(found.trim()) == is.map(str::trim);
     let right = answers.iter().zip(expected).filter(is_right).count();
     if known > 0 {
-        eprintln!("{right} of {known} answers are exactly those in the file");
+        say!("{right} of {known} answers are exactly those in the file");
     }
     Ok(0)
 }

@@ -70,7 +70,7 @@ pub(super) fn enter(
         true => Workplace { folder: std::path::absolute(project.root())?, environment: None },
         false => environment::prepare(&project, &mut command)?,
     };
-    eprintln!("the script runs in {}, and what it saves is there", place.folder.display());
+    say!("the script runs in {}, and what it saves is there", place.folder.display());
     Ok(Some((command, place)))
 }
 
@@ -87,7 +87,7 @@ fn ask(project: &Project, command: &[String], has_agreed: bool) -> Result<()> {
     let (listing, hash) = (&project.listing, &project.hash[..HASH_DIGITS]);
     let line = crate::system::join(command).context("the command")?;
     let packages = Some(environment::sources(project).join(", ")).filter(|names| !names.is_empty());
-    eprintln!(
+    say!(
         "\nThe run's creator shares these {}\ncommand   {}\npackages  torch and numpy{}\nhash      {hash}\n\n\
          This runs somebody else's code on your machine, and it can do all that you can. Go on only if you trust that person.\n\
          You can read {} first, in {}",
@@ -123,6 +123,6 @@ fn fetch(project: &Project, len: u64, destination: &Destination) -> Result<()> {
         project.folder().display(),
         Bytes(free as f64)
     );
-    eprintln!("fetching {} of the project", Bytes(needed as f64));
+    say!("fetching {} of the project", Bytes(needed as f64));
     runtime()?.block_on(async { destination.visit()?.project(project, missing).await })
 }

@@ -54,7 +54,7 @@ pub(super) fn fetch(
     args: &JoinArgs,
     is_recent: &mut bool,
 ) -> Result<Launch> {
-    eprintln!("asking the node that invites about its run…");
+    say!("asking the node that invites about its run…");
     let (inputs, has_data) = (&args.settings.inputs, args.settings.inputs.has("data"));
     let (manifest, base, data) = runtime()?.block_on(async {
         let mut visit = destination.visit()?;
@@ -98,7 +98,7 @@ pub(super) fn newest(plan: Launch, destination: &Destination) -> Result<Launch> 
     let Launch { file: RunFile { run, node, .. }, directory, .. } = &plan;
     // Any other node follows when it meets the new run. One with a script would have to be started again for that.
     let may_be_over = run.has_scripts() || has_ended(directory);
-    if run.is_released() || !may_be_over || destination.ticket.is_none() {
+    if run.predates_0_4() || !may_be_over || destination.ticket.is_none() {
         return Ok(plan);
     }
     let runtime = runtime()?;
@@ -111,7 +111,7 @@ pub(super) fn newest(plan: Launch, destination: &Destination) -> Result<Launch> 
         }
         _ => return Ok(plan),
     };
-    eprintln!("the run's creator trains on, and this node follows");
+    say!("the run's creator trains on, and this node follows");
     let _lock = DirectoryLock::acquire(directory)?;
     visit.patience = patience;
     follow(directory, node.clone(), &next, |path| {
@@ -193,7 +193,7 @@ async fn manifest(
                     .flat_map(|schema| &schema.doubtful);
                 let names = listed(doubtful.map(|name| excerpt(name)));
                 if !names.is_empty() {
-                    eprintln!(
+                    say!(
                         "warning: the founders' files differ in {names}, maybe by units or codes; the run's creator is shown how, and \
                          `rumormill look {}` shows yours",
                         inputs.data
@@ -204,8 +204,8 @@ async fn manifest(
             Response::Gathering { missing, .. } if told.replace(missing) != Some(missing) => {
                 visit.patience = MAKING_WAIT;
                 match missing {
-                    0 => eprintln!("all founders are there; the run is being made"),
-                    _ => eprintln!(
+                    0 => say!("all founders are there; the run is being made"),
+                    _ => say!(
                         "the run's creator has a summary of your rows; founders that are still missing: {missing}"
                     ),
                 }
@@ -230,7 +230,7 @@ async fn ask_again(visit: &mut Visit, left: Option<Duration>) -> Result<Response
         let mut late =
             std::pin::pin!(tokio::time::sleep(left.unwrap_or(Duration::MAX).max(2 * PAUSE)));
         if tokio::time::timeout(SILENCE, &mut late).await.is_err() {
-            eprintln!(
+            say!(
                 "the run's creator does not answer: it is making the run, or it is gone; waiting for it"
             );
             late.await;
@@ -252,7 +252,7 @@ fn summarize(outline: &str, inputs: &Inputs) -> Result<String> {
     let source = DataSource { content: outline.content, ..inputs.source(&"softmax".parse()?) };
     let read = busy("reading the data", || source.summarize(&outline, &look));
     let (summary, notes) = read.map_err(|error| unfit(error.into(), true))?;
-    notes.iter().filter(|note| note.starts_with("warning")).for_each(|note| eprintln!("{note}"));
+    notes.iter().filter(|note| note.starts_with("warning")).for_each(|note| say!("{note}"));
     let json = serde_json::to_string(&summary)?;
     ensure!(
         json.len() <= SUMMARY_LEN_MAX,

@@ -8,6 +8,7 @@ use rumormill::protocol::LogSource;
 use super::Launch;
 use crate::cli::common::directory::{check_owner, check_run_file, keep_run_file, share_data};
 use crate::cli::common::rows;
+use crate::cli::model::replay::Replayed;
 use crate::cli::train::options::Options;
 use crate::config::data_files;
 use crate::config::language::look_for;
@@ -18,6 +19,7 @@ use crate::storage::file::write_atomically_with;
 use crate::storage::identity::Identity;
 use crate::storage::log::{self, LOG_NAME, Logged, Store, StoreError, Sync};
 use crate::storage::restored::{self, Note};
+use crate::storage::resume::ResumeError;
 
 /// A node's log, and where it comes from.
 pub(super) struct OpenLog {
@@ -53,6 +55,16 @@ pub(super) fn open_log(
         Some(note) if note.is_copy => LogSource::Copy,
         _ => LogSource::Own,
     };
+    if args.repair
+        && let Err(error) = Replayed::read(directory, false)
+        && let Some(ResumeError::Records { height, offset }) = error.downcast_ref()
+    {
+        let copy = log::cut_off(&directory.join(LOG_NAME), *offset)?;
+        tracing::warn!(
+            "records of height {height} are missing, so the log is dropped from there on; {} is a copy of the whole file",
+            copy.display()
+        );
+    }
     let (store, entries) = match Store::open(directory, run, sync) {
         Err(StoreError::Damaged { path, offset, problem }) if args.repair => {
             let copy = log::cut_off(&path, offset)?;

@@ -351,7 +351,7 @@ pub(crate) fn gradients(
     let (gradient, why) = choice.decide(&**prepared.task.objective()?, batch, sharing)?;
     let mixed = asked == LocalGradient::Mixed && gradient == Gradient::Backprop;
     if let Some(why) = why.filter(|_| !mixed) {
-        eprintln!("{why}");
+        say!("{why}");
     }
     let gradient_of = |node: usize| if mixed && node % 2 == 1 { Gradient::Probe } else { gradient };
     Ok((0..nodes).map(gradient_of).collect())

@@ -99,7 +99,7 @@ pub(super) fn members(args: &LocalArgs, first: &Prepared, nodes: usize) -> Resul
             .dataset
             .notes()
             .iter()
-            .for_each(|note| eprintln!("{}: {note}", excerpt(&member.dataset.name)));
+            .for_each(|note| say!("{}: {note}", excerpt(&member.dataset.name)));
     }
     Ok(members)
 }

@@ -43,7 +43,7 @@ pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session
         first.for_script(session).with_context(|| format!("member {number}"))
     });
     let others = others.collect::<Result<Vec<_>>>()?;
-    eprintln!(
+    say!(
         "{} scripts train {} ({parameters} parameters); the output and the files are those of the first\n{}",
         sessions.len(),
         manifest.data,
@@ -70,7 +70,7 @@ pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session
         crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
     }
     // Stdout is the script's.
-    eprint!("{}", summary.to_text());
+    crate::console::write_stderr(&summary.to_text());
     Ok(summary.exit_code())
 }
 

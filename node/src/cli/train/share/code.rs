@@ -50,10 +50,10 @@ pub(super) fn offer(args: &ShareArgs) -> Result<String> {
         } else {
             "This folder has no git. It has these"
         };
-        eprintln!("{what} {}", shown(unsure.files.values()));
+        say!("{what} {}", shown(unsure.files.values()));
         match confirm("Send them to your friends?")? {
             Some(true) => sure.files.append(&mut unsure.files),
-            _ => eprintln!("They are not sent; --include PATH sends a file or a folder."),
+            _ => say!("They are not sent; --include PATH sends a file or a folder."),
         }
     }
     for (path, why) in sure
@@ -61,11 +61,11 @@ pub(super) fn offer(args: &ShareArgs) -> Result<String> {
         .iter()
         .chain(unsure.withheld.iter().filter(|(path, _)| !sure.withheld.contains_key(*path)))
     {
-        eprintln!("never sent: {} ({why})", printable(path));
+        say!("never sent: {} ({why})", printable(path));
     }
     let (command, files) =
         (for_friends(script, &sure)?, Vec::<Entry>::from_iter(sure.files.values().cloned()));
-    eprintln!("Friends get these {}", shown(files.iter()));
+    say!("Friends get these {}", shown(files.iter()));
     let project =
         busy("hashing the project", || Project::create(&projects()?, sure.root(), command, files))?;
     Ok(project.hash)
@@ -114,7 +114,7 @@ fn for_friends(script: &[String], choice: &Choice) -> Result<Vec<String>> {
         );
     }
     if !lacking.is_empty() {
-        eprintln!(
+        say!(
             "warning: the command names {}, which friends do not get; --include PATH sends it",
             listed(lacking.into_iter().map(printable))
         );
@@ -125,13 +125,13 @@ fn for_friends(script: &[String], choice: &Choice) -> Result<Vec<String>> {
 /// Says if friends get other files than this folder has now.
 pub(super) fn compare(hash: &str) {
     let Some(project) = projects().ok().and_then(|all| Project::open(&all.join(hash), hash)) else {
-        return eprintln!(
+        return say!(
             "warning: this machine no longer has the run's project, so new friends must bring their own script"
         );
     };
     let changed = listed(project.changed());
     if !changed.is_empty() {
-        eprintln!(
+        say!(
             "warning: friends get these files as they were when they were shared: {changed}; `--train-on --with-code` shares them anew"
         );
     }

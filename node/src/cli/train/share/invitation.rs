@@ -99,12 +99,12 @@ async fn tell(mut handle: Handle, invitation: Invitation) -> Result<()> {
     }
     let addresses = handle.progress.borrow().addresses.clone();
     let line = command(&run, &addresses, secret)?;
-    eprintln!("\nSend this line to your friends:\n");
+    say!("\nSend this line to your friends:\n");
     crate::console::print(&line)?;
-    addition.iter().for_each(|addition| eprintln!("\nThey add {addition}"));
+    addition.iter().for_each(|addition| say!("\nThey add {addition}"));
     const RELAY: &str =
         "run `rumormill relay` on any server, then `rumormill share --relay ADDRESS` here";
-    eprintln!(
+    say!(
         "\n{}\n",
         match addresses.iter().map(reach).min() {
             _ if addresses.iter().any(is_enough) =>
@@ -123,11 +123,11 @@ async fn tell(mut handle: Handle, invitation: Invitation) -> Result<()> {
     );
     if let Some(status_report) = handle.status_report().await {
         if let Some((_, founders @ 3..)) = status_report.gathering {
-            eprintln!("The first {founders} nodes will decide together which updates count.");
+            say!("The first {founders} nodes will decide together which updates count.");
         }
-        eprintln!("The run now {}.", status_report.status.defense);
+        say!("The run now {}.", status_report.status.defense);
     }
-    eprintln!("{exposed}\n");
+    say!("{exposed}\n");
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 use std::io::Read;
 
 use super::*;
-use crate::data::libsvm;
+use rumormill_data::libsvm;
 
 /// Rows (0.5, 0) of class 1 and (0, 1), (1, 0.5) of class 0.
 fn three_rows() -> Arc<Dataset> {
@@ -92,7 +92,9 @@ fn without_a_bias_the_weights_are_all() {
 #[test]
 #[ignore = "needs the reference data"]
 fn accelerated_descent_reaches_the_optimum_of_a9a() {
-    let packed = crate::shared("data/libsvm/a9a.gz");
+    let root =
+        std::env::var("RUMORMILL_SHARED").expect("RUMORMILL_SHARED names the reference data");
+    let packed = std::fs::read(format!("{root}/data/libsvm/a9a.gz")).unwrap();
     let mut text = Vec::new();
     flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut text).unwrap();
     let raw = libsvm::parse(&text).unwrap();

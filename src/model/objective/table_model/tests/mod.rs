@@ -4,7 +4,7 @@ mod mlp;
 
 use super::convolution::tests::slow_convolutions;
 use super::*;
-use crate::data::digits;
+use rumormill_data::digits;
 
 fn named(name: &str, dataset: Arc<Dataset>) -> TableModel {
     TableModel::new(&name.parse().unwrap(), dataset).unwrap()
@@ -98,7 +98,7 @@ pub(super) fn difference(
 
 #[test]
 fn models_that_do_not_fit_the_data_are_refused() {
-    let raw = crate::data::tabular::parse(b"1,2,a\n1,3,b\n4,1,c\n", false, &Default::default());
+    let raw = rumormill_data::tabular::parse(b"1,2,a\n1,3,b\n4,1,c\n", false, &Default::default());
     let raw = raw.unwrap();
     let dataset = Arc::new(Dataset::assemble("three", raw.clone(), Some(raw)).unwrap());
     let error = |model: &str| TableModel::new(&model.parse().unwrap(), dataset.clone()).err();
@@ -112,7 +112,7 @@ fn models_that_do_not_fit_the_data_are_refused() {
 #[test]
 fn numbers_are_predicted() {
     let rows: String = (0..50).map(|x| format!("{x},{}\n", 3 * x + 7)).collect();
-    let raw = crate::data::tabular::parse(rows.as_bytes(), false, &Default::default()).unwrap();
+    let raw = rumormill_data::tabular::parse(rows.as_bytes(), false, &Default::default()).unwrap();
     let dataset = Arc::new(Dataset::with_targets("line", raw, None).unwrap());
     let model = TableModel::new(&"regression".parse().unwrap(), Arc::clone(&dataset)).unwrap();
     let (mut params, mut grads) = (vec![0.0; 2], vec![0.0; 2]);

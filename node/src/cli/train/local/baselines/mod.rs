@@ -58,7 +58,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
         ..Summary::new(args, topology, seconds, (0..x.len()).map(line).collect())
     };
     crate::console::report(args.json, &summary, &summary.to_text())?;
-    summary.warnings(args).iter().for_each(|warning| eprintln!("warning: {warning}"));
+    summary.warnings(args).iter().for_each(|warning| say!("warning: {warning}"));
     if let (Some(folder), Some(first)) = (&args.export, outcomes.first()) {
         let params = narrow(&first.x);
         let state = State::from_base(plan.objective.tensors(), params)
@@ -72,9 +72,9 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
             model,
         };
         export::write_folder(folder, &origin, &plan.dataset, &state)?;
-        eprintln!("the model of node 0 is in {}", folder.display());
+        say!("the model of node 0 is in {}", folder.display());
     } else {
-        eprintln!("only --export FOLDER keeps the model of this algorithm");
+        say!("only --export FOLDER keeps the model of this algorithm");
     }
     // The trace is written after the result, so that a full disk loses only the trace.
     if let (Some(path), Some(trace)) = (&args.vector.trace, &trace) {
@@ -162,7 +162,7 @@ async fn watch_progress(nodes: Vec<watch::Receiver<VectorProgress>>, duration: f
         bar.set_message(message.clone());
         if !terminal && printed_at.elapsed() > Duration::from_secs(5) {
             printed_at = Instant::now();
-            eprintln!("{time:.0}/{duration:.0}  {message}");
+            say!("{time:.0}/{duration:.0}  {message}");
         }
     }
 }

@@ -163,7 +163,7 @@ impl VectorPlan {
     }
 
     pub(super) fn announce(&self, topology: &Topology) {
-        eprintln!(
+        say!(
             "{} nodes, {} edges; {} parameters on {} ({} rows to train on, {} held out); {:.0} \
              gradients per node, one every {:.2} ms; {:.2} exchanges in that time, vectors in {}",
             topology.node_count(),
@@ -177,7 +177,7 @@ impl VectorPlan {
             self.rates.iter().sum::<f64>(),
             self.precision
         );
-        self.notes.iter().for_each(|note| eprintln!("note: {note}"));
+        self.notes.iter().for_each(|note| say!("note: {note}"));
     }
 
     /// The objective of a node.

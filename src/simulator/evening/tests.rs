@@ -1,0 +1,122 @@
+//! Each rule for scripts, in an evening that needs it. A *point* is a hundredth of accuracy.
+
+use super::*;
+
+/// A run with a rule ends at most this number of points below its reference.
+const NEAR: f64 = 2.0;
+
+/// A run that is spoiled ends more than this number of points below its reference.
+const FAR: f64 = 5.0;
+
+fn below(seed: u64, given: &Variation) -> f64 {
+    Evening::draw(seed, given).compare().unwrap().below
+}
+
+fn ended(seed: u64, given: &Variation) -> Ended {
+    Evening::draw(seed, given).run().unwrap()
+}
+
+fn with_defect(members: u8, defect: Defect, presence: Presence) -> Variation {
+    let (members, defect, presence) = (Some(members), Some(defect), Some(presence));
+    Variation { members, defect, presence, ..Variation::default() }
+}
+
+fn with_slow_friends(members: u8, factor: u16, presence: Presence) -> Variation {
+    let (members, slow_friends, presence) = (Some(members), Some(factor), Some(presence));
+    Variation { members, slow_friends, presence, ..Variation::default() }
+}
+
+/// An evening with a rule, and the same one after `switch_off`.
+fn on_and_off(given: Variation, switch_off: impl FnOnce(&mut Variation)) -> [Variation; 2] {
+    let mut off = given.clone();
+    switch_off(&mut off);
+    [given, off]
+}
+
+#[track_caller]
+fn is_spoiled_only_without(seed: u64, both: [Variation; 2]) {
+    let [with, without] = both.map(|given| below(seed, &given));
+    assert!(with < NEAR && without > FAR, "{with} {without}");
+}
+
+/// Without references, the harm needs a round in which only the liar has sent. Not every seed has one, so five are played.
+#[test]
+fn a_liar_spoils_the_model_while_the_others_pause_unless_rounds_need_references() {
+    let given = with_defect(4, Defect::Noise, Presence::Together);
+    let [with, without] = on_and_off(given, |off| off.no_references = true)
+        .map(|given| (3..8).map(|seed| below(seed, &given)).fold(f64::MIN, f64::max));
+    assert!(with < NEAR && without > FAR, "{with} {without}");
+}
+
+#[test]
+fn a_liar_spoils_the_model_after_the_others_have_finished_unless_that_ends_the_run() {
+    is_spoiled_only_without(
+        67,
+        on_and_off(Variation::default(), |off| off.fit.finished_part = 9.0),
+    );
+}
+
+#[test]
+fn a_friends_accident_costs_only_without_its_bound() {
+    let pair = |defect| with_defect(2, defect, Presence::Even);
+    let any_length = |off: &mut Variation| (off.fit.long_norm, off.fit.accident_norm) = (1e9, 1e9);
+    is_spoiled_only_without(9, on_and_off(pair(Defect::Rate), any_length));
+    is_spoiled_only_without(
+        9,
+        on_and_off(pair(Defect::Buffers), |off| off.fit.buffer_octaves = 512),
+    );
+    is_spoiled_only_without(9, on_and_off(pair(Defect::Flip), |off| off.fit.opposed_cosine = -1.0));
+}
+
+#[test]
+fn a_friend_at_a_tenth_of_the_speed_costs_less_with_shorter_records() {
+    let [with, without]: [f64; 2] =
+        on_and_off(with_slow_friends(2, 10, Presence::Even), |off| off.fit.behind_power = 0.0)
+            .map(|given| (0..16).map(|seed| below(seed, &given)).sum());
+    assert!(with < 0.0 && without > with + 2.0, "{with} {without}");
+}
+
+#[test]
+fn with_overlap_members_learn_as_much_in_less_time() {
+    for (presence, part) in [(Presence::Even, 0.95), (Presence::InTurn, 0.9)] {
+        let [with, without] =
+            on_and_off(with_defect(4, Defect::Silent, presence), |off| off.no_overlap = true)
+                .map(|given| ended(8, &given));
+        assert!(with.seconds < part * without.seconds, "{presence:?}: {with:?} {without:?}");
+        assert!(with.score > without.score - 0.01, "{presence:?}: {with:?} {without:?}");
+    }
+}
+
+#[test]
+fn a_member_that_wakes_up_gets_old_records_without_delay() {
+    // It hears of the records while they are new, and asks when they have left the others' memory.
+    let seconds = ended(1, &with_slow_friends(4, 2, Presence::Sleep)).seconds;
+    assert!(seconds < 40.0, "{seconds}");
+}
+
+#[test]
+fn a_friend_that_trains_to_its_end_while_the_voter_sleeps_costs_nothing() {
+    assert!(below(5, &with_slow_friends(2, 2, Presence::Sleep)) < 1.0);
+}
+
+#[test]
+fn a_run_ends_when_two_of_three_scripts_have_finished_far_ahead_of_it() {
+    // They do so in the reference, where the fourth member is silent.
+    assert!(below(172, &Variation::default()) < FAR);
+}
+
+#[test]
+fn honesty_in_other_fragments_earns_a_liar_no_trust() {
+    let given = with_defect(4, Defect::OneFragment, Presence::Even);
+    let [with, without]: [f64; 2] = on_and_off(given, |off| off.fit.fragment_trust = 0)
+        .map(|given| [1, 2, 7].map(|seed| ended(seed, &given).believed).iter().sum());
+    assert!(with < 0.7 * without, "{with} {without}");
+}
+
+#[test]
+fn a_fast_friend_that_goes_wrong_does_not_use_up_the_run() {
+    // In 62, its learning rate rises at step 100. In 312, its buffers break at step 300.
+    for seed in [62, 312] {
+        assert!(below(seed, &Variation::default()) < 1.0, "seed {seed}");
+    }
+}

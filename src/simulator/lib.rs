@@ -1,0 +1,20 @@
+//! A deterministic discrete-event network that drives the daemon's own protocol value. A seed reproduces a run.
+//!
+//! - [`network`] delivers frames over [`link`]s, and crashes nodes by a plan.
+//! - Its trainer does the nodes' work: [`trainer`] with real models, [`scripts`] with simulated scripts on [`clusters`], and
+//!   [`bookkeeper`] without a model.
+//! - [`soak`] draws troubles from a seed, and checks agreement. [`evening`] draws friends who pause, err or lie, and measures learning.
+//!
+//! Of the workspace, this crate needs only the core. So the tests of the protocol's rules run without a build of the daemon.
+
+pub mod bookkeeper;
+#[cfg(test)]
+mod bowl;
+pub mod clusters;
+pub mod evening;
+pub mod link;
+pub mod network;
+pub mod presence;
+pub mod scripts;
+pub mod soak;
+pub mod trainer;

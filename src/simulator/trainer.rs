@@ -1,0 +1,261 @@
+//! Real models for the simulated network: the daemon's own learners. Some of them may lie.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rumormill::base::id::{NodeId, Round, Slot};
+use rumormill::base::sample::KeyedRng;
+use rumormill::fault::FaultKind;
+use rumormill::fault::value::{Attacker, Lie};
+use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, ValueAttack};
+use rumormill::learner::{Change, Learner, Replica, Task};
+use rumormill::model::objective::Objective;
+use rumormill::model::params::State;
+use rumormill::run::manifest::Manifest;
+use rumormill::sparse::job::{Job, Trained};
+use rumormill::subspace::job::{Assignment, SimulatedMember, Trail};
+use rumormill::subspace::learning_rate::Distance;
+use serde::Deserialize;
+
+use crate::network::Trainer;
+
+/// Number of assignments whose projected gradients are kept for auditors that do not measure.
+const ASSIGNMENTS_MAX: usize = 1 << 12;
+
+/// A model for every node.
+pub struct ModelTrainer {
+    /// The settings with which each node starts and restarts.
+    pupils: Vec<NodeSpec>,
+    subject: LearningTask,
+    manifest: Manifest,
+    learners: Vec<Learner>,
+    /// The model on the rows of each node that has a file of its own, and their number.
+    own_rows: BTreeMap<usize, (Arc<dyn Objective>, usize)>,
+    /// How each node lies, if it does.
+    lies: Vec<Option<ValueAttack>>,
+    /// The last round of each node that lies, with the sparse method.
+    jobs: BTreeMap<usize, Job>,
+    crowds: Crowds,
+    auditors: Auditors,
+    /// Values reported lately, for auditors that do not measure.
+    reported: BTreeMap<(Round, NodeId), BTreeMap<Slot, f64>>,
+    seed: u64,
+    /// Gradient events of all nodes: measurements of a whole assignment or a part of it.
+    pub gradients: u64,
+}
+
+/// The settings of a node in [`ModelTrainer::new`].
+pub struct NodeSpec {
+    /// The node's identity.
+    pub id: NodeId,
+    /// Rows of the training table that the node may use; `None` means all.
+    pub rows: Option<Arc<Vec<u32>>>,
+    /// How the node lies, if it does.
+    pub lie: Option<Lie>,
+}
+
+/// The learning task of all nodes.
+pub struct LearningTask {
+    /// The model on the data.
+    pub objective: Arc<dyn Objective>,
+    /// The model on data with flipped labels. Needed if a node flips labels.
+    pub flipped: Option<Arc<dyn Objective>>,
+    /// Number of rows in the training table.
+    pub population: usize,
+    /// The base model.
+    pub base: State,
+}
+
+impl ModelTrainer {
+    /// A trainer with all nodes at the base model.
+    pub fn new(
+        manifest: &Manifest,
+        subject: LearningTask,
+        pupils: Vec<NodeSpec>,
+        auditors: Auditors,
+        seed: u64,
+    ) -> Self {
+        let mut trainer = ModelTrainer {
+            pupils,
+            subject,
+            manifest: manifest.clone(),
+            learners: Vec::new(),
+            own_rows: BTreeMap::new(),
+            lies: Vec::new(),
+            jobs: BTreeMap::new(),
+            crowds: Crowds::default(),
+            auditors,
+            reported: BTreeMap::new(),
+            seed,
+            gradients: 0,
+        };
+        let nodes = || 0..trainer.pupils.len();
+        let lies = nodes().map(|node| trainer.lie(node)).collect();
+        let learners = nodes().map(|node| trainer.learner(node)).collect();
+        (trainer.learners, trainer.lies) = (learners, lies);
+        trainer
+    }
+
+    /// Gives a node a file of its own, before the run. `objective` is the model on these `rows`.
+    pub fn give_rows(&mut self, node: usize, objective: Arc<dyn Objective>, rows: usize) {
+        self.own_rows.insert(node, (objective, rows));
+        self.learners[node] = self.learner(node);
+    }
+
+    /// A node at the base model.
+    fn learner(&self, node: usize) -> Learner {
+        let LearningTask { objective, population, base, .. } = &self.subject;
+        let own = self.own_rows.get(&node);
+        let (objective, population) = own.map_or((objective, population), |own| (&own.0, &own.1));
+        let task = Task {
+            objective: Arc::clone(objective),
+            rows: self.pupils[node].rows.clone(),
+            population: *population,
+            base: base.clone(),
+            threads: 1,
+        };
+        Learner::new(task, &self.manifest)
+    }
+
+    fn lie(&self, node: usize) -> Option<ValueAttack> {
+        let lie = self.pupils[node].lie?;
+        let honest = self.pupils.iter().filter(|pupil| pupil.lie.is_none());
+        let count = honest.clone().count();
+        let witness = |pupil: &NodeSpec| SimulatedMember { id: pupil.id, rows: pupil.rows.clone() };
+        let rng = KeyedRng::from_seed("rumormill v1 simulated lies", self.seed, node as u64);
+        Some(ValueAttack {
+            attacker: Attacker::new(lie, rng),
+            simulated: honest.take(SIMULATED_MAX).map(witness).collect(),
+            honest: count,
+            faulty: self.pupils.len() - count,
+            rounds: self.manifest.rounds_total(),
+            flipped: self.subject.flipped.clone().filter(|_| lie.kind == FaultKind::LabelFlip),
+            crowds: Arc::clone(&self.crowds),
+        })
+    }
+
+    /// A node's identity.
+    pub fn id(&self, node: usize) -> NodeId {
+        self.pupils[node].id
+    }
+
+    /// A node's model.
+    pub fn state(&self, node: usize) -> &State {
+        self.learners[node].state()
+    }
+
+    /// The learning task of all nodes.
+    pub fn subject(&self) -> &LearningTask {
+        &self.subject
+    }
+
+    /// Whether a parameter of a node is near the end of its range.
+    pub fn is_out_of_range(&self, node: usize) -> bool {
+        self.state(node).is_out_of_range()
+    }
+
+    /// The values that a faulty auditor reports without measuring; `None` if it measures.
+    fn repetition(&self, assignment: &Assignment) -> Option<Vec<f64>> {
+        let mut honest = self.pupils.iter().filter(|other| other.lie.is_none());
+        let accuses = match self.auditors {
+            Auditors::Honest => return None,
+            Auditors::Accuse => honest.any(|other| other.id == assignment.owner),
+            Auditors::Frame => honest.next().is_some_and(|victim| victim.id == assignment.owner),
+            Auditors::Copy => false,
+        };
+        let reported = self.reported.get(&(assignment.round, assignment.owner))?;
+        let sign = if accuses { -1.0 } else { 1.0 };
+        assignment.slots.iter().map(|slot| Some(sign * reported.get(slot)?)).collect()
+    }
+}
+
+impl Trainer for ModelTrainer {
+    fn apply(&mut self, node: usize, changes: &[Change]) {
+        self.learners[node].apply(changes);
+    }
+
+    fn measure(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
+        self.gradients += 1;
+        let learner = &mut self.learners[node];
+        let grads = match &mut self.lies[node] {
+            None => learner.measure(assignment),
+            Some(lie) => lie.measure(learner, assignment),
+        };
+        if self.auditors != Auditors::Honest {
+            if self.reported.len() == ASSIGNMENTS_MAX {
+                self.reported.pop_first();
+            }
+            let reported = self.reported.entry((assignment.round, assignment.owner)).or_default();
+            reported.extend(assignment.slots.iter().copied().zip(grads.iter().copied()));
+        }
+        grads
+    }
+
+    fn train(&mut self, node: usize, job: &Job) -> Trained {
+        let trained = match &self.lies[node] {
+            None => self.learners[node].train(job, None),
+            Some(lie) => {
+                self.jobs.insert(node, job.clone());
+                lie.train(&mut self.learners[node], job)
+            }
+        };
+        self.gradients += u64::from(trained.steps.max(job.steps));
+        trained
+    }
+
+    fn train_ahead(&mut self, node: usize) -> bool {
+        let learner = &mut self.learners[node];
+        match &self.lies[node] {
+            None => learner.train_ahead(None),
+            Some(lie) => lie.train_ahead(learner),
+        }
+    }
+
+    fn forge(&mut self, node: usize, trained: &mut Trained) {
+        let Some((lie, job)) = self.lies[node].as_mut().zip(self.jobs.get(&node)) else { return };
+        let honest =
+            self.pupils.iter().zip(&self.learners).filter(|(pupil, _)| pupil.lie.is_none());
+        let residuals =
+            honest.filter_map(|(_, learner)| Some(learner.member()?.residual(job.plan.fragment)));
+        let residuals = Vec::from_iter(residuals.filter(|residual| !residual.is_empty()));
+        if let Some(member) = self.learners[node].member() {
+            lie.forge(member, job, &residuals, trained);
+        }
+    }
+
+    fn distance(&mut self, node: usize) -> Distance {
+        self.learners[node].distance()
+    }
+
+    fn validate(&mut self, node: usize, taken_back: &[Change]) -> Option<f64> {
+        self.learners[node].validate(taken_back)
+    }
+
+    fn trail(&mut self, node: usize, trail: &Trail) {
+        self.learners[node].trail(trail);
+    }
+
+    fn repeat(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
+        let lie = self.pupils[node].lie.and_then(|_| self.repetition(assignment));
+        lie.unwrap_or_else(|| self.learners[node].repeat(assignment))
+    }
+
+    fn reset(&mut self, node: usize) {
+        self.learners[node] = self.learner(node);
+        self.lies[node] = self.lie(node);
+    }
+}
+
+/// How faulty nodes audit, that is, repeat the assignments of other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Auditors {
+    /// They audit correctly.
+    Honest,
+    /// They clear each other, and report the opposite of what honest nodes reported.
+    Accuse,
+    /// They repeat the reported values without measuring.
+    Copy,
+    /// They report the opposite of what one honest node reported, and copy the values of all other nodes.
+    Frame,
+}
