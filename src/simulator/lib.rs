@@ -18,3 +18,9 @@ pub mod presence;
 pub mod scripts;
 pub mod soak;
 pub mod trainer;
+
+/// The seeds of a test that sweeps this number of them for a release, where `RUMORMILL_ALL_SEEDS` is set. Otherwise, a quarter.
+#[cfg(test)]
+fn seeds(all: u64) -> std::ops::Range<u64> {
+    0..std::env::var_os("RUMORMILL_ALL_SEEDS").map_or(all.div_ceil(4), |_| all)
+}

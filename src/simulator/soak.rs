@@ -450,22 +450,12 @@ fn verdict(network: &Simulation<Bookkeeper>, faulty: usize, seed: u64) -> Result
 mod tests {
     use super::*;
 
-    /// The seeds to run. `SOAK=FROM..TO` in the environment selects others.
-    fn soak_seeds(n: u64) -> std::ops::Range<u64> {
-        let range = std::env::var("SOAK").ok();
-        let range = range.and_then(|range| {
-            let (from, to) = range.split_once("..")?;
-            Some(from.parse().ok()?..to.parse().ok()?)
-        });
-        range.unwrap_or(0..n)
-    }
-
     /// The problems of the seeds that fail.
     fn problems(seeds: u64, run: impl Fn(u64) -> Result<(), String>) -> Vec<String> {
-        soak_seeds(seeds).filter_map(|seed| run(seed).err()).collect()
+        crate::seeds(seeds).filter_map(|seed| run(seed).err()).collect()
     }
 
-    /// Asserts that 25 seeds of a trouble end as they should.
+    /// Asserts that the seeds of a trouble end as they should.
     pub(super) fn holds(trouble: Trouble) {
         assert_eq!(problems(25, |seed| trouble.run(seed)), Vec::<String>::new());
     }
@@ -493,7 +483,7 @@ mod tests {
 
     #[test]
     fn audits_in_mixed_troubles_exclude_liars_alike_and_nobody_else() {
-        let ended: Vec<Result<bool, String>> = soak_seeds(15).map(audited).collect();
+        let ended: Vec<Result<bool, String>> = crate::seeds(15).map(audited).collect();
         let failed: Vec<&String> = ended.iter().filter_map(|end| end.as_ref().err()).collect();
         assert_eq!(failed, Vec::<&String>::new());
         assert!(ended.contains(&Ok(true)), "no Byzantine member was ever found out");

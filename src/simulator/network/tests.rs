@@ -246,7 +246,7 @@ fn shared_results_and_passed_frames_change_nothing() {
 #[test]
 fn trailing_models_are_those_of_a_round_two_heights_ago() {
     let mut checked = 0;
-    for seed in 0..8 {
+    for seed in crate::seeds(8) {
         let link = LinkModel { loss: 0.3, ..LinkModel::default() };
         let mut manifest = manifest(6, 96);
         manifest.subspace.audit_permille = 1000;
@@ -273,12 +273,12 @@ fn trailing_models_are_those_of_a_round_two_heights_ago() {
         }
         assert_ends_identical(&mut network, 3_000_000, seed);
     }
-    assert!(checked > 5_000, "{checked}");
+    assert!(checked as u64 > 625 * crate::seeds(8).end, "{checked}");
 }
 
 #[test]
 fn lost_doubled_and_reordered_frames_do_not_divide_the_nodes() {
-    for seed in 0..60 {
+    for seed in crate::seeds(60) {
         let link = LinkModel { loss: 0.3, duplication: 0.2, reorder: 0.2, ..LinkModel::default() };
         let mut network = network(6, manifest(6, 16), link, seed);
         network.start_all();
@@ -289,7 +289,7 @@ fn lost_doubled_and_reordered_frames_do_not_divide_the_nodes() {
 /// A node that is a height ahead must not assume that its neighbor holds the records that the neighbor ignored.
 #[test]
 fn records_of_a_height_that_is_not_open_yet_are_sent_later() {
-    for seed in 0..40 {
+    for seed in crate::seeds(40) {
         let link = LinkModel {
             latency: Time::from_millis(4),
             jitter: Time::from_millis(12),
@@ -320,7 +320,7 @@ fn a_late_starter_catches_up() {
 
 #[test]
 fn crashed_nodes_resume_and_never_contradict_themselves() {
-    for seed in 0..60 {
+    for seed in crate::seeds(60) {
         assert_crashes_do_no_harm(seed, |k| (((seed + k * 7) % 5) as usize, 0));
     }
 }
@@ -330,7 +330,7 @@ fn crashed_nodes_resume_and_never_contradict_themselves() {
 /// abstains in that height.
 #[test]
 fn nodes_whose_logs_lost_their_ends_never_contradict_themselves() {
-    for seed in 0..60 {
+    for seed in crate::seeds(60) {
         assert_crashes_do_no_harm(seed, |k| {
             let node = ((seed + k / 2 * 7) % 5) as usize;
             let forgetful = node == (seed % 5) as usize;
@@ -351,7 +351,7 @@ fn a_minority_stalls_and_is_identical_after_healing() {
 /// A node that joins and measures for a while has no vote, so no node waits for it.
 #[test]
 fn visitors_that_go_for_good_stop_nobody() {
-    for seed in 0..10 {
+    for seed in crate::seeds(10) {
         let mut network = network(7, manifest(2, 160), LinkModel::default(), seed);
         network.edges = (0..7).flat_map(|a| (a + 1..7).map(move |b| (a, b))).collect();
         network.start_all();
@@ -374,7 +374,7 @@ fn visitors_that_go_for_good_stop_nobody() {
 /// other.
 #[test]
 fn a_voter_that_leaves_hands_on_its_vote() {
-    for seed in 0..10 {
+    for seed in crate::seeds(10) {
         let mut network = network(2, manifest(2, 80), LinkModel::default(), seed);
         network.start_all();
         network.plan(Time::from_millis(700 + 50 * seed), Action::Leave { node: 0, gone: None });
@@ -409,7 +409,7 @@ fn a_friend_that_sleeps_is_not_waited_for() {
 /// blocked further exchanges for ten seconds.
 #[test]
 fn an_exchange_that_meets_a_node_before_its_start_is_answered() {
-    for seed in 0..32 {
+    for seed in crate::seeds(32) {
         let open = open(3, manifest(3, 16));
         let mut network = network(3, open, LinkModel::default(), seed);
         network.start_all();
@@ -426,7 +426,7 @@ fn an_exchange_that_meets_a_node_before_its_start_is_answered() {
 
 #[test]
 fn founders_wait_quietly_and_start_as_soon_as_the_last_one_comes() {
-    for seed in 0..8 {
+    for seed in crate::seeds(8) {
         let mut network = network(4, open(4, manifest(4, 16)), LinkModel::default(), seed);
         // News of the last founder must pass all others, and the list of founders must come back.
         network.edges = vec![(0, 1), (1, 2), (2, 3)];
@@ -511,7 +511,7 @@ fn a_follower_measures_nothing_and_keeps_its_vote() {
 /// The follower decides alone. The other member is a founder that was away, or a newcomer.
 #[test]
 fn a_follower_saves_the_rounds_for_a_member_that_measures_and_goes_on_with_it_at_once() {
-    for seed in 0..24 {
+    for seed in crate::seeds(24) {
         let (founders, staleness) = (1 + seed as u16 % 2, [1, 2, 16][seed as usize % 3]);
         let mut manifest = open(founders, manifest(founders.into(), 400));
         manifest.subspace.staleness = staleness;
