@@ -15,12 +15,16 @@ def with_script(person, name, **variables):
 
 
 def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(person):
-    anna, ben = (with_script(person, name, STEPS="400") for name in ("anna", "ben"))
+    wait = f"while step == 200 and not os.path.exists({str(Path('told').absolute())!r}): time.sleep(0.05)"
+    anna, ben = (with_script(person, name, STEPS="400", EACH_STEP=wait) for name in ("anna", "ben"))
     assert "letters and digits" in anna.node(f"share --member-name <b> {TRAIN}").end(2)
     share = anna.node(f"share --member-name Anna --export out {TRAIN}")
     join = ben.node(f"join {share.ticket()} --member-name Ben {TRAIN}")
+    share.line("your node decides alone")
+    join.line("Anna decides alone")
+    Path("told").touch()
     assert re.search(r"\d+ +\d+\.\d % +no +Anna \(you\)\n +\d+ +\d+\.\d % +no +Ben\n", share.end())
-    assert "your node decides alone" in share.said() and "Anna decides alone" in join.end()
+    join.end()
 
     members = json.loads(ben.run("peers --json"))["members"]
     assert [(own["name"], own["is_here"]) for own in members] == [("Anna", False), ("Ben", True)]

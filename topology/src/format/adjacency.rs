@@ -47,8 +47,8 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     };
     let separator = separator(source.content);
     let first: Vec<_> = cells(first, first_start, separator).take(NODES_MAX + 2).collect();
-    let is_header =
-        first[0].text.is_empty() || first.iter().any(|cell| cell.text.parse::<f64>().is_err());
+    let is_header = first.first().is_some_and(|corner| corner.text.is_empty())
+        || first.iter().any(|cell| cell.text.parse::<f64>().is_err());
     let is_header = is_header && !first.iter().all(|cell| cell.text.is_empty());
 
     let mut builder;

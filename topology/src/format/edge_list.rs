@@ -161,7 +161,7 @@ impl<'a> Line<'a> {
         };
         let (tuple, after) = self.rest.split_at(self.rest.find(closes)? + 1);
         let is_whole_word = after.chars().next().is_none_or(|c| c.is_whitespace() || c == ',');
-        (tuple.contains(',') && is_whole_word).then_some(tuple.len())
+        (tuple.contains(',') && !tuple.contains(['"', '{']) && is_whole_word).then_some(tuple.len())
     }
 
     /// Length in bytes of the quoted text that begins here, including both quotes.
