@@ -1,6 +1,6 @@
 """What a download costs, over loopback on Linux: python transfer.py PROGRAM [MEGABYTES]
 
-A friend fetches a project with one large file, by TCP and by QUIC. This Python needs torch and numpy, as a friend's does.
+A friend fetches a project with one large file, by TCP and by QUIC. This Python needs torch and numpy.
 """
 
 import os
