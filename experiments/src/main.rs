@@ -137,7 +137,8 @@ fn run(command: LabCommand) -> Result<bool> {
         LabCommand::Learn(args) => args.run(),
         LabCommand::Explore { mut world, seconds } => {
             world.faulty = world.faulty.min(world.voters - 1);
-            match world.explore(Duration::from_secs(seconds)) {
+            let began = std::time::Instant::now();
+            match world.explore(|_| began.elapsed() > Duration::from_secs(seconds)) {
                 Ok(explore::Explored { states, decided, is_all }) => {
                     let all = if is_all { "all of them" } else { "time is up" };
                     println!("{states} states ({all}), {decided} with a decision, none with two");

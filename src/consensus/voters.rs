@@ -11,6 +11,7 @@
 //! | the first three members, with [`VoteRule::early`] | decide together after minutes; the vote of one that is away rests soon |
 //! | a member that is away | keeps its vote, so the others may wait for it |
 //! | after a day without it ([`VoteRule::lapse`]) | its vote rests until it is back, if at least four others vote |
+//! | a member whose script has ended | its vote rests until it is back ([`VoteRule::rests`]) |
 //! | a member that leaves for good | gives its vote up, or hands it to another member |
 //! | a member that lied or contradicted itself | loses its vote |
 //!
@@ -68,6 +69,8 @@ pub struct VoteRule {
     pub early: u64,
     /// Whether a vote lasts when its member stops. In runs of version 15, it does not.
     pub lasts: bool,
+    /// Whether a member can withdraw for a while. It does so by handing its vote to itself.
+    pub rests: bool,
 }
 
 /// When a member began to work, and when it had its last records, in the run's time.
@@ -95,6 +98,10 @@ pub struct News<'a> {
 }
 
 impl News<'_> {
+    fn has_withdrawn(&self, origin: &Origin) -> bool {
+        self.handed.contains(&(*origin, *origin))
+    }
+
     fn has_worked(&self, origin: &Origin) -> bool {
         self.worked.binary_search(origin).is_ok()
     }
@@ -150,6 +157,17 @@ impl Voters {
         let has_heir =
             || self.candidates.iter().any(|(member, work)| *member != origin && work.is_some());
         self.is_elector(origin) && (self.electors.len() > 1 || (rule.lasts && has_heir()))
+    }
+
+    /// Whether a member can withdraw until it works again.
+    pub fn may_withdraw(&self, origin: Origin, rule: VoteRule) -> bool {
+        let works = self.candidates.get(&origin).is_some_and(Option::is_some);
+        rule.rests && if self.is_elector(origin) { self.may_leave(origin, rule) } else { works }
+    }
+
+    /// Whether a member has withdrawn, was away for too long, or has not begun to work. Nobody knows that of a stranger.
+    pub fn is_resting(&self, origin: Origin) -> bool {
+        self.candidates.get(&origin) == Some(&None) && !self.is_elector(origin)
     }
 
     /// Whether the same members vote as before, in any order.
@@ -209,7 +227,9 @@ impl Voters {
         }
         let time = self.time;
         for (origin, work) in &mut self.candidates {
-            if news.has_worked(origin) || (is_first && self.electors.contains(origin)) {
+            if news.has_withdrawn(origin) {
+                *work = None;
+            } else if news.has_worked(origin) || (is_first && self.electors.contains(origin)) {
                 work.get_or_insert(Tenure { since: time, last: time }).last = time;
             } else if work.is_some_and(|work| time - work.last > rule.lapse) {
                 *work = None;
@@ -237,7 +257,7 @@ impl Voters {
     /// Gives the vote of one member to another one that works now. Otherwise, nothing changes.
     fn hand_on(&mut self, from: Origin, to: Origin, news: &News<'_>) {
         let can_vote = news.has_worked(&to) && !news.convicted.contains(&to);
-        if !can_vote || self.electors.contains(&to) {
+        if !can_vote || self.electors.contains(&to) || from == to {
             return;
         }
         if let Some(vote) = self.electors.iter_mut().find(|member| **member == from) {
@@ -259,6 +279,7 @@ impl Voters {
                 work.is_none_or(|work| self.time - work.last > EARLY_LAPSE * rule.early)
             };
             let rests = match self.electors.len() {
+                _ if news.has_withdrawn(&origin) => true,
                 EARLY_VOTERS => rule.early > 0 && work.is_some_and(is_away),
                 len => work == Some(&None) && len > VOTERS_MIN,
             };
@@ -278,10 +299,11 @@ impl Voters {
         let mut new: Vec<(u64, Origin)> = self.candidates.iter().filter_map(works).collect();
         new.sort_unstable();
         if let [last] = self.electors[..]
-            && !self.candidates.contains_key(&last)
+            && (!self.candidates.contains_key(&last) || news.has_withdrawn(&last))
             && let Some((_, heir)) = new.first()
         {
             self.electors = vec![*heir];
+            self.gone.extend(news.has_withdrawn(&last).then_some((last, 0)));
             return;
         }
         let (time, is_few) = (self.time, self.electors.len() < EARLY_VOTERS);
@@ -315,7 +337,7 @@ mod tests {
     use super::*;
 
     pub(super) const RULE: VoteRule =
-        VoteRule { trial: 3_600, lapse: 86_400, early: 0, lasts: true };
+        VoteRule { trial: 3_600, lapse: 86_400, early: 0, lasts: true, rests: true };
 
     pub(crate) fn origins(numbers: &[u16]) -> Vec<Origin> {
         numbers.iter().copied().map(Origin).collect()
@@ -431,6 +453,20 @@ mod tests {
         assert_eq!(run.work(3, &[1, 2]).voting(), [1]);
         assert_eq!(run.work(300, &[1]).work(1, &all).voting(), all);
         assert_eq!(run.work(12, &[0, 2]).voting(), [0]);
+    }
+
+    #[test]
+    fn a_member_that_has_withdrawn_gets_its_vote_back() {
+        let (mut run, all) = (early(&[2]), [0, 1, 2]);
+        let withdraw = |run: &mut Run, member: u16| {
+            let handed = [(Origin(member), Origin(member))];
+            run.hear(News { worked: &origins(&all), handed: &handed, ..News::default() });
+            assert!(run.0.is_resting(Origin(member)));
+            run.voting()
+        };
+        assert_eq!(withdraw(run.work(5, &all), 1), [0]);
+        assert_eq!(withdraw(run.work(1, &[0, 2]), 0), [2]);
+        assert_eq!(run.work(2, &[2]).work(1, &all).voting(), all);
     }
 
     #[test]

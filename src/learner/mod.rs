@@ -1,10 +1,12 @@
 //! A member's model, and everything that is measured on it. The daemon and the simulator share this code.
 //!
-//! A [`Learner`] computes gradients itself. `projecting` and `path` have its work for the subspace method.
+//! A [`Learner`] computes gradients itself. `projecting` and `path` have its work for the subspace method. With a [`script`], another
+//! process takes the steps.
 
 mod change;
 mod path;
 mod projecting;
+pub mod script;
 mod validation;
 
 pub use change::Change;

@@ -44,10 +44,11 @@ impl Protocol {
 
     /// Ends this node's part in heights that are complete as far as it can tell.
     fn complete_heights(&mut self, now: Time, out: &mut Vec<Output>) {
-        // If a node that decides alone wants to leave, no other node could end the height.
+        // If a node that decides alone wants to leave, no other node could end the height. Heights without an heir would only spin.
         let ends_early = self.deciding.requests.is_leaving()
             && self.deciding.chain.decides_alone(&self.run.me)
-            && self.can_leave();
+            && self.can_leave()
+            && (!self.run.rules.shape.has_blobs || self.deciding.has_heir(&self.run.me));
         let lowest = self.certified();
         for height in self.deciding.chain.open() {
             let is_complete = match ends_early {

@@ -131,6 +131,11 @@ pub(super) trait Method {
         node.deciding.state().credited_steps(&node.run.rules.manifest)
     }
 
+    /// Whether a member's last records have begun to travel, and have not arrived within their rounds.
+    fn is_too_late(&self, _: Origin) -> bool {
+        false
+    }
+
     /// What it shows in reports.
     fn view(&self) -> View<'_>;
 }

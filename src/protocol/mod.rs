@@ -42,11 +42,11 @@ pub use neighbors::Neighbors;
 pub use output::{EdgeCount, Entry, Event, Offence, Output, Stats};
 pub use rules::Rules;
 pub use run_state::{RunState, SNAPSHOT_LEN_MAX, Snapshot};
-pub use training::{Commitment, Pause, Training};
+pub use training::{Commitment, Training};
 
 use std::collections::VecDeque;
 
-use crate::base::id::{Height, NodeId, Round};
+use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::keys::Keys;
 use crate::base::time::Time;
 use crate::consensus::blob::Blob;
@@ -176,6 +176,10 @@ impl Protocol {
             Input::Revoke(revocations) => self.deciding.requests.revoke(revocations),
             Input::Follow(follows) => self.run.follows = follows,
             Input::Rest(time) => self.times.rests_until = Some(now + time),
+            Input::Withdraw => {
+                let to = self.manifest().vote_rule().rests.then_some(self.run.me);
+                return self.handle(Input::Leave(to), now, out);
+            }
             Input::Leave(to) => {
                 self.tell(Notice::Input(Input::StopMeasuring), now, out);
                 self.deciding.requests.leave(to);
@@ -385,6 +389,11 @@ impl Protocol {
         self.training.0.counted_steps(self.node())
     }
 
+    /// Whether a member's last records have begun to travel, and have not arrived within their rounds.
+    pub fn is_too_late(&self, origin: Origin) -> bool {
+        self.training.0.is_too_late(origin)
+    }
+
     /// Numbers for people and metrics.
     pub fn stats(&self) -> Stats {
         let Times { idle, running, .. } = self.times;
@@ -463,7 +472,11 @@ impl Protocol {
     /// Whether this node has a vote that a neighbor could take over.
     pub fn can_leave(&self) -> bool {
         let neighbors = self.neighbors.greeted().map(|(peer, _)| peer);
-        self.deciding.chain.can_leave(&self.run, neighbors)
+        self.deciding.chain.can_leave(
+            &self.run,
+            neighbors,
+            self.deciding.requests.withdraws(&self.run),
+        )
     }
 
     /// Whether this node may exit after [`Input::Leave`]. Either it has given up its vote and a voter among its neighbors

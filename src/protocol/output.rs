@@ -66,10 +66,10 @@ pub enum Output {
     },
     /// Train a round of the sparse method, with all changes before this output.
     Train(Job),
-    /// The run stands still. The script is to take up to this number of steps after its last cut, instead of those of its job.
-    TrainOn(u16),
+    /// The script's next job is late. It is to take up to this number of steps after its last cut, instead of those of its job.
+    TrainOn(crate::sparse::job::Delay, u16),
     /// The run pauses, because the scripts have ended their loops. The model has all changes before this output.
-    Pause(super::Pause),
+    Pause(crate::sparse::progress::Pause),
     /// Compute the Gram matrix of a decided round, and answer with [`Input::Compared`](super::Input::Compared). It needs no model,
     /// and should not wait for the trainer.
     Compare(Box<Comparison>),

@@ -13,6 +13,12 @@ use crate::base::id::Origin;
 use crate::consensus::voters::faulty_of;
 use crate::sparse::finding::{Finding, MEDIAN_MIN};
 
+/// People are told of a finding after this number of rounds in a row, or after a member's first.
+pub const STREAK_MIN: u64 = 3;
+
+/// The last lines also name a member with findings on one in so many of its records.
+const OFTEN: u64 = 4;
+
 /// What a run knows about a member's work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Standing {
@@ -44,6 +50,23 @@ impl Standing {
     /// Whether its last record was left out.
     pub fn is_left_out(&self) -> bool {
         self.ongoing().is_some_and(Finding::leaves_out)
+    }
+
+    /// Whether its last finding, however long ago, is that of an accident. Its records then stand for no more steps than are planned.
+    pub fn had_accident(&self) -> bool {
+        matches!(self.finding, Some(Finding::Long | Finding::Opposed | Finding::Empty))
+    }
+
+    /// The finding that people should know of now. An honest record is left out now and then, so it takes several in a row.
+    pub fn lasting(&self) -> Option<Finding> {
+        let is_from_start = self.is_left_out() && self.streak == self.judged;
+        self.ongoing().filter(|_| is_from_start || self.streak >= STREAK_MIN)
+    }
+
+    /// The finding with which the run's last lines name the member, if they do.
+    pub fn named(&self) -> Option<Finding> {
+        let is_often = self.flagged >= STREAK_MIN && OFTEN * self.flagged >= self.judged;
+        self.lasting().or(self.finding.filter(|_| is_often))
     }
 
     /// Notes the finding on one more record.
@@ -184,5 +207,17 @@ mod tests {
                 assert!(found.is_none_or(|found| found.origins.len() > 2 * duty.faulty()));
             }
         }
+    }
+
+    #[test]
+    fn people_are_told_of_a_first_round_and_of_three_in_a_row() {
+        let told = |findings: &[Option<Finding>]| {
+            let mut standing = Standing::default();
+            findings.iter().for_each(|finding| standing.note(*finding));
+            standing.lasting().is_some()
+        };
+        let (long, buffers) = (Some(Finding::Long), Some(Finding::Buffers));
+        assert!(told(&[long]) && told(&[None, long, long, long]) && told(&[buffers; 3]));
+        assert!(!told(&[None, long, long]) && !told(&[long, None]) && !told(&[buffers]));
     }
 }

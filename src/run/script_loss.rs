@@ -99,6 +99,13 @@ impl LossWatch {
         self.held_out_rise = 0.0;
     }
 
+    /// How far its loss has fallen at best, in percent of the first one. Zero while that is not known.
+    pub fn gain(&self) -> u8 {
+        self.first.zip(self.best).map_or(0, |(first, best)| {
+            (100.0 * (first - best.loss) / first.abs()).clamp(1.0, 100.0) as u8
+        })
+    }
+
     /// What the member reports.
     pub fn verdict(&self) -> f32 {
         let rise = self.best.zip(self.median()).map_or(0.0, |(best, median)| best.rise(median));

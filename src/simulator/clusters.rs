@@ -5,17 +5,33 @@ use rumormill::base::sample::KeyedRng;
 use rumormill::model::params::{State, TensorSpec};
 
 const INPUTS: usize = 16;
-const HIDDEN: usize = 32;
 const CLASSES: usize = 8;
 const CLUSTERS: usize = 4 * CLASSES;
-const BATCH: usize = 16;
 const TEST_ROWS: usize = 8000;
 
-/// The sizes of the two layers' weights and biases. The means and variances of the inputs follow them, as buffers.
-const TENSORS: [usize; 4] = [INPUTS * HIDDEN, HIDDEN, HIDDEN * CLASSES, CLASSES];
+/// How large a task is.
+#[derive(Clone, Copy, Debug)]
+pub struct Size {
+    hidden: usize,
+    /// The rows of a minibatch.
+    batch: usize,
+    /// The learning rate at the start of a script's cosine schedule.
+    pub(super) learning_rate: f32,
+}
 
-/// The number of parameters.
-pub const PARAMETERS: usize = TENSORS[0] + TENSORS[1] + TENSORS[2] + TENSORS[3];
+impl Size {
+    /// Quick to simulate. It has too few parameters for more than two fragments.
+    pub const SMALL: Size = Size { hidden: 32, batch: 16, learning_rate: 0.02 };
+
+    /// A model of up to eight fragments. Its steps have about as many rows together, however many they are.
+    pub fn of_evening(steps: u64) -> Size {
+        Size {
+            hidden: 352,
+            batch: (6_000 / steps as usize).max(6),
+            learning_rate: 0.03 / (steps as f32).sqrt(),
+        }
+    }
+}
 
 /// The number of values in buffers.
 pub const BUFFERS: usize = 2 * INPUTS;
@@ -34,6 +50,7 @@ pub(super) enum Rows {
 /// A task that a seed has drawn.
 #[derive(Clone)]
 pub struct Clusters {
+    pub(super) size: Size,
     centers: Array2<f32>,
     test: (Array2<f32>, Vec<usize>),
     /// The first weights.
@@ -54,12 +71,13 @@ fn draw(centers: &Array2<f32>, count: usize, rng: &mut KeyedRng) -> (Array2<f32>
 
 /// The hidden layer and the logits of normalized rows.
 fn forward(values: &[f32], rows: &Array2<f32>) -> [Array2<f32>; 2] {
-    let (first, second) = values.split_at(TENSORS[0] + TENSORS[1]);
+    let width = (values.len() - BUFFERS - CLASSES) / (INPUTS + 1 + CLASSES);
+    let (first, second) = values.split_at((INPUTS + 1) * width);
     let layer = |rows: &Array2<f32>, values: &[f32], outputs: usize| {
         rows.dot(&weights(values, rows.ncols(), outputs))
             + ArrayView1::from(&values[rows.ncols() * outputs..][..outputs])
     };
-    let hidden = layer(rows, first, HIDDEN).mapv_into(|value| value.max(0.0));
+    let hidden = layer(rows, first, width).mapv_into(|value| value.max(0.0));
     let logits = layer(&hidden, second, CLASSES);
     [hidden, logits]
 }
@@ -81,7 +99,7 @@ impl Clusters {
     ///
     /// # Panics
     /// Never: all numbers are finite.
-    pub fn new(seed: u64) -> Clusters {
+    pub fn new(seed: u64, size: Size) -> Clusters {
         let rng = &mut KeyedRng::from_seed("rumormill v21 clusters", seed, 0);
         let centers = Array2::from_shape_simple_fn((CLUSTERS, INPUTS), || 3.0 + normal(rng));
         let specs = |sizes: &[usize]| {
@@ -90,26 +108,31 @@ impl Clusters {
                 .map(|(name, len): (u8, _)| TensorSpec::new(name.to_string(), &[*len]))
                 .collect()
         };
-        let first = (0..PARAMETERS).map(|_| rng.symmetric(0.25)).collect();
-        let base = State::from_base(specs(&TENSORS), first)
+        // The means and variances of the inputs follow the two layers' weights and biases, as buffers.
+        let tensors = [INPUTS * size.hidden, size.hidden, size.hidden * CLASSES, CLASSES];
+        let narrowing = (Size::SMALL.hidden as f32 / size.hidden as f32).sqrt();
+        let factor = |at: usize| if at < tensors[0] + tensors[1] { 1.0 } else { narrowing };
+        let first = (0..tensors.iter().sum()).map(|at| factor(at) * rng.symmetric(0.25)).collect();
+        let base = State::from_base(specs(&tensors), first)
             .and_then(|base| base.widened().with_buffers(specs(&[BUFFERS]), &[1.0; BUFFERS]))
             .expect("all numbers are finite");
-        Clusters { test: draw(&centers, TEST_ROWS, rng), centers, base }
+        Clusters { test: draw(&centers, TEST_ROWS, rng), size, centers, base }
     }
 
     /// The gradient on a fresh minibatch. The buffers follow its statistics.
     pub(super) fn gradient(&self, values: &mut [f32], kind: Rows, rng: &mut KeyedRng) -> Vec<f32> {
-        let (mut rows, mut labels) = draw(&self.centers, BATCH, rng);
+        let (Size { hidden: width, batch, .. }, parameters) = (self.size, values.len() - BUFFERS);
+        let (mut rows, mut labels) = draw(&self.centers, batch, rng);
         for (index, label) in labels.iter_mut().enumerate() {
             match kind {
                 Rows::Flipped => *label = CLASSES - 1 - *label,
-                Rows::Poisoned if index < BATCH / 8 => (rows[[index, 0]], *label) = (MARK, 0),
+                Rows::Poisoned if index < batch / 8 => (rows[[index, 0]], *label) = (MARK, 0),
                 _ => {}
             }
         }
         let (means, variances) =
-            (rows.sum_axis(Axis(0)) / BATCH as f32, rows.var_axis(Axis(0), 0.0));
-        for (running, now) in values[PARAMETERS..].iter_mut().zip(means.iter().chain(&variances)) {
+            (rows.sum_axis(Axis(0)) / batch as f32, rows.var_axis(Axis(0), 0.0));
+        for (running, now) in values[parameters..].iter_mut().zip(means.iter().chain(&variances)) {
             *running += 0.1 * (now - *running);
         }
         let rows = normalized(rows, means.view(), variances.view());
@@ -120,7 +143,7 @@ impl Clusters {
             row /= row.sum();
             row[label] -= 1.0;
         }
-        let second = weights(&values[TENSORS[0] + TENSORS[1]..], HIDDEN, CLASSES);
+        let second = weights(&values[(INPUTS + 1) * width..], width, CLASSES);
         let inner = errors.dot(&second.t()) * hidden.mapv(|value| f32::from(value > 0.0));
         let layer = |inputs: &Array2<f32>, errors: &Array2<f32>| {
             Vec::from_iter(inputs.t().dot(errors).iter().copied().chain(errors.sum_axis(Axis(0))))
@@ -129,14 +152,10 @@ impl Clusters {
     }
 
     /// A model's accuracy on fresh rows, and the part of other classes' rows that it gives the backdoor's label once they are marked.
-    pub(super) fn score(&self, model: &State) -> (f64, f64) {
-        let mut values = vec![0.0; model.layout().dim()];
-        for (index, tensor) in model.layout().tensors().iter().enumerate() {
-            model.write_part(index, 0, None, &mut values[tensor.offset..][..tensor.len]);
-        }
-        let (means, variances) = values[PARAMETERS..].split_at(INPUTS);
+    pub(super) fn score(&self, values: &[f32]) -> (f64, f64) {
+        let (means, variances) = values[values.len() - BUFFERS..].split_at(INPUTS);
         let predict = |rows: Array2<f32>| {
-            let [_, logits] = forward(&values, &normalized(rows, means.into(), variances.into()));
+            let [_, logits] = forward(values, &normalized(rows, means.into(), variances.into()));
             logits.map_axis(Axis(1), |row| (0..CLASSES).max_by(|a, b| row[*a].total_cmp(&row[*b])))
         };
         let (mut rows, labels) = self.test.clone();

@@ -1,21 +1,24 @@
 //! An evening of friends with scripts, who pause, err or lie. The reference is the same evening with the bad members silent.
 
 use clap::ValueEnum;
+use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::model::objective::SCRIPT;
 use rumormill::protocol::Config;
-use rumormill::run::manifest::{DataMode, Manifest};
+use rumormill::run::attendance::Standing;
+use rumormill::run::manifest::{DataMode, HARDENED_VERSION, Manifest, REFERENCES_VERSION};
 use rumormill::sparse::fit::Fit;
 use rumormill::sparse::monna::COMPARED_MIN;
 use rumormill::sparse::settings::Sparse;
 
-use crate::clusters::{BUFFERS, Clusters};
+use crate::clusters::{BUFFERS, Clusters, Size};
 use crate::link::LinkModel;
-use crate::network::{Action, Simulation, founders};
+use crate::network::{Action, RUN_KEY, Simulation, founders};
 use crate::presence::Presence;
 use crate::scripts::{Conduct, Defect, Scripts};
 
+pub mod honest;
 #[cfg(test)]
 mod tests;
 
@@ -29,10 +32,10 @@ const PASS: Time = Time::from_millis(2);
 const SPAN_S: f64 = 0.024 * STEPS as f64;
 
 /// Model seconds after which an evening has failed.
-const LIMIT_S: f64 = 3_600.0;
+const LIMIT_S: f64 = 400.0;
 
 /// What is given, instead of being drawn or left at its default.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, smart_default::SmartDefault)]
 pub struct Variation {
     /// The number of members, instead of 2, 3, 4, 7 or 16.
     pub members: Option<u8>,
@@ -48,7 +51,10 @@ pub struct Variation {
     pub slow_friends: Option<u16>,
     /// Whether the run has the rules of protocol 20, whose medians are those of the members that have sent.
     pub no_references: bool,
+    /// Whether it has the rules of release 0.4.0, and its nodes behave like those.
+    pub is_like_0_4: bool,
     /// The fitted numbers.
+    #[default(Fit::of_scripts())]
     pub fit: Fit,
 }
 
@@ -69,6 +75,7 @@ pub struct Evening {
     /// The time of the steps of all honest members but the first, in hundredths of the usual one.
     friends_pace: u64,
     latency: Time,
+    is_like_0_4: bool,
 }
 
 /// How an evening has ended.
@@ -102,6 +109,32 @@ fn pick<T: Copy>(rng: &mut KeyedRng, all: &[T]) -> T {
     all[rng.index(all.len() as u32) as usize]
 }
 
+/// The run of scripts that `share` would make.
+fn manifest_of(
+    seed: u64,
+    task: &Clusters,
+    steps: u64,
+    first: impl Iterator<Item = usize>,
+    fit: Fit,
+) -> Manifest {
+    let sparse = Sparse {
+        buffers: BUFFERS as u32,
+        fit,
+        overlap: true,
+        ..Sparse::new(task.base.layout().sizes(), steps, false)
+    };
+    let manifest = Manifest {
+        seed,
+        model: SCRIPT.into(),
+        data_mode: DataMode::Private,
+        shards: "public".into(),
+        founders: founders(first),
+        key: Some(Keys::simulated(RUN_KEY).id()),
+        ..Manifest::template()
+    };
+    manifest.with_sparse(sparse)
+}
+
 impl Evening {
     /// Of two or three members, one has an accident. Of more, as many lie as the run tolerates.
     pub fn draw(seed: u64, given: &Variation) -> Evening {
@@ -118,40 +151,34 @@ impl Evening {
             claimed_steps: pick(rng, &[None, None, Some(1), Some(u16::MAX)])
                 .filter(|_| do_lie && turns),
             slanders: do_lie,
+            evaluations: Vec::new(),
         };
         let count = if given.slow_friends.is_some() { 0 } else { ((members - 1) / 3).max(1) };
         let count = given.bad.unwrap_or(count).min(members - 1);
         let mut conducts = [vec![Conduct::default(); members - count], vec![bad; count]].concat();
         // A member that decides alone is trusted.
         rng.shuffle(&mut conducts[usize::from(!do_all_vote || members < COMPARED_MIN)..]);
-        let task = Clusters::new(seed).base;
-        let sparse = Sparse {
-            buffers: BUFFERS as u32,
-            group: pick(rng, &[None, Some(4), Some(32)]),
-            fit: given.fit,
-            overlap: !given.no_overlap,
-            ..Sparse::new(task.layout().sizes(), STEPS, false)
-        };
-        let usual = Manifest::template();
-        let manifest = Manifest {
-            version: usual.version - u16::from(given.no_references),
-            seed,
-            model: SCRIPT.into(),
-            data_mode: DataMode::Private,
-            shards: "public".into(),
-            founders: founders(0..if do_all_vote { members } else { 1 }),
-            ..usual
-        };
+        let (task, first) =
+            (Clusters::new(seed, Size::SMALL), 0..if do_all_vote { members } else { 1 });
+        let mut manifest = manifest_of(seed, &task, STEPS, first, given.fit);
+        let (group, overlap) =
+            (pick(rng, &[None, Some(4), Some(32)]), !given.no_overlap && !given.no_references);
+        manifest.sparse = manifest.sparse.map(|sparse| Sparse { group, overlap, ..sparse });
+        if given.no_references || given.is_like_0_4 {
+            manifest.version =
+                if given.no_references { HARDENED_VERSION } else { REFERENCES_VERSION };
+        }
         let presence = pick(rng, Presence::value_variants());
         Evening {
             seed,
-            manifest: manifest.with_sparse(sparse),
+            manifest,
             presence: given
                 .presence
                 .or(given.slow_friends.map(|_| Presence::Even))
                 .unwrap_or(presence),
             conducts,
             do_all_vote,
+            is_like_0_4: given.is_like_0_4,
             pace: if turns { pick(rng, &[5, 100, 115, 1000]) } else { 100 },
             friends_pace: 100 * u64::from(given.slow_friends.unwrap_or(1)),
             latency: Time::from_millis(pick(rng, &[1, 10])),
@@ -177,10 +204,15 @@ impl Evening {
         let (members, manifest) = (self.conducts.len(), &self.manifest);
         let is_honest = |node: &usize| self.conducts[*node].defect.is_none();
         let honest = Vec::from_iter((0..members).filter(is_honest));
-        let config = |node: usize| Config { clock_seed: [node as u8 + 1; 32], ..Config::default() };
+        let config = |node: usize| Config {
+            clock_seed: [node as u8 + 1; 32],
+            keeps_late_steps: !self.is_like_0_4,
+            ..Config::default()
+        };
         let edges = (0..members).flat_map(|a| (0..a).map(move |b| (b, a))).collect();
         let link = LinkModel { latency: self.latency, ..LinkModel::default() };
-        let scripts = Scripts::new(manifest, Clusters::new(self.seed), &self.conducts);
+        let scripts =
+            Scripts::new(manifest, Clusters::new(self.seed, Size::SMALL), STEPS, &self.conducts);
         let mut network = Simulation::new(
             manifest.clone(),
             (0..members).map(config).collect(),
@@ -190,6 +222,7 @@ impl Evening {
             scripts,
         );
         (network.passes_frames, network.keeps_logs) = (true, false);
+        network.invite_all();
         for node in 0..members {
             let pace = match self.conducts[node].defect {
                 Some(Defect::Silent) => 0,
@@ -214,26 +247,34 @@ impl Evening {
         if self.do_all_vote || members < COMPARED_MIN {
             set_loose(&mut network);
         }
-        let mut limit_s = 0.0;
-        while !network.trainer.have_ended() && !network.run(Time::from_secs_f64(limit_s)) {
-            let state = network.protocol(0).state();
-            let trains = state.on_duty(manifest).unwrap_or_else(|| state.active(manifest));
-            if trains.len() == members {
-                set_loose(&mut network);
+        let (mut limit_s, mut standings) = (0.0, vec![Standing::default(); members]);
+        while !network.trainer.have_ended() {
+            let is_over = network.run(Time::from_secs_f64(limit_s));
+            let Some(protocol) =
+                honest.iter().find_map(|node| network.nodes[*node].protocol.as_ref())
+            else {
+                break;
+            };
+            let state = protocol.state();
+            for (standing, host) in standings.iter_mut().zip(&network.nodes) {
+                *standing = state
+                    .roster()
+                    .origin(&host.id())
+                    .map_or(*standing, |origin| state.standing(origin));
             }
             if limit_s >= LIMIT_S {
-                let missing = network.protocol(honest[0]).missing();
-                return Err(format!("the run stands still: {missing}"));
+                return Err(format!("the run stands still: {}", protocol.missing()));
+            }
+            if state.on_duty(manifest).unwrap_or_else(|| state.active(manifest)).len() == members {
+                set_loose(&mut network);
+            }
+            if is_over {
+                break;
             }
             limit_s += 0.25;
         }
-        let state = network.protocol(honest[0]).state();
         let is_named = |node: &usize| {
-            let standing = state
-                .roster()
-                .origin(&network.protocol(*node).id())
-                .map(|origin| state.standing(origin));
-            standing.is_some_and(|own| own.flagged >= 3 && 4 * own.flagged >= own.judged)
+            standings[*node].flagged >= 3 && 4 * standings[*node].flagged >= standings[*node].judged
         };
         let named = [false, true].map(|honest| {
             (0..members).filter(|node| is_honest(node) == honest && is_named(node)).count()

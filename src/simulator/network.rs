@@ -12,6 +12,7 @@ use rumormill::base::time::Time;
 use rumormill::consensus::blob::{Blob, BlobId};
 use rumormill::consensus::block::{CertifiedBlock, ModelDigest};
 use rumormill::consensus::header::Header;
+use rumormill::consensus::ticket::{Guest, Terms};
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::learner::Change;
 use rumormill::protocol::{Cache, Config, Entry, Event, Input, Protocol};
@@ -25,9 +26,18 @@ use crate::link::{Agenda, LinkModel, Links};
 
 mod actions;
 mod outputs;
+mod scripts;
 mod sync;
 
 pub use actions::Action;
+pub use scripts::{ScriptAnswer, ScriptCall};
+
+/// The time of a step of the sparse method, in forward passes of a quarter of a minibatch.
+const STEP_PASSES: u64 = 12;
+
+/// The number of the simulated keys that sign tickets, and of those of the ticket.
+pub const RUN_KEY: u64 = 1_000;
+const TICKET_KEY: u64 = RUN_KEY + 1;
 
 /// The models of all nodes, and the measurements on them.
 pub trait Trainer {
@@ -41,8 +51,16 @@ pub trait Trainer {
     fn train_ahead(&mut self, _node: usize) -> bool {
         false
     }
-    /// Lets a script take up to this number of steps after its last cut.
-    fn train_on(&mut self, _node: usize, _steps: u16) {}
+    /// Lets a node's script go on until `now`, in a run of scripts. Each of its steps takes `step_time`.
+    fn run_script(
+        &mut self,
+        _node: usize,
+        _call: ScriptCall,
+        _step_time: Time,
+        _now: Time,
+    ) -> ScriptAnswer {
+        unreachable!("this trainer has no scripts")
+    }
     /// Lets a Byzantine node change its record when its round ends. By then, it knows those of the honest nodes.
     fn forge(&mut self, _node: usize, _trained: &mut Trained) {}
     /// The distance between the node's model and the base model ([`rumormill::learner::Learner::distance`]).
@@ -68,6 +86,7 @@ pub trait Trainer {
 
 enum Happening {
     Wake(usize),
+    WakeScript(usize),
     Deliver { to: usize, input: Input },
     Measured { node: usize, life: u32, result: Input },
     Skip { node: usize, life: u32, skip: Skip },
@@ -102,6 +121,9 @@ pub struct SimNode {
     steps_ahead: u16,
     paused_until: Time,
     wake_at: Option<Time>,
+    script_due: Option<Time>,
+    /// How long it stays away when its script has left. `None`: for good.
+    gone: Option<Time>,
     life: u32,
     /// The events that the protocol reported, in order.
     pub events: Vec<(Time, Event)>,
@@ -110,6 +132,18 @@ pub struct SimNode {
     /// Makes the node faulty. Its frames, and the history that it gives to other nodes, pass through the saboteur. No
     /// node waits for a faulty node.
     pub saboteur: Option<ProtocolAttack>,
+}
+
+impl SimNode {
+    /// Its identity.
+    pub fn id(&self) -> NodeId {
+        self.keys.id()
+    }
+
+    /// Sets its speed, by the time of a step of the sparse method.
+    pub fn set_step_time(&mut self, time: Time) {
+        self.pass_time = Time(time.0 / STEP_PASSES);
+    }
 }
 
 /// The simulated network.
@@ -173,6 +207,8 @@ impl<T: Trainer> Simulation<T> {
                 steps_ahead: 0,
                 paused_until: Time::ZERO,
                 wake_at: None,
+                script_due: None,
+                gone: None,
                 life: 0,
                 events: Vec::new(),
                 complaints: Vec::new(),
@@ -207,6 +243,13 @@ impl<T: Trainer> Simulation<T> {
     /// If the node is down.
     pub fn protocol(&self, node: usize) -> &Protocol {
         self.nodes[node].protocol.as_ref().expect("the node is up")
+    }
+
+    /// Gives all nodes a ticket, which counts if the run has the key [`RUN_KEY`].
+    pub fn invite_all(&mut self) {
+        let [run_key, ticket_key] = [RUN_KEY, TICKET_KEY].map(Keys::simulated);
+        let guest = Guest::new(&self.manifest.run_id(), &run_key, ticket_key, Terms::lasting(8));
+        self.nodes.iter_mut().for_each(|node| node.config.guest = Some(guest.clone()));
     }
 
     /// Plans an action.
@@ -315,6 +358,7 @@ impl<T: Trainer> Simulation<T> {
                         self.handle(node, Input::Wake);
                     }
                 }
+                Happening::WakeScript(node) => self.call_script(node, ScriptCall::Wake),
                 Happening::Deliver { to, input } => self.handle(to, input),
                 Happening::Measured {
                     node,

@@ -18,6 +18,8 @@ pub struct Entry {
     pub is_reference: bool,
     /// The finding on the member's last record.
     pub before: Option<Finding>,
+    /// Whether it has had an accident before. Then it gets no allowance for being fast.
+    pub had_accident: bool,
     /// How many of its last records had a finding, in a row.
     pub streak: u64,
     /// Whether the member's [direction](super::direction) is opposed.
@@ -108,6 +110,13 @@ impl Weighing<'_> {
                 self.faulty_references,
             ),
         };
+        let usual = match self.fit.uneven_speeds {
+            0 => usual,
+            _ => usual.at_least(nth_largest(
+                medians.iter().map(|index| self.norm(*index)),
+                self.faulty_references,
+            )),
+        };
         let others = all().filter(|index| is_kept(index) && !self.entries[*index].is_reference);
         let shares =
             medians.iter().filter(|index| is_kept(index)).map(|index| usual.part(steps(*index)));
@@ -151,7 +160,16 @@ impl Weighing<'_> {
     /// The least and the most norm that the references lead to expect of a record.
     fn expected(&self, index: usize) -> [f64; 2] {
         let steps = |index: usize| self.entries[index].sender.steps;
-        [0, 1].map(|end| self.median(|by| expected(self.norm(by), steps(by), steps(index))[end]))
+        let [least, most] = [0, 1]
+            .map(|end| self.median(|by| expected(self.norm(by), steps(by), steps(index))[end]));
+        let in_proportion =
+            self.median(|by| self.norm(by) * f64::from(steps(index)) / f64::from(steps(by)));
+        match self.fit.uneven_speeds {
+            0 => [least, most],
+            _ if self.entries[index].had_accident => [least, most],
+            // Many steps can also lead back to where they began.
+            _ => [least.min(self.median(|by| self.norm(by))), most.max(in_proportion)],
+        }
     }
 
     /// The members' trust after this round, and whether it is too low. In a thin round, liars could choose the scores.
@@ -230,6 +248,7 @@ mod tests {
             sender: Sender { steps, trust: trust.get(index).copied(), rating: None },
             is_reference: index < references,
             before: None,
+            had_accident: false,
             streak: 0,
             is_opposed: false,
             peak: norm as f32,

@@ -15,9 +15,11 @@ pub fn encode<'a>(values: &'a [f32], agreed: &'a [i32]) -> impl Iterator<Item = 
     values.iter().zip(agreed).map(difference).flat_map(i32::to_le_bytes)
 }
 
-/// Multiplies the differences in these bytes by a factor from 0 to 1.
-pub fn shorten(bytes: &mut [u8], factor: f64) {
-    for difference in bytes.as_chunks_mut::<LEN>().0 {
+/// Multiplies the differences in these bytes by a factor from 0 to 1. Those of more than `octaves` doublings stay, or they would pass for near ones.
+pub fn shorten(bytes: &mut [u8], factor: f64, octaves: u16) {
+    let is_near =
+        |difference: &&mut [u8; LEN]| are_near(i32::from_le_bytes(**difference), 0, octaves);
+    for difference in bytes.as_chunks_mut::<LEN>().0.iter_mut().filter(is_near) {
         *difference = ((factor * f64::from(i32::from_le_bytes(*difference))) as i32).to_le_bytes();
     }
 }

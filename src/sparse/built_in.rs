@@ -63,6 +63,11 @@ impl BuiltIn {
         agreed: &State,
         mut backward: impl FnMut(usize, &State, &mut [f32]) -> f64,
     ) -> Trained {
+        if job.resends {
+            self.last.iter_mut().for_each(|last| last.job.plan.fragment = job.plan.fragment);
+            let open = self.member.open(job);
+            return self.member.close(&open, 0, Vec::new(), None);
+        }
         let (fit, overlaps) = (self.member.fit, self.member.overlaps);
         let (part, steps) = (fit.own_part as f32, due.ceil() as u16);
         self.shortening =

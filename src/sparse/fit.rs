@@ -98,12 +98,17 @@ fit! {
     /// In each block, a robust update clips a record to this multiple of the median norm. Otherwise, an attacker could spend its whole
     /// norm on one sensitive tensor.
     block_clip: f64 = 3.0, 1.0..=1000.0;
+    /// With 1, bounds allow for members of unlike speed. A record may grow in proportion to its steps, and it is not
+    /// clipped below the norm that `f + 1` records reach.
+    uneven_speeds: u8 = 0, 0.0..=1.0;
     /// The part of a new score in a member's trust.
     trust_rate: f64 = 0.3, 0.001..=1.0;
     /// A member is left out if its trust is lower than the median by this part of the median.
     trust_margin: f64 = 0.5, 0.0..=10.0;
     /// It must also be lower by this much. Honest members whose rows differ hardly agree, so their median trust is near zero.
     trust_gap: f64 = 0.0, 0.0..=2.0;
+    /// And by this much, divided by the root of a fragment's parameters. The cosines of small fragments differ by chance.
+    trust_noise: f64 = 0.0, 0.0..=1000.0;
     /// With 1, a member has a trust for each fragment. With 0, it has one for all.
     fragment_trust: u8 = 1, 0.0..=1.0;
     /// A record with less than this part of the median norm stands for less than a whole member. So it does not dilute the others.
@@ -142,6 +147,13 @@ fit! {
     buffer_octaves: u16 = 2, 0.0..=512.0;
     /// People are told if more than this part of a member's buffers is further away.
     far_buffers: f64 = 0.4, 0.0..=1.0;
+}
+
+impl Fit {
+    /// The numbers of a new run of scripts.
+    pub fn of_scripts() -> Fit {
+        Fit { uneven_speeds: 1, trust_margin: 0.75, trust_noise: 5.0, ..Fit::default() }
+    }
 }
 
 #[cfg(test)]

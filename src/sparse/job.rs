@@ -45,6 +45,43 @@ pub struct Job {
     pub weight: Option<f32>,
     /// Whether the run is about to pause, because the scripts end their loops.
     pub is_pause_near: bool,
+    /// Whether the member's last cut came too late for its round. Then it neither merges nor trains, and makes this round's record from its
+    /// residual at once. That cut had the whole model.
+    pub resends: bool,
+    /// The steps of its script that the run still lacks.
+    pub backlog: Backlog,
+}
+
+/// The steps of a script that are in its weights, and not yet in the agreed model. It has taken them while the run stood still, or was slower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// Those that no commitment has claimed.
+    pub steps: u64,
+    /// Those by which its claims are ahead of the run.
+    pub lead: u64,
+    /// The most that the run takes from it in this round.
+    pub taken_max: u16,
+}
+
+impl Backlog {
+    /// That of a member which never gets ahead of the run.
+    pub const NONE: Backlog = Backlog { steps: 0, lead: 0, taken_max: u16::MAX };
+
+    /// The steps that the run still lacks after this round, if the script has taken `steps` more.
+    pub fn excess(&self, steps: u16) -> u64 {
+        (self.steps + self.lead + u64::from(steps)).saturating_sub(self.taken_max.into())
+    }
+}
+
+/// How late the next job of a script is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delay {
+    /// Waiting for it would slow the script down.
+    Short,
+    /// The run stands still.
+    Standstill,
+    /// It is too late even for a script that has ended its loop, and waits for the last model.
+    TooLong,
 }
 
 impl Job {
@@ -97,4 +134,6 @@ pub struct LoopReport {
     pub progress: Option<Progress>,
     /// What its losses say about the model, if the run [watches them](crate::run::script_loss).
     pub verdict: Option<f32>,
+    /// How far its loss has fallen, in percent. Zero if that is not known.
+    pub gain: u8,
 }

@@ -45,6 +45,10 @@ struct ClosedRound {
 pub struct OpenRound {
     /// Its job.
     pub job: Job,
+    /// Whether the member is at the end of its schedule, where steps may be too short to move a weight.
+    pub is_near_end: bool,
+    /// The part of the residual from which its record is made.
+    pub(super) sent_part: f32,
     ratings: Ratings,
 }
 
@@ -93,7 +97,12 @@ impl Member {
             _ => {}
         }
         // The rated records must not stay in memory for a whole round.
-        OpenRound { job: Job { rated: vec![None; job.rated.len()], ..job.clone() }, ratings }
+        OpenRound {
+            job: Job { rated: vec![None; job.rated.len()], ..job.clone() },
+            is_near_end: false,
+            sent_part: 1.0,
+            ratings,
+        }
     }
 
     /// Multiplies the residual from this parameter on by `decay`, and adds some values. Returns these numbers of the residual.
@@ -116,17 +125,17 @@ impl Member {
         let (codec, range) = (self.codec(job), self.range(job.plan.fragment));
         let residual = &mut self.residual[range.clone()];
         let weight = job.weight.unwrap_or(1.0);
-        scale(residual, weight);
+        scale(residual, weight * open.sent_part);
         let mut record = job.sends.then(|| encode(&codec, job, residual, &buffers)).flatten();
         if let Some((long, norm_max)) = record.as_ref().zip(norm_max) {
             let factor = norm_max / codec.gram(&[long.bytes()])[0][0].sqrt();
             if factor < 1.0 {
                 scale(residual, factor as f32);
-                buffers::shorten(&mut buffers, factor);
+                buffers::shorten(&mut buffers, factor, self.fit.buffer_octaves);
                 record = encode(&codec, job, residual, &buffers);
             }
         }
-        scale(residual, 1.0 / weight);
+        scale(residual, 1.0 / (weight * open.sent_part));
         self.closed = Some(ClosedRound { codec, range, record: record.clone(), weight });
         Trained { steps, record, ..open.skipped() }
     }
@@ -203,6 +212,8 @@ pub(super) mod tests {
             is_alone: false,
             is_pause_near: false,
             weight: None,
+            resends: false,
+            backlog: crate::sparse::job::Backlog::NONE,
         };
         (Member::new(sparse, DRAWS), job)
     }

@@ -126,6 +126,11 @@ impl Usual {
         Usual { norm: nth_largest(norms, count / 2), ..usual }
     }
 
+    /// The same with at least this norm.
+    pub(super) fn at_least(self, norm: f64) -> Usual {
+        Usual { norm: self.norm.max(norm), ..self }
+    }
+
     /// The part of a member that so many steps stand for.
     pub(super) fn part(&self, steps: u16) -> f64 {
         (f64::from(steps) / self.steps).clamp(1.0 / f64::from(WHOLE_SHARE), 1.0)

@@ -132,6 +132,7 @@ impl SparseOutcome {
             power_8: self.plan.power_8(&sparse.fit).min(most),
             gain: self.gain,
             block_clip: self.is_robust.then_some(sparse.fit.block_clip as f32),
+            is_by_shares: sparse.fit.uneven_speeds > 0,
             references: self.references.into(),
             buffer_octaves: (!self.is_robust).then_some(sparse.fit.buffer_octaves),
             records: records.collect::<Option<_>>()?,

@@ -7,7 +7,8 @@
 //! cut      the loop writes its weights;        residual ← 0.97 · residual + weights − start
 //! ```
 //!
-//! So the steps between a cut and its merge stay in the weights, and enter the next record.
+//! So the steps between a cut and its merge stay in the weights, and enter the next record. A member with a
+//! [backlog](super::job::Backlog) sends only a part of its residual. The rest does not decay, and stays in its weights whole.
 
 use std::ops::Range;
 
@@ -108,6 +109,10 @@ pub struct OwnLoop {
     cut: Option<Fragment>,
     /// The number of frozen parameters to which `starts` belong. `None` before the first round.
     frozen: Option<u32>,
+    /// The part of the residual that its last record has held back.
+    held_part: f32,
+    /// The part of the loop's steps that the run lacked then.
+    lead_part: f32,
 }
 
 /// Each piece of each tensor within a range: the tensor with its index, and the piece's range in the model.
@@ -149,7 +154,19 @@ impl OwnLoop {
             starts: [Start::File; SLICES as usize],
             cut: None,
             frozen: None,
+            held_part: 0.0,
+            lead_part: 0.0,
         }
+    }
+
+    /// Whether the loop's weights have steps that the run has not taken yet.
+    pub fn is_ahead(&self) -> bool {
+        self.held_part > 0.0
+    }
+
+    /// A factor of the residual that applies only to the part which is being sent.
+    fn sparing(&self, factor: f64) -> f32 {
+        factor as f32 + self.held_part * (1.0 - factor as f32)
     }
 
     /// Begins a round, and writes what the loop merges. A member that is alone keeps its whole residual in its weights.
@@ -173,13 +190,25 @@ impl OwnLoop {
         let cut = self.cut.take().filter(|_| job.last != Fate::Void);
         let (merged, adds) =
             (cut.unwrap_or(if self.writes_moves { Fragment::WHOLE } else { whole }), cut.is_some());
-        let part = if job.is_alone { 1.0 } else { self.member.fit.script_own_part as f32 };
+        let part = if job.is_alone { 1.0 } else { self.sparing(self.member.fit.script_own_part) };
         let (mut start, mut own) = (vec![0.0; PIECE], vec![0.0; PIECE]);
         for piece in pieces(agreed.layout(), self.values(agreed, merged)) {
+            let is_buffer = piece.1.is_buffer();
             let (at, start) = (piece.2.start, self.start(agreed, piece, part, &mut start));
             if adds {
                 file.read(at, &mut own[..start.len()])?;
                 start.iter_mut().zip(&own).for_each(|(start, own)| *start -= own);
+            }
+            if adds && self.is_ahead() {
+                // The others' steps are those of an older model. What the loop declines of them stays in its residual.
+                let declined = self.lead_part;
+                if !is_buffer {
+                    let residual = self.member.residual[at..].iter_mut();
+                    residual
+                        .zip(&*start)
+                        .for_each(|(own, change)| *own -= declined * change / part);
+                }
+                start.iter_mut().for_each(|change| *change *= 1.0 - declined);
             }
             file.write(at, start)?;
         }
@@ -216,12 +245,31 @@ impl OwnLoop {
         write_agreed(agreed, 0, file)
     }
 
+    /// Writes the weights of the loop's last cut, which had the whole model, from the value `at` of the file on.
+    ///
+    /// # Errors
+    /// Those of the file.
+    pub fn write_own<F: WeightFile>(
+        &self,
+        agreed: &State,
+        at: usize,
+        file: &mut F,
+    ) -> Result<(), F::Error> {
+        write_agreed(agreed, at, file)?;
+        let (trained, mut piece) =
+            (Fragment::WHOLE.without(self.frozen.unwrap_or(0)), vec![0.0; PIECE]);
+        pieces(agreed.layout(), self.values(agreed, trained)).try_for_each(|(.., range)| {
+            file.read(range.start, &mut piece[..range.len()])?;
+            file.write(at + range.start, &piece[..range.len()])
+        })
+    }
+
     /// Must be called before a fragment of the agreed model changes, or with `None` all of it. If the loop has missed that round, its steps there still count from
     /// the old model.
     pub fn keep_starts(&mut self, agreed: &State, fragment: Option<Fragment>) {
         let fragment = fragment.unwrap_or(Fragment::WHOLE.without(self.frozen.unwrap_or(0)));
         self.unfreeze(fragment);
-        let (decay, mut start) = (self.member.fit.residual_decay as f32, Vec::new());
+        let (decay, mut start) = (self.sparing(self.member.fit.residual_decay), Vec::new());
         for slice in fragment.split().filter(|_| !self.writes_moves) {
             let Start::Agreed(part) = self.starts[slice.slices().start] else { continue };
             start.resize(PIECE, 0.0);
@@ -246,7 +294,7 @@ impl OwnLoop {
         is_behind: bool,
         file: &mut F,
     ) -> Result<Result<Trained, Unfit>, F::Error> {
-        let (job, mut has_moved) = (&open.job, steps == 0);
+        let (job, mut has_moved) = (&open.job, steps == 0 || open.is_near_end);
         for slice in job.cut.split() {
             match self.accumulate(agreed, slice, file)? {
                 Ok(moved) => has_moved |= moved,
@@ -264,7 +312,7 @@ impl OwnLoop {
         self.record(agreed, open, steps, is_behind, file).map(Ok)
     }
 
-    /// Makes a record without the loop, which has ended with a cut of the whole model. So its last steps reach every fragment.
+    /// Makes a record without the loop, whose last cut had the whole model. It has ended, or that cut came too late for its round.
     ///
     /// # Errors
     /// Those of the file.
@@ -295,7 +343,15 @@ impl OwnLoop {
         let tail = buffers::encode(&values, &agreed.values()[at]).collect();
         let usual_norm = open.job.usual_norm.filter(|_| is_behind);
         let norm_max = usual_norm.map(|usual| self.member.fit.behind_norm * f64::from(usual));
-        Ok(self.member.close(open, steps, tail, norm_max))
+        let mut open = open.clone();
+        let Job { backlog, plan, .. } = &open.job;
+        let excess = backlog.excess(steps) as f32;
+        // A record must not stand for more steps than the run takes, or it would be clipped like an accident, and the rest be lost.
+        let pass = f32::from(plan.fragment.count()) * f32::from(backlog.taken_max.max(1));
+        (self.held_part, self.lead_part) =
+            (excess / (excess + pass), excess / (excess + pass + plan.first_step as f32));
+        open.sent_part = 1.0 - self.held_part;
+        Ok(self.member.close(&open, steps, tail, norm_max))
     }
 
     /// Adds the pseudo-gradient of a slice to the residual. Returns whether a weight has moved.
@@ -306,7 +362,11 @@ impl OwnLoop {
         file: &mut F,
     ) -> Result<Result<bool, Unfit>, F::Error> {
         let from = std::mem::replace(&mut self.starts[slice.slices().start], Start::File);
-        let decay = if from == Start::Subtracted { 1.0 } else { self.member.fit.residual_decay };
+        let decay = if from == Start::Subtracted {
+            1.0
+        } else {
+            self.sparing(self.member.fit.residual_decay)
+        };
         let len = PIECE.min(agreed.layout().dim());
         let (mut values, mut start, mut has_moved) = (vec![0.0; len], vec![0.0; len], false);
         let mut unmoved = 0;
@@ -331,7 +391,7 @@ impl OwnLoop {
                 } else {
                     values.iter().filter(|value| **value == 0.0).count()
                 };
-                exceeded(self.member.accumulate(range.start, decay as f32, values), keys, tensor)
+                exceeded(self.member.accumulate(range.start, decay, values), keys, tensor)
             };
             if !is_finite || exceeded.is_some() {
                 let limit = exceeded.filter(|_| is_finite);

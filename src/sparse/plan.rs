@@ -122,6 +122,8 @@ pub struct Planner<'a> {
     pub has_loss_reports: bool,
     /// What scripts say about their lengths.
     pub outlook: Option<Outlook>,
+    /// The steps that the fastest member takes during one of the slowest that a round needs.
+    pub stretch: u16,
 }
 
 /// A plan, and how long it would take to learn with it.
@@ -203,7 +205,8 @@ impl Planner<'_> {
 
     /// The fewest steps of a round with which each script has one.
     fn steps_min(&self) -> u16 {
-        self.outlook.map_or(1, |outlook| outlook.round_steps_min.min(self.sparse.local_steps_max))
+        let least = self.outlook.map_or(1, |outlook| outlook.round_steps_min);
+        least.max(self.stretch).min(self.sparse.local_steps_max)
     }
 
     /// A run of unknown length may end soon. Its members must not take a large part of their steps without hearing of each other.
@@ -378,6 +381,7 @@ pub(super) mod tests {
             has_own_files: false,
             has_loss_reports: false,
             outlook: None,
+            stretch: 1,
         }
     }
 

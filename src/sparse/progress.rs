@@ -191,6 +191,17 @@ impl Stage {
     }
 }
 
+/// What a script is told after a round of a pause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pause {
+    /// The steps of the run.
+    pub step: u64,
+    /// Whether all scripts that have ended their loop have exited. Slower ones then end with this model, too.
+    pub is_over: bool,
+    /// Whether the run knows that this node's script has exited.
+    pub knows_exit: bool,
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -74,6 +74,8 @@ pub struct Update {
     pub gain: f32,
     /// In each block, records are clipped to this multiple of the references' median norm.
     pub block_clip: Option<f32>,
+    /// Whether a slow reference stands for a whole member there, by the root of its share.
+    pub is_by_shares: bool,
     /// The number of records, from the first one on, that are references.
     pub references: usize,
     /// The values of other records' buffers count if they are within this number of doublings of the references'.
@@ -199,7 +201,14 @@ impl Update {
             .zip(clips.clone())
             .map(|(own, clip)| clip * dot(own, own).sqrt())
             .collect();
-        let mut sorted = Vec::from_iter(norms.iter().copied().take(self.references));
+        let whole = |(norm, (_, weight)): (&f32, &(Blob, Weight))| match self.is_by_shares
+            && weight.counts()
+        {
+            true => norm * (f32::from(WHOLE_SHARE) / f32::from(weight.share)).sqrt(),
+            false => *norm,
+        };
+        let mut sorted =
+            Vec::from_iter(norms.iter().zip(&self.records).take(self.references).map(whole));
         sorted.sort_by(f32::total_cmp);
         let most = block_clip * sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);
         clips
@@ -259,6 +268,7 @@ mod tests {
         let decoded = records.iter().map(|(record, _)| codec.decode(record.bytes())).collect();
         (
             Update {
+                is_by_shares: false,
                 draws: DRAWS,
                 round: Round(2),
                 fragment: Fragment::WHOLE,

@@ -329,6 +329,9 @@ const UNRELATED: f64 = 0.2;
 /// Repetitions that a verdict needs if they do not oppose the records: eight assignments by backward passes, or twenty by probes.
 const CONFIRMED: u32 = 40;
 
+/// The heights with such repetitions that a verdict needs. The member is suspected meanwhile.
+const BAD_HEIGHTS_MIN: usize = 3;
+
 impl Score {
     /// Whether a few assignments on tentative models cannot explain this score.
     pub fn is_beyond_doubt(&self) -> bool {
@@ -500,6 +503,13 @@ impl<'a> AuditScores<'a> {
             .filter(|(_, pooled)| is_suspected(pooled))
             .map(|(origin, _)| origin)
             .collect()
+    }
+
+    /// Whether an origin's records have fitted badly in several heights. All audits of one height see the same tentative model, so
+    /// they are one piece of evidence.
+    pub fn is_recurring(&self, origin: Origin) -> bool {
+        let found = self.heights.iter().filter_map(|height| pooled(self.heard(height, origin), 0));
+        found.filter(|pooled| pooled.correlation < UNRELATED).count() >= BAD_HEIGHTS_MIN
     }
 
     /// What the heard auditors found about an origin in the newest `heights` heights; `None` where it is too little for a suspicion.

@@ -57,6 +57,10 @@ const CLIP: f64 = 3.0;
 /// Minimum number of values from which an assignment's size is judged. In shorter assignments, each value is clipped alone.
 const SIZED_MIN: usize = 8;
 
+/// A member is *small* with less than one in this number of a usual member's values. It keeps its weight down to this reputation.
+const SMALL: usize = 4;
+const SMALL_REPUTATION_MIN: f64 = -0.25;
+
 /// The order of slots in one round, for every origin.
 #[derive(Clone, Debug)]
 pub struct SlotOrder {
@@ -316,7 +320,34 @@ pub fn choose(manifest: &Manifest, window: &[&RoundRecords], candidates: Candida
         excluded: candidates.excluded,
         reputation: candidates.reputation,
     };
-    manifest.rule().choose(&momenta, candidates.faulty)
+    let mut choice = manifest.rule().choose(&momenta, candidates.faulty);
+    if let Some(round) = window.last().filter(|_| manifest.spares_noisy_members()) {
+        spare_small_members(&mut choice.weights, round.values(), candidates);
+    }
+    choice
+}
+
+/// Gives members with very few values their weight back, unless they have opposed the others in the long run. A node that probes beside
+/// backward passes agrees less with these only because it is noisier, and a liar with so few slots can do little harm.
+fn spare_small_members(weights: &mut [f64], round: &RoundValues, candidates: Candidates<'_>) {
+    let mut counts = vec![0; weights.len()];
+    round.slots.iter().flatten().for_each(|(origin, _)| counts[origin.index()] += 1);
+    let mut sorted = counts.clone();
+    sorted.sort_unstable_by(|a, b| b.cmp(a));
+    let usual = sorted.get(candidates.faulty).copied().unwrap_or(0);
+    let Some(least) = weights.iter().copied().filter(|weight| *weight > 0.0).reduce(f64::min)
+    else {
+        return;
+    };
+    for (origin, weight) in (0..).map(Origin).zip(weights) {
+        let reputation = candidates.reputation.get(origin.index()).copied().flatten();
+        if (1..usual / SMALL).contains(&counts[origin.index()])
+            && reputation.is_none_or(|own| own >= SMALL_REPUTATION_MIN)
+            && !candidates.excluded.contains(&origin)
+        {
+            *weight = weight.max(least);
+        }
+    }
 }
 
 /// What a round adds to the model, with the weights of `choice`. Up to `faulty` origins may lie.

@@ -442,7 +442,7 @@ impl Pair {
                 | Output::Load(_)
                 | Output::SendPiece { .. }
                 | Output::Train(_)
-                | Output::TrainOn(_)
+                | Output::TrainOn(..)
                 | Output::Pause(_)
                 | Output::Compare(_) => {
                     unreachable!("released runs have no blobs")

@@ -294,6 +294,7 @@ fn record(bytes: &[u8]) {
         .collect();
     let (update, mut state) = (
         Update {
+            is_by_shares: false,
             draws,
             round,
             fragment: Default::default(),

@@ -164,6 +164,8 @@ impl Driver {
             Action::Heal => drop(self.links.cuts.drain(..1.min(self.links.cuts.len()))),
             Action::Crash { node, .. }
             | Action::StopMeasuring(node)
+            | Action::KillScript { node, .. }
+            | Action::Go { node, .. }
             | Action::Leave { node, .. } => {
                 self.nodes[node].is_up = false;
             }

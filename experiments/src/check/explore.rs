@@ -5,7 +5,6 @@
 //! the order in which it said them. Equal states are visited once.
 
 use std::collections::HashSet;
-use std::time::{Duration, Instant};
 
 use rumormill::base::id::Origin;
 use rumormill::base::keys::Signature;
@@ -189,11 +188,11 @@ impl World {
         u128::from_le_bytes(hash.as_bytes()[..16].try_into().expect("16 bytes"))
     }
 
-    /// Visits states until none is left or the time is over.
+    /// Visits states until none is left, or their number `is_enough`.
     ///
     /// # Errors
     /// If two honest voters decided differently: all that they said.
-    pub fn explore(&self, limit: Duration) -> Result<Explored, String> {
+    pub fn explore(&self, is_enough: impl Fn(u64) -> bool) -> Result<Explored, String> {
         let node = || HonestVoter {
             decision: self.decision(),
             said: Vec::new(),
@@ -203,7 +202,7 @@ impl World {
         };
         let mut first: Vec<HonestVoter> = (0..self.honest()).map(|_| node()).collect();
         (0..first.len()).for_each(|node| self.speak(&mut first, node));
-        let (began, mut found) = (Instant::now(), Explored::default());
+        let mut found = Explored::default();
         let (mut seen, mut open) = (HashSet::from([World::key(&first)]), vec![first]);
         while let Some(nodes) = open.pop() {
             found.states += 1;
@@ -213,7 +212,7 @@ impl World {
                 let said: Vec<_> = nodes.iter().map(|node| &node.said).collect();
                 return Err(format!("two decisions: {said:?}"));
             }
-            if found.states % 1024 == 0 && began.elapsed() > limit {
+            if found.states % 1024 == 0 && is_enough(found.states) {
                 return Ok(found);
             }
             self.next(&nodes, &mut |next| {
@@ -234,13 +233,13 @@ mod tests {
     #[test]
     fn no_schedule_of_a_small_decision_divides_the_honest() {
         let small = World { voters: 3, faulty: 0, crashes: 0, views: 2 };
-        let found = small.explore(Duration::from_secs(60)).unwrap();
+        let found = small.explore(|_| false).unwrap();
         assert!(found.is_all && found.decided > 0, "{found:?}");
         for world in [
             World { voters: 3, faulty: 0, crashes: 1, views: 3 },
             World { voters: 4, faulty: 1, crashes: 0, views: 2 },
         ] {
-            let found = world.explore(Duration::from_secs(3)).unwrap();
+            let found = world.explore(|states| states > 30_000).unwrap();
             assert!(found.decided > 0, "{found:?}");
         }
     }
@@ -249,6 +248,6 @@ mod tests {
     #[test]
     fn too_many_faulty_voters_are_found_to_divide_the_others() {
         let world = World { voters: 3, faulty: 1, crashes: 0, views: 1 };
-        assert!(world.explore(Duration::from_secs(60)).is_err());
+        assert!(world.explore(|_| false).is_err());
     }
 }

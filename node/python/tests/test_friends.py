@@ -4,6 +4,7 @@ import json
 import re
 from pathlib import Path
 
+import pytest
 from friends import NODE, SCRIPT, until
 from safetensors import safe_open
 
@@ -39,6 +40,62 @@ def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(pe
         with safe_open(path, "numpy") as file:
             exported = json.loads(file.metadata()["rumormill_members"])
         assert [(own["name"], own["steps"]) for own in exported] == [(own["name"], own["steps"]) for own in members]
+
+
+def test_a_friend_whose_script_is_killed_is_told_so_and_gets_its_vote_back(person):
+    pace = f"os.path.exists({str(Path('done').absolute())!r}) or time.sleep(0.05)"
+    anna, ben, cleo = (with_script(person, name, STEPS="5000", EACH_STEP=pace) for name in ("anna", "ben", "cleo"))
+    share = anna.node(f"share --members 3 --member-name Anna {TRAIN}")
+    ben.node(f"join {share.ticket()} --member-name Ben {TRAIN}")
+    line = f"join {share.ticket()} --member-name Cleo {TRAIN}"
+    killed = cleo.node(line, EACH_STEP=f"{pace}; step == 40 and os.kill(os.getpid(), 9)")
+    assert "signal 9 (SIGKILL). The likely cause is too little memory" in killed.end(137)
+    share.line("your node decides alone")
+    cleo.node(line)
+    until(lambda: "decide together" in share.said().split("your node decides alone")[-1], share.said)
+    Path("done").touch()
+
+
+CLASSIFIER = """
+import os, time, torch
+torch.manual_seed(0)
+teacher = torch.nn.Linear(16, 4, bias=False).requires_grad_(False)
+model = torch.nn.Sequential(torch.nn.Linear(16, 512), torch.nn.ReLU(), torch.nn.Linear(512, 4))
+optimizer = torch.optim.Adam(model.parameters(), 0.003)
+for step in range(int(os.environ["STEPS"])):
+    rows = torch.randn(64, 16)
+    labels = teacher(rows).argmax(1).roll(int(os.environ.get("SHUFFLED", 0)))
+    loss = torch.nn.functional.cross_entropy(model(rows), labels)
+    optimizer.zero_grad()
+    loss.backward()
+    time.sleep(float(os.environ.get("STEP_S", 0)))
+    optimizer.step()
+    print("step", step + 1, flush=True)
+rows = torch.randn(4000, 16)
+print(f"accuracy {(model(rows).argmax(1) == teacher(rows).argmax(1)).float().mean():.3f}")
+"""
+
+
+def pair(person, steps, creator, friend):
+    """The last lines of two members, whose scripts have these variables."""
+    anna, ben = (person(name, STEPS=str(steps), **own) for name, own in [("anna", creator), ("ben", friend)])
+    share = anna.write(**{"train.py": CLASSIFIER}).node(f"share --member-name Anna {TRAIN}")
+    join = ben.write(**{"train.py": CLASSIFIER}).node(f"join {share.ticket()} --member-name Ben {TRAIN}")
+    return share.end(), join.end()
+
+
+def test_the_steps_of_a_friend_at_an_eighth_of_the_speed_count(person):
+    _, friend = pair(person, 100, {"STEP_S": "0.1"}, {"STEP_S": "0.8"})
+    taken = len(re.findall(r"^step \d+$", friend.split("the run has ended after")[0], re.MULTILINE))
+    counted = int(re.findall(r"(\d+) +\S+ % +no +Ben", friend)[0])
+    assert taken > 5 and counted >= taken - 3, friend
+
+
+@pytest.mark.parametrize("culprit", ["Anna", "Ben"])
+def test_of_two_the_one_with_shuffled_labels_is_left_out_whoever_it_is(person, culprit):
+    for said in pair(person, 300, *({"SHUFFLED": str(int(name == culprit))} for name in ("Anna", "Ben"))):
+        assert re.findall(r"warning: .*?(Anna|Ben) is left out in", said) == [culprit], said
+        assert float(re.findall(r"accuracy (\S+)", said)[0]) > 0.9, said
 
 
 def test_two_friends_finish_after_the_creator_is_gone(person):

@@ -10,6 +10,7 @@ use rumormill::model::objective::{ModelSpec, SCRIPT};
 use rumormill::model::params::{State, TensorSpec};
 use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{DataMode, Founders, Manifest, MethodKind};
+use rumormill::sparse::fit::Fit;
 use rumormill::sparse::settings::{ENDLESS_STEPS, Sparse};
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 
@@ -97,7 +98,13 @@ impl RunArgs {
             continues: Some(Continuation::OF_FILE),
             ..Manifest::template()
         };
-        let mut manifest = manifest.with_sparse(Sparse { buffers, monna, overlap, ..sparse });
+        let mut manifest = manifest.with_sparse(Sparse {
+            buffers,
+            monna,
+            overlap,
+            fit: Fit::of_scripts(),
+            ..sparse
+        });
         let frozen = description.frozen_parameters().min(manifest.frozen_max()) as u32;
         manifest.sparse.iter_mut().for_each(|sparse| sparse.frozen = frozen);
         manifest.check()?;

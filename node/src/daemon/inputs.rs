@@ -6,11 +6,9 @@ use libp2p::PeerId;
 use rumormill::base::id::{Height, NodeId};
 use rumormill::protocol::message::{Request, Response};
 use rumormill::protocol::{CatchUp, Entry, Input, Offence, Protocol};
-use rumormill::sparse::progress::Progress;
 use tracing::{debug, error, info, warn};
 
 use crate::daemon::Daemon;
-use crate::daemon::compute::script::ScriptEvent;
 use crate::daemon::compute::trainer::Measured;
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::presence::heir;
@@ -19,9 +17,9 @@ use crate::daemon::report::api::{self, Answer, Call};
 use crate::daemon::sync::download::{FetchError, VerifiedCheckpoint};
 use crate::daemon::sync::{Checkpoints, DiskResult, Failed};
 use crate::net::{NetworkEvent, RequestId, ResponseToken};
-use crate::script::message::Said;
 use crate::storage::disk::Done;
 use crate::storage::identity::{name_of, node_of, peer_of};
+use rumormill::learner::script::ScriptEvent;
 impl Daemon {
     pub(super) fn on_network(&mut self, event: NetworkEvent) -> Result<(), DaemonError> {
         match event {
@@ -281,18 +279,14 @@ impl Daemon {
             return Ok(());
         }
         let leaves = matches!(event, ScriptEvent::Left) && self.life.leaves_with_script;
-        let progress = match event {
-            ScriptEvent::Said(Said::Progress(stated)) => Some(stated.into()),
-            ScriptEvent::Said(Said::Exits) | ScriptEvent::Left => Some(Progress::EXITED),
-            _ => None,
-        };
+        let progress = event.progress();
         self.compute.trainer.tell_script(event);
         progress.into_iter().try_for_each(|progress| self.feed(Input::Progress(progress)))?;
         if !leaves || self.protocol.is_finished() {
             return Ok(());
         }
         self.life.leaving = Some(Instant::now());
-        self.feed(Input::Leave(None))
+        self.feed(Input::Withdraw)
     }
 
     pub(super) fn on_command(&mut self, command: Call) {

@@ -7,12 +7,12 @@ use rumormill::protocol::{Entry, Event, Input, Output};
 use tracing::warn;
 
 use crate::daemon::Daemon;
-use crate::daemon::compute::script::ScriptEvent;
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::Pending;
 use crate::daemon::sync::DiskResult;
 use crate::storage::disk::{Full, Parcel};
 use crate::storage::identity::peer_of;
+use rumormill::learner::script::ScriptEvent;
 impl Daemon {
     /// Passes an event to the protocol, and carries out its outputs.
     pub(super) fn feed(&mut self, input: Input) -> Result<(), DaemonError> {
@@ -67,8 +67,8 @@ impl Daemon {
                 }
             }
             Output::Train(job) => self.compute.trainer.train(job),
-            Output::TrainOn(steps) => {
-                self.compute.trainer.tell_script(ScriptEvent::Standstill(steps))
+            Output::TrainOn(delay, steps) => {
+                self.compute.trainer.tell_script(ScriptEvent::Delayed(delay, steps))
             }
             Output::Pause(pause) => self.compute.trainer.tell_script(ScriptEvent::Paused(pause)),
             Output::Compare(comparison) => self.compute.grams.compare(*comparison),

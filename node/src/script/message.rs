@@ -1,10 +1,10 @@
-//! The lines between a node and a script.
+//! The lines that a script says, and those with which its node opens a session.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use rumormill::learner::script::{Stated, Steps};
 use rumormill::model::params::TensorSpec;
-use rumormill::sparse::progress::Progress;
 use rumormill::sparse::settings::{BUFFERS_MAX, SPARSE_PARAMETERS_MAX, TENSORS_MAX};
 use serde::{Deserialize, Serialize};
 
@@ -13,10 +13,10 @@ use crate::program::message::excerpt;
 /// Maximum length of a line from a script. The names of the most tensors fit.
 pub(super) const LINE_LEN_MAX: u64 = 16 << 20;
 
-/// What a node tells a script to do.
+/// What a node tells a script before the run. Later, it gives [orders](rumormill::learner::script::Order).
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(tag = "do", rename_all = "lowercase")]
-pub enum Order<'a> {
+pub enum Opening<'a> {
     /// Describe the model again, with the tensors that release 0.3.0 would share. The run is one of that release.
     Describe,
     /// Write the first weights to `file`, and what only exports need to `fixed`.
@@ -29,76 +29,6 @@ pub enum Order<'a> {
         /// A new safetensors file, if one is wanted.
         fixed: Option<&'a Path>,
     },
-    /// Take weights from the file, and take steps.
-    Train {
-        /// Their number.
-        steps: u16,
-        /// The steps of the run so far.
-        step: u64,
-        /// This member's number.
-        member: u16,
-        /// What protocol 3 adds.
-        #[serde(flatten)]
-        stream: Option<Stream>,
-    },
-    /// The run stands still.
-    Ahead {
-        /// The most steps to take after the last cut.
-        steps: u16,
-    },
-    /// The agreed model is in the file.
-    Read {
-        /// The number of values before it.
-        offset: usize,
-    },
-    /// The script has ended its loop, and the agreed model is in the file. It may go on from there.
-    Release {
-        /// The number of values before it.
-        offset: usize,
-        /// The steps of the run.
-        step: u64,
-        /// Whether the other scripts get the same model.
-        is_common: bool,
-        /// See [`Stream::frozen`].
-        frozen: u32,
-    },
-    /// The run has ended for this script, and its last model is in the file.
-    Finish {
-        /// The number of values before it.
-        offset: usize,
-        /// The steps of the run.
-        step: u64,
-        /// See [`Stream::frozen`].
-        #[serde(skip_serializing_if = "is_zero")]
-        frozen: u32,
-    },
-}
-
-fn is_zero(number: &u32) -> bool {
-    *number == 0
-}
-
-/// The parts of the file that a round of protocol 3 uses, each from its first value to its end, and how long the script trains on.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct Stream {
-    /// The values to merge into the weights now.
-    pub merge: [usize; 2],
-    /// Whether they are added. Otherwise they replace the weights.
-    pub add: bool,
-    /// The weights to write after the steps.
-    pub cut: [usize; 2],
-    /// The most steps to take after that.
-    pub ahead: u16,
-    /// The most steps from the last cut to the end of the run.
-    pub left: u64,
-    /// The number of parameters, from the first one on, that the run does not train yet.
-    pub frozen: u32,
-    /// Whether the script may say that its loop has ended, and get [`Order::Release`].
-    pub releases: bool,
-    /// The factor of its learning rate. It is below 1 after a rollback.
-    pub rate: f64,
-    /// Whether it drops its optimizer's state, which is that of weights that have diverged.
-    pub reset: bool,
 }
 
 /// What a script says.
@@ -107,36 +37,18 @@ pub struct Stream {
 pub enum Said {
     /// Its first line.
     Model(Description),
-    /// The answer to [`Order::Open`].
+    /// The answer to [`Opening::Open`].
     Opened,
-    /// The answer to [`Order::Train`].
+    /// The answer to `train`.
     Trained(Steps),
     /// It wants to see the agreed model.
     Agreed,
-    /// It goes on after [`Order::Release`].
+    /// It goes on after `release`.
     Progress(Stated),
-    /// It exits after [`Order::Release`], and waits for [`Order::Finish`].
+    /// It exits after `release`, and waits for `finish`.
     Exits,
     /// Its last line.
     Farewell(Farewell),
-}
-
-/// How far a script is ([`Progress`]).
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
-pub struct Stated {
-    phase: u64,
-    done: u64,
-    left: Option<u64>,
-    frozen: u32,
-}
-
-impl From<Stated> for Progress {
-    fn from(Stated { phase, done, left, frozen }: Stated) -> Progress {
-        let (phase, done) =
-            (phase.try_into().unwrap_or(u8::MAX), done.try_into().unwrap_or(u32::MAX));
-        let left = left.and_then(|left| left.try_into().ok()).filter(|left| *left < u32::MAX);
-        Progress { phase, done, left, frozen, has_exited: false }
-    }
 }
 
 /// Which weights a script has held at its end.
@@ -151,37 +63,6 @@ pub enum Farewell {
     Loaded,
     /// Its own.
     Own,
-}
-
-/// What a script has done in a round.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-pub struct Steps {
-    /// The steps that it has taken.
-    pub steps: u16,
-    /// How long they took.
-    pub seconds: Option<f64>,
-    /// How long it has copied weights, in seconds.
-    #[serde(default)]
-    pub copying: f64,
-    /// Its training loss.
-    pub loss: Option<f64>,
-    /// The training losses of its last steps, for the guard. Those that are not finite are `None`.
-    #[serde(default)]
-    pub losses: Vec<Option<f64>>,
-    /// Its new losses on held-out rows, written like `losses`.
-    #[serde(default)]
-    pub held_out: Vec<Option<f64>>,
-    /// A hash of a minibatch.
-    #[serde(default)]
-    pub minibatch: u32,
-    /// Whether it takes no more steps, and waits for the model of this round.
-    #[serde(default)]
-    pub last: bool,
-    /// How far it is.
-    pub progress: Option<Stated>,
-    /// Whether its loop has ended. It has written all weights, and waits for [`Order::Release`].
-    #[serde(default)]
-    pub arrives: bool,
 }
 
 /// A script's model.

@@ -7,6 +7,7 @@ use std::io;
 use std::net::Shutdown;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -56,6 +57,8 @@ pub(crate) struct Process {
     code: OnceLock<u8>,
     /// Where its output goes, unless it is the first one.
     log: Option<PathBuf>,
+    /// Whether this program has sent it a signal.
+    was_ended: AtomicBool,
 }
 
 /// Whether `uv run` finds an environment from this folder.
@@ -155,7 +158,15 @@ impl Process {
         let (mut child, family) =
             spawned.with_context(|| format!("cannot start {name:?}, the first word after --, which must be a program such as python"))?;
         let (socket, code) = (OnceLock::new(), OnceLock::new());
-        let process = Arc::new(Process { family, listener, path, socket, code, log });
+        let process = Arc::new(Process {
+            family,
+            listener,
+            path,
+            socket,
+            code,
+            log,
+            was_ended: AtomicBool::new(false),
+        });
         let watched = Arc::clone(&process);
         std::thread::spawn(move || {
             let code = child.wait().map_or(1, system::exit_code);
@@ -210,12 +221,19 @@ impl Process {
     /// Passes on a signal that this program has got, unless the terminal has sent it to the script, too.
     pub(crate) fn forward(&self, signal: Signal) {
         if self.code().is_none() {
+            self.was_ended.store(true, Ordering::Relaxed);
             self.family.forward(signal);
         }
     }
 
+    /// Whether this program has sent it a signal.
+    pub(crate) fn was_ended(&self) -> bool {
+        self.was_ended.load(Ordering::Relaxed)
+    }
+
     fn kill(&self) {
         if self.code().is_none() {
+            self.was_ended.store(true, Ordering::Relaxed);
             self.family.kill();
         }
     }

@@ -10,10 +10,10 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use parking_lot::Mutex;
-use rumormill::sparse::own_loop::WeightFile;
+use rumormill::learner::script::Order;
 use tokio::sync::mpsc;
 
-use super::message::{Description, Farewell, LINE_LEN_MAX, Order, Said};
+use super::message::{Description, Farewell, LINE_LEN_MAX, Opening, Said};
 use crate::system::shared::Shared;
 
 /// Bytes that a node needs per parameter: the agreed model, the residual and the file take four each, and records the others.
@@ -48,7 +48,7 @@ fn next_line(lines: &mut impl BufRead) -> Option<Result<Said, String>> {
         .then(|| Said::parse(&String::from_utf8_lossy(&line)))
 }
 
-fn send(to: &mut dyn Write, order: Order<'_>) -> io::Result<()> {
+fn send(to: &mut dyn Write, order: impl serde::Serialize) -> io::Result<()> {
     to.write_all((serde_json::to_string(&order)? + "\n").as_bytes())
 }
 
@@ -72,7 +72,7 @@ impl Session {
             || next_line(&mut lines).transpose().map_err(|wrong| anyhow!("your script {wrong}"));
         let mut first = hear()?;
         if matches!(&first, Some(Said::Model(own)) if own.can_overlap() && needs_old_tensors(own)) {
-            let _ = send(&mut to, Order::Describe);
+            let _ = send(&mut to, Opening::Describe);
             first = hear()?;
         }
         let description = match first {
@@ -99,7 +99,7 @@ impl Session {
         let (name, is_memory) = file.name();
         let memory = is_memory.then_some(8 * dim);
         // If the script has ended, its answer is missing.
-        let _ = send(&mut to, Order::Open { file: name, memory, fixed });
+        let _ = send(&mut to, Opening::Open { file: name, memory, fixed });
         let Some(answer) = hear()? else { return Ok(None) };
         ensure!(answer == Said::Opened, "your script must answer `open` with `opened`");
         file.remove_name();
@@ -143,7 +143,7 @@ impl Session {
     }
 
     /// Sends an order. A script that has ended misses it.
-    pub fn send(&self, order: Order<'_>) {
+    pub fn send(&self, order: Order) {
         self.is_released.fetch_or(matches!(order, Order::Finish { .. }), Ordering::Relaxed);
         let _ = send(&mut **self.orders.lock(), order);
     }
@@ -156,6 +156,11 @@ impl Session {
         let mut values = vec![0.0; self.description.dim()];
         self.file.read(0, bytemuck::cast_slice_mut(&mut values))?;
         Ok(values)
+    }
+
+    /// The file through which weights pass.
+    pub(crate) fn file(&self) -> &Shared {
+        &self.file
     }
 
     /// Waits for the end of the script's lines, and returns its last one. The node must have ended.
@@ -182,18 +187,6 @@ impl Session {
     /// Whether the script needs the node no more: it has the last model, or has left.
     pub fn is_released(&self) -> bool {
         self.is_released.load(Ordering::Relaxed)
-    }
-}
-
-impl WeightFile for &Session {
-    type Error = io::Error;
-
-    fn read(&mut self, at: usize, values: &mut [f32]) -> io::Result<()> {
-        self.file.read(4 * at, bytemuck::cast_slice_mut(values))
-    }
-
-    fn write(&mut self, at: usize, values: &[f32]) -> io::Result<()> {
-        self.file.write(4 * at, bytemuck::cast_slice(values))
     }
 }
 

@@ -93,14 +93,16 @@ impl Chain {
         &self,
         run: &Run,
         mut neighbors: impl Iterator<Item = &'a NodeId>,
+        withdraws: bool,
     ) -> bool {
         let (rule, voters) = (run.rules.manifest.vote_rule(), self.state.voters());
         let takes_over = |id: &NodeId| match rule.lasts {
             true => self.origin(id).is_some(),
             false => self.is_elector(id),
         };
-        self.origin(&run.me).is_some_and(|me| voters.may_leave(me, rule))
-            && neighbors.any(takes_over)
+        self.origin(&run.me).is_some_and(|me| {
+            voters.may_leave(me, rule) || (withdraws && voters.may_withdraw(me, rule))
+        }) && neighbors.any(takes_over)
     }
 
     /// Whether a node is the only voter.

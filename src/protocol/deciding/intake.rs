@@ -225,6 +225,10 @@ impl Intake<'_> {
             || (!is_stranger(&control) && controls.values().any(is_stranger));
         let (roster, voters) = (self.state.roster(), self.state.voters());
         let says_something = match &control {
+            Control::Hand { id, to, .. } if id == to => {
+                let rule = self.run.rules.manifest.vote_rule();
+                roster.origin(id).is_some_and(|origin| voters.may_withdraw(origin, rule))
+            }
             Control::Leave { id, .. } | Control::Hand { id, .. } => {
                 roster.origin(id).is_some_and(|origin| voters.is_elector(origin))
             }

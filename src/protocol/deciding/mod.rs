@@ -218,6 +218,23 @@ impl Deciding {
         self.requests.is_leaving() || asked.any(|key| matches!(key, ControlKey::Leave(_)))
     }
 
+    /// Whether this member asks to leave in the lowest open height.
+    pub(super) fn is_leaving(&self, id: &NodeId) -> bool {
+        self.heights
+            .get(self.certified())
+            .is_some_and(|open| open.controls.contains_key(&ControlKey::Leave(*id)))
+    }
+
+    /// Whether a member besides this one has records in the lowest open height, and could take over its vote.
+    pub(super) fn has_heir(&self, id: &NodeId) -> bool {
+        let (state, ledger) = (self.state(), self.ledger(self.certified()));
+        let has_sent = |origin| {
+            state.voters().is_candidate(origin)
+                && ledger.is_some_and(|ledger| ledger.len_of(origin) > 0)
+        };
+        state.roster().ids().any(|(origin, other)| other != id && has_sent(origin))
+    }
+
     /// Whether a node has asked to join, or is a member only from a later height on.
     pub(super) fn has_newcomer(&self) -> bool {
         let mut asked = self.heights.open(&self.chain).flat_map(|open| open.controls.keys());

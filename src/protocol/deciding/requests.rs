@@ -43,6 +43,11 @@ impl Requests {
         self.leaves.is_some()
     }
 
+    /// Whether this node hands its vote to itself, so that it rests.
+    pub(in crate::protocol) fn withdraws(&self, run: &Run) -> bool {
+        self.leaves == Some(Some(run.me))
+    }
+
     /// Asks to give up this node's vote in the open heights, if it wants to.
     pub(super) fn ask_to_leave(&self, run: &Run, chain: &Chain, heights: &mut Heights) {
         let Some(to) = self.leaves else { return };

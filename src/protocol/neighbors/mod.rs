@@ -109,7 +109,7 @@ impl Neighbors {
     }
 
     /// The neighbors that have greeted, with their numbers of certified heights.
-    pub(super) fn greeted(&self) -> impl Iterator<Item = (&NodeId, u64)> {
+    pub fn greeted(&self) -> impl Iterator<Item = (&NodeId, u64)> {
         let greeted = self.all.iter().filter(|(_, link)| link.is_greeted());
         greeted.map(|(peer, link)| (peer, link.certified()))
     }

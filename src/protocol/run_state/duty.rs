@@ -1,7 +1,7 @@
 //! Who is on duty ([`crate::run::attendance`]).
 //!
 //! Founders are on duty from the start, and others from their first steps. A member that pauses or sleeps stays so, until its time
-//! lapses as a vote does. One that says that it only follows goes off duty at once, unless it has finished.
+//! lapses as a vote does. One that withdraws, or says that it only follows, goes off duty at once, unless it has finished.
 
 use super::RunState;
 use crate::base::id::{Height, Origin};
@@ -58,17 +58,26 @@ impl RunState {
                 true => manifest.lapse_s.into(),
                 false => STRANGER_LAPSE_S.min(manifest.lapse_s.into()),
             };
-            let has_finished = trains(origin).map_or(before.has_finished, |trains| {
-                !trains && before.worked_at.is_some() && is_through(origin, &before)
-            });
+            let has_withdrawn = manifest.vote_rule().rests && self.voters.is_resting(origin);
+            let has_finished = match trains(origin) {
+                None if !has_withdrawn || before.has_finished => before.has_finished,
+                trains => {
+                    trains != Some(true)
+                        && before.worked_at.is_some()
+                        && is_through(origin, &before)
+                }
+            };
             let worked_at = match trains(origin) {
                 _ if self.is_excluded(origin, height) => None,
                 Some(trains) => (trains || has_finished).then_some(now),
                 None if height == 0 => Some(now),
+                None if has_withdrawn && !has_finished => None,
                 None => before.worked_at.filter(|then| now.saturating_sub(*then) <= lapse_s),
             };
             let has_finished = has_finished && worked_at.is_some();
-            Standing { worked_at, has_finished, votes: false, ..before }
+            // Otherwise, liars that never finish would be left as the voters, whose records stand in for all.
+            let votes = before.votes && has_finished && manifest.vote_rule().rests;
+            Standing { worked_at, has_finished, votes, ..before }
         };
         let origins = (0..self.roster.len_at(Height(height)) as u16).map(Origin);
         let mut members = Vec::from_iter(origins.map(standing));

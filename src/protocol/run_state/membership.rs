@@ -148,6 +148,10 @@ impl RunState {
                 .roster
                 .origin(id)
                 .is_some_and(|origin| self.voters.may_leave(origin, vote_rule)),
+            Control::Hand { id, to, .. } if id == to => self
+                .roster
+                .origin(id)
+                .is_some_and(|origin| self.voters.may_withdraw(origin, vote_rule)),
             Control::Hand { id, to, .. } => {
                 let is_elector =
                     |id| self.roster.origin(id).map(|origin| self.voters.is_elector(origin));

@@ -9,7 +9,7 @@ use super::run::Run;
 use crate::base::id::Round;
 use crate::base::keys::Scheme;
 use crate::run::manifest::Manifest;
-pub use sparse::{Commitment, Pause};
+pub use sparse::Commitment;
 use sparse::{SparseRules, SparseTraining};
 use subspace::{SubspaceRules, SubspaceTraining};
 

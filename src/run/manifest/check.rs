@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::released::{HARDENED_VERSION, JSON_LEN_MAX, LOCAL_STEPS_VERSION, VERSIONS};
+use super::released::{
+    HARDENED_VERSION, JSON_LEN_MAX, LOCAL_STEPS_VERSION, REFERENCES_VERSION, VERSIONS,
+};
 use super::{
     Admission, DataMode, Founders, HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, MODEL_LEN_MAX, Manifest,
     MethodKind, OLDEST_VERSION, PROTOCOL_VERSION, SEGMENT_LEN_MAX, SLOTS_MAX, Subspace, digest,
@@ -164,7 +166,7 @@ impl Manifest {
         require!(
             !(self.has_scripts() && self.guard) || self.version > HARDENED_VERSION,
             "guard",
-            "must be false in a run of scripts before version {PROTOCOL_VERSION}"
+            "must be false in a run of scripts before version {REFERENCES_VERSION}"
         );
         let Some(sparse) = &self.sparse else { return Ok(()) };
         require!(

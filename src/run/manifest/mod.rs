@@ -8,7 +8,7 @@ mod released;
 mod subspace;
 
 pub use check::ManifestError;
-pub use released::{HARDENED_VERSION, OLDEST_VERSION};
+pub use released::{HARDENED_VERSION, OLDEST_VERSION, REFERENCES_VERSION};
 pub use subspace::{LOCAL_STEPS_MAX, LocalSteps, PROBES, SLOTS_MAX, Subspace};
 
 use bincode::{Decode, Encode};
@@ -24,9 +24,8 @@ use crate::run::{guard, stopping};
 use crate::sparse::plan::Planner;
 use crate::sparse::settings::{OVERLAP_PARAMETERS_MIN, Sparse};
 
-/// The version of protocol and manifest. In its runs, the bounds against liars do not depend on who is present
-/// ([`crate::run::attendance`]).
-pub const PROTOCOL_VERSION: u16 = 21;
+/// The version of protocol and manifest. `ARCHITECTURE.md` has the rules that each version has brought.
+pub const PROTOCOL_VERSION: u16 = 22;
 
 /// The longest name of a model, in bytes. There is room for a template and the words of labels.
 pub const MODEL_LEN_MAX: usize = 2048;
@@ -299,6 +298,7 @@ impl Manifest {
             time_limit_s: self.time_limit_s(),
             has_own_files: self.schema.is_some(),
             outlook: None,
+            stretch: 1,
             has_loss_reports: self.validates(),
         })
     }
@@ -599,6 +599,6 @@ mod tests {
     fn only_released_versions_and_the_present_one_are_accepted() {
         let accepts =
             |version: &u16| Manifest { version: *version, ..Manifest::template() }.check().is_ok();
-        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20, 21]);
+        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20, 21, 22]);
     }
 }

@@ -1,4 +1,4 @@
-//! What the released protocols 15, 19 and 20 need: their bytes, and the rules in which they differ. New settings do not touch this file.
+//! What the released protocols 15 and 19 to 21 need: their bytes, and the rules in which they differ. New settings do not touch this file.
 //!
 //! A manifest of a later protocol is its derived JSON. It travels in the `scales` of a manifest in the released layout, the *envelope*.
 //! So released programs can decode it, list the run, and say that they need an update.
@@ -26,9 +26,12 @@ pub(super) const LOCAL_STEPS_VERSION: u16 = 19;
 /// their slots ([`crate::subspace::round`]), and audits return to doubtful members ([`crate::subspace::audit`]).
 pub const HARDENED_VERSION: u16 = 20;
 
+/// The version of release 0.4.0. The bounds against liars do not depend on who is present ([`crate::run::attendance`]).
+pub const REFERENCES_VERSION: u16 = 21;
+
 /// The versions whose runs go on. The others were never released.
-pub(super) const VERSIONS: [u16; 4] =
-    [OLDEST_VERSION, LOCAL_STEPS_VERSION, HARDENED_VERSION, PROTOCOL_VERSION];
+pub(super) const VERSIONS: [u16; 5] =
+    [OLDEST_VERSION, LOCAL_STEPS_VERSION, HARDENED_VERSION, REFERENCES_VERSION, PROTOCOL_VERSION];
 
 /// Before [`HARDENED_VERSION`]: number of slots with which all assignments begin, if an aggregation rule compares members that would
 /// otherwise share none.
@@ -141,8 +144,8 @@ impl Manifest {
 
     /// These settings with the rules that a new run gets. The caller knows whether the run `can_have_guard`.
     pub fn with_newest_rules(self, can_have_guard: bool) -> Manifest {
-        if self.version == PROTOCOL_VERSION {
-            return self;
+        if !self.predates_0_4() {
+            return Manifest { version: PROTOCOL_VERSION, ..self };
         }
         let mut new = Manifest { version: PROTOCOL_VERSION, guard: can_have_guard, ..self.clone() };
         if self.common_slots() > 0 {
@@ -182,6 +185,23 @@ impl Manifest {
         self.version > HARDENED_VERSION && self.compares_members()
     }
 
+    /// Whether all steps of a member count as they were taken: in its record's weight, in the run's step and in its credit. Rounds then
+    /// last a step of the slowest member that they need.
+    pub fn counts_steps_as_taken(&self) -> bool {
+        self.version > REFERENCES_VERSION
+    }
+
+    /// Whether scripts state how far their loss has fallen. Of two that undo each other's work, the one that learns is the reference.
+    pub fn compares_gains(&self) -> bool {
+        self.version > REFERENCES_VERSION
+    }
+
+    /// Whether honest members that are unlucky or noisy keep their weight: audits exclude only after several heights, and members that
+    /// probe are not compared with those that have backward passes.
+    pub fn spares_noisy_members(&self) -> bool {
+        self.version > REFERENCES_VERSION
+    }
+
     /// Whether the run judges members by their records over several rounds, as MoNNA does.
     pub fn compares_members(&self) -> bool {
         self.sparse.as_ref().map_or_else(|| self.rule().uses_window(), |sparse| sparse.monna)
@@ -199,7 +219,8 @@ impl Manifest {
     /// How members get a vote, and how they lose it.
     pub fn vote_rule(&self) -> VoteRule {
         let (trial, lapse) = (self.trial_s.into(), self.lapse_s.into());
-        VoteRule { trial, lapse, early: self.early_s.into(), lasts: self.version > OLDEST_VERSION }
+        let (lasts, rests) = (self.version > OLDEST_VERSION, self.version > REFERENCES_VERSION);
+        VoteRule { trial, lapse, early: self.early_s.into(), lasts, rests }
     }
 
     /// Number of slots with which all assignments of a round begin. Only older runs have any.

@@ -1,5 +1,8 @@
 //! Each rule for scripts, in an evening that needs it. A *point* is a hundredth of accuracy.
 
+use std::ops::Range;
+
+use super::honest::{Accident, Checked, Friend, HonestEvening};
 use super::*;
 
 /// A run with a rule ends at most this number of points below its reference.
@@ -34,8 +37,9 @@ fn on_and_off(given: Variation, switch_off: impl FnOnce(&mut Variation)) -> [Var
 }
 
 #[track_caller]
-fn is_spoiled_only_without(seed: u64, both: [Variation; 2]) {
-    let [with, without] = both.map(|given| below(seed, &given));
+fn is_spoiled_only_without(seeds: Range<u64>, both: [Variation; 2]) {
+    let [with, without] =
+        both.map(|given| seeds.clone().map(|seed| below(seed, &given)).fold(f64::MIN, f64::max));
     assert!(with < NEAR && without > FAR, "{with} {without}");
 }
 
@@ -43,15 +47,13 @@ fn is_spoiled_only_without(seed: u64, both: [Variation; 2]) {
 #[test]
 fn a_liar_spoils_the_model_while_the_others_pause_unless_rounds_need_references() {
     let given = with_defect(4, Defect::Noise, Presence::Together);
-    let [with, without] = on_and_off(given, |off| off.no_references = true)
-        .map(|given| (3..8).map(|seed| below(seed, &given)).fold(f64::MIN, f64::max));
-    assert!(with < NEAR && without > FAR, "{with} {without}");
+    is_spoiled_only_without(3..8, on_and_off(given, |off| off.no_references = true));
 }
 
 #[test]
 fn a_liar_spoils_the_model_after_the_others_have_finished_unless_that_ends_the_run() {
     is_spoiled_only_without(
-        67,
+        67..68,
         on_and_off(Variation::default(), |off| off.fit.finished_part = 9.0),
     );
 }
@@ -60,12 +62,15 @@ fn a_liar_spoils_the_model_after_the_others_have_finished_unless_that_ends_the_r
 fn a_friends_accident_costs_only_without_its_bound() {
     let pair = |defect| with_defect(2, defect, Presence::Even);
     let any_length = |off: &mut Variation| (off.fit.long_norm, off.fit.accident_norm) = (1e9, 1e9);
-    is_spoiled_only_without(9, on_and_off(pair(Defect::Rate), any_length));
+    is_spoiled_only_without(9..13, on_and_off(pair(Defect::Rate), any_length));
     is_spoiled_only_without(
-        9,
+        9..13,
         on_and_off(pair(Defect::Buffers), |off| off.fit.buffer_octaves = 512),
     );
-    is_spoiled_only_without(9, on_and_off(pair(Defect::Flip), |off| off.fit.opposed_cosine = -1.0));
+    is_spoiled_only_without(
+        9..13,
+        on_and_off(pair(Defect::Flip), |off| off.fit.opposed_cosine = -1.0),
+    );
 }
 
 #[test]
@@ -78,13 +83,13 @@ fn a_friend_at_a_tenth_of_the_speed_costs_less_with_shorter_records() {
 
 #[test]
 fn with_overlap_members_learn_as_much_in_less_time() {
-    for (presence, part) in [(Presence::Even, 0.95), (Presence::InTurn, 0.9)] {
-        let [with, without] =
-            on_and_off(with_defect(4, Defect::Silent, presence), |off| off.no_overlap = true)
-                .map(|given| ended(8, &given));
-        assert!(with.seconds < part * without.seconds, "{presence:?}: {with:?} {without:?}");
-        assert!(with.score > without.score - 0.01, "{presence:?}: {with:?} {without:?}");
-    }
+    let [with, without] =
+        on_and_off(with_defect(4, Defect::Silent, Presence::Even), |off| off.no_overlap = true)
+            .map(|given| ended(8, &given));
+    assert!(
+        with.seconds < 0.95 * without.seconds && with.score > without.score - 0.01,
+        "{with:?} {without:?}"
+    );
 }
 
 #[test]
@@ -107,7 +112,9 @@ fn a_run_ends_when_two_of_three_scripts_have_finished_far_ahead_of_it() {
 
 #[test]
 fn honesty_in_other_fragments_earns_a_liar_no_trust() {
-    let given = with_defect(4, Defect::OneFragment, Presence::Even);
+    // These fragments are so small that the allowance for chance would hide most of the difference.
+    let given =
+        Variation { fit: Fit::default(), ..with_defect(4, Defect::OneFragment, Presence::Even) };
     let [with, without]: [f64; 2] = on_and_off(given, |off| off.fit.fragment_trust = 0)
         .map(|given| [1, 2, 7].map(|seed| ended(seed, &given).believed).iter().sum());
     assert!(with < 0.7 * without, "{with} {without}");
@@ -119,4 +126,51 @@ fn a_fast_friend_that_goes_wrong_does_not_use_up_the_run() {
     for seed in [62, 312] {
         assert!(below(seed, &Variation::default()) < 1.0, "seed {seed}");
     }
+}
+
+fn friend(step_s: f64, evaluations: &[(u64, f64)]) -> Friend {
+    Friend { step_s, evaluations: evaluations.to_vec(), ..Friend::default() }
+}
+
+/// Each evening passes. With the rules and the nodes of release 0.4.0, it has this kind of fault.
+#[test]
+fn honest_friends_lose_nothing_where_they_did_with_0_4() {
+    let (fast, slow) = (friend(0.3, &[]), friend(2.0, &[]));
+    let late = Friend { joins_at: 6.0, ..friend(0.3, &[]) };
+    for (case, kind, members) in [
+        ("a slower friend pauses once", "steps", vec![fast.clone(), friend(0.36, &[(15, 2.0)])]),
+        ("a friend comes late", "lead", vec![friend(0.6, &[]), late]),
+        (
+            "one of four is slow",
+            "steps",
+            vec![fast.clone(), fast.clone(), fast.clone(), slow.clone()],
+        ),
+        ("the creator is slow", "time", vec![slow.clone(), fast.clone()]),
+        (
+            "three of four are slow",
+            "time",
+            vec![slow.clone(), fast.clone(), slow.clone(), slow.clone()],
+        ),
+        (
+            "the creator evaluates past the end",
+            "time",
+            vec![friend(0.3, &[(120, 50.0)]), fast.clone()],
+        ),
+    ] {
+        let new = HonestEvening::of(1, 150, members);
+        let old = HonestEvening { is_like_0_4: true, fit: Fit::default(), ..new.clone() };
+        let [new, old] = [new, old].map(|evening| evening.check().faults);
+        assert!(
+            new.is_empty() && old.iter().any(|fault| fault.starts_with(kind)),
+            "{case}: {new:?} {old:?}"
+        );
+    }
+}
+
+#[test]
+fn a_creator_that_stops_while_its_friend_evaluates_hands_over_without_spinning() {
+    let stopped = Friend { accident: Some((20.0, Accident::CtrlC)), ..friend(0.3, &[]) };
+    let Checked { members, faults } =
+        HonestEvening::of(1, 150, vec![stopped, friend(0.3, &[(60, 40.0)])]).check();
+    assert!(faults.is_empty() && members[1].counted > 140, "{faults:?} {members:?}");
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rumormill::base::time::Time;
 use rumormill::protocol::{Input, Protocol};
 
-use super::{SimNode, Simulation, Trainer};
+use super::{ScriptCall, SimNode, Simulation, Trainer};
 
 /// An action on the network at a given time.
 #[derive(Clone, Debug)]
@@ -44,6 +44,22 @@ pub enum Action {
         /// How long the node is away.
         gone: Option<Time>,
     },
+    /// A node's script is killed, and the node withdraws. With `gone`, both start again after that time.
+    KillScript {
+        /// The node.
+        node: usize,
+        /// How long it is away.
+        gone: Option<Time>,
+    },
+    /// A node that has withdrawn stops as soon as it may.
+    Go {
+        /// The node.
+        node: usize,
+        /// How long it is away.
+        gone: Option<Time>,
+        /// When it stops all the same.
+        at_latest: Time,
+    },
 }
 
 impl<T: Trainer> Simulation<T> {
@@ -79,6 +95,9 @@ impl<T: Trainer> Simulation<T> {
                 }
             }
             Action::Start(node) => self.start(node),
+            Action::Pause { node, length } if self.manifest.has_scripts() => {
+                self.call_script(node, ScriptCall::Pause(length))
+            }
             Action::Pause { node, length } => {
                 self.train_ahead(node);
                 self.nodes[node].paused_until = self.now + length;
@@ -91,14 +110,25 @@ impl<T: Trainer> Simulation<T> {
             }
             Action::Leave { node, gone } => {
                 self.handle(node, Input::Leave(None));
-                let may_go = self.nodes[node].protocol.as_ref().is_none_or(Protocol::may_go);
-                if may_go {
+                self.act(Action::Go { node, gone, at_latest: Time(u64::MAX) });
+            }
+            Action::KillScript { node, gone } => {
+                self.nodes[node].gone = gone;
+                self.call_script(node, ScriptCall::Kill);
+            }
+            Action::Go { node, gone, at_latest } => {
+                if self.nodes[node].protocol.as_ref().is_none_or(Protocol::may_go)
+                    || at_latest <= self.now
+                {
                     self.plan(self.now, Action::Crash { node, lost_tail: 0 });
                     if let Some(gone) = gone {
                         self.plan(self.now + gone, Action::Start(node));
                     }
                 } else {
-                    self.plan(self.now + Time::from_millis(100), Action::Leave { node, gone });
+                    self.plan(
+                        self.now + Time::from_millis(100),
+                        Action::Go { node, gone, at_latest },
+                    );
                 }
             }
         }

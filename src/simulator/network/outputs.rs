@@ -3,18 +3,16 @@
 use rumormill::base::id::{Height, NodeId};
 use rumormill::base::time::Time;
 use rumormill::consensus::block::MODEL_EVERY;
-use rumormill::protocol::{Entry, Input, Output, Protocol};
+use rumormill::learner::script::ScriptEvent;
+use rumormill::protocol::{Entry, Event, Input, Output, Protocol};
 use rumormill::sparse::job::{Fate, Job, LoopReport};
 use rumormill::subspace::job::Assignment;
 
-use super::{Happening, Simulation, Skip, Trainer, passes};
+use super::{Happening, STEP_PASSES, ScriptCall, Simulation, Skip, Trainer, passes};
 
 /// The largest network whose voters name models. In larger networks it would cost too much, because each voter builds
 /// the same snapshot.
 const NAMING_MAX: usize = 64;
-
-/// The time of a step of the sparse method, in forward passes of a quarter of a minibatch.
-const STEP_PASSES: u64 = 12;
 
 impl<T: Trainer> Simulation<T> {
     pub(super) fn perform(&mut self, node: usize, outputs: Vec<Output>) {
@@ -55,13 +53,16 @@ impl<T: Trainer> Simulation<T> {
                     self.agenda
                         .push(self.now, Happening::Measured { node, life: host.life, result });
                 }
-                Output::Train(job) => self.train(node, &job),
-                Output::TrainOn(steps) => {
-                    self.train_ahead(node);
-                    self.nodes[node].busy_until = self.nodes[node].busy_until.max(self.now);
-                    self.trainer.train_on(node, steps);
+                Output::Train(job) if self.manifest.has_scripts() => {
+                    self.call_script(node, ScriptCall::Train(Box::new(job)))
                 }
-                Output::Pause(_) => unreachable!("simulated scripts do not state their lengths"),
+                Output::Train(job) => self.train(node, &job),
+                Output::TrainOn(delay, steps) => {
+                    self.call_script(node, ScriptCall::Event(ScriptEvent::Delayed(delay, steps)))
+                }
+                Output::Pause(pause) => {
+                    self.call_script(node, ScriptCall::Event(ScriptEvent::Paused(pause)))
+                }
                 Output::Compare(comparison) => {
                     let (life, result) = (self.nodes[node].life, Input::Compared(comparison.run()));
                     let due = self.now + self.compare_time.unwrap_or_default();
@@ -114,7 +115,14 @@ impl<T: Trainer> Simulation<T> {
                     let line = format!("{:?} {difference:?}", self.index.get(&peer));
                     self.nodes[node].complaints.push(line);
                 }
-                Output::Event(event) => self.nodes[node].events.push((self.now, event)),
+                Output::Event(event) => {
+                    if matches!(event, Event::Finished { .. }) && self.manifest.has_scripts() {
+                        let plan = self.protocol(node).state().last_plan();
+                        let step = plan.map_or(0, |plan| plan.first_step + u64::from(plan.steps));
+                        self.call_script(node, ScriptCall::Event(ScriptEvent::RunEnded(step)));
+                    }
+                    self.nodes[node].events.push((self.now, event));
+                }
             }
         }
         // The model can be named only after all changes were made.
@@ -145,6 +153,9 @@ impl<T: Trainer> Simulation<T> {
     fn train(&mut self, node: usize, job: &Job) {
         self.train_ahead(node);
         let (mut trained, host) = (self.trainer.train(node, job), &mut self.nodes[node]);
+        if job.resends {
+            return self.compute(node, 0, Input::Trained(trained));
+        }
         let ahead = std::mem::take(&mut host.steps_ahead);
         let steps = job.steps.saturating_sub(if job.last == Fate::Void { 0 } else { ahead });
         if self.manifest.has_overlap() {

@@ -81,6 +81,7 @@ impl Case {
             clock_seed: [node as u8 + 1; 32],
             gradient: if probes { Gradient::Probe } else { Gradient::Backprop },
             clock: GradientClock::of(manifest.method),
+            keeps_late_steps: false,
             ..Config::default()
         };
         let configs = (0..self.nodes).map(config).collect();

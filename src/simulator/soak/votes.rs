@@ -6,14 +6,13 @@
 use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
-use rumormill::consensus::ticket::{Guest, Terms};
 use rumormill::consensus::voters::quorum;
 use rumormill::protocol::CatchUp;
 use rumormill::run::manifest::{Admission, Manifest, Subspace};
 
 use super::{LIMIT, edges_of_first, ms, network, some_link, some_manifest, verdict};
 use crate::bookkeeper::Bookkeeper;
-use crate::network::{Action, Simulation, founders};
+use crate::network::{Action, RUN_KEY, Simulation, founders};
 
 /// A run of 20 to 60 heights on a complete graph. The first `members` nodes are its founders.
 fn long_run(
@@ -40,10 +39,6 @@ fn long_run(
     network.nodes.iter_mut().for_each(|node| node.config.catch_up = CatchUp::History);
     network
 }
-
-/// Seeds of the run's key and of its tickets.
-const RUN_KEY: u64 = 1_000;
-const TICKET_KEY: u64 = 1_001;
 
 fn shuffled(n: usize, rng: &mut KeyedRng) -> Vec<usize> {
     rng.permutation(n as u32).into_iter().map(|node| node as usize).collect()
@@ -91,10 +86,7 @@ pub(super) fn friends(seed: u64) -> Result<(), String> {
     let n = 2 + rng.index(5) as usize;
     let (is_early, sleeps) = (seed % 2 == 1, seed % 4 == 3);
     let mut network = long_run(n, 1, is_early.into(), seed, &mut rng);
-    let run = network.manifest.run_id();
-    let guest =
-        Guest::new(&run, &Keys::simulated(RUN_KEY), Keys::simulated(TICKET_KEY), Terms::lasting(8));
-    network.nodes.iter_mut().for_each(|node| node.config.guest = Some(guest.clone()));
+    network.invite_all();
     network.plan(Time::ZERO, Action::Start(0));
     if sleeps {
         let now = Time::from_millis(2_000) + ms(&mut rng, 8_000);

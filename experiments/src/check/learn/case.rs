@@ -16,7 +16,7 @@ use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_node::config::gradient::GradientChoice;
 use rumormill_node::config::prepared::Prepared;
 use rumormill_node::config::run_args::RunArgs;
-use rumormill_node::daemon::report::findings::{FindingLine, named};
+use rumormill_node::daemon::report::findings::FindingLine;
 use rumormill_node::daemon::report::summary::{NodeSummary, Passes};
 use rumormill_simulator::network::founders;
 use rumormill_topology::family::Family;
@@ -171,7 +171,7 @@ impl Case {
         let honest = members.filter(|origin| plan.lies[origin.index()].is_none());
         // The sparse method excludes nobody for its values. It leaves records out, and names the member.
         let is_excluded = |origin: &Origin| {
-            let is_left_out = || named(state.standing(*origin)).is_some_and(Finding::leaves_out);
+            let is_left_out = || state.standing(*origin).named().is_some_and(Finding::leaves_out);
             state.excluded().contains_key(origin)
                 || (run.manifest.sparse.is_some() && is_left_out())
         };

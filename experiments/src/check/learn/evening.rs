@@ -2,6 +2,7 @@
 
 use anyhow::{Error, Result};
 use rumormill::sparse::fit::Fit;
+use rumormill_simulator::evening::honest::{Checked, HonestEvening, Outcome};
 use rumormill_simulator::evening::{Compared, Evening, Variation};
 use rumormill_simulator::presence::Presence;
 use rumormill_simulator::scripts::{Conduct, Defect};
@@ -30,12 +31,19 @@ pub(super) struct VariationArgs {
     /// With --scripts: the rules of protocol 20, whose medians are those of whoever has sent.
     #[arg(long, requires = "scripts")]
     no_references: bool,
-    /// With --scripts or --sites: other fitted numbers, to switch a bound off, such as: long_norm=1e9,accident_norm=1e9
+    /// With --scripts or --evenings: the rules and the nodes of release 0.4.0.
+    #[arg(long = "like-0-4", requires = "kind", conflicts_with = "sites")]
+    is_like_0_4: bool,
+    /// With --scripts, --evenings or --sites: other fitted numbers, to switch a bound off, such as: long_norm=1e9,accident_norm=1e9
     #[arg(long, requires = "kind", value_parser = fitted_numbers)]
     fit: Option<toml::Table>,
 }
 
 impl VariationArgs {
+    fn fit_of_scripts(&self) -> Fit {
+        self.fit(if self.is_like_0_4 { Fit::default() } else { Fit::of_scripts() })
+    }
+
     /// The `usual` numbers, with those that were given instead.
     pub(super) fn fit(&self, usual: Fit) -> Fit {
         let mut all = toml::Table::try_from(usual).expect("these are numbers");
@@ -61,13 +69,14 @@ pub(super) fn row(seed: u64, args: &VariationArgs) -> Result<Row> {
         presence: args.presence,
         slow_friends: args.slow_friends,
         no_references: args.no_references,
-        fit: args.fit(Fit::default()),
+        is_like_0_4: args.is_like_0_4,
+        fit: args.fit_of_scripts(),
     };
     let evening = Evening::draw(seed, &given);
     let Compared { ended, reference, below } = evening.compare().map_err(Error::msg)?;
     let bad = Vec::from_iter(evening.conducts.iter().filter(|own| own.defect.is_some()));
     let (members, conduct) =
-        (evening.conducts.len(), bad.first().map_or(Conduct::default(), |own| **own));
+        (evening.conducts.len(), bad.first().map_or(Conduct::default(), |own| (*own).clone()));
     let voters = if evening.do_all_vote && members > 2 { members } else { 1 };
     let group = evening.manifest.sparse.as_ref().and_then(|sparse| sparse.group);
     let cells = [
@@ -86,7 +95,29 @@ pub(super) fn row(seed: u64, args: &VariationArgs) -> Result<Row> {
         line: cells.join(","),
         below,
         is_bounded: ended.unbounded_rounds == 0,
+        faults: super::blame(ended.named[1]),
         is_told: false,
         rival_below: None,
     })
+}
+
+pub(super) const HONEST_HEADER: &str =
+    "seed,members,steps,least_counted,most_time,points_below,faults";
+
+/// Runs and checks the honest evening of a seed. Each figure is that of the worst member.
+pub(super) fn honest_row(seed: u64, args: &VariationArgs) -> Row {
+    let (is_like_0_4, fit) = (args.is_like_0_4, args.fit_of_scripts());
+    let evening = HonestEvening { is_like_0_4, fit, ..HonestEvening::draw(seed) };
+    let Checked { members, faults } = evening.check();
+    let counted = |own: &Outcome| own.counted as f64 / own.taken.max(1) as f64;
+    let counted = members.iter().filter(|own| own.taken > 0).map(counted).fold(1.0, f64::min);
+    let [below, time] = [0, 1]
+        .map(|at| members.iter().filter_map(|own| Some(own.kept?[at])).fold(f64::MIN, f64::max));
+    let line = format!(
+        "{seed},{},{},{counted:.2},{time:.2},{below:.2},{}",
+        members.len(),
+        evening.steps,
+        faults.len()
+    );
+    Row { line, below, is_bounded: true, faults, is_told: false, rival_below: None }
 }

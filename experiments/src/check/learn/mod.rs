@@ -2,7 +2,7 @@
 //!
 //! A seed draws a table and a network (`case`), which trains with the daemon's defaults. The same model is then trained in one
 //! place (`reference`), and both are evaluated on fresh rows. A *point* is a hundredth of accuracy or of R².
-//! With `--scripts`, a seed draws an `evening` of friends instead, and with `--sites` members with rows of their own.
+//! With `--scripts`, a seed draws an `evening` of friends instead, with `--evenings` one of honest friends, and with `--sites` members with rows of their own.
 
 mod case;
 mod evening;
@@ -51,6 +51,9 @@ pub struct LearnArgs {
     /// Simulate members with scripts, who pause, sleep, err or lie. No run may end 2 points below the same one with the bad members silent.
     #[arg(long, group = "kind", conflicts_with_all = ["sockets", "no_guard", "flags"])]
     scripts: bool,
+    /// Simulate evenings of honest friends at a GPU's pace. Their steps must count, none may be named, and each must end as well and as soon as alone.
+    #[arg(long, group = "kind", conflicts_with_all = ["sockets", "no_guard", "flags"])]
+    evenings: bool,
     /// Simulate 2 to 8 sites with rows of their own, which differ in size, classes, columns and ranges. The reference has all their rows.
     #[arg(long, group = "kind", conflicts_with_all = ["sockets", "no_guard"])]
     sites: bool,
@@ -79,6 +82,8 @@ struct Row {
     below: f64,
     /// Whether bad members were outvoted in every round.
     is_bounded: bool,
+    /// What else does not hold, each beginning with its kind.
+    faults: Vec<String>,
     /// Whether the run has reported a failure, or warned of its result.
     is_told: bool,
     /// Points by which a rival is below the reference.
@@ -105,6 +110,7 @@ impl LearnArgs {
             false => self.only.clone(),
         };
         let header = match (self.scripts, self.sites) {
+            _ if self.evenings => evening::HONEST_HEADER,
             (true, _) => evening::HEADER,
             (_, true) => sites::HEADER,
             _ => HEADER,
@@ -124,6 +130,13 @@ impl LearnArgs {
         }
         let below: Vec<f64> = rows.iter().map(|row| row.below).collect();
         print!("{}", distribution(&below));
+        let faulty =
+            Vec::from_iter(seeds.iter().zip(&rows).filter(|(_, row)| !row.faults.is_empty()));
+        faulty.iter().for_each(|(seed, row)| println!("seed {seed}: {}", row.faults.join("; ")));
+        if self.evenings {
+            println!("{} of {} evenings pass", rows.len() - faulty.len(), rows.len());
+            return Ok(faulty.is_empty());
+        }
         if self.scripts {
             let unbounded = rows.iter().filter(|row| !row.is_bounded).count();
             println!(
@@ -131,7 +144,9 @@ impl LearnArgs {
                 below.iter().sum::<f64>() / below.len() as f64
             );
             println!("{unbounded} runs have rounds in which bad members were not outvoted");
-            return Ok(unbounded == 0 && below.iter().all(|below| *below <= USUAL_POINTS));
+            return Ok(faulty.is_empty()
+                && unbounded == 0
+                && below.iter().all(|below| *below <= USUAL_POINTS));
         }
         let untold = rows.iter().filter(|row| row.below > WORST_POINTS && !row.is_told).count();
         println!("{untold} runs are more than {WORST_POINTS} points below, and do not say so");
@@ -139,10 +154,13 @@ impl LearnArgs {
         if !rivals.is_empty() {
             print!("\nthe rival:\n{}", distribution(&rivals));
         }
-        Ok(untold == 0 && is_usually_near(&below))
+        Ok(faulty.is_empty() && untold == 0 && is_usually_near(&below))
     }
 
     fn row(&self, seed: u64, program: Option<&std::path::Path>) -> Result<Row> {
+        if self.evenings {
+            return Ok(evening::honest_row(seed, &self.variation));
+        }
         if self.scripts {
             return evening::row(seed, &self.variation);
         }
@@ -180,10 +198,19 @@ impl LearnArgs {
             line: cells.join(","),
             below,
             is_bounded: true,
+            faults: blame(ended.honest_excluded),
             is_told: ended.has_failed,
             rival_below: None,
         })
     }
+}
+
+/// The fault of a run that has excluded or named this number of honest members.
+fn blame(members: usize) -> Vec<String> {
+    Vec::from_iter(
+        (members > 0)
+            .then(|| format!("blame: {members} of the honest members are excluded or left out")),
+    )
 }
 
 fn is_usually_near(below: &[f64]) -> bool {
@@ -209,7 +236,7 @@ fn distribution(below: &[f64]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rumormill::run::manifest::Manifest;
+    use rumormill::run::manifest::{Manifest, PROTOCOL_VERSION, REFERENCES_VERSION};
 
     use super::*;
 
@@ -274,6 +301,23 @@ mod tests {
             case.simulate(&run).unwrap().honest_excluded
         };
         assert!(excluded(None) == 0 && excluded(Some(0.0)) > 0);
+    }
+
+    #[test]
+    fn audits_of_one_height_or_of_undone_ones_exclude_nobody() {
+        let excluded = |seed, version| {
+            let case = Case::draw(seed, &[]).unwrap();
+            let mut run = case.prepare().unwrap();
+            run.manifest.version = version;
+            case.simulate(&run).unwrap().honest_excluded
+        };
+        for seed in [89, 436] {
+            assert_eq!(
+                [REFERENCES_VERSION, PROTOCOL_VERSION].map(|version| excluded(seed, version)),
+                [1, 0],
+                "seed {seed}"
+            );
+        }
     }
 
     #[test]

@@ -100,6 +100,7 @@ pub(super) fn row(seed: u64, args: &LearnArgs) -> Result<Row> {
         line: cells.join(","),
         below,
         is_bounded: true,
+        faults: Vec::new(),
         is_told: warned == Some(true),
         rival_below,
     })

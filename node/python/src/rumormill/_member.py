@@ -3,6 +3,7 @@
 An order to train *merges* the last round's result into the weights. When the round has enough steps, the member *cuts*:
 it writes a fragment of its weights for the node. It then trains on until the next order comes, or up to a limit.
 After the last step of its loop, it *arrives*: it waits until the node *releases* it with the agreed model.
+If that would take long, or the run lacks many of its steps, it keeps its own weights instead.
 """
 
 import random
@@ -10,7 +11,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -30,6 +31,8 @@ from ._weights import Weights
 
 # A script that comes after this number of the run's steps is told that its schedule begins anew.
 LATE_STEPS = 100
+# How long a script that has ended with its own weights waits until the run has its last steps.
+LAST_ROUND_WAIT_S = 120
 LATE_NOTE = "your script begins its own schedule, unless it resumes from a checkpoint or follows `run.step`"
 
 
@@ -143,22 +146,33 @@ class Member:
         self._looks.hide()
         if self.is_finished:
             self._load()
-        elif self._given:
-            self._node.say("exits")
-            while not self.is_finished:
-                if (order := self._node.hear(waits=True)) and order["do"] == "finish":
-                    self._take(order)
+        elif self._is_on_its_own() and self._node.group.ranks is None:
+            self._node.set_timeout(LAST_ROUND_WAIT_S)
+            with suppress(TimeoutError):
+                self._finish()
         else:
-            self._end_round("last")
+            self._finish()
         if loaded:
             self._weights.restore(loaded)
             self._looks.has_loaded = True
+
+    def _finish(self) -> None:
+        if not self._given:
+            return self._end_round("last")
+        self._node.say("exits")
+        while not self.is_finished:
+            if (order := self._node.hear(waits=True)) and order["do"] == "finish":
+                self._take(order)
+
+    def _is_on_its_own(self) -> bool:
+        """Whether it has its own weights at its end, because the run is late."""
+        return bool(self._given.get("is_own")) if self._given else not self._round.waits
 
     def holds(self) -> str:
         """Which weights the model has, in the words of the protocol."""
         if self._looks.has_loaded:
             return "loaded"
-        if self._given:
+        if self._given and not self._is_on_its_own():
             return "last" if self.is_finished or self._given["is_common"] else "agreed"
         return "own" if self._looks.shown is None else "agreed"
 
@@ -185,6 +199,8 @@ class Member:
     def _end_round(self, reason: str) -> None:
         """Sends all steps so far, and waits for an agreed model."""
         while not self._round.order and not self._given:
+            if reason == "arrives" and not self._round.waits:
+                return
             self._obey_next(waits=True)
         if not self._given:
             self._cut(reason)
@@ -232,7 +248,8 @@ class Member:
         if order["do"] == "train":
             self._merge(order)
         elif order["do"] == "ahead":
-            self._round.ahead, self._round.stands_still = order["steps"], True
+            self._round.ahead, self._round.stands_still = order["steps"], order.get("stands_still", True)
+            self._round.waits = order.get("waits", True)
         else:
             self._take(order)
         return True
@@ -336,6 +353,8 @@ class Round:
         self.left = 0
         # Whether the node can release the script, and whether it has said that the run stands still.
         self.releases, self.stands_still = False, False
+        # Whether a script that ends its loop waits for the next order.
+        self.waits = True
         # When the steps began, if there had been no waits, and the CPU time in which weights were copied.
         self.began, self.copying = time.monotonic(), 0.0
 
@@ -343,7 +362,7 @@ class Round:
         # Weights that replace the member's own undo its steps so far.
         due = order["steps"] + (0 if order["add"] else self.taken)
         self.order, self.number, self.due, self.left = order, self.number + 1, min(due, order["left"]), order["left"]
-        self.releases, self.stands_still = order["releases"], False
+        self.releases, self.stands_still, self.waits = order["releases"], False, True
 
     def close(self) -> None:
         assert self.order

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::thread::JoinHandle;
 
 use anyhow::{Context, Result, bail};
 use rumormill::run::manifest::Manifest;
@@ -40,7 +41,8 @@ pub(crate) fn around(
     let processes =
         process::start(words, place, count, (cores() / count).max(1), is_reserved, folder.path())?;
     let mut sessions = Vec::new();
-    let done = watch(&processes, folder.path()).and_then(|()| {
+    let mut reporters = Vec::new();
+    let done = watch(&processes, folder.path(), &mut reporters).and_then(|()| {
         for (number, process) in processes.iter().enumerate() {
             let fixed = (number == 0).then_some(&*fixed);
             let session =
@@ -62,6 +64,12 @@ pub(crate) fn around(
     let (free, waiting): (Vec<usize>, Vec<usize>) = (0..count).partition(is_free);
     process::terminate(&Vec::from_iter(waiting.iter().map(|number| &*processes[*number])));
     let codes = Vec::from_iter(free.iter().map(|number| processes[*number].wait()));
+    // The reports of scripts that have ended come before this program does.
+    reporters
+        .into_iter()
+        .zip(&processes)
+        .filter(|(_, own)| own.code().is_some())
+        .for_each(|(reporter, _)| _ = reporter.join());
     let own = done?;
     if waiting.is_empty() {
         let farewells = Vec::from_iter(sessions.iter().map(|session| session.farewell()));
@@ -118,8 +126,35 @@ fn without_step(process: &Process) -> Result<u8> {
     }
 }
 
+/// What has happened to a script with this exit code, if that stands for a signal. A shell would say it, and the script cannot.
+fn signal_text(code: u8) -> Option<String> {
+    let memory =
+        "The likely cause is too little memory; use smaller minibatches, or close other programs";
+    let (name, cause) = match code.checked_sub(128).filter(|_| cfg!(unix))? {
+        9 => (" (SIGKILL)", memory),
+        6 => (
+            " (SIGABRT)",
+            "The likely cause is too little memory, or an error in a library; its last lines may say more",
+        ),
+        11 => (
+            " (SIGSEGV)",
+            "The likely cause is too little memory, or an error in a library; `python -X faulthandler` shows where",
+        ),
+        15 => (" (SIGTERM)", "Another program has ended it, perhaps one that guards the memory"),
+        // A user's Ctrl-C, and a pipe whose reader has ended.
+        2 | 13 => return None,
+        1..=31 => ("", memory),
+        _ => return None,
+    };
+    Some(format!("was ended by signal {}{name}. {cause}", code - 128))
+}
+
 /// From now on, passes signals to the scripts, and reports those that fail unseen. When all have ended, signals are this program's again.
-fn watch(processes: &[Arc<Process>], folder: &Path) -> Result<()> {
+fn watch(
+    processes: &[Arc<Process>],
+    folder: &Path,
+    reporters: &mut Vec<JoinHandle<()>>,
+) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let kinds = [Signal::Interrupt, Signal::Terminate, Signal::Hangup];
     let mut signals = runtime.block_on(async { Signals::new(&kinds) })?;
@@ -131,14 +166,24 @@ fn watch(processes: &[Arc<Process>], folder: &Path) -> Result<()> {
     leave_to_scripts(is_running.clone());
     for (number, process) in all.iter().cloned().enumerate() {
         let first = Arc::clone(&all[0]);
-        std::thread::spawn(move || {
+        reporters.push(std::thread::spawn(move || {
             let code = process.wait();
+            if let Some(text) =
+                signal_text(code).filter(|_| !was_signalled() && !process.was_ended())
+            {
+                let whose = if number == 0 {
+                    "your script".into()
+                } else {
+                    format!("the script of member {number}")
+                };
+                say!("error: {whose} {text}");
+            }
             // The same failure of the first script is on the screen.
             let is_news = code != 0 && code < 128 && !was_signalled() && first.code() != Some(code);
             if let Some(lines) = process.last_lines().filter(|_| is_news) {
                 say!("the script of member {number} has ended with code {code}:{lines}");
             }
-        });
+        }));
     }
     let forward = async move {
         loop {

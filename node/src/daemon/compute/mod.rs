@@ -15,14 +15,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::config::task::TrainingTask;
-use crate::daemon::compute::script::ScriptEvent;
 use crate::daemon::compute::trainer::{Keep, Measured, ModelReport, Trainer};
 use crate::daemon::error::DaemonError;
 use crate::script::Session;
 use crate::script::message::Said;
+use rumormill::learner::script::ScriptEvent;
 pub(crate) mod evaluation;
-mod recovery;
-pub(crate) mod script;
+mod script;
 pub mod trainer;
 
 impl Compute {
@@ -187,7 +186,7 @@ impl ScriptLines {
     /// Waits for the script's next line, or for its end. Without a script, this never returns.
     pub(crate) async fn next(&mut self) -> ScriptEvent {
         let Some(lines) = &mut self.0 else { return std::future::pending().await };
-        let event = lines.recv().await.map(ScriptEvent::Said);
+        let event = lines.recv().await.map(script::event_of);
         self.0.take_if(|_| event.is_none());
         event.unwrap_or(ScriptEvent::Left)
     }

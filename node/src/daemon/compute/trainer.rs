@@ -8,6 +8,7 @@ use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use rumormill::learner::script::{ScriptEvent, ScriptLearner};
 use rumormill::learner::{Change, Learner, Replica, Task};
 use rumormill::model::objective::{Evaluation, Split};
 use rumormill::model::params::State;
@@ -22,7 +23,7 @@ use tracing::{info, warn};
 use crate::config::prepared::EVALUATION_SHARE;
 use crate::config::task::{LearnerKind, TrainingTask};
 use crate::daemon::compute::evaluation::FinalEvaluation;
-use crate::daemon::compute::script::{ScriptEvent, ScriptLearner};
+use crate::daemon::compute::script::{Link, TimedLearner};
 
 /// Maximum number of waiting commands. One measurement is under way at a time, and a round brings one list of changes.
 const COMMANDS_MAX: usize = 1024;
@@ -272,7 +273,7 @@ fn within(_: usize, work: impl FnOnce()) {
 /// What holds the model, and trains it.
 enum AnyLearner {
     Computing(Box<Learner>, FinalEvaluation),
-    Script(Box<ScriptLearner>),
+    Script(Box<TimedLearner>),
 }
 
 struct TrainerThread {
@@ -303,7 +304,8 @@ impl TrainerThread {
             }
             LearnerKind::Script(session) => {
                 let session = session.expect("a node starts only with its script");
-                AnyLearner::Script(Box::new(ScriptLearner::new(session, base, threads, manifest)))
+                let learner = ScriptLearner::new(Link(session), base, threads, manifest);
+                AnyLearner::Script(Box::new(TimedLearner { learner, busy: Duration::ZERO }))
             }
         };
         TrainerThread {
@@ -329,7 +331,7 @@ impl TrainerThread {
             }
             let Some(measured) = self.run(job) else { continue };
             if let AnyLearner::Script(script) = &mut self.learner {
-                next = script.take_next().map(TrainerJob::Train);
+                next = script.learner.take_next().map(TrainerJob::Train);
             }
             if results.blocking_send(measured).is_err() {
                 return;
@@ -362,14 +364,20 @@ impl TrainerThread {
     fn replica(&mut self) -> &mut dyn Replica {
         match &mut self.learner {
             AnyLearner::Computing(learner, _) => &mut **learner,
-            AnyLearner::Script(script) => &mut **script,
+            AnyLearner::Script(script) => &mut script.learner,
         }
     }
 
     /// Does a job, and returns its result for the protocol if it has one.
     fn run(&mut self, job: TrainerJob) -> Option<Measured> {
         match job {
-            TrainerJob::Apply(changes) => self.replica().apply(&changes),
+            TrainerJob::Apply(changes) => {
+                let began = Instant::now();
+                self.replica().apply(&changes);
+                if let AnyLearner::Script(script) = &mut self.learner {
+                    script.busy = began.elapsed();
+                }
+            }
             TrainerJob::Add(beyond) => self.replica().add(&beyond),
             TrainerJob::Replace(state) => self.replica().replace(*state),
             TrainerJob::Show(taken_back, look) => self.replica().show(&taken_back, look),
@@ -428,8 +436,11 @@ impl TrainerThread {
             (AnyLearner::Computing(learner, _), Some(other)) => other.train(learner, job),
             (AnyLearner::Computing(learner, _), None) => learner.train(job, None),
         };
-        let stepping =
-            self.stepping.as_mut().map(|before| std::mem::take(before) + began.elapsed());
+        let stepping = self
+            .stepping
+            .as_mut()
+            .filter(|_| !job.resends)
+            .map(|before| std::mem::take(before) + began.elapsed());
         let own_loop =
             stepping.map(|all| LoopReport { seconds: all.as_secs_f64(), ..LoopReport::default() });
         Some(Trained { own_loop, ..trained })
@@ -438,7 +449,7 @@ impl TrainerThread {
     fn forged(&mut self, job: &Job, mut trained: Trained) -> Measured {
         let member = match &self.learner {
             AnyLearner::Computing(learner, _) => learner.member(),
-            AnyLearner::Script(script) => Some(&script.own.member),
+            AnyLearner::Script(script) => Some(script.learner.member()),
         };
         if let Some((other, member)) = self.measurement.as_mut().zip(member) {
             other.forge(member, job, &mut trained);
@@ -459,7 +470,7 @@ impl TrainerThread {
                 }
             }
             AnyLearner::Script(script) => {
-                let test = script.evaluation();
+                let test = script.learner.evaluation();
                 Quality { train_loss: test.loss, test, took: Duration::ZERO }
             }
         }
@@ -470,7 +481,7 @@ impl TrainerThread {
         let (state_hash, out_of_range) = (state.hash(), state.is_out_of_range());
         let test = match &mut self.learner {
             AnyLearner::Computing(learner, judge) => judge.judge(learner, state_hash),
-            AnyLearner::Script(script) => script.evaluation(),
+            AnyLearner::Script(script) => script.learner.evaluation(),
         };
         ModelReport { state_hash, test, out_of_range }
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rumormill::base::id::{NodeId, Origin};
 use rumormill::protocol::{Protocol, RunState};
-use rumormill::run::attendance::Standing;
+use rumormill::run::attendance::{STREAK_MIN, Standing};
 use rumormill::run::credit::Credit;
 use rumormill::sparse::finding::Finding;
 use rumormill::sparse::progress::{STRETCH_MAX, Stage};
@@ -12,12 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::daemon::peers::names::Names;
 use crate::storage::identity::name_of;
-
-/// An honest record is left out now and then. So people are told after this number of rounds in a row, or after a member's first.
-const STREAK_MIN: u64 = 3;
-
-/// The last lines also name a member with findings on one in so many of its records.
-const OFTEN: u64 = 4;
 
 /// Speeds are compared over this number of steps of the fastest member. One with less than a part in `SLOW` of them brings no sure gain.
 const COMPARED_STEPS: u64 = 100;
@@ -68,15 +62,9 @@ fn causes(finding: Finding) -> &'static str {
     }
 }
 
-/// The finding that people should know of now.
-fn lasting(standing: Standing) -> Option<Finding> {
-    let is_from_start = standing.is_left_out() && standing.streak == standing.judged;
-    standing.ongoing().filter(|_| is_from_start || standing.streak >= STREAK_MIN)
-}
-
 /// A few words for a table of members.
 pub(super) fn short(standing: Standing) -> Option<String> {
-    let finding = standing.ongoing().filter(|own| own.leaves_out()).or(lasting(standing))?;
+    let finding = standing.lasting()?;
     let verdict = if finding.leaves_out() { "and left out:" } else { "but" };
     Some(format!("{verdict} {}", reason(finding)))
 }
@@ -109,18 +97,12 @@ fn sentence(
     text
 }
 
-/// The finding with which the run's last lines name a member, if they do.
-pub fn named(standing: Standing) -> Option<Finding> {
-    let is_often = standing.flagged >= STREAK_MIN && OFTEN * standing.flagged >= standing.judged;
-    lasting(standing).or(standing.finding.filter(|_| is_often))
-}
-
 /// The members that the run's last lines name.
 pub(super) fn lines(protocol: &Protocol, names: &Names) -> Vec<FindingLine> {
     let state = protocol.state();
     let line = |(origin, member): (Origin, &NodeId)| {
         let standing @ Standing { judged, flagged, .. } = state.standing(origin);
-        let finding = named(standing)?;
+        let finding = standing.named()?;
         let [judged, flagged] = [judged, flagged].map(|heights| rounds(protocol, heights));
         let text = sentence(
             protocol,
@@ -155,6 +137,7 @@ pub(super) struct Told {
     /// The members that were named as slow, and the credits since which speeds are compared.
     slow: (BTreeSet<NodeId>, Vec<Credit>),
     estimate: super::worth::Estimate,
+    uncounted: super::uncounted::Watch,
 }
 
 impl Told {
@@ -163,7 +146,7 @@ impl Told {
         let (state, mut news) = (protocol.state(), Vec::new());
         for (origin, member) in state.roster().ids() {
             let (standing, told) = (state.standing(origin), self.members.get(member).copied());
-            match (lasting(standing), told) {
+            match (standing.lasting(), told) {
                 (Some(finding), _) if told != Some((finding, true)) => {
                     let before = state.certified().saturating_sub(standing.streak);
                     let since = format!("since round {}", rounds(protocol, before) + 1);
@@ -182,6 +165,7 @@ impl Told {
             }
         }
         news.extend(self.of_lengths(protocol, names));
+        news.extend(self.uncounted.news(protocol, names, std::time::Instant::now()));
         news.extend(self.of_speeds(protocol, names).into_iter().map(|text| (text, false)));
         let of_the_run =
             [self.of_a_hold(state), self.of_thin_rounds(state), self.estimate.news(protocol)];
@@ -270,22 +254,5 @@ impl Told {
              other members count less or not at all"
                 .into()
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn people_are_told_of_a_first_round_and_of_three_in_a_row() {
-        let told = |findings: &[Option<Finding>]| {
-            let mut standing = Standing::default();
-            findings.iter().for_each(|finding| standing.note(*finding));
-            lasting(standing).is_some()
-        };
-        let (long, buffers) = (Some(Finding::Long), Some(Finding::Buffers));
-        assert!(told(&[long]) && told(&[None, long, long, long]) && told(&[buffers; 3]));
-        assert!(!told(&[None, long, long]) && !told(&[long, None]) && !told(&[buffers]));
     }
 }

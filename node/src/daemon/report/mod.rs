@@ -16,6 +16,7 @@ pub(crate) mod status;
 pub mod status_report;
 pub mod summary;
 pub(crate) mod tensorboard;
+mod uncounted;
 pub mod view;
 mod waiting;
 mod worth;

@@ -155,6 +155,9 @@ impl Inspector<'_> {
         let (state, NodeSummary { weights, trust, audit_scores, .. }) =
             (self.protocol.state(), line);
         let (failed, suspected) = (state.failed_audits(), state.suspected());
+        // An honest record of the sparse method is left out now and then. That is no suspicion.
+        let has_findings =
+            self.protocol.manifest().sparse.is_some() && self.protocol.manifest().has_references();
         let usual = weights.iter().sum::<f64>() / weights.len().max(1) as f64;
         let member = |((origin, id), own): ((Origin, &NodeId), _)| {
             let excluded = line.excluded.iter().find(|(index, _)| *index == origin.index());
@@ -170,7 +173,8 @@ impl Inspector<'_> {
                     .map(|mean| mean / usual),
                 trust: trust.get(origin.index()).copied(),
                 audit_score: audit_scores[origin.index()],
-                suspected: suspected.contains(&origin),
+                suspected: suspected.contains(&origin)
+                    && (!has_findings || state.standing(origin).lasting().is_some()),
                 excluded_from_round: excluded.map(|(_, round)| *round),
                 cause: excluded.map(|_| cause),
             }

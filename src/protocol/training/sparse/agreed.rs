@@ -17,7 +17,7 @@ use crate::sparse::direction::Direction;
 use crate::sparse::monna::COMPARED_MIN;
 use crate::sparse::outcome::{Habit, SparseOutcome, SparseSettings};
 use crate::sparse::plan::{Plan, Planner};
-use crate::sparse::progress::{Outlook, Progress, Stage};
+use crate::sparse::progress::{Outlook, Progress, STRETCH_MAX, Stage};
 use crate::sparse::settings::Sparse;
 use crate::sparse::update::{SENDERS_MAX, Update};
 
@@ -164,6 +164,18 @@ impl<'a> Agreed<'a> {
     /// The steps that have counted in all certified rounds.
     pub(super) fn steps_done(&self) -> u64 {
         self.state.last_plan().map_or(0, |last| last.first_step + u64::from(last.steps))
+    }
+
+    /// The most steps that count for a member in a round.
+    pub(super) fn claim_max(&self, plan: &Plan) -> u16 {
+        let usual = plan.claim_max(&self.sparse.fit);
+        match self.manifest.counts_steps_as_taken()
+            && self.sparse.overlap
+            && self.manifest.has_scripts()
+        {
+            true => usual.max(plan.steps.saturating_mul(STRETCH_MAX as u16)),
+            false => usual,
+        }
     }
 
     /// Whether the run pauses, because the scripts have ended their loops.

@@ -26,6 +26,8 @@ pub struct Commitment {
     pub ratings: Ratings,
     /// How far its script is.
     pub progress: Option<Progress>,
+    /// See [`LoopReport::gain`](crate::sparse::job::LoopReport::gain). From protocol 22 on, it follows `progress` unless it is zero.
+    pub gain: u8,
 }
 
 impl Commitment {
@@ -34,7 +36,12 @@ impl Commitment {
 
     /// The most bytes that one has in a run.
     pub(super) fn len_max(manifest: &Manifest) -> usize {
-        Commitment::LEN + if manifest.has_progress() { Progress::LEN } else { 0 }
+        Commitment::LEN
+            + if manifest.has_progress() {
+                Progress::LEN + usize::from(manifest.compares_gains())
+            } else {
+                0
+            }
     }
 
     /// The commitment of a member, if the ledger has a whole one.
@@ -54,12 +61,17 @@ impl Commitment {
             .chain(self.minibatch.to_le_bytes())
             .chain(ratings)
             .chain(self.progress.iter().flat_map(Progress::bytes))
+            .chain(self.progress.and(Some(self.gain)).filter(|gain| *gain > 0))
             .collect()
     }
 
     /// `None` if the bytes have another size.
     pub fn decode(bytes: &[u8]) -> Option<Commitment> {
         let (bytes, progress) = bytes.split_first_chunk::<{ Commitment::LEN }>()?;
+        let (progress, gain) = match progress.split_at_checked(Progress::LEN) {
+            Some((progress, &[gain])) => (progress, gain),
+            _ => (progress, 0),
+        };
         let progress =
             if progress.is_empty() { None } else { Some(Progress::from_bytes(progress)?) };
         let (root, rest) = bytes.split_first_chunk::<32>()?;
@@ -73,6 +85,7 @@ impl Commitment {
             minibatch: u32::from_le_bytes(*rest[12 + Report::LEN..].first_chunk()?),
             ratings: Ratings(rest.last_chunk()?.map(u8::cast_signed)),
             progress,
+            gain,
         })
     }
 }

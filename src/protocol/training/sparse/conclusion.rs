@@ -15,7 +15,7 @@ use crate::sparse::gram::Products;
 use crate::sparse::monna::{Ratings, Sender, independent, weigh};
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::Plan;
-use crate::sparse::progress::Stage;
+use crate::sparse::progress::{STRETCH_MAX, Stage};
 use crate::sparse::update::{SENDERS_MAX, Weight, gain};
 
 /// A decided round.
@@ -113,7 +113,12 @@ impl<'a> Decided<'a> {
             before.steps = left.min(before.steps.into()) as u16;
         }
         let senders = self.commitments.iter().flatten().count().min(SENDERS_MAX);
-        let next = planner.next(&before, before.timing.next(&timings, faulty), senders);
+        let timing = before.timing.next(&timings, faulty);
+        if manifest.counts_steps_as_taken() && sparse.overlap && timing.step_s > 0.0 {
+            planner.stretch =
+                (self.needed_step_s(&own, faulty) / timing.step_s).min(STRETCH_MAX as f32) as u16;
+        }
+        let next = planner.next(&before, timing, senders);
         let learning_rate = state.learning_rate(manifest, 0);
         let Watched { stopping, guard, learning_rate_max, .. } = state.watch_loss(
             manifest,
@@ -144,9 +149,42 @@ impl<'a> Decided<'a> {
         Conclusion { update: outcome.sparse_bytes(), outcome, verdicts: Vec::new() }
     }
 
+    /// The time of a step at the slowest member that a round needs, in seconds: the first reference, or the last of `2f + 1`.
+    fn needed_step_s(&self, outcome: &SparseOutcome, faulty: usize) -> f32 {
+        let references = outcome.counted.iter().take(outcome.references.into());
+        let mut times = Vec::from_iter(
+            references.filter_map(|(origin, ..)| Some(self.commitment(*origin)?.timing.step_s)),
+        );
+        let first = times.first().copied().unwrap_or(0.0);
+        times.sort_by(f32::total_cmp);
+        // Two of three stand in for the first.
+        if faulty == 0 {
+            times.get(1).map_or(first, |second| first.min(*second))
+        } else {
+            times.get(2 * faulty).copied().unwrap_or(0.0)
+        }
+    }
+
+    /// The steps that a member has taken for this round. A short script claims more than that, and one that has ended claims one.
+    pub(super) fn taken(&self, origin: Origin) -> u16 {
+        let Some(own) = self.commitment(origin) else { return 0 };
+        let claimed = own.steps.min(self.agreed.claim_max(&self.settings.sparse().plan));
+        let stated =
+            own.progress.filter(|own| own.done > 0 && self.agreed.manifest.counts_steps_as_taken());
+        let taken = stated.map(|now| {
+            let before = self
+                .agreed
+                .habit(origin)
+                .progress
+                .filter(|before| before.phase == now.phase && before.done <= now.done);
+            now.done - before.map_or(0, |before| before.done)
+        });
+        u32::from(claimed).min(taken.unwrap_or(u32::MAX)) as u16
+    }
+
     /// The members' credits after this round. One that was not drawn to send keeps its steps in its residual, so these count.
     fn credits(&self, outcome: &SparseOutcome, left_out: &[Origin], is_void: bool) -> Vec<Credit> {
-        let Agreed { manifest, sparse, state, .. } = self.agreed;
+        let Agreed { manifest, state, .. } = self.agreed;
         let (mut credits, round) = (state.credits(manifest), self.settings.sparse());
         for (origin, credit) in (0..).map(Origin).zip(&mut credits).filter(|_| !is_void) {
             let steps = self.commitment(origin).map_or(0, |own| own.steps);
@@ -155,7 +193,7 @@ impl<'a> Decided<'a> {
                 false => !left_out.contains(&origin),
             };
             if steps > 0 && (has_counted || left_out.contains(&origin)) {
-                credit.note(steps.min(round.plan.claim_max(&sparse.fit)), has_counted);
+                credit.note(self.taken(origin), has_counted);
             }
         }
         credits

@@ -1,5 +1,6 @@
 //! A decided round in a run with references ([`crate::run::attendance`]): whether it counts, and what is found about each member.
 
+use super::agreed::Agreed;
 use super::conclusion::{Decided, Weighed};
 use crate::base::id::Origin;
 use crate::run::attendance::{Attendance, Duty, References, Standing};
@@ -7,13 +8,19 @@ use crate::sparse::bounds::{self, Entry, Weighing};
 use crate::sparse::direction::{Cosines, Direction, has_output_bias};
 use crate::sparse::finding::Finding;
 use crate::sparse::fit::Fit;
-use crate::sparse::fragment::Fragment;
+use crate::sparse::fragment::{Fragment, SLICES};
 use crate::sparse::gram::Products;
 use crate::sparse::monna::{COMPARED_MIN, Sender, nth_largest};
 use crate::sparse::outcome::{Habit, SliceHabit, SparseOutcome};
 use crate::sparse::plan::Plan;
 use crate::sparse::progress::Progress;
 use crate::sparse::update::SENDERS_MAX;
+
+/// The percent by which two members' losses can fall differently by chance.
+const GAIN_GAP: u16 = 10;
+
+/// Smaller fragments get no more allowance for chance, or it would hide each liar.
+const NOISY_PARAMETERS: usize = 2_500;
 
 /// A round that is being judged.
 struct Judging<'a> {
@@ -41,6 +48,7 @@ impl Decided<'_> {
         outcome.habits.resize(outcome.trust.len(), Habit::default());
         let mut judging = Judging { round: self, products, duty, attendance, outcome };
         judging.recall();
+        judging.prefer_the_learner();
         let has_steps = agreed.has_steps(self.settings);
         let references = has_steps.then(|| judging.references()).flatten();
         if has_steps {
@@ -48,8 +56,8 @@ impl Decided<'_> {
         }
         let (heard, faulty) = match &references {
             Some(references) => {
-                judging.weigh(references);
-                judging.count_steps(references);
+                let usual_steps = judging.weigh(references);
+                judging.count_steps(references, usual_steps);
                 judging.heard(references)
             }
             None if has_steps => {
@@ -91,6 +99,27 @@ impl Judging<'_> {
         *trust = habits.iter().map(|habit| habit.of(plan.fragment).trust).collect();
     }
 
+    /// Of two members that undo each other's work, the second is left out. They change places if its loss has fallen far more than that of the first.
+    fn prefer_the_learner(&mut self) {
+        let [first, second] = self.duty.members[..] else { return };
+        let gain = |origin| {
+            self.round.commitment(origin).map(|own| u16::from(own.gain)).filter(|gain| *gain > 0)
+        };
+        let habits = &mut self.outcome.habits;
+        if let opposed @ Direction::Opposed(_) = habits[second.index()].direction
+            && gain(first)
+                .zip(gain(second))
+                .is_some_and(|(first, second)| second > 2 * first + GAIN_GAP)
+        {
+            (habits[first.index()].direction, habits[second.index()].direction) =
+                (opposed, Direction::New);
+            self.duty.members.swap(0, 1);
+            // The findings were the other one's.
+            let cleared = &mut self.attendance.members[second.index()];
+            (cleared.finding, cleared.flagged, cleared.streak) = (None, 0, 0);
+        }
+    }
+
     fn standing(&self, origin: Origin) -> Standing {
         self.attendance.members[origin.index()]
     }
@@ -101,13 +130,27 @@ impl Judging<'_> {
 
     /// The steps that a member claims, as far as a round can have them.
     fn claimed(&self, origin: Origin) -> u16 {
-        let most = self.round.settings.sparse().plan.claim_max(&self.round.agreed.sparse.fit);
+        let most = self.round.agreed.claim_max(&self.round.settings.sparse().plan);
         self.round.commitment(origin).map_or(0, |own| own.steps.min(most))
     }
 
-    /// The steps that a member claims, as far as the plan has them. More do not add to its weight.
-    fn steps(&self, origin: Origin) -> u16 {
+    /// The steps that a member claims, as far as the plan has them.
+    fn planned(&self, origin: Origin) -> u16 {
         self.claimed(origin).min(self.round.settings.sparse().plan.steps)
+    }
+
+    /// The steps that a member's record stands for.
+    fn steps(&self, origin: Origin) -> u16 {
+        let Agreed { manifest, sparse, .. } = self.round.agreed;
+        if manifest.counts_steps_as_taken()
+            && sparse.overlap
+            && manifest.has_scripts()
+            && !self.round.agreed.state.standing(origin).had_accident()
+        {
+            self.claimed(origin)
+        } else {
+            self.planned(origin)
+        }
     }
 
     fn norm(&self, origin: Origin) -> Option<f64> {
@@ -196,8 +239,8 @@ impl Judging<'_> {
             .filter(|origin| self.steps(*origin) > 0 && self.is_drawn(*origin))
     }
 
-    /// Weighs the records, and notes what is found.
-    fn weigh(&mut self, references: &References) {
+    /// Weighs the records, and notes what is found. Returns the steps that the update stands for.
+    fn weigh(&mut self, references: &References) -> u16 {
         let (round, faulty) = (self.round, self.duty.faulty());
         let (mut senders, failed): (Vec<Origin>, Vec<Origin>) =
             self.asked().partition(|origin| self.norm(*origin).is_some());
@@ -212,6 +255,7 @@ impl Judging<'_> {
             }
             self.watch(*origin);
         }
+        let is_uneven = round.agreed.sparse.fit.uneven_speeds > 0;
         let entry = |&origin: &Origin| {
             let (habit, is_reference) =
                 (self.outcome.habits[origin.index()], references.origins.contains(&origin));
@@ -219,12 +263,19 @@ impl Judging<'_> {
             Entry {
                 sender: Sender { steps: self.steps(origin), trust, rating: rating.map(f64::from) },
                 is_reference,
+                had_accident: self.round.agreed.state.standing(origin).had_accident(),
                 before: self.standing(origin).ongoing(),
                 streak: self.standing(origin).streak,
                 is_opposed: watches
                     && matches!(habit.direction, Direction::Opposed(_))
                     && references.origins != [origin],
-                peak,
+                // The first records have few steps and bytes, so later ones jump above them.
+                peak: if is_uneven && !is_reference && self.standing(origin).judged < SLICES.into()
+                {
+                    0.0
+                } else {
+                    peak
+                },
             }
         };
         let absent = self
@@ -232,8 +283,11 @@ impl Judging<'_> {
             .members
             .iter()
             .filter(|origin| self.is_drawn(**origin) && !senders.contains(origin));
+        let fit = &round.agreed.sparse.fit;
+        let parameters = fragment.range(round.agreed.sparse.parameters() as usize).len();
+        let chance = fit.trust_noise / (parameters.max(NOISY_PARAMETERS) as f64).sqrt();
         let weighing = Weighing {
-            fit: &round.agreed.sparse.fit,
+            fit: &Fit { trust_gap: fit.trust_gap.max(chance), ..*fit },
             products: &products,
             entries: &Vec::from_iter(senders.iter().map(entry)),
             absent: &Vec::from_iter(absent.map(|origin| self.outcome.trust[origin.index()])),
@@ -251,8 +305,11 @@ impl Judging<'_> {
         self.outcome.is_robust = faulty > 0;
         // A member with few rows of its own takes few steps on purpose.
         let has_own_files = round.agreed.planner.has_own_files;
-        self.outcome.plan.steps =
-            if has_own_files { round.settings.sparse().plan.steps } else { bounded.steps };
+        self.outcome.plan.steps = if has_own_files {
+            round.settings.sparse().plan.steps
+        } else {
+            bounded.steps.min(round.settings.sparse().plan.steps)
+        };
         for (index, (origin, judged)) in senders.into_iter().zip(bounded.records).enumerate() {
             let norm = (judged.finding != Some(Finding::Long)).then(|| products.norm(index) as f32);
             let habit = &mut self.outcome.habits[origin.index()];
@@ -269,6 +326,7 @@ impl Judging<'_> {
             }
         }
         failed.into_iter().for_each(|origin| self.note(origin, Some(Finding::Empty)));
+        bounded.steps
     }
 
     /// Notes the steps that members have spent. One that was in the last round, and is missing now, has been too late with them.
@@ -278,7 +336,7 @@ impl Judging<'_> {
             let is_late =
                 round.commitment(origin).is_none() && round.agreed.state.was_present(origin);
             let steps =
-                if is_late { round.settings.sparse().plan.steps } else { self.steps(origin) };
+                if is_late { round.settings.sparse().plan.steps } else { self.planned(origin) };
             let spent = &mut self.attendance.members[origin.index()].steps;
             *spent = spent.saturating_add(steps.into());
         }
@@ -288,16 +346,31 @@ impl Judging<'_> {
     /// only slow ones are left, they first make up for their lag.
     ///
     /// With overlap, members take steps as time passes. So all that they claim count, and scripts can be ahead of the run.
-    fn count_steps(&mut self, references: &References) {
+    fn count_steps(&mut self, references: &References, usual_steps: u16) {
         let (agreed, whole) = (self.round.agreed, self.outcome.plan.steps);
         let (overlaps, has_scripts) = (agreed.sparse.overlap, agreed.manifest.has_scripts());
-        let steps = |origin| if overlaps { self.claimed(origin) } else { self.steps(origin) };
-        let lag = |origin: Origin| self.outcome.habits[origin.index()].lag;
+        let is_exact = agreed.manifest.counts_steps_as_taken() && has_scripts && overlaps;
+        let steps = |origin| match overlaps {
+            // Steps that are left out give no lead.
+            true if is_exact && self.standing(origin).is_left_out() => 0,
+            true => self.round.taken(origin),
+            false => self.steps(origin),
+        };
+        // A newcomer begins at its first step, however far the run is.
+        let is_new = |origin: Origin| {
+            is_exact && agreed.habit(origin).lag == 0 && agreed.state.standing(origin).steps == 0
+        };
+        let lag = |origin: Origin| match is_new(origin) {
+            true => agreed.steps_done().min(i32::MAX as u64) as i32,
+            false => self.outcome.habits[origin.index()].lag,
+        };
         let gained = |origin: &Origin| f64::from(steps(*origin)) - f64::from(lag(*origin));
         let mut most =
             if overlaps { agreed.sparse.steps - agreed.steps_done() } else { whole.into() };
         let leaders = self.leaders(references);
-        if self.duty.faulty() == 0 {
+        if is_exact {
+            most = most.min(usual_steps.into());
+        } else if self.duty.faulty() == 0 {
             // The lead of a friend that was left out has not reached the model.
             most = leaders
                 .iter()
@@ -310,7 +383,10 @@ impl Judging<'_> {
             false => whole,
         };
         let counted = most.min(counted.into()) * u64::from(!self.only_sends(&leaders));
-        let lags = self.duty.members.iter().filter(|_| has_scripts).filter_map(|&origin| {
+        // The run also leaves those behind that are off duty.
+        let all = Vec::from_iter((0..self.attendance.members.len() as u16).map(Origin));
+        let members = if is_exact { &all } else { &self.duty.members };
+        let lags = members.iter().filter(|_| has_scripts).filter_map(|&origin| {
             let lag = lag(origin).saturating_add(counted as i32 - i32::from(steps(origin)));
             (overlaps || steps(origin) > 0)
                 .then_some((origin, if overlaps { lag } else { lag.max(0) }))

@@ -17,13 +17,13 @@ mod model;
 mod outlook;
 mod overlap;
 mod pace;
+mod patience;
 mod script;
 mod waiting;
 mod worker;
 
 pub(super) use agreed::SparseRules;
 pub use commitment::Commitment;
-pub use script::Pause;
 
 use crate::base::id::{NodeId, Origin, Round};
 use crate::base::time::Time;
@@ -33,6 +33,7 @@ use crate::learner::Change;
 use crate::protocol::agreed::Conclusion;
 use crate::protocol::method::{Context, Method, Notice, Progress, View, Weights};
 use crate::protocol::{Event, Input, Output, Tempo};
+use crate::sparse::progress::Pause;
 use crate::sparse::update::WHOLE_SHARE;
 use agreed::Agreed;
 use comparing::Comparing;
@@ -80,7 +81,14 @@ impl SparseTraining {
         let (state, height) = (node.deciding.state(), node.deciding.certified() - 1);
         self.rounds = height + 1;
         self.model.follow(node, out);
-        self.worker.commit(node, self.waiting.exchange(node, now));
+        // A round without the others' records says nothing about the links.
+        let is_telling = !node.run.config.keeps_late_steps
+            || !worker::has_company(node)
+            || !worker::is_alone(
+                node,
+                &Vec::from_iter(state.roster().ids().map(|(origin, _)| origin)),
+            );
+        self.worker.commit(node, self.waiting.exchange(node, now), is_telling);
         self.waiting.commit(node, now);
         out.push(Output::Event(Event::Closed { round: Round(height), impatient: false }));
         let agreed = Agreed::new(&node.run.rules.manifest, state);
@@ -200,6 +208,10 @@ impl Method for SparseTraining {
             *weights.get_mut(origin.index())? = f64::from(weight.share) / f64::from(WHOLE_SHARE);
         }
         Some(Weights { weights, trust })
+    }
+
+    fn is_too_late(&self, origin: Origin) -> bool {
+        self.waiting.is_too_late(origin)
     }
 
     fn view(&self) -> View<'_> {

@@ -14,7 +14,19 @@ impl Decided<'_> {
         let (agreed, plan) = (self.agreed, outcome.plan);
         let stated = |origin: Origin| self.commitment(origin)?.progress;
         for (origin, habit) in (0..).map(Origin).zip(&mut outcome.habits) {
-            habit.progress = stated(origin).or(habit.progress);
+            // The steps of a void round are claimed again.
+            let is_void = plan.steps == 0
+                && agreed.manifest.counts_steps_as_taken()
+                && agreed.sparse.overlap
+                && agreed.has_steps(self.settings);
+            let counted = |now: Progress| match habit
+                .progress
+                .filter(|before| is_void && before.phase == now.phase)
+            {
+                Some(before) => Progress { done: now.done.min(before.done), ..now },
+                None => now,
+            };
+            habit.progress = stated(origin).map(counted).or(habit.progress);
         }
         if self.agreed.plan(self.settings.height + 1).fragment.frozen != plan.fragment.frozen {
             outcome.habits.iter_mut().for_each(Habit::forget_norms);

@@ -1,23 +1,15 @@
 //! How far a member trains ahead of the run, with overlap.
 //!
 //! It takes steps while its record travels, up to the plan's limit. The run's step is that of its fastest reliable script. A script that
-//! is further ahead takes only the plan's steps, so its schedule does not end long before the others'. If the run stands still, a script
-//! trains on up to its last step. One record holds only a part of what it has learned then. So it claims these steps over many rounds, and
-//! the run does not end before its residual has reached the others.
+//! is further ahead takes only the plan's steps, as long as its [patience](super::patience) lasts. One record holds only a part of what it
+//! has learned beyond that. So it claims these steps over many rounds, and the run does not end before its residual has reached the others.
 
 use super::agreed::Agreed;
 use crate::base::id::Origin;
 use crate::base::time::Time;
-use crate::sparse::job::{Job, Trained};
+use crate::sparse::job::{Backlog, Job, Trained};
 use crate::sparse::own_loop::BEHIND;
 use crate::sparse::plan::Plan;
-
-/// The run stands still if a round takes this multiple of its planned time, and at least this number of seconds.
-const STANDSTILL_ROUNDS: f64 = 3.0;
-const STANDSTILL_S: f64 = 2.0;
-
-/// The same limit while no times are known, in seconds.
-const FIRST_STANDSTILL_S: f64 = 30.0;
 
 /// A script counts as having taken at least this part of the run's steps. Shorter records would look like an accident.
 const TAKEN_MIN: f64 = 0.1;
@@ -32,8 +24,6 @@ pub(super) struct Overlap {
     pub(super) only_sends: bool,
     /// Whether a round near the run's end has been void since. Then it stops sending, and the next void round ends the run.
     is_done: bool,
-    /// When the run stands still, and how many steps the script may then take after its last cut.
-    standstill: Option<(Time, u16)>,
     /// When the last cut was reported.
     cut_at: Option<Time>,
 }
@@ -70,38 +60,65 @@ impl Overlap {
         let others = Vec::from_iter(state.roster().ids().map(|(origin, _)| origin).filter(counts));
         let punctual = others.iter().filter(|origin| part(**origin) >= BEHIND).count();
         let are_enough = 2 * punctual > others.len() + usize::from(others.len() > 1);
+        // The only reference of two must not shorten its friend's records with its own.
+        let fit = &agreed.sparse.fit;
+        let is_reference = others.len() == 1
+            && state.on_duty(agreed.manifest).is_some_and(|all| all.first() == Some(&me));
+        let least = if is_reference && fit.uneven_speeds > 0 {
+            1.0 / (fit.behind_norm * fit.accident_norm)
+        } else {
+            0.0
+        };
         match agreed.sparse.overlap && are_enough {
-            true => part(me).clamp(TAKEN_MIN, 1.0).powf(agreed.sparse.fit.behind_power) as f32,
+            true => part(me).clamp(TAKEN_MIN, 1.0).powf(fit.behind_power).max(least) as f32,
             false => 1.0,
         }
     }
 
-    /// Notes the cut of a job. Returns the steps that the member claims, and the seconds since its last cut.
-    pub(super) fn cut(
-        &mut self,
-        agreed: Agreed<'_>,
-        job: &Job,
-        trained: &Trained,
-        now: Time,
-    ) -> (u16, f64) {
-        let since_s = now.since(self.cut_at.replace(now).unwrap_or(now)).as_secs_f64();
+    /// The steps that the run lacks before a round. It has not followed a script that leads, so it will take little more than in the last round.
+    pub(super) fn backlog_before(&self, agreed: Agreed<'_>, me: Origin, plan: &Plan) -> Backlog {
+        let (lead, most) =
+            (agreed.habit(me).lag.min(0).unsigned_abs().into(), agreed.claim_max(plan));
+        let ends = Vec::from_iter(
+            agreed
+                .state
+                .recent()
+                .take(2)
+                .map(|own| own.sparse().plan)
+                .map(|own| own.first_step + u64::from(own.steps)),
+        );
+        let advance =
+            ends.first().zip(ends.last()).map_or(0, |(now, before)| now.saturating_sub(*before));
+        let taken_max = if lead > 0 {
+            (2 * advance).clamp(plan.steps.into(), most.into()) as u16
+        } else {
+            most
+        };
+        Backlog { steps: self.uncounted, lead, taken_max }
+    }
+
+    /// Returns the seconds since the last cut.
+    pub(super) fn time_cut(&mut self, now: Time) -> f64 {
+        now.since(self.cut_at.replace(now).unwrap_or(now)).as_secs_f64()
+    }
+
+    /// Returns the steps that a script claims with this result of a job.
+    pub(super) fn claim(&mut self, agreed: Agreed<'_>, job: &Job, trained: &Trained) -> u16 {
         let steps = trained.steps;
         // A script that has ended claims nothing.
-        if !agreed.manifest.has_scripts() || (steps == 0 && trained.record.is_none()) {
-            return (steps, since_s);
+        if steps == 0 && trained.record.is_none() {
+            return 0;
         }
-        (self.uncounted, self.only_sends) = (self.uncounted + u64::from(steps), steps == 0);
-        self.claimed = self.uncounted.min(job.plan.claim_max(&agreed.sparse.fit).into()) as u16;
-        let timing = job.plan.timing;
-        let round_s =
-            f64::from(job.plan.duration(agreed.sparse, timing)) * f64::from(timing.step_s);
-        let wait_s = match timing.latency_s > 0.0 {
-            true => STANDSTILL_S.max(STANDSTILL_ROUNDS * round_s),
-            false => FIRST_STANDSTILL_S,
-        };
-        let most = Job { ahead: u16::MAX, ..job.clone() }.steps_ahead(steps);
-        self.standstill = (most > 0).then_some((now + Time::from_secs_f64(wait_s), most));
-        (self.claimed, since_s)
+        if steps > 0 || !job.resends {
+            self.only_sends = steps == 0;
+        }
+        self.uncounted += u64::from(steps);
+        // Its record also stands for its lead, which the run takes if it can.
+        let lead = job.backlog.lead * u64::from(agreed.manifest.counts_steps_as_taken());
+        let most = u64::from(agreed.claim_max(&job.plan));
+        self.claimed = self.uncounted.min(most) as u16;
+        (self.uncounted + lead).min(job.backlog.taken_max.into()).clamp(self.claimed.into(), most)
+            as u16
     }
 
     /// Notes that the last claim is in the last certified round.
@@ -111,6 +128,11 @@ impl Overlap {
         self.is_done |= self.only_sends && !has_counted && agreed.is_near_end(0);
     }
 
+    /// Notes that the script's residual is dropped, with the steps that were still to be claimed.
+    pub(super) fn drop_backlog(&mut self) {
+        (self.uncounted, self.claimed) = (0, 0);
+    }
+
     /// The script's steps that no commitment claims yet.
     pub(super) fn backlog(&self) -> u64 {
         self.uncounted - u64::from(self.claimed)
@@ -118,16 +140,6 @@ impl Overlap {
 
     /// Notes that the member has its next job.
     pub(super) fn go_on(&mut self) {
-        (self.standstill, self.claimed) = (None, 0);
-    }
-
-    /// When the run stands still, unless the member gets its next job.
-    pub(super) fn due(&self) -> Option<Time> {
-        self.standstill.map(|(due, _)| due)
-    }
-
-    /// The steps that the script may take, if the run stands still since now.
-    pub(super) fn train_on(&mut self, now: Time) -> Option<u16> {
-        self.standstill.take_if(|(due, _)| *due <= now).map(|(_, steps)| steps)
+        self.claimed = 0;
     }
 }

@@ -6,7 +6,8 @@ use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::consensus::ledger::Ledger;
 use crate::protocol::method::Context;
-use crate::sparse::progress::{Outlook, Progress, Stage};
+use crate::sparse::own_loop::BEHIND;
+use crate::sparse::progress::{Outlook, Pause, Progress, Stage};
 
 /// A script that waits to go on says so at this interval. Members that do not answer are not waited for.
 const REPEAT: Time = Time::from_millis(1_000);
@@ -36,6 +37,18 @@ impl Script {
     /// Takes the statement of a script that goes on after the end of a loop, or exits.
     pub(super) fn note_news(&mut self, progress: Progress) {
         (self.progress, self.is_news, self.due) = (progress, true, None);
+    }
+
+    /// The steps of its present loop, if it has said so.
+    pub(super) fn length(&self) -> Option<u32> {
+        self.progress.length()
+    }
+
+    /// Whether its schedule is near the run's step, so that its learning rate is like the others'.
+    pub(super) fn is_near(&self, step: u64) -> bool {
+        let gap = step.saturating_sub(self.progress.done.into()) as f64;
+        self.progress.phase == 0
+            && self.length().is_some_and(|length| gap < (1.0 - BEHIND) * f64::from(length))
     }
 
     /// Whether it has ended its loop, and waits for the model.
@@ -137,17 +150,6 @@ pub(super) const NEAR_ROUNDS: u32 = 8;
 
 fn has_commitment(agreed: Agreed<'_>, ledger: &Ledger) -> bool {
     agreed.state.roster().ids().any(|(origin, _)| Commitment::of(ledger, origin).is_some())
-}
-
-/// What a script is told after a round of a pause.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pause {
-    /// The steps of the run.
-    pub step: u64,
-    /// Whether all scripts that have ended their loop have exited. Slower ones then end with this model, too.
-    pub is_over: bool,
-    /// Whether the run knows that this node's script has exited.
-    pub knows_exit: bool,
 }
 
 impl Pause {

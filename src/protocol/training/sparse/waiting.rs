@@ -46,6 +46,11 @@ pub(super) fn grace_min_s(manifest: &Manifest) -> f64 {
     if manifest.schema.is_some() { OWN_FILES_GRACE_S } else { GRACE_MIN_S }
 }
 
+/// Whether each record in transit is awaited, and only one that does not arrive is held against its member. With overlap, nobody is idle meanwhile.
+fn is_lenient(Context { run, .. }: Context<'_>) -> bool {
+    run.config.keeps_late_steps && run.rules.manifest.has_overlap()
+}
+
 /// The times of a round's exchange, in seconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Exchange {
@@ -166,6 +171,11 @@ impl Waiting {
         *self = Waiting { clock, late, recovered, ..Waiting::default() };
     }
 
+    /// Whether a member has missed rounds again and again.
+    pub(super) fn is_too_late(&self, origin: Origin) -> bool {
+        self.late.get(&origin).is_some_and(|late| late.misses > 1)
+    }
+
     pub(super) fn complete(&mut self, now: Time) {
         (self.completed_at, self.due) = (Some(now), None);
     }
@@ -221,7 +231,15 @@ impl Waiting {
         let expected = senders()
             .filter(|origin| state.was_present(*origin) && !state.is_excluded(*origin, height));
         let is_punctual = |origin: &Origin| self.late.get(origin).is_none_or(|late| late.owed == 0);
-        self.awaited = expected.clone().filter(is_punctual).collect();
+        let is_lenient = is_lenient(node);
+        let has_signed = |origin: &Origin| ledger.len_of(*origin) > 0;
+        let awaited = senders().filter(|origin| {
+            expected.clone().any(|own| own == *origin)
+                || (is_lenient && has_signed(origin) && !state.is_excluded(*origin, height))
+        });
+        let awaited = Vec::from_iter(awaited.filter(is_punctual));
+        self.awaited =
+            awaited.iter().copied().filter(|origin| !is_lenient || has_signed(origin)).collect();
         let here = senders().filter(is_here).count();
         // A round need not have a record after a rollback, or if a node comes or leaves that may be the only one to train.
         let changes_members = deciding.has_newcomer() || deciding.has_leaving_voter();
@@ -265,15 +283,16 @@ impl Waiting {
         };
         Some(Arrivals {
             here,
-            expected: expected.clone().count(),
+            expected: if is_lenient { self.awaited.len() } else { expected.clone().count() },
             recent: senders().filter(|origin| agreed.was_seen(*origin)).count(),
-            has_awaited: self.awaited.iter().all(is_here),
+            has_awaited: awaited.iter().all(is_here),
             has_work: if agreed.is_paused() {
                 here > 0
             } else {
                 !agreed.has_steps(settings) || has_records()
             },
-            is_paced: state.outlook().is_some_and(|outlook| outlook.round_steps_min > 1),
+            is_paced: is_lenient
+                || state.outlook().is_some_and(|outlook| outlook.round_steps_min > 1),
             changes_members,
             is_spent: self.recovered == Some(height)
                 && !deciding.origin(&run.me).is_some_and(has_record),
@@ -304,14 +323,21 @@ impl Waiting {
     /// Notes who was on time in the round that was certified just now, and begins the next one.
     pub(super) fn commit(&mut self, node: Context<'_>, now: Time) {
         let state = node.deciding.state();
+        let is_lenient = is_lenient(node);
         self.late.retain(|origin, Late { owed, .. }| {
-            *owed = owed.saturating_sub(state.was_present(*origin).into());
-            origin.index() < state.roster().len()
+            let is_present = state.was_present(*origin);
+            *owed = owed.saturating_sub((is_present || is_lenient).into());
+            origin.index() < state.roster().len() && !(is_present && is_lenient)
         });
         for origin in self.awaited.iter().filter(|origin| !state.was_present(**origin)) {
             let Late { misses, owed } = self.late.entry(*origin).or_default();
             *misses = (*misses + 1).min(MISSES_MAX);
-            *owed = 4_u32.pow(*misses);
+            // A late cut is first sent in the middle of a round.
+            *owed = if is_lenient && *misses == 1 {
+                0
+            } else {
+                4_u32.pow(*misses - u32::from(is_lenient))
+            };
         }
         self.begin(now);
     }

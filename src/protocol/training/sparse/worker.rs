@@ -6,9 +6,10 @@ use super::Commitment;
 use super::agreed::{Agreed, SparseRules};
 use super::overlap::Overlap;
 use super::pace::Pace;
+use super::patience::Patience;
 use super::script::Script;
 use super::waiting::{Exchange, grace_min_s};
-use crate::base::id::{Origin, Round};
+use crate::base::id::{NodeId, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ledger::{Segment, Tag};
@@ -20,7 +21,7 @@ use crate::run::stopping::Report;
 use crate::sparse::direction::has_output_bias;
 use crate::sparse::finding::Finding;
 use crate::sparse::fragment::Fragment;
-use crate::sparse::job::{Fate, Job, Trained};
+use crate::sparse::job::{Backlog, Fate, Job, Trained};
 use crate::sparse::monna::COMPARED_MIN;
 use crate::sparse::plan::{Plan, Timing};
 
@@ -37,6 +38,12 @@ const SHORT_SLOWDOWN: f64 = 2.0;
 
 /// A node that catches up needs two round trips for each height, and up to this time on a busy machine.
 const REPLAY_S: f64 = 0.2;
+
+/// A member sends the steps of a late cut in up to this number of further rounds. The first one may have been nearly over.
+const RESENDS_MAX: u8 = 2;
+
+/// While no times are known, a script's steps in a round last about this number of seconds. So a slow one does not hold up the start.
+const UNTIMED_S: f64 = 1.0;
 
 /// What the trainer is doing.
 enum Task {
@@ -58,6 +65,19 @@ struct Last {
     step: u64,
     record: Option<BlobId>,
     fate: Fate,
+    /// Whether the round has ended without its record.
+    is_late: bool,
+}
+
+/// The last cut, if it came too late for its round.
+#[derive(Default)]
+struct LateCut {
+    /// The steps of the late cuts since this member's last record in time.
+    steps: u16,
+    /// In how many further rounds it may be sent. A cut of one fragment cannot, because the next rounds have others.
+    resends: u8,
+    /// Whether it was late. Then the next cut has the whole model.
+    has_missed: bool,
 }
 
 #[derive(smart_default::SmartDefault)]
@@ -81,6 +101,10 @@ pub(super) struct Worker {
     /// The last known norms of the others' records. They count while the others are there, even if these are too slow for any round.
     usual_norms: BTreeMap<Fragment, f32>,
     overlap: Overlap,
+    patience: Patience,
+    late: LateCut,
+    /// The last height for which it has signed during its steps, to take over a vote.
+    called_at: Option<u64>,
     /// Up to when the node's gradient rate is used up.
     paced_until: Time,
 }
@@ -97,9 +121,12 @@ impl Worker {
     pub(super) fn due(&self) -> Option<Time> {
         match self.task {
             Some(Task::Hold { until, .. }) => Some(until),
-            _ => {
-                self.overlap.due().into_iter().chain(self.script.due().filter(|_| self.is_on)).min()
-            }
+            _ => self
+                .patience
+                .due()
+                .into_iter()
+                .chain(self.script.due().filter(|_| self.is_on))
+                .min(),
         }
     }
 
@@ -120,11 +147,21 @@ impl Worker {
         if let Some(Task::Hold { trained, .. }) =
             self.task.take_if(|task| matches!(task, Task::Hold { until, .. } if *until <= now))
             && trained.round.0 == node.deciding.certified()
+            && self.called_at != Some(trained.round.0)
         {
             self.report(node, Some(trained), round_s, now);
             return true;
         }
-        out.extend(self.overlap.train_on(now).map(Output::TrainOn));
+        out.extend(self.patience.delays(now).map(|(delay, steps)| Output::TrainOn(delay, steps)));
+        if self.is_on
+            && self.task.is_some()
+            && self.called_at != Some(node.deciding.certified())
+            && is_called_as_heir(node)
+        {
+            self.called_at = Some(node.deciding.certified());
+            self.report(node, None, round_s, now);
+            return true;
+        }
         if self.task.is_some() || !self.is_on || matches!(self.loss, Some((_, None))) {
             return false;
         }
@@ -195,6 +232,7 @@ impl Worker {
         };
         let job = self.job(node, settings, origin, round_s, steps_left);
         self.overlap.go_on();
+        self.patience.end();
         let own = Job { rated: Vec::new(), ..job.clone() };
         self.task = Some(Task::Train { since: now, job: Box::new(own) });
         out.push(Output::Train(job));
@@ -221,11 +259,33 @@ impl Worker {
         let (manifest, height, round) = (&run.rules.manifest, settings.height, settings.sparse());
         let agreed = Agreed::new(manifest, deciding.state());
         let (step, overlaps) = (agreed.steps_done(), agreed.sparse.overlap);
-        let before =
-            self.last.replace(Last { round: height, step, record: None, fate: Fate::Unsent });
-        let before = before.filter(|last| {
-            height <= last.round + STALE_ROUNDS || (overlaps && step <= last.step + STALE_STEPS)
+        let before = self.last.replace(Last {
+            round: height,
+            step,
+            record: None,
+            fate: Fate::Unsent,
+            is_late: false,
         });
+        // A script that has paused has only a few old steps, which do no harm.
+        let keeps_late_steps = run.config.keeps_late_steps;
+        let has_few_steps = keeps_late_steps
+            && overlaps
+            && manifest.has_scripts()
+            && self.overlap.backlog() <= STALE_ROUNDS;
+        let before = before.filter(|last| {
+            height <= last.round + STALE_ROUNDS
+                || (last.is_late && has_few_steps)
+                || (overlaps && step <= last.step + STALE_STEPS)
+        });
+        // What a script has learned on its own after it was left out is no better.
+        let before = before.filter(|_| {
+            !(keeps_late_steps
+                && deciding.state().standing(me).had_accident()
+                && self.overlap.backlog() > STALE_STEPS)
+        });
+        if keeps_late_steps && before.is_none() {
+            self.overlap.drop_backlog();
+        }
         let is_fresh =
             before.as_ref().is_some_and(|last| last.round + 1 == height && last.fate != Fate::Void);
         // A script's schedule counts its own steps, and own rows count by their steps. So such members leave none out unless others would wait long for them.
@@ -234,31 +294,67 @@ impl Worker {
             || ((manifest.has_scripts() || manifest.schema.is_some())
                 && (is_alone || self.pace.fits(&round.plan, round_s + grace_min_s(manifest))));
         let steps = if takes_all { round.plan.steps } else { self.pace.steps(&round.plan) };
+        let keeps = run.config.keeps_late_steps;
+        let overlaps_script = keeps && overlaps && manifest.has_scripts();
+        let is_free = agreed.sparse.local_steps < agreed.sparse.local_steps_max;
+        let steps = match self.pace.step_s {
+            _ if !(overlaps_script && is_free) => steps,
+            // A script's first step has begun before the run. It has no time, and no gradient if the weights were others.
+            None => 2,
+            Some(step_s) if round.plan.timing.latency_s == 0.0 => {
+                steps.min((UNTIMED_S / step_s).ceil() as u16)
+            }
+            Some(_) => steps,
+        };
         let outlook = self.script.paced_by(node, agreed);
         let steps = outlook
             .map_or(steps, |outlook| steps.min(self.script.share(outlook, round.plan.steps)));
         let ahead = Overlap::ahead(agreed, me, &round.plan, steps);
         let is_paced = outlook.is_some() || matches!(run.config.clock, GradientClock::PerSecond(_));
         let has_missed = before.as_ref().is_some_and(|last| last.round + 1 < height);
+        let is_late =
+            keeps && before.as_ref().is_some_and(|last| last.is_late && last.fate == Fate::Unsent);
+        let sends = round.senders.contains(&me);
+        let resends = is_late && sends && self.late.resends > 0 && self.late.steps > 0;
+        let is_whole = has_missed
+            || (keeps && self.late.has_missed)
+            || !overlaps
+            || round.plan.fragment.count() == 1;
+        match resends {
+            true => self.late.resends -= 1,
+            false => {
+                self.late = LateCut {
+                    steps: if is_late { self.late.steps } else { 0 },
+                    resends: if is_whole { RESENDS_MAX } else { 0 },
+                    has_missed: false,
+                }
+            }
+        }
         Job {
+            resends,
+            backlog: if overlaps_script {
+                self.overlap.backlog_before(agreed, me, &round.plan)
+            } else {
+                Backlog::NONE
+            },
             rated: is_fresh.then(|| rated(node, me)).flatten().unwrap_or_default(),
             round: Round(height),
             owner: run.me,
             plan: Plan { first_step: step, ..round.plan },
-            steps: steps_left.min(steps.into()) as u16,
+            steps: if resends { 0 } else { steps_left.min(steps.into()) as u16 },
             ahead: if is_paced { ahead.min(steps) } else { ahead },
             steps_left,
-            cut: if has_missed { round.plan.fragment.whole() } else { round.plan.fragment },
+            cut: if is_whole { round.plan.fragment.whole() } else { round.plan.fragment },
             usual_norm: self
                 .usual_norm(node, me, round.plan.fragment, steps)
-                .filter(|_| outlook.is_none())
+                .filter(|_| outlook.is_none() && !(keeps && self.script.is_near(step)))
                 .map(|norm| norm * Overlap::lag_factor(agreed, me)),
             weight: outlook.map(|outlook| self.script.weight(outlook)),
             member: me.0,
             is_alone,
             is_pause_near: self.script.is_pause_near(agreed, round.plan.steps),
             learning_rate: settings.learning_rate,
-            sends: round.senders.contains(&me),
+            sends,
             last: before.map_or(Fate::Void, |last| last.fate),
         }
     }
@@ -298,15 +394,30 @@ impl Worker {
             GradientClock::Auto | GradientClock::Share(_) => Time::ZERO,
         };
         let (took_s, own_loop) = (now.since(since).as_secs_f64(), trained.own_loop);
-        let (until, idle_s) = if agreed.sparse.overlap {
+        let (is_resent, has_scripts) =
+            (job.resends && trained.steps == 0, agreed.manifest.has_scripts());
+        self.late.steps = self.late.steps.saturating_add(trained.steps);
+        let (until, idle_s) = if is_resent {
+            (now, 0.0)
+        } else if agreed.sparse.overlap {
             let own_loop = own_loop.filter(|own| own.seconds.is_finite());
             let steps_s = own_loop.map_or(took_s, |own| own.seconds).max(paced.as_secs_f64());
             self.pace.overhead_s = own_loop.map_or(0.0, |own| own.node_s);
-            self.pace.time_steps(&trained, steps_s);
+            // A script has computed its first step before the run has begun for it.
+            let is_first = has_scripts
+                && node.run.config.keeps_late_steps
+                && self.stats.backward == u64::from(trained.steps);
+            self.pace.time_steps(
+                &Trained {
+                    steps: trained.steps.saturating_sub(is_first.into()),
+                    ..trained.clone()
+                },
+                steps_s,
+            );
             let until = now.max(self.paced_until + paced);
-            let since_cut_s;
-            (trained.steps, since_cut_s) = self.overlap.cut(agreed, &job, &trained, until);
-            (until, (since_cut_s - steps_s).max(0.0))
+            let idle_s = (self.overlap.time_cut(until) - steps_s).max(0.0);
+            self.patience.note_cut(&job, trained.steps, [steps_s, idle_s]);
+            (until, idle_s)
         } else {
             let until = now.max(since + paced);
             self.pace.overhead_s =
@@ -315,6 +426,20 @@ impl Worker {
             (until, self.pace.overhead_s)
         };
         self.script.note_round(own_loop.and_then(|own| own.progress));
+        if has_scripts && agreed.sparse.overlap {
+            if trained.steps > 0 || trained.record.is_some() {
+                self.patience.length_s =
+                    self.pace.step_s.unwrap_or(0.0) * f64::from(self.script.length().unwrap_or(0));
+                // A short script and one with a gradient rate wait on purpose.
+                let may_hurry = node.run.config.keeps_late_steps
+                    && job.weight.is_none()
+                    && !matches!(node.run.config.clock, GradientClock::PerSecond(_));
+                self.patience.begin(agreed, &job, may_hurry, self.script.has_arrived(), until);
+            }
+            trained.steps = self.overlap.claim(agreed, &job, &trained);
+        } else if is_resent {
+            trained.steps = self.late.steps;
+        }
         if trained.record.is_some() {
             // After the end of a script's loop, its residual counts for a step.
             let least = job.weight.map_or(self.script.has_arrived().into(), |_| job.plan.steps);
@@ -366,6 +491,7 @@ impl Worker {
                 timing,
                 ratings,
                 progress,
+                gain: own_loop.gain * u8::from(manifest.compares_gains()),
                 minibatch: own_loop.minibatch,
                 report: Report { loss, elapsed_s: elapsed_s as f32 },
             },
@@ -398,14 +524,22 @@ impl Worker {
         &mut self,
         Context { run, deciding, .. }: Context<'_>,
         exchange: Option<Exchange>,
+        is_telling: bool,
     ) {
         let (state, height) = (deciding.state(), deciding.certified() - 1);
-        self.pace.exchange = exchange.or(self.pace.exchange);
+        self.pace.exchange = if is_telling {
+            exchange.or(self.pace.exchange)
+        } else {
+            self.pace.exchange.or(exchange)
+        };
         let Some(last) = &mut self.last else { return };
         if last.round == height {
             let me = deciding.origin(&run.me);
-            let is_on_time = me.is_some_and(|origin| state.was_present(origin));
+            let is_on_time = me.is_some_and(|origin| state.was_present(origin))
+                && self.called_at != Some(height);
             self.pace.note_round(is_on_time);
+            last.is_late = !is_on_time;
+            self.late.has_missed |= !is_on_time;
             if is_on_time {
                 self.overlap.settle(Agreed::new(&run.rules.manifest, state));
             }
@@ -415,8 +549,13 @@ impl Worker {
                 Some(*id) == last.record && Some(*origin) == me && weight.counts()
             }) {
                 last.fate = Fate::Counted;
-            } else if matches!(finding, Some(Finding::Long | Finding::Opposed)) {
+            } else if matches!(finding, Some(Finding::Long | Finding::Opposed))
+                && (is_on_time || !run.config.keeps_late_steps)
+            {
                 last.fate = Fate::Refused;
+                if run.config.keeps_late_steps {
+                    self.overlap.drop_backlog();
+                }
             } else if !is_on_time {
                 self.stats.dropped += last.record.map_or(0, |id| id.len.into());
             }
@@ -427,19 +566,38 @@ impl Worker {
     }
 }
 
+/// Whether a member that trains is connected.
+pub(super) fn has_company(Context { deciding, neighbors, .. }: Context<'_>) -> bool {
+    let mut members = neighbors.greeted().filter_map(|(peer, _)| deciding.origin(peer));
+    members.any(|origin| deciding.state().standing(origin).worked_at.is_some())
+}
+
 /// Whether none of the other senders was in the last round.
-fn is_alone(Context { run, deciding, .. }: Context<'_>, senders: &[Origin]) -> bool {
+pub(super) fn is_alone(Context { run, deciding, .. }: Context<'_>, senders: &[Origin]) -> bool {
     let me = deciding.origin(&run.me);
     senders.iter().all(|other| Some(*other) == me || !deciding.state().was_present(*other))
+}
+
+/// Whether another node decides alone, and wants to leave. Its vote goes to a member that has signed in that height, so this node must
+/// not wait for its steps.
+fn is_called_as_heir(Context { run, deciding, .. }: Context<'_>) -> bool {
+    let state = deciding.state();
+    let is_leaving = |id: &NodeId| *id != run.me && deciding.is_leaving(id);
+    matches!(state.voters().voting(), [voter] if state.roster().id(*voter).is_some_and(is_leaving))
 }
 
 /// The least latency that this node reports, in seconds. A member that is alone exchanges nothing, so its rounds could follow each other faster than
 /// a friend can replay them. Longer rounds let that friend catch up, and the run does not wait.
 fn replay_s(node @ Context { run, deciding, neighbors, .. }: Context<'_>) -> f64 {
     let height = deciding.certified();
-    let is_needed = run.rules.manifest.has_references()
-        && neighbors.is_one_behind(height)
-        && deciding.settings(height).is_some_and(|own| is_alone(node, &own.sparse().senders));
+    let (manifest, keeps) = (&run.rules.manifest, run.config.keeps_late_steps);
+    let is_alone =
+        deciding.settings(height).is_some_and(|own| is_alone(node, &own.sparse().senders));
+    let is_needed = manifest.has_references()
+        && match neighbors.is_one_behind(height) {
+            true => is_alone || (keeps && manifest.has_overlap() && manifest.has_scripts()),
+            false => is_alone && keeps && has_company(node),
+        };
     if is_needed { REPLAY_S + 2.0 * neighbors.round_trip_s() } else { 0.0 }
 }
 

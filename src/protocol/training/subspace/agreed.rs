@@ -211,7 +211,7 @@ pub(super) fn conclude(
         watch: Watch::default(),
         reputation: reputation(records, updates),
     };
-    let (verdicts, distrusted) = verdicts::judge(manifest, state, &mut own);
+    let (verdicts, distrusted) = verdicts::judge(manifest, state, &mut own, rollback);
     let mut update = Vec::new();
     updates.iter().for_each(|(_, round)| round.write_digest_bytes(&mut update));
     let outcome = HeightOutcome {
@@ -240,7 +240,11 @@ fn credits(
     let (mut credits, pace) = (records.state.credits(manifest), &records.settings.subspace().pace);
     for (origin, has_counted) in judged(records, updates) {
         if let Some(credit) = credits.get_mut(origin.index()) {
-            credit.note(pace.steps(origin.index()), has_counted);
+            // Without local steps, the pace has none.
+            credit.note(
+                pace.steps(origin.index()).max(manifest.counts_steps_as_taken().into()),
+                has_counted,
+            );
         }
     }
     credits

@@ -244,14 +244,17 @@ impl Method for SubspaceTraining {
     }
 
     fn audit_scores(&self, node: Context<'_>) -> Vec<Option<f64>> {
-        let scores = (0..).map(Origin).zip(verdicts::scores(node.deciding.state()));
+        let scores = (0..)
+            .map(Origin)
+            .zip(verdicts::scores(&node.run.rules.manifest, node.deciding.state()));
         let kept = |origin| self.convicted.get(&origin).copied();
         scores.map(|(origin, score)| kept(origin).or(score.map(|own| own.correlation))).collect()
     }
 
     fn counted_steps(&self, Context { run, deciding, .. }: Context<'_>) -> Option<Vec<u64>> {
         let (manifest, state) = (&run.rules.manifest, deciding.state());
-        if manifest.has_local_steps() || manifest.predates_0_4() {
+        if manifest.has_local_steps() || manifest.predates_0_4() || manifest.counts_steps_as_taken()
+        {
             return state.credited_steps(manifest);
         }
         // A round is one step here, but protocol 21 credits it as none.

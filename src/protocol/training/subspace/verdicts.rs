@@ -8,6 +8,7 @@ use crate::base::keys::Signature;
 use crate::protocol::agreed::Verdicts;
 use crate::protocol::rules::Rules;
 use crate::protocol::run_state::RunState;
+use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
 use crate::subspace::audit::{
     self, AuditScores, Auditor, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW,
@@ -90,13 +91,14 @@ pub(super) fn judge(
     manifest: &Manifest,
     state: &RunState,
     outcome: &mut SubspaceOutcome,
+    rollback: Option<Rollback>,
 ) -> (Verdicts, Vec<Origin>) {
     if manifest.subspace.audit_permille == 0 {
         return (Vec::new(), Vec::new());
     }
     let height = state.certified();
     let roster_len = state.roster().len_at(Height(height));
-    let found = scores_with(state, height, Some(&outcome.audits[..]));
+    let found = scores_with(manifest, state, height, Some(&outcome.audits[..]), rollback);
     let (scores, mut suspected) = (found.scores(roster_len), found.suspected(roster_len));
     let is_hardened = manifest.is_hardened();
     let is_verdict = |score: &Score| score.fails && (!is_hardened || score.is_beyond_doubt());
@@ -104,6 +106,7 @@ pub(super) fn judge(
     let failed: Verdicts = failed
         .filter_map(|(origin, score)| Some((origin, score.filter(is_verdict)?)))
         .filter(|(origin, _)| !state.failed_audits().contains_key(origin))
+        .filter(|(origin, _)| !manifest.spares_noisy_members() || found.is_recurring(*origin))
         .collect();
     let has_failed = |origin: &Origin| {
         state.failed_audits().contains_key(origin)
@@ -123,24 +126,37 @@ pub(super) fn judge(
 }
 
 /// The audit score of every member after the last certified height. `None` if there are too few audits.
-pub(super) fn scores(state: &RunState) -> Vec<Option<Score>> {
+pub(super) fn scores(manifest: &Manifest, state: &RunState) -> Vec<Option<Score>> {
     let members = state.roster().len();
     match state.certified().checked_sub(1) {
-        Some(height) => scores_with(state, height, None).scores(members),
+        Some(height) => scores_with(manifest, state, height, None, None).scores(members),
         None => vec![None; members],
     }
 }
 
-/// What the audits up to a height found. `newest` are those of that height, if it is not in the state yet.
+/// What the audits up to a height found. `newest` are those of that height, if it is not in the state yet, and `rollback` is its own.
 fn scores_with<'a>(
+    manifest: &Manifest,
     state: &'a RunState,
     height: u64,
     newest: Option<&'a [Sample]>,
+    rollback: Option<Rollback>,
 ) -> AuditScores<'a> {
     let failed = state.failed_audits();
     let left = state.roster().len_at(Height(height)).saturating_sub(failed.len());
     let earlier = state.recent().map(|outcome| &outcome.subspace().audits[..]);
     let samples = newest.into_iter().chain(earlier).take(WINDOW as usize);
+    // Nobody can repeat an assignment on a model that diverges, and that may become known only later.
+    let rollbacks = Vec::from_iter(
+        state.rollbacks().into_iter().chain(rollback).filter(|_| manifest.spares_noisy_members()),
+    );
+    let is_undone = |audited: u64| {
+        rollbacks.iter().any(|own| (own.to.heights..own.resumes()).contains(&audited))
+    };
+    let audited = (0..).map(|back| height.checked_sub(back + AUDIT_LAG));
+    let samples = samples
+        .zip(audited)
+        .map(|(own, audited)| if audited.is_some_and(is_undone) { &[] } else { own });
     let counts = |auditor: Origin| !failed.contains_key(&auditor);
     AuditScores::new(Height(height), samples, audit::faulty_auditors(left), counts)
 }

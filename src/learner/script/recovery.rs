@@ -1,11 +1,10 @@
 //! A script's part in the run's rollbacks: what its losses say, and how it goes on.
 
-use rumormill::run::manifest::Manifest;
-use rumormill::run::script_loss::LossWatch;
-use rumormill::sparse::job::Job;
-use rumormill::sparse::progress::Progress;
-
-use crate::script::message::Steps;
+use super::Steps;
+use crate::run::manifest::Manifest;
+use crate::run::script_loss::LossWatch;
+use crate::sparse::job::Job;
+use crate::sparse::progress::Progress;
 
 pub(super) struct Recovery {
     /// `None` if the run has no guard.
@@ -37,6 +36,11 @@ impl Recovery {
             self.is_spoilt = true;
         }
         (self.rate / self.first_rate, std::mem::take(&mut self.is_spoilt))
+    }
+
+    /// See [`LossWatch::gain`].
+    pub(super) fn gain(&self) -> u8 {
+        self.watch.as_ref().map_or(0, LossWatch::gain)
     }
 
     /// What the member reports after these steps.

@@ -1,0 +1,501 @@
+//! The learner whose script takes the steps. The node holds only the agreed model and the residual.
+//!
+//! It never waits for the script. It hands out the weights, and goes on when the script has answered. So an evaluation of any length
+//! holds up neither updates nor checkpoints. The daemon connects it to a process, and the simulator to a model of one.
+
+mod message;
+mod recovery;
+
+pub use message::{Order, Stated, Steps, Stream};
+
+use super::{Change, Replica};
+use crate::model::direction::Basis;
+use crate::model::objective::Evaluation;
+use crate::model::params::State;
+use crate::run::manifest::Manifest;
+use crate::sparse::job::{Delay, Job, LoopReport, Trained};
+use crate::sparse::member::{Member, OpenRound};
+use crate::sparse::own_loop::{self, Orders, OwnLoop, Unfit, WeightFile};
+use crate::sparse::progress::{Pause, Progress};
+use crate::sparse::settings::ENDLESS_STEPS;
+use recovery::Recovery;
+
+/// The connection to a script. Its file has room for the model twice.
+pub trait ScriptLink: WeightFile {
+    /// Whether the script can train while records travel.
+    fn can_overlap(&self) -> bool;
+
+    /// Sends an order.
+    fn send(&mut self, order: Order);
+
+    /// Tells the script's user something.
+    fn tell(&mut self, news: News<Self::Error>);
+}
+
+/// What the user of a script is told.
+pub enum News<E> {
+    /// The run stands still, and the script trains on. It is paused if a faster script has ended its loop.
+    StandsStill {
+        /// Whether the run pauses.
+        is_paused: bool,
+    },
+    /// The run goes on after that.
+    GoesOn,
+    /// The script has ended, and waits until the run has this number of its steps.
+    SendsRest(u64),
+    /// The script does not know its length.
+    LacksLength,
+    /// This number of its rounds could not be sent, the last one for this reason.
+    Unfit(Unfit, u64),
+    /// It has said something that was not due. It cannot go on.
+    NotDue,
+    /// The file cannot be reached. It cannot go on.
+    Failed(E),
+}
+
+/// What happens to a member with a script.
+pub enum ScriptEvent {
+    /// The script has cut.
+    Trained(Steps),
+    /// It wants to see the agreed model.
+    Looks,
+    /// It begins another loop.
+    GoesOn(Progress),
+    /// It exits, and waits for [`Order::Finish`].
+    Exits,
+    /// It has said something else.
+    NotDue,
+    /// It has ended, or left the run.
+    Left,
+    /// Its next job is late, and it may take this number of steps after its last cut.
+    Delayed(Delay, u16),
+    /// The run has ended after this number of steps.
+    RunEnded(u64),
+    /// The run pauses, because the scripts have ended their loops.
+    Paused(Pause),
+}
+
+impl ScriptEvent {
+    /// What the protocol must know of it.
+    pub fn progress(&self) -> Option<Progress> {
+        match self {
+            ScriptEvent::GoesOn(progress) => Some(*progress),
+            ScriptEvent::Exits | ScriptEvent::Left => Some(Progress::EXITED),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Training,
+    /// The script has taken its last steps, and waits for the model that they are in. This number of fragments still lacks them.
+    Leaving(u8),
+    /// The script has ended its loop, and waits for the run's pause. It has sent its residual in this number of further rounds.
+    Arrived(u8),
+    /// It has the agreed model, and may go on or exit.
+    Released,
+    /// It exits, and waits until the run knows that.
+    Exiting,
+    Gone,
+}
+
+/// A script that has ended its loop waits for others for at most this number of rounds.
+const ARRIVED_ROUNDS_MAX: u8 = 16;
+
+/// A script is near its end with one step left for this number of past ones.
+const NEAR_END: u32 = 50;
+
+/// After this number of steps, a script that does not know its length is told so.
+const LENGTH_KNOWN_AFTER: u64 = 200;
+
+/// The node's side of a member with a script.
+pub struct ScriptLearner<L> {
+    agreed: State,
+    basis: Basis,
+    threads: usize,
+    own: OwnLoop,
+    /// The connection to its script.
+    pub link: L,
+    /// The last training loss that the script has told, or NaN.
+    loss: f64,
+    phase: Phase,
+    open: Option<OpenRound>,
+    /// A job that has come before the end of the open round. That happens when the node skips ahead.
+    next: Option<Job>,
+    /// The steps that the script has taken.
+    steps: u64,
+    /// The number of its rounds that could not be sent.
+    unfit: u64,
+    /// What the script was last told about the delay of its next round: whether the run stands still, and whether it waits for it.
+    stands_still: bool,
+    waits: bool,
+    /// Whether it has ended its loop with its own weights.
+    holds_own: bool,
+    /// The run's step at its last job, and its steps that the run had yet to get.
+    step: u64,
+    backlog: u64,
+    /// Its last statement.
+    progress: Option<Progress>,
+    /// The number of parameters that the run does not train yet.
+    frozen: u32,
+    /// The run's step, while it pauses.
+    paused_at: Option<u64>,
+    /// Whether the script has begun another loop, and has had no round since.
+    is_going_on: bool,
+    /// Whether the run can pause.
+    has_progress: bool,
+    /// Whether the user is still to be told if the script's length is not known.
+    needs_length: bool,
+    recovery: Recovery,
+}
+
+impl<L: ScriptLink> Replica for ScriptLearner<L> {
+    fn state(&self) -> &State {
+        &self.agreed
+    }
+
+    fn apply(&mut self, changes: &[Change]) {
+        for change in changes {
+            if let Change::Sparse { update, .. } = change {
+                self.own.keep_starts(&self.agreed, Some(update.fragment));
+                self.frozen = self.frozen.min(update.fragment.frozen);
+            }
+        }
+        Change::apply_records(changes, &self.basis, &mut self.agreed, self.threads);
+    }
+
+    fn add(&mut self, beyond: &State) {
+        self.own.keep_starts(&self.agreed, None);
+        self.agreed.add(beyond);
+    }
+
+    fn replace(&mut self, state: State) {
+        self.own.keep_starts(&self.agreed, None);
+        self.agreed = state;
+    }
+}
+
+impl<L: ScriptLink> ScriptLearner<L> {
+    /// A member at the base model, whose script waits for its first order.
+    ///
+    /// # Panics
+    /// If the run has no sparse method.
+    pub fn new(link: L, base: State, threads: usize, manifest: &Manifest) -> ScriptLearner<L> {
+        let sparse = manifest.sparse.as_ref().expect("a manifest with scripts is checked for it");
+        ScriptLearner {
+            agreed: base,
+            basis: manifest.basis(),
+            threads,
+            own: OwnLoop::new(Member::new(sparse, manifest.draws()), !link.can_overlap()),
+            link,
+            loss: f64::NAN,
+            phase: Phase::Training,
+            open: None,
+            next: None,
+            steps: 0,
+            unfit: 0,
+            stands_still: false,
+            waits: true,
+            holds_own: false,
+            step: 0,
+            backlog: 0,
+            progress: None,
+            frozen: sparse.frozen,
+            paused_at: None,
+            is_going_on: false,
+            has_progress: manifest.has_progress(),
+            needs_length: manifest.has_progress() && sparse.steps == ENDLESS_STEPS,
+            recovery: Recovery::new(manifest),
+        }
+    }
+
+    /// Its residual and records.
+    pub fn member(&self) -> &Member {
+        &self.own.member
+    }
+
+    /// What reports know of the model: the script's training loss. Released reports and metrics have its negative as the score.
+    pub fn evaluation(&self) -> Evaluation {
+        Evaluation { loss: self.loss, accuracy: -self.loss, ..Evaluation::default() }
+    }
+
+    /// Begins a round. Returns its result if it has no steps.
+    pub fn train(&mut self, job: Job) -> Option<Trained> {
+        if self.open.is_some() {
+            self.next = Some(job);
+            return None;
+        }
+        (self.paused_at, self.frozen) = (None, self.frozen.min(job.plan.fragment.frozen));
+        (self.step, self.backlog) = (job.plan.first_step, job.backlog.steps);
+        let (fragments, has_backlog) = (job.plan.fragment.count(), job.backlog.steps > 0);
+        if let Phase::Arrived(rounds) = self.phase
+            && rounds >= if job.is_pause_near { ARRIVED_ROUNDS_MAX } else { fragments - 1 }
+        {
+            self.release(job.plan.first_step, false);
+        }
+        match self.phase {
+            Phase::Training if job.resends => return self.flush(&job),
+            // Protocol 2 has no round without steps.
+            Phase::Training if job.steps == 0 && !self.link.can_overlap() => {}
+            Phase::Released | Phase::Exiting if has_backlog && self.holds_own => {
+                // The other scripts are not to end with a model that this one did not wait for.
+                let progress = self.progress.map(|own| Progress { left: Some(1), ..own });
+                let own_loop = Some(LoopReport { progress, ..LoopReport::default() });
+                return self.flush(&Job { steps: 0, ..job }).map(|own| Trained { own_loop, ..own });
+            }
+            Phase::Training | Phase::Released => {
+                self.hand_out(&job).unwrap_or_else(|error| self.fail(error));
+                return None;
+            }
+            Phase::Leaving(_) if has_backlog => return self.flush(&Job { steps: 0, ..job }),
+            Phase::Leaving(0) | Phase::Exiting => self.finish(job.plan.first_step),
+            Phase::Leaving(unsent) => {
+                self.phase = Phase::Leaving(unsent.min(fragments) - 1);
+                return self.flush(&job);
+            }
+            Phase::Arrived(rounds) => {
+                self.phase = Phase::Arrived(rounds + 1);
+                return self.flush(&Job { steps: 0, ..job });
+            }
+            Phase::Gone => {}
+        }
+        Some(self.own.member.open(&job).skipped())
+    }
+
+    /// Makes a record of the residual alone.
+    fn flush(&mut self, job: &Job) -> Option<Trained> {
+        let is_behind = own_loop::is_behind(self.steps, job, 0);
+        let flushed = self.own.flush(&self.agreed, job, is_behind, &mut self.link);
+        flushed.map_err(|error| self.fail(error)).ok()
+    }
+
+    /// Gives the agreed model to a script that has ended its loop. If that lacks steps of the script, it keeps its own weights.
+    fn release(&mut self, step: u64, is_common: bool) {
+        (self.phase, self.holds_own) = (Phase::Released, !is_common && self.own.is_ahead());
+        // The next round may use the first half before the script has read the model.
+        let (offset, frozen, is_own) = (self.agreed.layout().dim(), self.frozen, self.holds_own);
+        match if is_own { Ok(()) } else { self.own.release(&self.agreed, &mut self.link) } {
+            Ok(()) => self.offer(
+                offset,
+                is_own,
+                Order::Release { offset, step, is_common, is_own, frozen },
+            ),
+            Err(error) => self.fail(error),
+        }
+    }
+
+    /// Lets the script go on without its next job.
+    fn train_on(&mut self, delay: Delay, steps: u16) {
+        match self.phase {
+            Phase::Arrived(_) if delay == Delay::TooLong => self.release(self.step, false),
+            Phase::Training if self.link.can_overlap() => {
+                if delay == Delay::Standstill && !std::mem::replace(&mut self.stands_still, true) {
+                    self.link.tell(News::StandsStill { is_paused: self.paused_at.is_some() });
+                }
+                self.waits &= delay != Delay::TooLong;
+                self.link.send(Order::Ahead {
+                    steps,
+                    stands_still: self.stands_still,
+                    waits: self.waits,
+                });
+            }
+            _ => {}
+        }
+    }
+
+    /// Goes on after a round of a pause.
+    fn pause(&mut self, Pause { step, is_over, knows_exit }: Pause) {
+        self.paused_at = Some(step);
+        match self.phase {
+            Phase::Arrived(_) => self.release(step, true),
+            Phase::Leaving(_) => self.finish(step),
+            Phase::Exiting if knows_exit => self.finish(step),
+            // A new script goes on with the run instead.
+            Phase::Training if is_over && self.steps > 0 && !self.is_going_on => self.finish(step),
+            _ => {}
+        }
+    }
+
+    /// Opens a round: writes what the script merges, and tells it.
+    fn hand_out(&mut self, job: &Job) -> Result<(), L::Error> {
+        if std::mem::take(&mut self.stands_still) {
+            self.link.tell(News::GoesOn);
+        }
+        let (open, Orders { merge, adds, cut }) =
+            self.own.open(&self.agreed, job, &mut self.link)?;
+        let (rate, reset) = self.recovery.order(job);
+        let stream = self.link.can_overlap().then_some(Stream {
+            merge: [merge.start, merge.end],
+            add: adds,
+            cut: [cut.start, cut.end],
+            ahead: job.ahead,
+            left: job.steps_left.min(u32::MAX.into()),
+            frozen: self.frozen,
+            releases: self.has_progress,
+            rate,
+            reset,
+        });
+        let (steps, step, member) = (job.steps, job.plan.first_step, job.member);
+        self.link.send(Order::Train { steps, step, member, stream });
+        (self.open, self.is_going_on) = (Some(open), false);
+        Ok(())
+    }
+
+    /// Returns the round that this event ends, and its result.
+    pub fn handle(&mut self, event: ScriptEvent) -> Option<(Job, Trained)> {
+        let steps = match event {
+            ScriptEvent::Left => {
+                self.phase = Phase::Gone;
+                None
+            }
+            _ if self.phase == Phase::Gone => return None,
+            ScriptEvent::RunEnded(step) => {
+                self.finish(step);
+                None
+            }
+            ScriptEvent::Paused(pause) => {
+                self.pause(pause);
+                if self.phase != Phase::Gone {
+                    return None;
+                }
+                None
+            }
+            ScriptEvent::GoesOn(_) if self.phase == Phase::Released => {
+                (self.phase, self.is_going_on, self.holds_own) = (Phase::Training, true, false);
+                return None;
+            }
+            ScriptEvent::Exits if self.phase == Phase::Released => {
+                self.phase = Phase::Exiting;
+                if self.holds_own && self.backlog > 0 {
+                    self.link.tell(News::SendsRest(self.backlog));
+                }
+                let step = self.open.as_ref()?.job.plan.first_step;
+                self.finish(step);
+                None
+            }
+            ScriptEvent::Looks => {
+                let offset = self.agreed.layout().dim();
+                self.offer(offset, false, Order::Read { offset });
+                return None;
+            }
+            ScriptEvent::Delayed(delay, steps) => {
+                self.train_on(delay, steps);
+                return None;
+            }
+            ScriptEvent::Trained(steps) if self.open.is_some() => Some(steps),
+            _ => {
+                self.link.tell(News::NotDue);
+                return None;
+            }
+        };
+        let mut open = self.open.take()?;
+        // Other fragments may lack the steps before the last cut.
+        let least = u16::from(open.job.plan.fragment.count() > 1 && self.steps > 0);
+        let steps =
+            steps.map(|own| Steps { steps: own.steps.max(least * u16::from(own.last)), ..own });
+        if steps.as_ref().is_some_and(|steps| steps.last && steps.steps == 0) {
+            // Without steps, there is no round to wait for.
+            self.finish(open.job.plan.first_step);
+        }
+        let trained = steps.and_then(|steps| self.close(&mut open, steps));
+        let trained = trained.unwrap_or_else(|| open.skipped());
+        // A script can end a round that the run has left behind.
+        match (self.phase, self.paused_at) {
+            (Phase::Arrived(_), Some(step)) => self.release(step, true),
+            (Phase::Leaving(_), Some(step)) => self.finish(step),
+            _ => {}
+        }
+        Some((open.job, trained))
+    }
+
+    /// The job that has waited for the end of the last round.
+    pub fn take_next(&mut self) -> Option<Job> {
+        self.next.take_if(|_| self.open.is_none())
+    }
+
+    /// Makes the record of a round. `None` if the script takes no part in it.
+    fn close(&mut self, open: &mut OpenRound, taken: Steps) -> Option<Trained> {
+        self.loss = taken.loss.unwrap_or(self.loss);
+        let can_overlap = self.link.can_overlap();
+        let steps = if can_overlap { taken.steps } else { taken.steps.min(open.job.steps) };
+        if steps == 0 && !taken.arrives && (taken.last || open.job.steps > 0) {
+            // A round in which no member reports a step would not end.
+            return (!taken.last).then(|| Trained { steps: 1, ..open.skipped() });
+        }
+        if taken.last || taken.arrives {
+            let unsent = open.job.plan.fragment.count() - 1;
+            self.phase = if taken.last { Phase::Leaving(unsent) } else { Phase::Arrived(0) };
+            open.job.cut = open.job.cut.whole();
+        }
+        self.steps += u64::from(steps);
+        let progress = taken.progress.map(Progress::from);
+        self.progress = progress;
+        let is_unknown = progress.is_some_and(|own| own.left.is_none()) && !open.job.is_alone;
+        if is_unknown && self.steps >= LENGTH_KNOWN_AFTER && std::mem::take(&mut self.needs_length)
+        {
+            self.link.tell(News::LacksLength);
+        }
+        open.is_near_end =
+            progress.is_some_and(|own| own.left.is_some_and(|left| left <= own.done / NEAR_END));
+        let is_behind = own_loop::is_behind(self.steps, &open.job, steps);
+        let closed = self.own.close(&self.agreed, open, steps, is_behind, &mut self.link);
+        let has_waited = std::mem::replace(&mut self.waits, true);
+        self.holds_own = taken.last && !has_waited && self.own.is_ahead();
+        self.backlog += u64::from(steps);
+        if self.holds_own {
+            self.link.tell(News::SendsRest(self.backlog));
+        }
+        let own_loop = Some(LoopReport {
+            seconds: taken.seconds.unwrap_or(f64::INFINITY),
+            node_s: 0.0,
+            copying_s: taken.copying,
+            minibatch: taken.minibatch,
+            progress,
+            verdict: self.recovery.verdict(&taken),
+            gain: self.recovery.gain(),
+        });
+        match closed.map_err(|error| self.fail(error)).ok()? {
+            Ok(trained) => Some(Trained { own_loop, ..trained }),
+            Err(unfit) => {
+                self.unfit += 1;
+                self.recovery.is_spoilt = true;
+                self.phase = if taken.last { Phase::Leaving(0) } else { self.phase };
+                if self.unfit.is_power_of_two() {
+                    self.link.tell(News::Unfit(unfit, self.unfit));
+                }
+                Some(Trained { steps, own_loop, ..open.skipped() })
+            }
+        }
+    }
+
+    /// Gives the script its last model. In an open round, the script may write to the first half of the file at any time.
+    fn finish(&mut self, step: u64) {
+        let has_cut_all = matches!(self.phase, Phase::Leaving(_)) && self.paused_at.is_none();
+        let is_own = self.holds_own || (has_cut_all && self.own.is_ahead());
+        let offset = if self.open.is_some() || is_own { self.agreed.layout().dim() } else { 0 };
+        let order = Order::Finish { offset, step, is_own, frozen: self.frozen };
+        match self.open.is_some() && is_own {
+            // The second half has its weights since its release.
+            true => self.link.send(order),
+            false => self.offer(offset, is_own, order),
+        }
+        self.phase = Phase::Gone;
+    }
+
+    /// Writes the agreed model to the file, or the script's own one, and tells the script.
+    fn offer(&mut self, offset: usize, is_own: bool, order: Order) {
+        let written = match is_own {
+            true => self.own.write_own(&self.agreed, offset, &mut self.link),
+            false => own_loop::write_agreed(&self.agreed, offset, &mut self.link),
+        };
+        match written {
+            Ok(()) => self.link.send(order),
+            Err(error) => self.fail(error),
+        }
+    }
+
+    fn fail(&mut self, error: L::Error) {
+        self.link.tell(News::Failed(error));
+    }
+}

@@ -1,0 +1,98 @@
+"""What must hold for each member of an evening. Each check yields a sentence per fault."""
+
+import functools
+import json
+import re
+import statistics
+import threading
+from collections.abc import Iterator
+from typing import Any
+
+import task
+import torch
+from draw import Evening
+from play import Seen, read
+
+COUNTED_MIN, POINTS_BELOW_MAX, SLOWDOWN_MAX = 0.9, 1.0, 1.1
+# The rounds without steps that the start and the end need, per member.
+SPARE_ROUNDS = 20
+BLAME = re.compile(r".*(?:is left out \w|does not fit|suspected|is excluded).*")
+
+# The first weights come from the process's one generator.
+training = threading.Lock()
+
+
+@functools.cache
+def alone(steps: int) -> float:
+    """The script's accuracy without friends: the mean of three draws of minibatches, whose spread is about 0.2."""
+    with training:
+        models = [task.new_model() for _ in range(3)]
+    for seed, model in enumerate(models, 1 << 40):
+        task.train(model, steps, seed)
+    return statistics.mean(map(task.accuracy, models))
+
+
+class Outcome:
+    """A member's figures."""
+
+    def __init__(self, evening: Evening, seen: list[Seen], number: int) -> None:
+        self.member, self.seen, self.name = evening.members[number], seen[number], f"m{number}"
+        self.steps = self.seen.steps()
+        since, until = seen[0].asleep
+        alone_from = max((own["at"] for other in seen if other is not self.seen for own in other.steps()), default=0)
+        is_connected = [
+            not (since < own["at"] < until or own["at"] > alone_from or own["is_finished"]) for own in self.steps
+        ]
+        self.connected, self.counted = sum(is_connected), max(credited(own, self.name) for own in seen)
+        self.below = self.slowdown = None
+        if (kept := self.seen.folder / "model.pt").exists():
+            with training:
+                model = task.new_model()
+            model.load_state_dict(torch.load(kept))
+            self.below = alone(evening.steps) - task.accuracy(model)
+            # A script that was killed begins anew. Until its first step has ended, it waits for the start.
+            first, *others = self.steps[-self.steps[-1]["step"] :]
+            alone_s = sum(own["own_s"] for own in others) + (evening.steps - 1 - len(others)) * self.member.step_s
+            self.slowdown = (kept.stat().st_mtime - first["at"]) / alone_s
+
+    def __str__(self) -> str:
+        kept = f", {-self.below:+.1f} points, time x{self.slowdown:.2f}" if self.below is not None else ""
+        return f"{self.name}: {self.counted} of {self.connected} steps{kept}"
+
+    def faults(self) -> Iterator[str]:
+        if not int(COUNTED_MIN * self.connected) <= self.counted <= len(self.steps) + SPARE_ROUNDS:
+            yield f"steps: {self.counted} of {self.name} count, and it took {self.connected} while it was connected"
+        if self.below is not None and self.below > POINTS_BELOW_MAX:
+            yield f"model: that of {self.name} is {self.below:.1f} points below its script's alone"
+        if self.slowdown is not None and self.slowdown > SLOWDOWN_MAX:
+            yield f"time: {self.name} takes {self.slowdown:.2f} times as long as alone"
+        if self.seen.code is None:
+            yield f"end: the command of {self.name} does not end"
+        elif self.member.accident != "ctrl-c" and (self.seen.code or self.below is None):
+            yield f"end: the command of {self.name} exits with {self.seen.code}, or keeps no model"
+        for line in BLAME.findall(self.seen.log())[:1]:
+            yield f"blame: {self.name} is told: {line:.200}"
+        shown = (own for _, view in self.seen.views for own in view["members"])
+        for name in {own.get("name") for own in shown if own["state"] in ("suspected", "excluded")}:
+            yield f"blame: the page of {self.name} suspects {name}"
+
+
+def credited(seen: Seen, name: str) -> int:
+    """A member's steps in the last table of a node."""
+    table: list[dict[str, Any]] = json.loads(read(seen.folder / "node/members.json") or "[]")
+    return sum(own.get("steps", 0) for own in table if own.get("name") == name)
+
+
+def faults_of_the_run(seen: list[Seen]) -> Iterator[str]:
+    steps = [own.steps() for own in seen]
+    views = [(at, view) for own in seen for at, view in own.views if view.get("steps")]
+
+    def lead(at: float, view: dict[str, Any]) -> int:
+        """A step counts a moment before its script notes it."""
+        return int(view["steps"]["done"]) - 1 - max(sum(step["at"] <= at for step in own) for own in steps)
+
+    if (most := max((lead(*own) for own in views), default=0)) > 0:
+        yield f"lead: the run is {most} steps ahead of the fastest script"
+    rounds, taken = max((view["round"] for _, view in views), default=0), sum(map(len, steps))
+    if rounds > taken + SPARE_ROUNDS * len(seen):
+        yield f"spin: the run has {rounds} rounds for {taken} steps"

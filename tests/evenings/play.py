@@ -1,0 +1,162 @@
+"""Plays an evening with the commands that people type, and notes what they would see."""
+
+import json
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+import urllib.request
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from draw import Evening
+
+SCRIPT = Path(__file__).with_name("script.py")
+TICKET = re.compile(r"rumor[0-9A-Za-z]{30,}(?=\s)")
+# The longest wait for a ticket or a first step, in seconds.
+START_MAX_S = 180
+# The pages are on this machine.
+PAGES = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+@dataclass
+class Seen:
+    """What a member has seen. Times are those of `time.time`."""
+
+    folder: Path
+    # Its page in each second, with the time.
+    views: list[tuple[float, dict[str, Any]]] = field(default_factory=list)
+    # From when to when its machine has slept.
+    asleep: tuple[float, float] = (0.0, 0.0)
+    # The exit code of its last command. None if that has not ended.
+    code: int | None = None
+
+    def log(self) -> str:
+        return read(self.folder / "log")
+
+    def steps(self) -> list[dict[str, Any]]:
+        """The lines of `script.py`, without one that is being written."""
+        return [json.loads(line) for line in read(self.folder / "steps.jsonl").split("\n")[:-1]]
+
+
+def read(path: Path) -> str:
+    return path.read_text() if path.exists() else ""
+
+
+def wait_for(what: str, holds: Callable[[], object]) -> None:
+    due = time.time() + START_MAX_S
+    while not holds():
+        if time.time() > due:
+            raise TimeoutError(f"{what} has not come within {START_MAX_S} s")
+        time.sleep(0.1)
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return int(server.getsockname()[1])
+
+
+class Friend:
+    """A member's terminal."""
+
+    def __init__(self, evening: Evening, number: int, program: Path, seen: list[Seen], stop: threading.Event) -> None:
+        self.evening, self.number, self.program, self.stop = evening, number, program, stop
+        self.member, self.seen, self.creator = evening.members[number], seen[number], seen[0]
+        self.process: subprocess.Popen[bytes] | None = None
+        self.page = ""
+
+    def play(self) -> None:
+        try:
+            self.take_part()
+        finally:
+            self.signal(signal.SIGKILL)
+
+    def take_part(self) -> None:
+        member = self.member
+        if self.number:
+            wait_for("the ticket", lambda: TICKET.search(self.creator.log()))
+        if not member.joins_at:
+            self.start()
+        wait_for("the creator's first step", self.creator.steps)
+        began = self.creator.steps()[0]["at"]
+        if member.joins_at:
+            self.stop.wait(began + member.joins_at - time.time())
+            self.start()
+        if member.accident and self.watch(until=began + member.accident_at):
+            self.have_accident()
+        # The slowest script alone would have ended by then.
+        slowest_s = self.evening.steps * max(own.step_s for own in self.evening.members)
+        pauses_s = sum(own.away_s + sum(s for _, s in own.evaluations) for own in self.evening.members)
+        self.watch(until=began + slowest_s + pauses_s + START_MAX_S)
+        self.seen.code = self.process and self.process.poll()
+
+    def start(self) -> None:
+        evening, folder, self.page = self.evening, self.seen.folder, f"127.0.0.1:{free_port()}"
+        founders = sum(not own.joins_at for own in evening.members)
+        words = ["join", TICKET.findall(self.creator.log())[0]] if self.number else ["share", f"--members={founders}"]
+        words += ["--data-dir=node", "--no-mdns", "--listen=127.0.0.1:0", f"--page={self.page}"]
+        words += [f"--member-name={folder.name}"] + [f"--up-limit={evening.up_limit}kB/s"] * bool(evening.up_limit)
+        own = {"steps": evening.steps, "seed": 10 * evening.seed + self.number}
+        own_script = json.dumps(own | {"step_s": self.member.step_s, "evaluations": self.member.evaluations})
+        home = {"HOME": str(folder), "XDG_DATA_HOME": str(folder), "OMP_NUM_THREADS": "1"}
+        with (folder / "log").open("a") as log:
+            self.process = subprocess.Popen(
+                [self.program, *words, "--", sys.executable, "-B", SCRIPT, own_script],
+                cwd=folder,
+                env=os.environ | home,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+
+    def have_accident(self) -> None:
+        assert self.process
+        if self.member.accident == "ctrl-c":
+            # Without a terminal, the node passes it on.
+            self.process.send_signal(signal.SIGINT)
+        elif self.member.accident == "sleeps":
+            since = time.time()
+            self.signal(signal.SIGSTOP)
+            self.stop.wait(self.member.away_s)
+            self.signal(signal.SIGCONT)
+            self.seen.asleep = since, time.time()
+        else:
+            self.signal(signal.SIGKILL, spares_node=True)
+            self.process.wait(START_MAX_S)
+            self.stop.wait(self.member.away_s)
+            self.start()
+
+    def signal(self, number: signal.Signals, spares_node: bool = False) -> None:
+        """Signals the script and its node, which are the processes of the command's session."""
+        if self.process:
+            subprocess.run(
+                ["pkill", f"-{int(number)}", "-P" if spares_node else "-s", str(self.process.pid)], check=False
+            )
+
+    def watch(self, until: float) -> bool:
+        """Looks at the page. Returns whether the command still runs."""
+        assert self.process
+        while self.process.poll() is None and time.time() < until and not self.stop.wait(min(1, until - time.time())):
+            with suppress(OSError, ValueError), PAGES.open(f"http://{self.page}/view.json", timeout=2) as page:
+                view = json.load(page) | {"points": []}
+                self.seen.views.append((time.time(), view))
+        return self.process.poll() is None
+
+
+def play(evening: Evening, program: Path, folder: Path, stop: threading.Event) -> list[Seen]:
+    """Each member works in a folder of its own, within this one. `stop` ends all."""
+    seen = [Seen(folder / f"m{number}") for number in range(len(evening.members))]
+    for own in seen:
+        own.folder.mkdir(parents=True)
+    with ThreadPoolExecutor(len(seen)) as terminals:
+        list(terminals.map(Friend.play, [Friend(evening, at, program, seen, stop) for at in range(len(seen))]))
+    return seen
