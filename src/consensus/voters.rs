@@ -315,7 +315,9 @@ impl Voters {
         new.retain(|(since, member)| {
             time - since >= trial(member) || self.gone.contains_key(member)
         });
-        let least = if is_early { EARLY_VOTERS } else { VOTERS_MIN };
+        let returning = new.iter().filter(|(_, member)| self.gone.contains_key(member)).count();
+        let were_three = rule.rests && self.electors.len() + returning >= EARLY_VOTERS;
+        let least = if is_early || were_three { EARLY_VOTERS } else { VOTERS_MIN };
         let room = match self.electors.len() {
             _ if !is_few => most.saturating_sub(changes),
             few if few + new.len() >= least => least - few,
@@ -325,7 +327,7 @@ impl Voters {
             self.electors.push(origin);
             self.gone.remove(&origin);
         }
-        if is_early && room > 0 {
+        if (is_early || (were_three && is_few)) && room > 0 {
             // A creator that is back is the senior again.
             self.electors.sort_unstable();
         }

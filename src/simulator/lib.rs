@@ -4,6 +4,7 @@
 //! - Its trainer does the nodes' work: [`trainer`] with real models, [`scripts`] with simulated scripts on [`clusters`], and
 //!   [`bookkeeper`] without a model.
 //! - [`soak`] draws troubles from a seed, and checks agreement. [`evening`] draws friends who pause, err or lie, and measures learning.
+//!   [`evening::honest`] checks that joining costs an honest friend nothing.
 //!
 //! Of the workspace, this crate needs only the core. So the tests of the protocol's rules run without a build of the daemon.
 

@@ -313,7 +313,11 @@ fn run_files_with_mistakes_are_refused_with_the_key() {
         ("mdns = true", "mnds = true", &["mnds"][..]),
         ("batch = 256", "batsch = 256", &["batsch"]),
         ("[node]", "[nodes]", &["nodes"]),
-        ("version = 21", "version = 1", &["version", "is 1", "speaks versions [15, 19, 20, 21]"]),
+        (
+            "version = 22",
+            "version = 1",
+            &["version", "is 1", "speaks versions [15, 19, 20, 21, 22]"],
+        ),
         ("batch = 256", "batch = 0", &["batch", "between 1 and"]),
         ("batch = 256", "batch = many", &["line "]),
         ("batch = 256", "batch = \"256\"", &["line ", "batch"]),

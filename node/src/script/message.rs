@@ -13,6 +13,9 @@ use crate::program::message::excerpt;
 /// Maximum length of a line from a script. The names of the most tensors fit.
 pub(super) const LINE_LEN_MAX: u64 = 16 << 20;
 
+/// The keys of orders that let a script end with its own weights. Clients of release 0.4.0 do not expect them.
+pub(super) const OWN_END_KEYS: [&str; 3] = ["stands_still", "waits", "is_own"];
+
 /// What a node tells a script before the run. Later, it gives [orders](rumormill::learner::script::Order).
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(tag = "do", rename_all = "lowercase")]
@@ -75,6 +78,9 @@ pub struct Description {
     /// How many of the tensors, from the first one on, it does not train yet.
     #[serde(default)]
     thawing: usize,
+    /// Whether it knows the [`OWN_END_KEYS`].
+    #[serde(default)]
+    pub(super) may_end_alone: bool,
     /// A hash of the tensors that are not trained.
     #[serde(default)]
     pub frozen: String,

@@ -131,7 +131,10 @@ impl Method for SparseTraining {
         out: &mut Vec<Output>,
     ) -> bool {
         match notice {
-            Notice::Input(Input::Trained(trained)) => self.worker.on_trained(node, trained, now),
+            Notice::Input(Input::Trained(trained)) => {
+                self.worker.on_trained(node, trained, now);
+                self.waiting.is_hurried = self.worker.patience.is_hurried;
+            }
             Notice::Input(Input::Compared(gram)) => self.comparing.take(gram),
             Notice::Input(Input::Validated(loss)) => self.worker.on_validated(loss),
             Notice::Input(Input::Progress(progress)) => self.worker.script.note_news(progress),

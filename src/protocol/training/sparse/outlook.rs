@@ -23,7 +23,12 @@ impl Decided<'_> {
                 .progress
                 .filter(|before| is_void && before.phase == now.phase)
             {
-                Some(before) => Progress { done: now.done.min(before.done), ..now },
+                Some(before) => {
+                    let again = now.done.saturating_sub(before.done);
+                    let left =
+                        now.left.map(|left| if left > 0 { left.saturating_add(again) } else { 0 });
+                    Progress { done: now.done - again, left, ..now }
+                }
                 None => now,
             };
             habit.progress = stated(origin).map(counted).or(habit.progress);

@@ -27,6 +27,8 @@ pub(super) struct Patience {
     waited_s: f64,
     /// How long all steps of its loop take, if that is known.
     pub(super) length_s: f64,
+    /// Whether it waits only briefly.
+    pub(super) is_hurried: bool,
     /// The most steps that it may take after its last cut.
     steps: u16,
     delays: Vec<(Time, Delay)>,
@@ -59,6 +61,7 @@ impl Patience {
             false => FIRST_STANDSTILL_S,
         });
         let is_hurried = may_hurry && all_s >= HURRIED_FROM_S;
+        self.is_hurried = is_hurried;
         // With a fixed number of steps, the run ends for all at once. So a script that leads must not run away.
         let is_endless = agreed.sparse.steps == ENDLESS_STEPS;
         // On slow links, the plan lets members wait, because steps without an exchange would teach less.

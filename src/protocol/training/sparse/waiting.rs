@@ -4,7 +4,8 @@
 //! thirds. In a run of four or more, these are two thirds of all recent members, so that a fast liar cannot end rounds alone. A member
 //! that has missed a round must be on time for a while before anybody waits for it again. So one that withholds its record, or sends it slowly, delays the run once.
 //!
-//! With overlap, nobody is idle meanwhile. So a round lasts its planned time unless all recent members are here, and slow ones get a chance.
+//! With overlap, nobody is idle meanwhile. So a round lasts its planned time unless all recent members are here, and slow ones get a chance. It
+//! also waits for records in transit.
 //!
 //! A round without references would be void ([`crate::run::attendance`]). So it waits for them, however long members pause,
 //! unless all members are here already. Only at the end of a run or of the scripts' loops, it does not wait for members that are away.
@@ -46,8 +47,8 @@ pub(super) fn grace_min_s(manifest: &Manifest) -> f64 {
     if manifest.schema.is_some() { OWN_FILES_GRACE_S } else { GRACE_MIN_S }
 }
 
-/// Whether each record in transit is awaited, and only one that does not arrive is held against its member. With overlap, nobody is idle meanwhile.
-fn is_lenient(Context { run, .. }: Context<'_>) -> bool {
+/// Whether a round lasts its planned time, and then awaits each record in transit. With overlap, nobody is idle meanwhile.
+fn awaits_transfers(Context { run, .. }: Context<'_>) -> bool {
     run.config.keeps_late_steps && run.rules.manifest.has_overlap()
 }
 
@@ -155,6 +156,9 @@ pub(super) struct Waiting {
     late: BTreeMap<Origin, Late>,
     /// The last height for which this node has signed before a restart.
     pub(super) recovered: Option<u64>,
+    /// Whether this node's script does not wait for rounds. Then these wait only briefly for other scripts, and hold against a member only
+    /// a record that does not arrive.
+    pub(super) is_hurried: bool,
 }
 
 #[derive(Default)]
@@ -168,7 +172,8 @@ impl Waiting {
     pub(super) fn begin(&mut self, now: Time) {
         let clock = Clock { since: now, arrived_at: now, ..Clock::default() };
         let (late, recovered) = (std::mem::take(&mut self.late), self.recovered);
-        *self = Waiting { clock, late, recovered, ..Waiting::default() };
+        *self =
+            Waiting { clock, late, recovered, is_hurried: self.is_hurried, ..Waiting::default() };
     }
 
     /// Whether a member has missed rounds again and again.
@@ -231,15 +236,18 @@ impl Waiting {
         let expected = senders()
             .filter(|origin| state.was_present(*origin) && !state.is_excluded(*origin, height));
         let is_punctual = |origin: &Origin| self.late.get(origin).is_none_or(|late| late.owed == 0);
-        let is_lenient = is_lenient(node);
+        let awaits_transfers = awaits_transfers(node);
         let has_signed = |origin: &Origin| ledger.len_of(*origin) > 0;
         let awaited = senders().filter(|origin| {
             expected.clone().any(|own| own == *origin)
-                || (is_lenient && has_signed(origin) && !state.is_excluded(*origin, height))
+                || (awaits_transfers && has_signed(origin) && !state.is_excluded(*origin, height))
         });
         let awaited = Vec::from_iter(awaited.filter(is_punctual));
-        self.awaited =
-            awaited.iter().copied().filter(|origin| !is_lenient || has_signed(origin)).collect();
+        self.awaited = awaited
+            .iter()
+            .copied()
+            .filter(|origin| !self.is_hurried || has_signed(origin))
+            .collect();
         let here = senders().filter(is_here).count();
         // A round need not have a record after a rollback, or if a node comes or leaves that may be the only one to train.
         let changes_members = deciding.has_newcomer() || deciding.has_leaving_voter();
@@ -283,7 +291,7 @@ impl Waiting {
         };
         Some(Arrivals {
             here,
-            expected: if is_lenient { self.awaited.len() } else { expected.clone().count() },
+            expected: if awaits_transfers { self.awaited.len() } else { expected.clone().count() },
             recent: senders().filter(|origin| agreed.was_seen(*origin)).count(),
             has_awaited: awaited.iter().all(is_here),
             has_work: if agreed.is_paused() {
@@ -291,7 +299,7 @@ impl Waiting {
             } else {
                 !agreed.has_steps(settings) || has_records()
             },
-            is_paced: is_lenient
+            is_paced: awaits_transfers
                 || state.outlook().is_some_and(|outlook| outlook.round_steps_min > 1),
             changes_members,
             is_spent: self.recovered == Some(height)
@@ -323,7 +331,7 @@ impl Waiting {
     /// Notes who was on time in the round that was certified just now, and begins the next one.
     pub(super) fn commit(&mut self, node: Context<'_>, now: Time) {
         let state = node.deciding.state();
-        let is_lenient = is_lenient(node);
+        let is_lenient = self.is_hurried;
         self.late.retain(|origin, Late { owed, .. }| {
             let is_present = state.was_present(*origin);
             *owed = owed.saturating_sub((is_present || is_lenient).into());

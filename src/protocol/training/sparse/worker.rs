@@ -101,7 +101,7 @@ pub(super) struct Worker {
     /// The last known norms of the others' records. They count while the others are there, even if these are too slow for any round.
     usual_norms: BTreeMap<Fragment, f32>,
     overlap: Overlap,
-    patience: Patience,
+    pub(super) patience: Patience,
     late: LateCut,
     /// The last height for which it has signed during its steps, to take over a vote.
     called_at: Option<u64>,
