@@ -52,9 +52,10 @@ impl Standing {
         self.ongoing().is_some_and(Finding::leaves_out)
     }
 
-    /// Whether its last finding, however long ago, is that of an accident. Its records then stand for no more steps than are planned.
+    /// Whether it has had several findings, and the last one, however long ago, is that of an accident. Its records then stand for no more steps than are planned.
     pub fn had_accident(&self) -> bool {
-        matches!(self.finding, Some(Finding::Long | Finding::Opposed | Finding::Empty))
+        self.flagged > 1
+            && matches!(self.finding, Some(Finding::Long | Finding::Opposed | Finding::Empty))
     }
 
     /// The finding that people should know of now. An honest record is left out now and then, so it takes several in a row.

@@ -18,6 +18,8 @@ pub struct Entry {
     pub is_reference: bool,
     /// The finding on the member's last record.
     pub before: Option<Finding>,
+    /// Whether its script is far behind the run, or far ahead. It trains another model then, and need not agree with the others.
+    pub is_off_schedule: bool,
     /// Whether it has had an accident before. Then it gets no allowance for being fast.
     pub had_accident: bool,
     /// How many of its last records had a finding, in a row.
@@ -179,7 +181,18 @@ impl Weighing<'_> {
             return self.entries.iter().map(|own| (own.sender.trust, stays(own))).unzip();
         }
         let senders = Vec::from_iter(self.entries.iter().map(|own| own.sender));
-        monna::trust(self.fit, &self.products.all, &senders, self.absent, self.faulty_references)
+        let (trust, mut is_low) = monna::trust(
+            self.fit,
+            &self.products.all,
+            &senders,
+            self.absent,
+            self.faulty_references,
+        );
+        for ((own, trust), is_low) in self.entries.iter().zip(&trust).zip(&mut is_low) {
+            *is_low &= !own.is_off_schedule
+                || trust.is_some_and(|trust| f64::from(trust) < -self.fit.trust_gap);
+        }
+        (trust, is_low)
     }
 
     fn finding(&self, index: usize, is_distrusted: bool) -> Option<Finding> {
@@ -249,6 +262,7 @@ mod tests {
             is_reference: index < references,
             before: None,
             had_accident: false,
+            is_off_schedule: false,
             streak: 0,
             is_opposed: false,
             peak: norm as f32,

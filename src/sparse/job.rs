@@ -57,6 +57,10 @@ pub struct Job {
 pub struct Backlog {
     /// Those that no commitment has claimed.
     pub steps: u64,
+    /// Those that no record of this round's fragment has carried.
+    pub unsent: u64,
+    /// The most that any slice lacks.
+    pub unsent_max: u64,
     /// Those by which its claims are ahead of the run.
     pub lead: u64,
     /// The most that the run takes from it in this round.
@@ -65,11 +69,12 @@ pub struct Backlog {
 
 impl Backlog {
     /// That of a member which never gets ahead of the run.
-    pub const NONE: Backlog = Backlog { steps: 0, lead: 0, taken_max: u16::MAX };
+    pub const NONE: Backlog =
+        Backlog { steps: 0, unsent: 0, unsent_max: 0, lead: 0, taken_max: u16::MAX };
 
-    /// The steps that the run still lacks after this round, if the script has taken `steps` more.
-    pub fn excess(&self, steps: u16) -> u64 {
-        (self.steps + self.lead + u64::from(steps)).saturating_sub(self.taken_max.into())
+    /// The steps that a record can carry. It has a fragment's steps of a whole pass over the model.
+    pub fn carried_max(&self, plan: &Plan) -> u64 {
+        u64::from(plan.fragment.count()) * u64::from(self.taken_max.max(1))
     }
 }
 

@@ -345,12 +345,14 @@ impl OwnLoop {
         let norm_max = usual_norm.map(|usual| self.member.fit.behind_norm * f64::from(usual));
         let mut open = open.clone();
         let Job { backlog, plan, .. } = &open.job;
-        let excess = backlog.excess(steps) as f32;
         // A record must not stand for more steps than the run takes, or it would be clipped like an accident, and the rest be lost.
-        let pass = f32::from(plan.fragment.count()) * f32::from(backlog.taken_max.max(1));
+        let carried = backlog.carried_max(plan) as f32;
+        let excess =
+            |unsent: u64| ((unsent + backlog.lead + u64::from(steps)) as f32 - carried).max(0.0);
+        let (own, most) = (excess(backlog.unsent), excess(backlog.unsent_max));
         (self.held_part, self.lead_part) =
-            (excess / (excess + pass), excess / (excess + pass + plan.first_step as f32));
-        open.sent_part = 1.0 - self.held_part;
+            (most / (most + carried), most / (most + carried + plan.first_step as f32));
+        open.sent_part = carried / (own + carried);
         Ok(self.member.close(&open, steps, tail, norm_max))
     }
 

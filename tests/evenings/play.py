@@ -96,7 +96,7 @@ class Friend:
         slowest_s = self.evening.steps * max(own.step_s for own in self.evening.members)
         pauses_s = sum(own.away_s + sum(s for _, s in own.evaluations) for own in self.evening.members)
         self.watch(until=began + slowest_s + pauses_s + START_MAX_S)
-        self.seen.code = self.process and self.process.poll()
+        self.seen.code = self.process.poll() if self.process else None
 
     def start(self) -> None:
         evening, folder, self.page = self.evening, self.seen.folder, f"127.0.0.1:{free_port()}"

@@ -174,3 +174,16 @@ fn a_creator_that_stops_while_its_friend_evaluates_hands_over_without_spinning()
         HonestEvening::of(1, 150, vec![stopped, friend(0.3, &[(60, 40.0)])]).check();
     assert!(faults.is_empty() && members[1].counted > 140, "{faults:?} {members:?}");
 }
+
+#[test]
+fn a_creator_that_wakes_just_before_its_friend_ends_spoils_nothing() {
+    for (seed, away_s) in [(1, 26.0), (2, 27.0), (3, 28.0), (4, 22.0)] {
+        let sleeper = Friend {
+            accident: Some((16.0, Accident::Sleeps(away_s))),
+            ..friend(0.19, &[(17, 6.0)])
+        };
+        let Checked { members, faults } =
+            HonestEvening::of(seed, 235, vec![sleeper, friend(0.19, &[])]).check();
+        assert!(faults.is_empty(), "seed {seed}: {faults:?} {members:.2?}");
+    }
+}

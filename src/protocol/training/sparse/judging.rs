@@ -12,6 +12,7 @@ use crate::sparse::fragment::{Fragment, SLICES};
 use crate::sparse::gram::Products;
 use crate::sparse::monna::{COMPARED_MIN, Sender, nth_largest};
 use crate::sparse::outcome::{Habit, SliceHabit, SparseOutcome};
+use crate::sparse::own_loop::BEHIND;
 use crate::sparse::plan::Plan;
 use crate::sparse::progress::Progress;
 use crate::sparse::update::SENDERS_MAX;
@@ -256,6 +257,14 @@ impl Judging<'_> {
             self.watch(*origin);
         }
         let is_uneven = round.agreed.sparse.fit.uneven_speeds > 0;
+        // A script that begins anew has its old steps in its lag.
+        let off_by = |own: Habit| {
+            let done = own
+                .progress
+                .filter(|own| own.phase == 0 && own.done > 0)
+                .map(|own| f64::from(own.done));
+            done.map_or(f64::from(own.lag), |done| round.agreed.steps_done() as f64 - done).abs()
+        };
         let entry = |&origin: &Origin| {
             let (habit, is_reference) =
                 (self.outcome.habits[origin.index()], references.origins.contains(&origin));
@@ -263,6 +272,9 @@ impl Judging<'_> {
             Entry {
                 sender: Sender { steps: self.steps(origin), trust, rating: rating.map(f64::from) },
                 is_reference,
+                is_off_schedule: is_uneven
+                    && off_by(habit)
+                        > (1.0 - BEHIND) * round.agreed.steps_done() as f64 + f64::from(SLICES),
                 had_accident: self.round.agreed.state.standing(origin).had_accident(),
                 before: self.standing(origin).ongoing(),
                 streak: self.standing(origin).streak,

@@ -7,6 +7,7 @@
 use super::agreed::Agreed;
 use crate::base::id::Origin;
 use crate::base::time::Time;
+use crate::sparse::fragment::{Fragment, SLICES};
 use crate::sparse::job::{Backlog, Job, Trained};
 use crate::sparse::own_loop::BEHIND;
 use crate::sparse::plan::Plan;
@@ -20,6 +21,9 @@ pub(super) struct Overlap {
     /// A script's steps that have not counted yet, and how many of them its last commitment claims.
     uncounted: u64,
     claimed: u16,
+    /// For each slice, the steps that no record has carried yet. And the fragment of the last record, with the steps that it carries.
+    unsent: [u64; SLICES as usize],
+    carried: (Fragment, u64),
     /// Whether its last cut had no new steps, because it has none left.
     pub(super) only_sends: bool,
     /// Whether a round near the run's end has been void since. Then it stops sending, and the next void round ends the run.
@@ -89,12 +93,20 @@ impl Overlap {
         );
         let advance =
             ends.first().zip(ends.last()).map_or(0, |(now, before)| now.saturating_sub(*before));
+        // Sparse records need many rounds to carry what a burst of steps has taught.
+        let burst_max = (most >> plan.group_log2).max(plan.claim_max(&agreed.sparse.fit));
         let taken_max = if lead > 0 {
             (2 * advance).clamp(plan.steps.into(), most.into()) as u16
         } else {
-            most
+            burst_max
         };
-        Backlog { steps: self.uncounted, lead, taken_max }
+        let [unsent, unsent_max] =
+            [plan.fragment, Fragment::WHOLE].map(|fragment| self.unsent_in(fragment));
+        Backlog { steps: self.uncounted, unsent, unsent_max, lead, taken_max }
+    }
+
+    fn unsent_in(&self, fragment: Fragment) -> u64 {
+        self.unsent[fragment.slices()].iter().copied().max().unwrap_or(0)
     }
 
     /// Returns the seconds since the last cut.
@@ -113,24 +125,35 @@ impl Overlap {
             self.only_sends = steps == 0;
         }
         self.uncounted += u64::from(steps);
-        // Its record also stands for its lead, which the run takes if it can.
-        let lead = job.backlog.lead * u64::from(agreed.manifest.counts_steps_as_taken());
-        let most = u64::from(agreed.claim_max(&job.plan));
-        self.claimed = self.uncounted.min(most) as u16;
-        (self.uncounted + lead).min(job.backlog.taken_max.into()).clamp(self.claimed.into(), most)
-            as u16
+        self.unsent.iter_mut().for_each(|unsent| *unsent += u64::from(steps));
+        let (Job { plan, backlog, .. }, most) = (job, u64::from(agreed.claim_max(&job.plan)));
+        let (unsent, taken_max) =
+            (self.unsent_in(plan.fragment), most.min(backlog.taken_max.into()));
+        self.carried =
+            (plan.fragment, if job.sends { unsent.min(backlog.carried_max(plan)) } else { 0 });
+        self.claimed = self.uncounted.min(if backlog.lead > 0 { most } else { taken_max }) as u16;
+        // A burst of steps is in the records of a whole pass, and a lead in all. The run's step and the credits count each step only once.
+        let stands_for = (unsent / u64::from(plan.fragment.count()))
+            .max(self.uncounted + backlog.lead)
+            .min(taken_max);
+        let is_exact = agreed.manifest.counts_steps_as_taken() && *backlog != Backlog::NONE;
+        self.claimed.max(stands_for as u16 * u16::from(is_exact))
     }
 
     /// Notes that the last claim is in the last certified round.
     pub(super) fn settle(&mut self, agreed: Agreed<'_>) {
         let has_counted = agreed.state.last_plan().is_some_and(|plan| plan.steps > 0);
         self.uncounted -= u64::from(std::mem::take(&mut self.claimed)) * u64::from(has_counted);
+        let (fragment, carried) = std::mem::take(&mut self.carried);
+        for unsent in self.unsent[fragment.slices()].iter_mut().filter(|_| has_counted) {
+            *unsent = unsent.saturating_sub(carried);
+        }
         self.is_done |= self.only_sends && !has_counted && agreed.is_near_end(0);
     }
 
     /// Notes that the script's residual is dropped, with the steps that were still to be claimed.
     pub(super) fn drop_backlog(&mut self) {
-        (self.uncounted, self.claimed) = (0, 0);
+        (self.uncounted, self.claimed, self.unsent) = Default::default();
     }
 
     /// The script's steps that no commitment claims yet.

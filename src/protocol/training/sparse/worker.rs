@@ -17,6 +17,7 @@ use crate::protocol::agreed::HeightSettings;
 use crate::protocol::method::Context;
 use crate::protocol::rules::MethodRules;
 use crate::protocol::{Event, GradientClock, Output, Stats};
+use crate::run::attendance::STREAK_MIN;
 use crate::run::stopping::Report;
 use crate::sparse::direction::has_output_bias;
 use crate::sparse::finding::Finding;
@@ -281,6 +282,7 @@ impl Worker {
         let before = before.filter(|_| {
             !(keeps_late_steps
                 && deciding.state().standing(me).had_accident()
+                && deciding.state().standing(me).flagged >= STREAK_MIN
                 && self.overlap.backlog() > STALE_STEPS)
         });
         if keeps_late_steps && before.is_none() {
