@@ -1,6 +1,6 @@
 //! How long a round waits for records.
 //!
-//! It expects those of the members that were in the last round. It ends when all of them are here, or a *grace time* after two
+//! It expects those of the members that were in the last round, and have not withdrawn. It ends when all of them are here, or a *grace time* after two
 //! thirds. In a run of four or more, these are two thirds of all recent members, so that a fast liar cannot end rounds alone. A member
 //! that has missed a round must be on time for a while before anybody waits for it again. So one that withholds its record, or sends it slowly, delays the run once.
 //!
@@ -233,8 +233,12 @@ impl Waiting {
                 || ledger.evidence().contains_key(origin)
         };
         let senders = || round.senders.iter().copied();
-        let expected = senders()
-            .filter(|origin| state.was_present(*origin) && !state.is_excluded(*origin, height));
+        let has_withdrawn = |origin| awaits_transfers(node) && state.voters().is_resting(origin);
+        let expected = senders().filter(|origin| {
+            state.was_present(*origin)
+                && !state.is_excluded(*origin, height)
+                && !has_withdrawn(*origin)
+        });
         let is_punctual = |origin: &Origin| self.late.get(origin).is_none_or(|late| late.owed == 0);
         let awaits_transfers = awaits_transfers(node);
         let has_signed = |origin: &Origin| ledger.len_of(*origin) > 0;
