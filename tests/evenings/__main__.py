@@ -29,6 +29,8 @@ parser.add_argument("--seeds", type=int, default=3, help="number of seeds")
 parser.add_argument("--only", type=lambda text: list(map(int, text.split(","))), help="these seeds, such as 3,17")
 parser.add_argument("--at-once", type=int, default=8, help="evenings that run at the same time; each needs 2 GB")
 args = parser.parse_args()
+if min(args.seeds, args.at_once) < 1:
+    parser.error("--seeds and --at-once must be at least 1")
 if not args.program.is_file():
     parser.error(f"there is no file {args.program}; name the program that `cargo build` has made")
 top, stop, starting = Path(tempfile.mkdtemp(prefix="evenings-")), threading.Event(), threading.Lock()
