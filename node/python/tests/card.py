@@ -48,9 +48,12 @@ kernels.impl(
 torch.__future__.set_overwrite_module_params_on_conversion(True)
 model = torch.nn.Sequential(torch.nn.BatchNorm1d(8), *habits.make_model()).to(CARD)
 optimizer, reading = torch.optim.SGD(model.parameters(), 0.05, 0.9), 0
+# At a constant rate, the last step's accuracy is anywhere between 66 and 96 %, also alone.
+schedule = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, 200)
 for _ in range(200):
     before = Remote.reads
     habits.take_step(model, optimizer, *(value.to(CARD) for value in habits.draw(32)))
+    schedule.step()
     reading += Remote.reads > before
 print(reading)
 torch.save({name: value.cpu() for name, value in model.state_dict().items()}, sys.argv[1])
