@@ -21,7 +21,8 @@ use crate::run::manifest::Manifest;
 /// A loss has fallen if it is this part below the last one that had. A guess.
 const PROGRESS: f32 = 0.003;
 
-/// The fewest and the most heights that a run waits for a lower loss. Between them, it waits half as long as it has learned.
+/// The fewest and the most heights that a run waits for a lower loss. Between them, it waits half as long as it has learned. With
+/// [noisy losses](Manifest::has_noisy_losses), it always waits the most.
 const PATIENCE_MIN: u64 = 5;
 const PATIENCE_MAX: u64 = 14;
 
@@ -141,8 +142,9 @@ impl Losses {
         Losses { last, best, fallen: if has_fallen { last } else { fallen } }
     }
 
-    fn are_flat(&self) -> bool {
-        let patience = (self.fallen.heights / 2).clamp(PATIENCE_MIN, PATIENCE_MAX);
+    fn are_flat(&self, manifest: &Manifest) -> bool {
+        let least = if manifest.has_noisy_losses() { PATIENCE_MAX } else { PATIENCE_MIN };
+        let patience = (self.fallen.heights / 2).clamp(least, PATIENCE_MAX);
         self.last.heights >= self.fallen.heights + patience
     }
 }
@@ -198,7 +200,7 @@ impl Stopping {
             return self;
         }
         let round = Round(opened * u64::from(manifest.rounds_per_height));
-        if self.flat_from.is_none() && self.losses.is_some_and(|losses| losses.are_flat()) {
+        if self.flat_from.is_none() && self.losses.is_some_and(|losses| losses.are_flat(manifest)) {
             let ends_soon = self.heights <= opened + DECAY_MAX;
             if !(ends_soon && self.schedule(manifest).factor(round) < 1.0) {
                 self.flat_from = Some(opened);
@@ -297,9 +299,13 @@ mod tests {
         loss: impl Fn(f32) -> f32,
         took_s: impl Fn(u64) -> f32,
     ) -> Stopping {
-        let manifest =
-            Manifest { rounds: 800, validation_rows: 10, time_limit_ms, ..Manifest::template() };
-        follow(manifest, loss, took_s)
+        follow(Manifest { time_limit_ms, ..run(20) }, loss, took_s)
+    }
+
+    fn run(local_steps_max: u16) -> Manifest {
+        let mut run = Manifest { rounds: 800, validation_rows: 10, ..Manifest::template() };
+        run.subspace.local_steps_max = local_steps_max;
+        run
     }
 
     fn follow(
@@ -341,16 +347,17 @@ mod tests {
     }
 
     #[test]
+    fn with_one_step_per_round_a_run_outlasts_a_longer_plateau() {
+        // The loss is flat from model 6 to 18.
+        let loss = |at: f32| 0.99_f32.powf(at.min(6.0) + at.max(18.0) - 18.0);
+        assert_eq!([20, 1].map(|steps| follow(run(steps), loss, |_| 1.0).heights()), [18, 100]);
+    }
+
+    #[test]
     fn annealing_goes_on_while_the_loss_falls_again_but_not_beyond_the_limits() {
         // The loss is flat from model 6 to 18, and then falls up to model `last`.
         let heights = |anneals, last: f32, time_limit_ms| {
-            let run = Manifest {
-                rounds: 800,
-                validation_rows: 10,
-                anneals,
-                time_limit_ms,
-                ..Manifest::template()
-            };
+            let run = Manifest { anneals, time_limit_ms, ..run(20) };
             let loss = |at: f32| 0.9_f32.powf(at.min(6.0) + at.clamp(18.0, last) - 18.0);
             follow(run, loss, |_| 1.0).heights()
         };

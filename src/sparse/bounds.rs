@@ -189,8 +189,9 @@ impl Weighing<'_> {
             self.faulty_references,
         );
         for ((own, trust), is_low) in self.entries.iter().zip(&trust).zip(&mut is_low) {
-            *is_low &= !own.is_off_schedule
-                || trust.is_some_and(|trust| f64::from(trust) < -self.fit.trust_gap);
+            let opposed = self.fit.opposed_cosine.min(-self.fit.trust_gap);
+            *is_low &=
+                !own.is_off_schedule || trust.is_some_and(|trust| f64::from(trust) < opposed);
         }
         (trust, is_low)
     }

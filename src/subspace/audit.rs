@@ -512,6 +512,15 @@ impl<'a> AuditScores<'a> {
         found.filter(|pooled| pooled.correlation < UNRELATED).count() >= BAD_HEIGHTS_MIN
     }
 
+    /// Whether tentative models could explain why an origin is suspected. On a busy machine, they make some assignments fit badly. But
+    /// most assignments still fit, and the others neither oppose the repetitions nor fail in height after height.
+    pub fn is_excused(&self, origin: Origin) -> bool {
+        let newest = (1..=self.heights.len()).find_map(|to| self.newest_of(origin, to));
+        self.newest_of(origin, self.heights.len()).is_some_and(|all| all.mostly_fits)
+            && newest.is_some_and(|newest| newest.correlation >= OPPOSED)
+            && !self.is_recurring(origin)
+    }
+
     /// What the heard auditors found about an origin in the newest `heights` heights; `None` where it is too little for a suspicion.
     fn newest_of(&self, origin: Origin, heights: usize) -> Option<Pooled> {
         let found = self.heights[..heights].iter().flat_map(|height| self.heard(height, origin));
@@ -851,6 +860,29 @@ mod tests {
         let newest_first = some(&honest[..], after).chain(some(&height[..], heights));
         let all: Vec<&[Sample]> = newest_first.chain(some(&honest[..], before)).collect();
         audit_scores(&all, 1).suspected(6) == [Origin(0)]
+    }
+
+    #[test]
+    fn a_bad_height_among_good_ones_is_excused_unless_it_opposes() {
+        // What auditors find where a member has sent 1 and −0.7: a correlation of 1, 0.3, 0.1 and −1.
+        let [good, poor, bad, opposed] = [[1.0, 1.0], [0.5, -0.55], [0.5, -0.85], [-1.0, -1.0]];
+        let is_excused = |newest_first: &[[f64; 2]]| {
+            let height = |fits: &[f64; 2]| {
+                let of_others =
+                    (1..6).flat_map(|origin| (1..6).map(move |auditor| (auditor, origin, good)));
+                let all = (1..6).map(|auditor| (auditor, 0, *fits)).chain(of_others);
+                let all = all.filter(|(auditor, origin, _)| auditor != origin);
+                Vec::from_iter(all.map(|(auditor, origin, fits)| fitting(auditor, origin, fits)))
+            };
+            let heights = Vec::from_iter(newest_first.iter().map(height));
+            let scores = audit_scores(&Vec::from_iter(heights.iter().map(Vec::as_slice)), 1);
+            assert_eq!(scores.suspected(6), [Origin(0)]);
+            scores.is_excused(Origin(0))
+        };
+        assert!(is_excused(&[bad, good, good]));
+        assert!(!is_excused(&[opposed, good, good]), "it opposes");
+        assert!(!is_excused(&[poor, poor, good]), "most do not fit");
+        assert!(!is_excused(&[bad, bad, bad, good, good, good, good]), "it has begun to lie");
     }
 
     #[test]

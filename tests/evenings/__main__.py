@@ -7,6 +7,7 @@ what must hold. Steps are mostly sleep, so several evenings run at once. Exits w
 import argparse
 import collections
 import shutil
+import signal
 import sys
 import tempfile
 import threading
@@ -20,7 +21,7 @@ from draw import draw
 from play import play
 
 # Scripts need seconds of CPU time to load PyTorch. So evenings start this number of seconds apart, per member.
-STAGGER_S = 3
+STAGGER_S = 7
 
 parser = argparse.ArgumentParser("python tests/evenings", description=__doc__)
 parser.add_argument("program", type=Path, help="the program rumormill, such as target/release/rumormill")
@@ -35,6 +36,8 @@ if not args.program.is_file():
     parser.error(f"there is no file {args.program}; name the program that `cargo build` has made")
 top, stop, starting = Path(tempfile.mkdtemp(prefix="evenings-")), threading.Event(), threading.Lock()
 torch.set_num_threads(1)
+# A shell's background job ignores Ctrl-C, and the members would inherit that.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def faults_of(seed: int) -> list[str]:
@@ -58,7 +61,7 @@ def faults_of(seed: int) -> list[str]:
 began = time.time()
 with ThreadPoolExecutor(args.at_once) as evenings:
     try:
-        results = list(evenings.map(faults_of, args.only or range(args.first, args.first + args.seeds)))
+        results = list(evenings.map(faults_of, dict.fromkeys(args.only or range(args.first, args.first + args.seeds))))
     finally:
         stop.set()
         evenings.shutdown(cancel_futures=True)

@@ -35,7 +35,8 @@ impl Requests {
 
     /// Notes that this node wants to give up its vote, and to hand it to this member if one is named.
     pub(in crate::protocol) fn leave(&mut self, to: Option<NodeId>) {
-        self.leaves = Some(to);
+        // It may have left before, and have got its vote back since.
+        (self.leaves, self.left_at) = (Some(to), None);
     }
 
     /// Whether this node waits to give up its vote.

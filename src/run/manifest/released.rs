@@ -196,6 +196,12 @@ impl Manifest {
         self.version > REFERENCES_VERSION
     }
 
+    /// Whether the run waits as long as it can for a lower validation loss. With one step per round, a height has so few gradients
+    /// that the loss's noise hides its fall.
+    pub fn has_noisy_losses(&self) -> bool {
+        self.version > REFERENCES_VERSION && self.sparse.is_none() && !self.has_local_steps()
+    }
+
     /// Whether honest members that are unlucky or noisy keep their weight: audits exclude only after several heights, and members that
     /// probe are not compared with those that have backward passes.
     pub fn spares_noisy_members(&self) -> bool {

@@ -1,6 +1,6 @@
 //! `learn --scripts`: the flags that vary a simulated evening, and its line of results.
 
-use anyhow::{Error, Result};
+use anyhow::{Error, Result, ensure};
 use rumormill::sparse::fit::Fit;
 use rumormill_simulator::evening::honest::{Checked, HonestEvening, Outcome};
 use rumormill_simulator::evening::{Compared, Evening, Variation};
@@ -52,9 +52,12 @@ impl VariationArgs {
     }
 }
 
-fn fitted_numbers(text: &str) -> Result<toml::Table, toml::de::Error> {
+fn fitted_numbers(text: &str) -> Result<toml::Table> {
     let text = text.replace(',', "\n");
-    toml::from_str::<Fit>(&text).and_then(|_| toml::from_str(&text))
+    for (key, value, range) in toml::from_str::<Fit>(&text)?.ranges() {
+        ensure!(range.contains(&value), "{key} must be from {} to {}", range.start(), range.end());
+    }
+    Ok(toml::from_str(&text)?)
 }
 
 pub(super) const HEADER: &str = "seed,members,voters,group,presence,bad,defect,since,pace,claimed_steps,unbounded_rounds,named,honest_named,believed,seconds,backdoor,score,reference,points_below";

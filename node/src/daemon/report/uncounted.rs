@@ -19,15 +19,47 @@ const BEHIND_MAX: u64 = 2;
 /// A script is named as leading from this number of steps ahead of the run on.
 const LEAD_MIN: u64 = 20;
 
-/// When a member's steps have last counted.
+/// What is known of a connected member after a round.
 #[derive(Clone, Copy)]
-struct Counted {
-    steps: u64,
+struct Sight {
     at: Instant,
     height: u64,
-    /// The steps that this node had taken by then.
-    own_steps: u64,
+    /// Its steps that have counted, and those that it has taken. A node knows the latter only of itself.
+    counted: u64,
+    taken: u64,
+    /// Whether it is meant to send steps.
+    is_expected: bool,
+    /// The number of heights that its node lacks.
+    behind: u64,
+    /// Whether its records have come after their rounds.
+    is_late: bool,
+}
+
+/// When a member's steps have last counted, and whether people know that they no longer do.
+struct Counted {
+    last: Sight,
     is_told: bool,
+}
+
+impl Counted {
+    /// What is new about the member, and whether it is a warning.
+    fn news(&mut self, now: Sight, who: &str) -> Option<(String, bool)> {
+        let (has_counted, waited) = (now.counted > self.last.counted, now.at - self.last.at);
+        if has_counted || !now.is_expected {
+            self.last = now;
+            return (std::mem::take(&mut self.is_told) && has_counted)
+                .then(|| (format!("the steps of {who} count again"), false));
+        }
+        let is_due = waited >= UNCOUNTED_MAX && now.height >= self.last.height + ROUNDS_MIN;
+        (is_due && !std::mem::replace(&mut self.is_told, true)).then(|| {
+            let (reason, is_warning) =
+                reason(now.behind, now.is_late || now.taken > self.last.taken + 1);
+            (
+                format!("no step of {who} has counted for {} s: {reason}", waited.as_secs()),
+                is_warning,
+            )
+        })
+    }
 }
 
 #[derive(Default)]
@@ -48,44 +80,24 @@ impl Watch {
         if protocol.manifest().sparse.is_none() {
             return news;
         }
-        let (credits, height, own_steps) =
-            (state.credits(protocol.manifest()), state.certified(), protocol.stats().backward);
+        let (credits, height) = (state.credits(protocol.manifest()), state.certified());
         let heights = BTreeMap::from_iter(protocol.neighbors().greeted());
+        let highest = heights.values().copied().max().unwrap_or(0);
         self.members.retain(|member, _| *member == me || heights.contains_key(member));
         for (origin, member) in
             state.roster().ids().filter(|(_, id)| **id == me || heights.contains_key(id))
         {
-            let steps = credits.get(origin.index()).map_or(0, |own| own.steps);
-            let new = Counted { steps, at: now, height, own_steps, is_told: false };
-            let last = self.members.entry(*member).or_insert(new);
+            let (behind, taken, is_late) = match heights.get(member) {
+                Some(theirs) => (height.saturating_sub(*theirs), 0, protocol.is_too_late(origin)),
+                None => (highest.saturating_sub(height), protocol.stats().backward, false),
+            };
+            let counted = credits.get(origin.index()).map_or(0, |own| own.steps);
+            let is_expected = is_expected(protocol, origin);
+            let sight = Sight { at: now, height, counted, taken, is_expected, behind, is_late };
+            let known =
+                self.members.entry(*member).or_insert(Counted { last: sight, is_told: false });
             let who = if *member == me { "this member".into() } else { names.label(member) };
-            if steps > last.steps || !is_expected(protocol, origin) {
-                news.extend(
-                    (last.is_told && steps > last.steps)
-                        .then(|| (format!("the steps of {who} count again"), false)),
-                );
-                *last = new;
-            } else if !last.is_told
-                && now - last.at >= UNCOUNTED_MAX
-                && height >= last.height + ROUNDS_MIN
-            {
-                let (behind, is_late) = match heights.get(member) {
-                    Some(theirs) => (height.saturating_sub(*theirs), protocol.is_too_late(origin)),
-                    None => (
-                        heights.values().max().map_or(0, |most| most.saturating_sub(height)),
-                        own_steps > last.own_steps + 1,
-                    ),
-                };
-                let (reason, is_warning) = reason(behind, is_late);
-                news.push((
-                    format!(
-                        "no step of {who} has counted for {} s: {reason}",
-                        (now - last.at).as_secs()
-                    ),
-                    is_warning,
-                ));
-                last.is_told = true;
-            }
+            news.extend(known.news(sight, &who));
             news.extend(
                 lead(protocol, origin, &who)
                     .filter(|_| self.leading.insert(*member))
@@ -138,4 +150,58 @@ fn lead(protocol: &Protocol, origin: Origin, who: &str) -> Option<String> {
              script keeps its lead, and gains little from the others. If you trust all members, make the run with --tolerate 0"
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is said within two minutes, each with its second. A round lasts 5 s, and `change` makes its sight.
+    fn told(change: impl Fn(u64, &mut Sight)) -> Vec<(u64, String, bool)> {
+        let at = Instant::now();
+        let first = Sight {
+            at,
+            height: 0,
+            counted: 0,
+            taken: 0,
+            is_expected: true,
+            behind: 0,
+            is_late: false,
+        };
+        let mut known = Counted { last: first, is_told: false };
+        let news = |height: u64| {
+            let mut sight = Sight { at: at + Duration::from_secs(5 * height), height, ..first };
+            change(height, &mut sight);
+            known.news(sight, "a").map(|(text, is_warning)| (5 * height, text, is_warning))
+        };
+        (1..=24).filter_map(news).collect()
+    }
+
+    #[test]
+    fn steps_that_do_not_count_are_reported_once_within_a_minute_with_the_reason() {
+        type Case = (fn(u64, &mut Sight), &'static str, bool);
+        let cases: [Case; 4] = [
+            (|height, own| own.taken = height, "its records arrive after their rounds", true),
+            (|_, own| own.is_late = true, "its records arrive after their rounds", true),
+            (|height, own| own.behind = height, "its node is 9 rounds behind", true),
+            (|_, _| {}, "its script takes none", false),
+        ];
+        for (change, reason, warns) in cases {
+            let [(45, text, is_warning)] = &told(change)[..] else { panic!("{:?}", told(change)) };
+            assert!(text.contains(reason) && *is_warning == warns, "{text}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_said_while_steps_count_or_none_are_due() {
+        assert_eq!(told(|height, own| own.counted = height / 8), []);
+        assert_eq!(told(|_, own| own.is_expected = false), []);
+        assert_eq!(told(|height, own| own.height = height.min(3)), []);
+    }
+
+    #[test]
+    fn people_hear_when_the_steps_count_again() {
+        let told = told(|height, own| own.counted = height.saturating_sub(12));
+        assert_eq!(told[1..], [(65, "the steps of a count again".to_owned(), false)]);
+    }
 }

@@ -166,13 +166,15 @@ impl<'a> Agreed<'a> {
         self.state.last_plan().map_or(0, |last| last.first_step + u64::from(last.steps))
     }
 
+    /// Whether scripts train while records travel, and their steps count as they were taken, not as they were planned.
+    pub(super) fn is_exact(&self) -> bool {
+        self.manifest.counts_steps_as_taken() && self.sparse.overlap && self.manifest.has_scripts()
+    }
+
     /// The most steps that count for a member in a round.
     pub(super) fn claim_max(&self, plan: &Plan) -> u16 {
         let usual = plan.claim_max(&self.sparse.fit);
-        match self.manifest.counts_steps_as_taken()
-            && self.sparse.overlap
-            && self.manifest.has_scripts()
-        {
+        match self.is_exact() {
             true => usual.max(plan.steps.saturating_mul(STRETCH_MAX as u16)),
             false => usual,
         }

@@ -1,6 +1,5 @@
 //! A decided round in a run with references ([`crate::run::attendance`]): whether it counts, and what is found about each member.
 
-use super::agreed::Agreed;
 use super::conclusion::{Decided, Weighed};
 use crate::base::id::Origin;
 use crate::run::attendance::{Attendance, Duty, References, Standing};
@@ -142,15 +141,21 @@ impl Judging<'_> {
 
     /// The steps that a member's record stands for.
     fn steps(&self, origin: Origin) -> u16 {
-        let Agreed { manifest, sparse, .. } = self.round.agreed;
-        if manifest.counts_steps_as_taken()
-            && sparse.overlap
-            && manifest.has_scripts()
-            && !self.round.agreed.state.standing(origin).had_accident()
-        {
-            self.claimed(origin)
-        } else {
-            self.planned(origin)
+        let agreed = self.round.agreed;
+        match agreed.is_exact() && !agreed.state.standing(origin).had_accident() {
+            true => self.claimed(origin),
+            false => self.planned(origin),
+        }
+    }
+
+    /// The steps by which a member was behind the run before this round. A newcomer begins at its first step, however far the run is.
+    fn lag(&self, origin: Origin) -> i32 {
+        let agreed = self.round.agreed;
+        match agreed.habit(origin).lag {
+            0 if agreed.is_exact() && agreed.state.standing(origin).steps == 0 => {
+                agreed.steps_done().min(i32::MAX as u64) as i32
+            }
+            _ => self.outcome.habits[origin.index()].lag,
         }
     }
 
@@ -258,12 +263,13 @@ impl Judging<'_> {
         }
         let is_uneven = round.agreed.sparse.fit.uneven_speeds > 0;
         // A script that begins anew has its old steps in its lag.
-        let off_by = |own: Habit| {
-            let done = own
+        let off_by = |origin: Origin| {
+            let done = self.outcome.habits[origin.index()]
                 .progress
                 .filter(|own| own.phase == 0 && own.done > 0)
                 .map(|own| f64::from(own.done));
-            done.map_or(f64::from(own.lag), |done| round.agreed.steps_done() as f64 - done).abs()
+            done.map_or(f64::from(self.lag(origin)), |done| round.agreed.steps_done() as f64 - done)
+                .abs()
         };
         let entry = |&origin: &Origin| {
             let (habit, is_reference) =
@@ -273,7 +279,7 @@ impl Judging<'_> {
                 sender: Sender { steps: self.steps(origin), trust, rating: rating.map(f64::from) },
                 is_reference,
                 is_off_schedule: is_uneven
-                    && off_by(habit)
+                    && off_by(origin)
                         > (1.0 - BEHIND) * round.agreed.steps_done() as f64 + f64::from(SLICES),
                 had_accident: self.round.agreed.state.standing(origin).had_accident(),
                 before: self.standing(origin).ongoing(),
@@ -330,8 +336,12 @@ impl Judging<'_> {
             self.note(origin, judged.finding);
             self.outcome.trust[origin.index()] = judged.trust;
             if self.duty.members.len() >= COMPARED_MIN {
-                // MoNNA's verdict holds on if members leave.
-                self.outcome.habits[origin.index()].direction = match judged.finding {
+                // MoNNA's verdict holds on if members leave. One low score can be chance, and is no verdict.
+                let finding = match round.agreed.is_exact() {
+                    true => self.standing(origin).lasting(),
+                    false => judged.finding,
+                };
+                self.outcome.habits[origin.index()].direction = match finding {
                     Some(Finding::Distrusted) => Direction::Opposed(Cosines::default()),
                     _ => Direction::Accepted,
                 };
@@ -361,22 +371,14 @@ impl Judging<'_> {
     fn count_steps(&mut self, references: &References, usual_steps: u16) {
         let (agreed, whole) = (self.round.agreed, self.outcome.plan.steps);
         let (overlaps, has_scripts) = (agreed.sparse.overlap, agreed.manifest.has_scripts());
-        let is_exact = agreed.manifest.counts_steps_as_taken() && has_scripts && overlaps;
+        let is_exact = agreed.is_exact();
         let steps = |origin| match overlaps {
             // Steps that are left out give no lead.
             true if is_exact && self.standing(origin).is_left_out() => 0,
             true => self.round.taken(origin),
             false => self.steps(origin),
         };
-        // A newcomer begins at its first step, however far the run is.
-        let is_new = |origin: Origin| {
-            is_exact && agreed.habit(origin).lag == 0 && agreed.state.standing(origin).steps == 0
-        };
-        let lag = |origin: Origin| match is_new(origin) {
-            true => agreed.steps_done().min(i32::MAX as u64) as i32,
-            false => self.outcome.habits[origin.index()].lag,
-        };
-        let gained = |origin: &Origin| f64::from(steps(*origin)) - f64::from(lag(*origin));
+        let gained = |origin: &Origin| f64::from(steps(*origin)) - f64::from(self.lag(*origin));
         let mut most =
             if overlaps { agreed.sparse.steps - agreed.steps_done() } else { whole.into() };
         let leaders = self.leaders(references);
@@ -399,7 +401,7 @@ impl Judging<'_> {
         let all = Vec::from_iter((0..self.attendance.members.len() as u16).map(Origin));
         let members = if is_exact { &all } else { &self.duty.members };
         let lags = members.iter().filter(|_| has_scripts).filter_map(|&origin| {
-            let lag = lag(origin).saturating_add(counted as i32 - i32::from(steps(origin)));
+            let lag = self.lag(origin).saturating_add(counted as i32 - i32::from(steps(origin)));
             (overlaps || steps(origin) > 0)
                 .then_some((origin, if overlaps { lag } else { lag.max(0) }))
         });

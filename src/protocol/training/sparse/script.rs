@@ -158,7 +158,11 @@ impl Pause {
         let stage = agreed.state.stage();
         let on_duty = stage.is_paused().then(|| agreed.state.on_duty(agreed.manifest))??;
         let progress = |origin: Origin| agreed.habit(origin).progress;
-        let is_undecided = |origin: &Origin| progress(*origin).is_some_and(|own| own.has_arrived());
+        // A script that has not waited for the pause withdraws without a last statement.
+        let is_undecided = |origin: &Origin| {
+            progress(*origin).is_some_and(|own| own.has_arrived())
+                && !agreed.state.voters().is_resting(*origin)
+        };
         Some(Pause {
             step: agreed.steps_done(),
             is_over: stage == Stage::Paused && !on_duty.iter().any(is_undecided),

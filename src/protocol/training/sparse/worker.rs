@@ -24,6 +24,7 @@ use crate::sparse::finding::Finding;
 use crate::sparse::fragment::Fragment;
 use crate::sparse::job::{Backlog, Fate, Job, Trained};
 use crate::sparse::monna::COMPARED_MIN;
+use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::{Plan, Timing};
 
 /// After this number of rounds without training, a member's residual and moments no longer fit the model. With overlap, rounds can be
@@ -373,8 +374,14 @@ impl Worker {
             self.usual_norms.clear();
         }
         let recent = node.deciding.state().recent().map(|outcome| outcome.sparse());
-        let mut alike = recent.filter(|outcome| outcome.plan.fragment == fragment);
-        self.usual_norms.extend(alike.find_map(|own| Some((fragment, own.usual_norm(me, steps)?))));
+        let norm = |outcome: &SparseOutcome| outcome.usual_norm(me, steps);
+        // Norms fall with the learning rate. So after a change of the plan, another fragment tells more than an old record of this one.
+        let takes_any = node.run.config.keeps_late_steps;
+        let pass =
+            recent.clone().take(if takes_any { fragment.count().into() } else { usize::MAX });
+        let alike = pass.filter(|outcome| outcome.plan.fragment == fragment);
+        let found = alike.chain(recent.filter(|_| takes_any)).find_map(norm);
+        self.usual_norms.extend(found.map(|norm| (fragment, norm)));
         self.usual_norms.get(&fragment).copied()
     }
 
@@ -568,10 +575,13 @@ impl Worker {
     }
 }
 
-/// Whether a member that trains is connected.
-pub(super) fn has_company(Context { deciding, neighbors, .. }: Context<'_>) -> bool {
+/// Whether a member is connected that trains, or whose script may be trying to get its first record into a round.
+pub(super) fn has_company(Context { run, deciding, neighbors, .. }: Context<'_>) -> bool {
     let mut members = neighbors.greeted().filter_map(|(peer, _)| deciding.origin(peer));
-    members.any(|origin| deciding.state().standing(origin).worked_at.is_some())
+    members.any(|origin| {
+        let own = deciding.state().standing(origin);
+        own.worked_at.is_some() || (own.steps == 0 && run.rules.manifest.has_scripts())
+    })
 }
 
 /// Whether none of the other senders was in the last round.

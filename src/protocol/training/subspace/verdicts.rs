@@ -122,6 +122,8 @@ pub(super) fn judge(
         let working: Vec<Origin> = (0..roster_len as u16).map(Origin).filter(works).collect();
         outcome.watch = found.watch(&working, &suspected);
     }
+    // Those that are excused keep their weight, and audits return to them.
+    suspected.retain(|origin| !(manifest.spares_noisy_members() && found.is_excused(*origin)));
     (failed, suspected)
 }
 
