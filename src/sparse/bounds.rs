@@ -159,11 +159,16 @@ impl Weighing<'_> {
         nth_largest(self.references().map(number), self.references().count() / 2)
     }
 
+    /// The least and the most norm that the references lead to expect of a record, if its steps are mostly noise.
+    fn expected_of_noise(&self, index: usize) -> [f64; 2] {
+        let steps = |index: usize| self.entries[index].sender.steps;
+        [0, 1].map(|end| self.median(|by| expected(self.norm(by), steps(by), steps(index))[end]))
+    }
+
     /// The least and the most norm that the references lead to expect of a record.
     fn expected(&self, index: usize) -> [f64; 2] {
         let steps = |index: usize| self.entries[index].sender.steps;
-        let [least, most] = [0, 1]
-            .map(|end| self.median(|by| expected(self.norm(by), steps(by), steps(index))[end]));
+        let [least, most] = self.expected_of_noise(index);
         let in_proportion =
             self.median(|by| self.norm(by) * f64::from(steps(index)) / f64::from(steps(by)));
         match self.fit.uneven_speeds {
@@ -188,10 +193,13 @@ impl Weighing<'_> {
             self.absent,
             self.faulty_references,
         );
+        // If most members train other models, they are no measure for the rest either.
+        let are_apart =
+            2 * self.entries.iter().filter(|own| own.is_off_schedule).count() > senders.len();
+        let opposed = self.fit.opposed_cosine.min(-self.fit.trust_gap);
         for ((own, trust), is_low) in self.entries.iter().zip(&trust).zip(&mut is_low) {
-            let opposed = self.fit.opposed_cosine.min(-self.fit.trust_gap);
-            *is_low &=
-                !own.is_off_schedule || trust.is_some_and(|trust| f64::from(trust) < opposed);
+            *is_low &= !(own.is_off_schedule || are_apart)
+                || trust.is_some_and(|trust| f64::from(trust) < opposed);
         }
         (trust, is_low)
     }
@@ -202,7 +210,10 @@ impl Weighing<'_> {
         let is_still = |finding: Finding| own.before == Some(finding);
         // At the end of a schedule, a small lag makes norms differ by any factor. Then both are far below their peaks.
         let peak = |of: usize| self.norm(of).max(self.entries[of].peak.into());
-        let is_far = norm > fit.long_norm * most && norm > self.median(peak);
+        // The allowance for speed is no factor of that for accidents, or a fast member's accident would pass.
+        let far = fit.long_norm * self.expected_of_noise(index)[1];
+        let far = if fit.uneven_speeds > 0 { far.max(fit.accident_norm * most) } else { far };
+        let is_far = norm > far && norm > self.median(peak);
         let growth = |of: usize| match self.entries[of].peak {
             0.0 => 1.0,
             before => peak(of) / f64::from(before),
@@ -253,6 +264,16 @@ mod tests {
 
     /// Weighs orthogonal records with these norms and steps. The first ones are the references.
     fn weigh(records: &[(f64, u16)], references: usize, faulty: usize, trust: &[f32]) -> Bounded {
+        weigh_apart(records, references, faulty, trust, 0..0)
+    }
+
+    fn weigh_apart(
+        records: &[(f64, u16)],
+        references: usize,
+        faulty: usize,
+        trust: &[f32],
+        off_schedule: std::ops::Range<usize>,
+    ) -> Bounded {
         let len = records.len();
         let row = |a: usize| (0..len).map(|b| f64::from(a == b) * records[a].0.powi(2)).collect();
         let zeros = vec![vec![0.0; len]; len];
@@ -263,7 +284,7 @@ mod tests {
             is_reference: index < references,
             before: None,
             had_accident: false,
-            is_off_schedule: false,
+            is_off_schedule: off_schedule.contains(&index),
             streak: 0,
             is_opposed: false,
             peak: norm as f32,
@@ -321,6 +342,21 @@ mod tests {
             let clips = Vec::from_iter(round.records.iter().map(|own| own.weight.unwrap().clip));
             let liars: f32 = clips[1..].iter().take(faulty).sum();
             assert!((liars / clips.iter().sum::<f32>() - 1.0 / 3.0).abs() < 1e-6, "{clips:?}");
+        }
+    }
+
+    #[test]
+    fn among_scripts_that_are_far_apart_only_an_opposed_one_is_left_out() {
+        // Who is off schedule, the first member's trust, and whether it is left out.
+        for (off, trust, is_left_out) in [
+            (0..0, -0.05, true),
+            (3..4, -0.05, true),
+            (0..1, -0.05, false),
+            (1..4, -0.05, false),
+            (0..4, -0.5, true),
+        ] {
+            let round = weigh_apart(&[(1.0, 5); 4], 4, 1, &[trust, 0.3, 0.3, 0.3], off.clone());
+            assert_eq!(round.records[0].finding.is_some(), is_left_out, "{off:?} {trust}");
         }
     }
 }

@@ -111,8 +111,8 @@ pub struct OwnLoop {
     frozen: Option<u32>,
     /// The part of the residual that its last record has held back.
     held_part: f32,
-    /// The part of the loop's steps that the run lacked then.
-    lead_part: f32,
+    /// The steps that the loop has left, if it has said so.
+    pub steps_left: Option<u32>,
 }
 
 /// Each piece of each tensor within a range: the tensor with its index, and the piece's range in the model.
@@ -155,7 +155,7 @@ impl OwnLoop {
             cut: None,
             frozen: None,
             held_part: 0.0,
-            lead_part: 0.0,
+            steps_left: None,
         }
     }
 
@@ -191,6 +191,7 @@ impl OwnLoop {
         let (merged, adds) =
             (cut.unwrap_or(if self.writes_moves { Fragment::WHOLE } else { whole }), cut.is_some());
         let part = if job.is_alone { 1.0 } else { self.sparing(self.member.fit.script_own_part) };
+        let declined = self.declined(job);
         let (mut start, mut own) = (vec![0.0; PIECE], vec![0.0; PIECE]);
         for piece in pieces(agreed.layout(), self.values(agreed, merged)) {
             let is_buffer = piece.1.is_buffer();
@@ -199,9 +200,8 @@ impl OwnLoop {
                 file.read(at, &mut own[..start.len()])?;
                 start.iter_mut().zip(&own).for_each(|(start, own)| *start -= own);
             }
-            if adds && self.is_ahead() {
-                // The others' steps are those of an older model. What the loop declines of them stays in its residual.
-                let declined = self.lead_part;
+            if adds && declined > 0.0 {
+                // What the loop declines stays in its residual.
                 if !is_buffer {
                     let residual = self.member.residual[at..].iter_mut();
                     residual
@@ -218,6 +218,17 @@ impl OwnLoop {
         }
         let [merge, cut] = [merged, open.job.cut].map(|fragment| self.values(agreed, fragment));
         Ok((open, Orders { merge, adds, cut }))
+    }
+
+    /// The part of the others' updates that a loop declines because it is ahead of the run: they are those of an older model. If it is
+    /// far ahead, they also have a higher learning rate. Then it takes only as much of their noise as its remaining steps can anneal.
+    fn declined(&self, Job { backlog, plan, .. }: &Job) -> f32 {
+        let lead = (backlog.steps + backlog.lead).saturating_sub(plan.ahead.into()) as f64;
+        let (done, left) =
+            (plan.first_step as f64, self.steps_left.map_or(f64::INFINITY, f64::from));
+        let is_far = lead > (1.0 - BEHIND) * (done + left);
+        let room = if is_far { done.min(left) } else { done };
+        (lead / (lead + room + f64::from(plan.steps.max(1)))) as f32
     }
 
     /// Gives up the steps since the last cuts. The next round replaces all weights.
@@ -350,8 +361,7 @@ impl OwnLoop {
         let excess =
             |unsent: u64| ((unsent + backlog.lead + u64::from(steps)) as f32 - carried).max(0.0);
         let (own, most) = (excess(backlog.unsent), excess(backlog.unsent_max));
-        (self.held_part, self.lead_part) =
-            (most / (most + carried), most / (most + carried + plan.first_step as f32));
+        self.held_part = most / (most + carried);
         open.sent_part = carried / (own + carried);
         Ok(self.member.close(&open, steps, tail, norm_max))
     }
@@ -448,6 +458,7 @@ mod tests {
     use super::*;
     use crate::model::params::TensorSpec;
     use crate::sparse::codec::tests::noise;
+    use crate::sparse::job::Backlog;
     use crate::sparse::member::tests::member;
     use crate::sparse::plan::Plan;
 
@@ -522,5 +533,25 @@ mod tests {
     fn each_step_enters_the_residual_once_and_no_merge_does() {
         assert!(residual_after(1e-3).iter().all(|value| (value - 17e-3).abs() < 1e-6));
         assert_eq!(residual_after(0.0), [0.0; 1000]);
+    }
+
+    #[test]
+    fn a_loop_that_is_far_ahead_declines_what_it_cannot_anneal() {
+        let (member, job) = member();
+        let mut own = OwnLoop::new(member, false);
+        let plan = Plan { first_step: 80, steps: 5, ahead: 15, ..job.plan };
+        // Its lead, its steps left, and the percent that it declines.
+        for (lead, left, percent) in [
+            (15, Some(0), 0),
+            (20, Some(0), 6),
+            (60, Some(900), 35),
+            (60, None, 35),
+            (60, Some(0), 90),
+        ] {
+            own.steps_left = left;
+            let job =
+                Job { plan, backlog: Backlog { steps: lead, ..Backlog::NONE }, ..job.clone() };
+            assert_eq!((100.0 * own.declined(&job)).round() as u8, percent, "{lead} {left:?}");
+        }
     }
 }

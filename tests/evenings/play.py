@@ -23,6 +23,8 @@ SCRIPT = Path(__file__).with_name("script.py")
 TICKET = re.compile(r"rumor[0-9A-Za-z]{30,}(?=\s)")
 # The longest wait for a ticket or a first step, in seconds.
 START_MAX_S = 180
+# `join` gives up with this exit code, within this number of seconds.
+UNREACHABLE, JOIN_S = 4, 30
 # The pages are on this machine.
 PAGES = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -89,7 +91,7 @@ class Friend:
         began = self.creator.steps()[0]["at"]
         if member.joins_at:
             self.stop.wait(began + member.joins_at - time.time())
-            self.start()
+            self.join()
         if member.accident and self.watch(until=began + member.accident_at):
             self.have_accident()
         # The slowest script alone would have ended by then.
@@ -97,6 +99,20 @@ class Friend:
         pauses_s = sum(own.away_s + sum(s for _, s in own.evaluations) for own in self.evening.members)
         self.watch(until=began + slowest_s + pauses_s + START_MAX_S)
         self.seen.code = self.process.poll() if self.process else None
+
+    def join(self) -> None:
+        """A ticket leads to the creator. If its machine sleeps, `join` says so and ends, and the friend tries again."""
+        creator = self.evening.members[0]
+        wakes_at = self.creator.steps()[0]["at"] + creator.accident_at + creator.away_s
+        self.start()
+        while creator.accident == "sleeps" and time.time() < wakes_at + JOIN_S and not self.stop.is_set():
+            if self.watch(until=time.time() + 1):
+                if self.seen.steps():
+                    return
+            elif self.process and self.process.returncode == UNREACHABLE:
+                self.start()
+            else:
+                return
 
     def start(self) -> None:
         evening, folder, self.page = self.evening, self.seen.folder, f"127.0.0.1:{free_port()}"

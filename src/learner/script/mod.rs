@@ -430,7 +430,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
         }
         self.steps += u64::from(steps);
         let progress = taken.progress.map(Progress::from);
-        self.progress = progress;
+        (self.progress, self.own.steps_left) = (progress, progress.and_then(|own| own.left));
         let is_unknown = progress.is_some_and(|own| own.left.is_none()) && !open.job.is_alone;
         if is_unknown && self.steps >= LENGTH_KNOWN_AFTER && std::mem::take(&mut self.needs_length)
         {

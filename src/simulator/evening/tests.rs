@@ -197,11 +197,12 @@ fn the_last_round_does_not_wait_for_a_member_that_has_withdrawn() {
 
 /// Each of these drawn evenings has had a fault of this kind, for the reason beside it.
 #[test]
-fn newcomers_and_members_that_return_are_no_worse_off() {
+fn members_that_come_late_return_or_lead_are_no_worse_off() {
     for (seed, kind, case) in [
         (1043, "blame", "the first record of a late script is far behind the run"),
         (1126, "steps", "a slow friend joins a creator whose rounds are a single step"),
         (1032, "steps", "a script does not wait for the pause, and withdraws a second time"),
+        (1204, "blame", "the records of a script that leads are short"),
     ] {
         let Checked { members, faults } = HonestEvening::draw(seed).check();
         assert!(!faults.iter().any(|fault| fault.starts_with(kind)), "{case}: {members:.2?}");

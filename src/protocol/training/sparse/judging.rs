@@ -159,6 +159,18 @@ impl Judging<'_> {
         }
     }
 
+    /// The steps by which a script is ahead of the run, or behind it if they are negative. Zero unless it is so far off that it trains
+    /// another model.
+    fn far_by(&self, origin: Origin) -> f64 {
+        let (agreed, progress) = (self.round.agreed, self.outcome.habits[origin.index()].progress);
+        let step = agreed.steps_done() as f64;
+        // A script that begins anew has its old steps in its lag.
+        let own = progress.filter(|own| own.phase == 0 && own.done > 0);
+        let lead = own.map_or(-f64::from(self.lag(origin)), |own| f64::from(own.done) - step);
+        let is_far = lead.abs() > (1.0 - BEHIND) * step + f64::from(SLICES);
+        if is_far && agreed.sparse.fit.uneven_speeds > 0 { lead } else { 0.0 }
+    }
+
     fn norm(&self, origin: Origin) -> Option<f64> {
         Some(self.products.norm(self.round.place(origin)?))
     }
@@ -262,15 +274,6 @@ impl Judging<'_> {
             self.watch(*origin);
         }
         let is_uneven = round.agreed.sparse.fit.uneven_speeds > 0;
-        // A script that begins anew has its old steps in its lag.
-        let off_by = |origin: Origin| {
-            let done = self.outcome.habits[origin.index()]
-                .progress
-                .filter(|own| own.phase == 0 && own.done > 0)
-                .map(|own| f64::from(own.done));
-            done.map_or(f64::from(self.lag(origin)), |done| round.agreed.steps_done() as f64 - done)
-                .abs()
-        };
         let entry = |&origin: &Origin| {
             let (habit, is_reference) =
                 (self.outcome.habits[origin.index()], references.origins.contains(&origin));
@@ -278,9 +281,7 @@ impl Judging<'_> {
             Entry {
                 sender: Sender { steps: self.steps(origin), trust, rating: rating.map(f64::from) },
                 is_reference,
-                is_off_schedule: is_uneven
-                    && off_by(origin)
-                        > (1.0 - BEHIND) * round.agreed.steps_done() as f64 + f64::from(SLICES),
+                is_off_schedule: self.far_by(origin) != 0.0,
                 had_accident: self.round.agreed.state.standing(origin).had_accident(),
                 before: self.standing(origin).ongoing(),
                 streak: self.standing(origin).streak,
@@ -328,14 +329,20 @@ impl Judging<'_> {
         } else {
             bounded.steps.min(round.settings.sparse().plan.steps)
         };
+        let count = references.origins.len();
+        let median_norm = nth_largest((0..count).map(|index| products.norm(index)), count / 2);
         for (index, (origin, judged)) in senders.into_iter().zip(bounded.records).enumerate() {
             let norm = (judged.finding != Some(Finding::Long)).then(|| products.norm(index) as f32);
             let habit = &mut self.outcome.habits[origin.index()];
             habit.note_trust(trusted(&round.agreed.sparse.fit, fragment), judged.trust);
             habit.note_norm(fragment, norm.unwrap_or(0.0));
-            self.note(origin, judged.finding);
+            // A script that leads sends little of its residual, and that has what it has declined of the others. This is no fault.
+            let is_excused = self.far_by(origin) > 0.0
+                && matches!(judged.finding, Some(Finding::Distrusted | Finding::Disagrees))
+                && 2.0 * products.norm(index) < median_norm;
+            self.note(origin, judged.finding.filter(|_| !is_excused));
             self.outcome.trust[origin.index()] = judged.trust;
-            if self.duty.members.len() >= COMPARED_MIN {
+            if self.duty.members.len() >= COMPARED_MIN && !is_excused {
                 // MoNNA's verdict holds on if members leave. One low score can be chance, and is no verdict.
                 let finding = match round.agreed.is_exact() {
                     true => self.standing(origin).lasting(),
