@@ -190,7 +190,8 @@ fn a_creator_that_wakes_just_before_its_friend_ends_spoils_nothing() {
 
 /// The only voter withdraws just before the run's last round. A round that cannot count would wait for ten minutes.
 #[test]
-fn the_last_round_does_not_wait_for_a_member_that_has_withdrawn() {
+#[ignore = "a long evening of 16 members"]
+fn sweep_of_a_last_round_does_not_wait_for_a_member_that_has_withdrawn() {
     let seconds = ended(1033, &Variation::default()).seconds;
     assert!(seconds < 200.0, "{seconds}");
 }

@@ -159,8 +159,10 @@ fn the_rounds_of_two_of_seven_voters_neither_count_nor_use_up_the_run() {
 
 #[test]
 fn a_rising_validation_loss_ends_a_run_with_its_best_model() {
-    for network in runs_with_a_rising_loss(Manifest { validation_rows: 1, ..manifest(4, 4000) }) {
-        assert_eq!(network.protocol(0).certified(), 36);
+    let networks = runs_with_a_rising_loss(Manifest { validation_rows: 1, ..manifest(4, 4000) });
+    // With one step per round, a run waits longer for a lower loss.
+    for (network, heights) in networks.iter().zip([44, 36]) {
+        assert_eq!(network.protocol(0).certified(), heights);
         assert!(network.trainer.models[0] == network.trainer.kept[&16]);
     }
 }
