@@ -232,6 +232,9 @@ fn a_run_that_continues_an_old_one_has_the_newest_rules() {
         assert!(new.version == PROTOCOL_VERSION && new.guard && new.early_s > 0, "{path}: {new:?}");
         assert_eq!(new.has_references(), old.compares_members(), "{path}");
         assert_eq!(new.validation_rows, old.validation_rows, "{path}");
+        // Minibatches follow from the key. With a random one, the loss on a few held-out rows can rise by chance.
+        std::fs::create_dir(home.path("new")).unwrap();
+        std::fs::copy(home.path("a/identity.key"), home.path("new/identity.key")).unwrap();
         let line = home
             .run(&format!("node {FLAGS} --run continued.toml --data-dir new{script}"), 0)
             .json();

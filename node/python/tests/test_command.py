@@ -162,7 +162,10 @@ def test_a_friend_with_a_wrong_learning_rate_is_left_out_and_both_are_told():
     assert f"is left out since round 1: {reason}" in told and "this is you" not in told
     assert "this is you" in friend and "Likely causes: another learning rate" in friend
     assert all("is left out in" in "".join(lines.splitlines()[-6:]) for lines in (told + out, friend))
-    assert reason in Path("view.json").read_text() and float(out.split()[0]) > 0.85
+    # The page has the latest reason. At this learning rate, the friend's model can have died by then.
+    shown = json.loads(Path("view.json").read_text())["members"][1]["why"].removeprefix("and left out: ")
+    assert shown.startswith((reason, "its steps change nothing"))
+    assert float(out.split()[0]) > 0.85
 
 
 def test_a_friend_with_another_model_is_refused_and_a_killed_one_comes_back():
