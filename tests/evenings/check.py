@@ -68,7 +68,9 @@ class Outcome:
             yield f"time: {self.name} takes {self.slowdown:.2f} times as long as alone"
         if self.seen.code is None:
             yield f"end: the command of {self.name} does not end"
-        elif self.member.accident != "ctrl-c" and (self.seen.code or self.below is None):
+        elif (
+            (self.seen.code or self.below is None) and self.member.accident != "ctrl-c" and not self.seen.has_missed_all
+        ):
             yield f"end: the command of {self.name} exits with {self.seen.code}, or keeps no model"
         for line in BLAME.findall(self.seen.log())[:1]:
             yield f"blame: {self.name} is told: {line:.200}"

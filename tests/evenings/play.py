@@ -40,6 +40,8 @@ class Seen:
     asleep: tuple[float, float] = (0.0, 0.0)
     # The exit code of its last command. None if that has not ended.
     code: int | None = None
+    # Whether all members had left when it came.
+    has_missed_all: bool = False
 
     def log(self) -> str:
         return read(self.folder / "log")
@@ -72,6 +74,7 @@ class Friend:
     def __init__(self, evening: Evening, number: int, program: Path, seen: list[Seen], stop: threading.Event) -> None:
         self.evening, self.number, self.program, self.stop = evening, number, program, stop
         self.member, self.seen, self.creator = evening.members[number], seen[number], seen[0]
+        self.all = seen
         self.process: subprocess.Popen[bytes] | None = None
         self.page = ""
 
@@ -101,23 +104,35 @@ class Friend:
         self.seen.code = self.process.poll() if self.process else None
 
     def join(self) -> None:
-        """A ticket leads to the creator. If its machine sleeps, `join` says so and ends, and the friend tries again."""
+        """A ticket leads to the creator. If that is away, `join` says so, and the friend does what it advises."""
         creator = self.evening.members[0]
-        wakes_at = self.creator.steps()[0]["at"] + creator.accident_at + creator.away_s
+        back_at = self.creator.steps()[0]["at"] + creator.accident_at + creator.away_s
         self.start()
-        while creator.accident == "sleeps" and time.time() < wakes_at + JOIN_S and not self.stop.is_set():
+        while creator.accident and time.time() < back_at + JOIN_S and not self.stop.is_set():
             if self.watch(until=time.time() + 1):
                 if self.seen.steps():
                     return
-            elif self.process and self.process.returncode == UNREACHABLE:
+            elif not self.process or self.process.returncode != UNREACHABLE:
+                return
+            elif creator.accident != "ctrl-c":
                 self.start()
             else:
-                return
+                return self.ask_for_ticket()
 
-    def start(self) -> None:
+    def ask_for_ticket(self) -> None:
+        """Any member that still trains can invite."""
+        for other in self.all:
+            if other.steps() and other.code is None and other is not self.creator:
+                command: list[str | Path] = [self.program, "invite", "--data-dir=node"]
+                said = subprocess.run(command, cwd=other.folder, capture_output=True, text=True, check=True)
+                return self.start(TICKET.findall(said.stdout)[0])
+        self.seen.has_missed_all = True
+
+    def start(self, ticket: str | None = None) -> None:
         evening, folder, self.page = self.evening, self.seen.folder, f"127.0.0.1:{free_port()}"
         founders = sum(not own.joins_at for own in evening.members)
-        words = ["join", TICKET.findall(self.creator.log())[0]] if self.number else ["share", f"--members={founders}"]
+        words = ["share", f"--members={founders}"]
+        words = ["join", ticket or TICKET.findall(self.creator.log())[0]] if self.number else words
         words += ["--data-dir=node", "--no-mdns", "--listen=127.0.0.1:0", f"--page={self.page}"]
         words += [f"--member-name={folder.name}"] + [f"--up-limit={evening.up_limit}kB/s"] * bool(evening.up_limit)
         own = {"steps": evening.steps, "seed": 10 * evening.seed + self.number}

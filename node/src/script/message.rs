@@ -14,7 +14,7 @@ use crate::program::message::excerpt;
 pub(super) const LINE_LEN_MAX: u64 = 16 << 20;
 
 /// The keys of orders that let a script end with its own weights. Clients of release 0.4.0 do not expect them.
-pub(super) const OWN_END_KEYS: [&str; 3] = ["stands_still", "waits", "is_own"];
+pub(super) const OWN_END_KEYS: [&str; 4] = ["stands_still", "waits", "is_own", "is_stale"];
 
 /// What a node tells a script before the run. Later, it gives [orders](rumormill::learner::script::Order).
 #[derive(Clone, Copy, Debug, Serialize)]

@@ -33,6 +33,9 @@ pub enum Order {
     Read {
         /// The number of values before it.
         offset: usize,
+        /// Whether it lacks so many steps of the script that the script's own weights are the better model.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        is_stale: bool,
     },
     /// The script has ended its loop, and the agreed model is in the file. It may go on from there.
     Release {

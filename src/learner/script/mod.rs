@@ -15,7 +15,7 @@ use crate::model::params::State;
 use crate::run::manifest::Manifest;
 use crate::sparse::job::{Delay, Job, LoopReport, Trained};
 use crate::sparse::member::{Member, OpenRound};
-use crate::sparse::own_loop::{self, Orders, OwnLoop, Unfit, WeightFile};
+use crate::sparse::own_loop::{self, BEHIND, Orders, OwnLoop, Unfit, WeightFile};
 use crate::sparse::progress::{Pause, Progress};
 use crate::sparse::settings::ENDLESS_STEPS;
 use recovery::Recovery;
@@ -376,7 +376,9 @@ impl<L: ScriptLink> ScriptLearner<L> {
             }
             ScriptEvent::Looks => {
                 let offset = self.agreed.layout().dim();
-                self.offer(offset, false, Order::Read { offset });
+                let is_stale =
+                    self.own.is_ahead() && (self.step as f64) < BEHIND * self.steps as f64;
+                self.offer(offset, false, Order::Read { offset, is_stale });
                 return None;
             }
             ScriptEvent::Delayed(delay, steps) => {

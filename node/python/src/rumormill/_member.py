@@ -200,6 +200,8 @@ class Member:
         """Sends all steps so far, and waits for an agreed model."""
         while not self._round.order and not self._given:
             if reason == "arrives" and not self._round.waits:
+                # What it saves now must have its last steps.
+                self._round.is_stale = True
                 return
             self._obey_next(waits=True)
         if not self._given:
@@ -248,7 +250,7 @@ class Member:
         if order["do"] == "train":
             self._merge(order)
         elif order["do"] == "ahead":
-            self._round.ahead, self._round.stands_still = order["steps"], order.get("stands_still", True)
+            self._round.ahead, self._round.is_stale = order["steps"], order.get("stands_still", True)
             self._round.waits = order.get("waits", True)
         else:
             self._take(order)
@@ -334,11 +336,14 @@ class Member:
 
     def _fetch(self, is_asked: bool = False) -> torch.Tensor | None:
         """The numbers of the agreed model. A script that `is_asked` for them gets even a stale one."""
-        if self._round.stands_still and not is_asked:
-            self._looks.tell_once("the run stands still, so your script evaluates and saves its own weights meanwhile")
-            return None
-        order = self._node.ask_for_model(is_shared=is_asked or self._weights.is_sharded)
-        return self._node.model(order["offset"])
+        if is_asked or not self._round.is_stale:
+            order = self._node.ask_for_model(is_shared=is_asked or self._weights.is_sharded)
+            if is_asked or not order.get("is_stale"):
+                return self._node.model(order["offset"])
+        self._looks.tell_once(
+            "your script evaluates and saves its own weights while the agreed model lacks many of its steps"
+        )
+        return None
 
 
 class Round:
@@ -351,8 +356,8 @@ class Round:
         self.number, self.taken, self.due, self.ahead = 0, 0, 0, 0
         # The steps from the last cut to the end of the run.
         self.left = 0
-        # Whether the node can release the script, and whether it has said that the run stands still.
-        self.releases, self.stands_still = False, False
+        # Whether the node can release the script, and whether the agreed model lacks the steps since the last order.
+        self.releases, self.is_stale = False, False
         # Whether a script that ends its loop waits for the next order.
         self.waits = True
         # When the steps began, if there had been no waits, and the CPU time in which weights were copied.
@@ -362,7 +367,7 @@ class Round:
         # Weights that replace the member's own undo its steps so far.
         due = order["steps"] + (0 if order["add"] else self.taken)
         self.order, self.number, self.due, self.left = order, self.number + 1, min(due, order["left"]), order["left"]
-        self.releases, self.stands_still, self.waits = order["releases"], False, True
+        self.releases, self.is_stale, self.waits = order["releases"], False, True
 
     def close(self) -> None:
         assert self.order

@@ -174,7 +174,14 @@ impl Visit {
     fn unreachable(&self) -> anyhow::Error {
         let names: Vec<String> = self.addresses.iter().map(Multiaddr::to_string).collect();
         let problem = self.problem.as_deref().unwrap_or("no answer");
-        Unreachable(format!("cannot fetch the run from {}: {problem}", names.join(" or "))).into()
+        let remedy = match self.guest {
+            Some(_) => {
+                "; if that member has left an open run, ask another one for `rumormill invite`"
+            }
+            None => "",
+        };
+        let names = names.join(" or ");
+        Unreachable(format!("cannot fetch the run from {names}: {problem}{remedy}")).into()
     }
 
     /// Ends the visit.

@@ -198,6 +198,7 @@ impl Told {
             let has_trained = state.standing(origin).judged > 0 && *member != protocol.id();
             if own.has_exited
                 && has_trained
+                && !state.stage().is_paused()
                 && outlook.left > outlook.length / 10
                 && self.ended.insert(*member)
             {

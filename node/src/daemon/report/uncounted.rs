@@ -156,7 +156,7 @@ fn lead(protocol: &Protocol, origin: Origin, who: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// What is said within two minutes, each with its second. A round lasts 5 s, and `change` makes its sight.
+    /// The lines that are said within two minutes, with their times. A round lasts 5 s, and `change` edits what the node sees.
     fn told(change: impl Fn(u64, &mut Sight)) -> Vec<(u64, String, bool)> {
         let at = Instant::now();
         let first = Sight {

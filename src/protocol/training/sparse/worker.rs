@@ -575,7 +575,7 @@ impl Worker {
     }
 }
 
-/// Whether a member is connected that trains, or whose script may be trying to get its first record into a round.
+/// Whether another member is connected and trains. A script counts before its first record, because that may have been late.
 pub(super) fn has_company(Context { run, deciding, neighbors, .. }: Context<'_>) -> bool {
     let mut members = neighbors.greeted().filter_map(|(peer, _)| deciding.origin(peer));
     members.any(|origin| {
