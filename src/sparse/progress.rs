@@ -17,6 +17,9 @@ pub const STRETCH_MAX: u32 = 16;
 /// After the fastest script's last step, the others have up to this number of rounds for theirs.
 const CLOSING_ROUNDS: u8 = 4;
 
+/// Shorter records would look like an accident.
+const NOISE_FACTOR_MIN: f32 = 0.1;
+
 /// What a script says about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Progress {
@@ -117,6 +120,16 @@ impl Outlook {
         let round_steps_min = paced().map(|(own, _)| stretch(*own)).max()? as u16;
         let left = nth(lefts.collect(), false)?;
         (length < u32::MAX).then_some(Outlook { phase, length, left, round_steps_min })
+    }
+
+    /// The steps that the fastest scripts have taken.
+    pub fn done(&self) -> u32 {
+        self.length.saturating_sub(self.left)
+    }
+
+    /// The factor of a slower script's records while the fastest ones pause. These must anneal its noise in the steps that they have left.
+    pub fn noise_factor(&self) -> f32 {
+        (self.left as f32 / self.done().max(1) as f32).sqrt().clamp(NOISE_FACTOR_MIN, 1.0)
     }
 
     /// Whether this script takes fewer steps per round, to end with the longest ones.
@@ -234,6 +247,13 @@ mod tests {
         let second = Progress { phase: 1, ..at(1, 600) };
         let outlook = Outlook::of(&[at(100, 100), second], 0, None).unwrap();
         assert!(outlook.left == 599 && !outlook.paces(&at(84, 100)));
+    }
+
+    #[test]
+    fn a_slow_script_adds_less_noise_the_nearer_a_fast_one_is_to_its_end() {
+        let factor =
+            |done| Outlook::of(&[at(9, 600), at(done, 600)], 0, None).unwrap().noise_factor();
+        assert_eq!([10, 300, 480, 600].map(factor), [1.0, 1.0, 0.5, 0.1]);
     }
 
     #[test]

@@ -53,6 +53,10 @@ class Outcome:
             # A script that was killed begins anew. Until its first step has ended, it waits for the start.
             first, *others = self.steps[-self.steps[-1]["step"] :]
             alone_s = sum(own["own_s"] for own in others) + (evening.steps - 1 - len(others)) * self.member.step_s
+            # A machine can fall asleep within the optimizer's step, which the script does not time.
+            since, until = self.seen.asleep
+            awake = next((own for own in others if own["at"] > since), None)
+            alone_s += until - since if awake and awake["own_s"] < until - since else 0
             self.slowdown = (kept.stat().st_mtime - first["at"]) / alone_s
 
     def __str__(self) -> str:

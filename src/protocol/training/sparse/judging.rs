@@ -329,8 +329,7 @@ impl Judging<'_> {
         } else {
             bounded.steps.min(round.settings.sparse().plan.steps)
         };
-        let count = references.origins.len();
-        let median_norm = nth_largest((0..count).map(|index| products.norm(index)), count / 2);
+        let longest = nth_largest((0..references.origins.len()).map(|at| products.norm(at)), 0);
         for (index, (origin, judged)) in senders.into_iter().zip(bounded.records).enumerate() {
             let norm = (judged.finding != Some(Finding::Long)).then(|| products.norm(index) as f32);
             let habit = &mut self.outcome.habits[origin.index()];
@@ -339,7 +338,7 @@ impl Judging<'_> {
             // A script that leads sends little of its residual, and that has what it has declined of the others. This is no fault.
             let is_excused = self.far_by(origin) > 0.0
                 && matches!(judged.finding, Some(Finding::Distrusted | Finding::Disagrees))
-                && 2.0 * products.norm(index) < median_norm;
+                && 2.0 * products.norm(index) < longest;
             self.note(origin, judged.finding.filter(|_| !is_excused));
             self.outcome.trust[origin.index()] = judged.trust;
             if self.duty.members.len() >= COMPARED_MIN && !is_excused {

@@ -51,6 +51,11 @@ impl Script {
             && self.length().is_some_and(|length| gap < (1.0 - BEHIND) * f64::from(length))
     }
 
+    /// The run's outlook, if this script is far behind the fastest ones that go on.
+    pub(super) fn led_by(&self, agreed: Agreed<'_>) -> Option<Outlook> {
+        agreed.state.outlook().filter(|outlook| !self.is_near(outlook.done().into()))
+    }
+
     /// Whether it has ended its loop, and waits for the model.
     pub(super) fn has_arrived(&self) -> bool {
         self.progress.has_arrived()

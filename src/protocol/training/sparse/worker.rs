@@ -333,6 +333,14 @@ impl Worker {
                 }
             }
         }
+        let stays = keeps && before.as_ref().is_some_and(|last| last.step == step);
+        let usual_norm = match self.script.led_by(agreed).filter(|_| stays) {
+            // The fastest scripts pause. Those that are behind would raise each other's limits meanwhile.
+            Some(outlook) => {
+                self.usual_norms.get(&Fragment::WHOLE).map(|norm| norm * outlook.noise_factor())
+            }
+            None => self.usual_norm(node, me, round.plan.fragment, steps),
+        };
         Job {
             resends,
             backlog: if overlaps_script {
@@ -348,8 +356,7 @@ impl Worker {
             ahead: if is_paced { ahead.min(steps) } else { ahead },
             steps_left,
             cut: if is_whole { round.plan.fragment.whole() } else { round.plan.fragment },
-            usual_norm: self
-                .usual_norm(node, me, round.plan.fragment, steps)
+            usual_norm: usual_norm
                 .filter(|_| outlook.is_none() && !(keeps && self.script.is_near(step)))
                 .map(|norm| norm * Overlap::lag_factor(agreed, me)),
             weight: outlook.map(|outlook| self.script.weight(outlook)),
@@ -381,8 +388,9 @@ impl Worker {
             recent.clone().take(if takes_any { fragment.count().into() } else { usize::MAX });
         let alike = pass.filter(|outcome| outcome.plan.fragment == fragment);
         let found = alike.chain(recent.filter(|_| takes_any)).find_map(norm);
-        self.usual_norms.extend(found.map(|norm| (fragment, norm)));
-        self.usual_norms.get(&fragment).copied()
+        let key = if takes_any { Fragment::WHOLE } else { fragment };
+        self.usual_norms.extend(found.map(|norm| (key, norm)));
+        self.usual_norms.get(&key).copied()
     }
 
     pub(super) fn on_trained(&mut self, node: Context<'_>, mut trained: Trained, now: Time) {
