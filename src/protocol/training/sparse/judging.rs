@@ -102,15 +102,10 @@ impl Judging<'_> {
     /// Of two members that undo each other's work, the second is left out. They change places if its loss has fallen far more than that of the first.
     fn prefer_the_learner(&mut self) {
         let [first, second] = self.duty.members[..] else { return };
-        let gain = |origin| {
-            self.round.commitment(origin).map(|own| u16::from(own.gain)).filter(|gain| *gain > 0)
-        };
-        let habits = &mut self.outcome.habits;
-        if let opposed @ Direction::Opposed(_) = habits[second.index()].direction
-            && gain(first)
-                .zip(gain(second))
-                .is_some_and(|(first, second)| second > 2 * first + GAIN_GAP)
+        if let opposed @ Direction::Opposed(_) = self.outcome.habits[second.index()].direction
+            && self.learns_far_less(first, second)
         {
+            let habits = &mut self.outcome.habits;
             (habits[first.index()].direction, habits[second.index()].direction) =
                 (opposed, Direction::New);
             self.duty.members.swap(0, 1);
@@ -118,6 +113,14 @@ impl Judging<'_> {
             let cleared = &mut self.attendance.members[second.index()];
             (cleared.finding, cleared.flagged, cleared.streak) = (None, 0, 0);
         }
+    }
+
+    /// Whether a member's loss has fallen far less than another one's.
+    fn learns_far_less(&self, origin: Origin, than: Origin) -> bool {
+        let gain = |origin| {
+            self.round.commitment(origin).map(|own| u16::from(own.gain)).filter(|gain| *gain > 0)
+        };
+        gain(origin).zip(gain(than)).is_some_and(|(own, other)| other > 2 * own + GAIN_GAP)
     }
 
     fn standing(&self, origin: Origin) -> Standing {
@@ -457,7 +460,12 @@ impl Judging<'_> {
             ratings.len() > 1 || ratings.iter().any(|(by, _)| *by == self.duty.members[0]);
         let best = ratings.into_iter().max_by(|a, b| a.1.total_cmp(&b.1));
         let Some((by, all)) = best.filter(|_| is_enough) else { return };
+        // Wrong labels stop opposing when the others' records become noise. A late script begins at a low loss, so its gain says nothing.
+        let learns_nothing = self.learns_far_less(origin, by) && self.far_by(origin) == 0.0;
         let habits = &mut self.outcome.habits;
+        if learns_nothing && matches!(habits[origin.index()].direction, Direction::Opposed(_)) {
+            return;
+        }
         let cosines = Cosines { all: all as f32, bias: habits[origin.index()].bias_cosine };
         let direction = habits[origin.index()].direction.next(&round.agreed.sparse.fit, cosines);
         habits[origin.index()].direction = direction;
