@@ -33,7 +33,7 @@ pub enum Order {
     Read {
         /// The number of values before it.
         offset: usize,
-        /// Whether it lacks so many steps of the script that the script's own weights are the better model.
+        /// Whether the agreed model is far behind the script. Then the script evaluates and saves its own weights.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         is_stale: bool,
     },

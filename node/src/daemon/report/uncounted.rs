@@ -156,7 +156,7 @@ fn lead(protocol: &Protocol, origin: Origin, who: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// The lines that are said within two minutes, with their times. A round lasts 5 s, and `change` edits what the node sees.
+    /// The log lines of 24 rounds of 5 s, with their times in seconds. `change` edits the [`Sight`] of a round.
     fn told(change: impl Fn(u64, &mut Sight)) -> Vec<(u64, String, bool)> {
         let at = Instant::now();
         let first = Sight {
