@@ -487,6 +487,12 @@ impl Protocol {
         has_left.unwrap_or_else(|| self.is_finished() || !self.can_leave())
     }
 
+    /// Whether this node decides alone, and a neighbor lacks one of its heights. Only this node may have that one.
+    pub fn owes_a_height(&self) -> bool {
+        self.deciding.chain.decides_alone(&self.run.me)
+            && self.neighbors.greeted().any(|(_, certified)| certified < self.certified())
+    }
+
     /// Tells the protocol the [digest](crate::consensus::block::model_digest) of the model after `certified` heights with this
     /// chain. This node's *final* on height `certified + 1` names it. If the digest comes too late, or the chain is
     /// another one by then, no model is named.

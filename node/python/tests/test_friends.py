@@ -99,6 +99,18 @@ def test_of_two_the_one_with_shuffled_labels_is_left_out_whoever_it_is(person, c
         assert float(re.findall(r"accuracy (\S+)", said)[0]) > 0.9, said
 
 
+def test_a_friend_without_a_vote_ends_with_the_member_that_decides_alone(person):
+    # The creator goes on slowly until the friend trains. On its slow link, the last height is still under way when its script ends.
+    begun = str(Path("begun").absolute())
+    anna = with_script(person, "anna", STEPS="2400", EACH_STEP=f"os.path.exists({begun!r}) or time.sleep(0.05)")
+    ben = with_script(person, "ben", STEPS="2400", EACH_STEP=f"step < 8 or open({begun!r}, 'w'); time.sleep(0.1)")
+    share = anna.node(f"share --members 1 --up-limit 10kB/s {TRAIN}")
+    address = re.search(r"/ip4/\S+", share.line("listening on"))[0]
+    join = ben.node(f"join {address} {TRAIN}")
+    share.end()
+    assert "the run has ended after" in join.line("the run has ended")
+
+
 def test_two_friends_finish_after_the_creator_is_gone(person):
     # Votes are earned by the clock, so the scripts go on slowly until the creator is gone.
     pace = {"STEPS": "3000", "EACH_STEP": f"os.path.exists({str(Path('gone').absolute())!r}) or time.sleep(0.05)"}

@@ -52,6 +52,9 @@ mod throttle;
 /// Maximum time that a node waits until others have taken over its vote, after `rumormill leave`.
 const LEAVE_WAIT: Duration = Duration::from_secs(30);
 
+/// Maximum time that a node which leaves with the only vote waits until its neighbors have its last height.
+const LAST_HEIGHT_WAIT: Duration = Duration::from_secs(5);
+
 /// Number of network events that are handled before the loop looks at its other sources again.
 const EVENTS_PER_TURN: usize = 32;
 
@@ -269,7 +272,10 @@ impl Daemon {
                 );
                 break Ending::Stopped;
             }
-            if self.life.leaving.is_some() && self.protocol.may_go() {
+            if let Some(since) = self.life.leaving
+                && self.protocol.may_go()
+                && (!self.protocol.owes_a_height() || since.elapsed() > LAST_HEIGHT_WAIT)
+            {
                 break Ending::Stopped;
             }
             self.do_chores()?;

@@ -218,6 +218,15 @@ impl Process {
         *self.code.wait()
     }
 
+    /// Its exit code, if it ends within this time.
+    pub(crate) fn wait_for(&self, time: Duration) -> Option<u8> {
+        let due = Instant::now() + time;
+        while self.code().is_none() && Instant::now() < due {
+            std::thread::sleep(PAUSE);
+        }
+        self.code()
+    }
+
     /// Passes on a signal that this program has got, unless the terminal has sent it to the script, too.
     pub(crate) fn forward(&self, signal: Signal) {
         if self.code().is_none() {
@@ -271,8 +280,8 @@ pub(crate) fn terminate(processes: &[&Process]) {
     for (means, seconds) in stages {
         processes.iter().copied().for_each(means);
         let due = Instant::now() + Duration::from_secs(seconds);
-        while Instant::now() < due && processes.iter().any(|process| process.code().is_none()) {
-            std::thread::sleep(PAUSE);
+        for process in processes {
+            process.wait_for(due.saturating_duration_since(Instant::now()));
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rumormill::run::manifest::Manifest;
@@ -18,6 +19,9 @@ use crate::script::process::{self, PARENT, Process};
 use crate::script::{Session, Workplace};
 use crate::system::memory::available;
 use crate::system::{Signal, Signals, Stream};
+
+/// The failure of another script is reported unless the first one fails in the same way within this time.
+const SAME_FAILURE_WAIT: Duration = Duration::from_secs(2);
 
 /// Starts `count` scripts, and does the work as soon as all are at their first step. Then waits for the scripts that need no node
 /// any more, and ends the others. Returns the first exit code that is not zero, and whether that is a script's. If stdout `is_reserved`, no
@@ -178,8 +182,10 @@ fn watch(
                 };
                 say!("error: {whose} {text}");
             }
-            // The same failure of the first script is on the screen.
-            let is_news = code != 0 && code < 128 && !was_signalled() && first.code() != Some(code);
+            // The same failure of the first script is on the screen, or soon will be.
+            let is_news = (1..128).contains(&code)
+                && first.wait_for(SAME_FAILURE_WAIT) != Some(code)
+                && !was_signalled();
             if let Some(lines) = process.last_lines().filter(|_| is_news) {
                 say!("the script of member {number} has ended with code {code}:{lines}");
             }
