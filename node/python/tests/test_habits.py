@@ -77,6 +77,14 @@ def test_a_friends_average_does_not_keep_its_discarded_first_weights():
     assert min(map(accuracy, saved())) > min(alone("average")) - NOISE and "their seeds differ" in err
 
 
+def test_a_script_that_looks_in_each_step_takes_its_gradients_at_its_own_weights():
+    # Steps are slow, as on a GPU, so that there would be time to show the agreed model.
+    look = "import time; time.sleep(0.05); own = model[0].weight.clone(); model.state_dict()"
+    check = "assert step < 10 or torch.equal(own, model[0].weight), step"
+    _, err = end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", look, check, STEPS="60"))
+    assert "looks at the model in nearly every step" in err
+
+
 def test_weights_that_a_member_loads_in_the_middle_do_not_reach_the_others():
     local("reload")
     assert accuracy(saved()[1]) > max(alone("plain")) - NOISE > alone("reload")[1]

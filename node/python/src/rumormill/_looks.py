@@ -25,6 +25,8 @@ from ._weights import Weights, assign, whole
 OFTEN_STEPS = 10
 # Such a line sees the agreed model only if that takes less than this part of the time.
 OFTEN_SHARE = 0.01
+# And only if its looks are this number of steps apart. Otherwise most gradients would be those of an old model.
+APART_STEPS = 4
 
 # Those of all members of this process.
 watching: list["Looks"] = []
@@ -58,7 +60,7 @@ class Looks:
 
     def notice(self, loads: bool) -> None:
         """The script is about to look at the model, or to load weights into it."""
-        is_often, place = self.lines.note()
+        is_often, gap, place = self.lines.note()
         self.has_loaded |= loads and not is_often
         if not self.is_idle():
             return
@@ -68,7 +70,7 @@ class Looks:
         if self.own is not None:
             return
         # Sharded weights need all ranks to decide alike, so their clocks must not count.
-        if is_often and (self.weights.is_sharded or not self.lines.has_time()):
+        if is_often and (gap < APART_STEPS or self.weights.is_sharded or not self.lines.has_time()):
             return self.tell_once(
                 f"{place} looks at the model in nearly every step, so it sees this member's own weights"
             )
@@ -124,8 +126,8 @@ class Lines:
         # The step of each line's last look, and how many looks in a row have followed soon after each other.
         self.last: dict[str, tuple[int, int]] = {}
 
-    def note(self) -> tuple[bool, str]:
-        """Whether the line that has led to this call looks often, and its place."""
+    def note(self) -> tuple[bool, int, str]:
+        """Whether the line that has led to this call looks often, the steps since its last look, and its place."""
         frame = inspect.currentframe()
         while frame and frame.f_back and is_plumbing(frame):
             frame = frame.f_back
@@ -134,7 +136,7 @@ class Lines:
         if step < self.step:
             streak = streak + 1 if self.step - step < OFTEN_STEPS else 0
         self.last[place] = self.step, streak
-        return streak > 1, place
+        return streak > 1, self.step - step, place
 
     def has_time(self) -> bool:
         return time.monotonic() >= self.affordable_at
