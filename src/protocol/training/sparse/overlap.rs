@@ -47,7 +47,7 @@ impl Overlap {
     }
 
     /// The factor by which a script that is behind shortens its records further. Its momentum is that of much older models, because the
-    /// run does not wait for its steps. That takes a majority that is on schedule, or members would shorten each other without end.
+    /// run does not wait for its steps. If its records set the bounds, it must not shorten those of the others with its own.
     pub(super) fn lag_factor(agreed: Agreed<'_>, me: Origin) -> f32 {
         let (state, step) = (agreed.state, agreed.steps_done().max(1) as f64);
         let part = |origin: Origin| {
@@ -63,20 +63,21 @@ impl Overlap {
         };
         let others = Vec::from_iter(state.roster().ids().map(|(origin, _)| origin).filter(counts));
         let punctual = others.iter().filter(|origin| part(**origin) >= BEHIND).count();
-        let are_enough = 2 * punctual > others.len() + usize::from(others.len() > 1);
-        // The only reference of two must not shorten its friend's records with its own.
         let fit = &agreed.sparse.fit;
-        let is_reference = others.len() == 1
-            && state.on_duty(agreed.manifest).is_some_and(|all| all.first() == Some(&me));
-        let least = if is_reference && fit.uneven_speeds > 0 {
-            1.0 / (fit.behind_norm * fit.accident_norm)
-        } else {
-            0.0
+        let duty = state.on_duty(agreed.manifest).unwrap_or_default();
+        let sets_bounds = match others.len() {
+            1 => fit.uneven_speeds > 0 && duty.first() == Some(&me),
+            count => 2 * punctual <= count + 1,
         };
-        match agreed.sparse.overlap && are_enough {
-            true => part(me).clamp(TAKEN_MIN, 1.0).powf(fit.behind_power).max(least) as f32,
-            false => 1.0,
-        }
+        // Bounds against accidents have room for that. Those against liars have none.
+        let has_room = fit.uneven_speeds > 0 && agreed.manifest.faulty_of(duty.len()) == 0;
+        let least = match (sets_bounds, has_room) {
+            _ if punctual == 0 || !agreed.sparse.overlap => 1.0,
+            (false, _) => 0.0,
+            (true, true) => 1.0 / (fit.behind_norm * fit.accident_norm),
+            (true, false) => 1.0,
+        };
+        part(me).clamp(TAKEN_MIN, 1.0).powf(fit.behind_power).max(least) as f32
     }
 
     /// The steps that the run lacks before a round. It has not followed a script that leads, so it will take little more than in the last round.
