@@ -100,7 +100,7 @@ def test_of_two_the_one_with_shuffled_labels_is_left_out_whoever_it_is(person, c
 
 
 def test_a_friend_without_a_vote_ends_with_the_member_that_decides_alone(person):
-    # The creator goes on slowly until the friend trains. On its slow link, the last height is still under way when its script ends.
+    # The creator goes on slowly until the friend trains. Its last height is still under way when its script ends.
     begun = str(Path("begun").absolute())
     anna = with_script(person, "anna", STEPS="2400", EACH_STEP=f"os.path.exists({begun!r}) or time.sleep(0.05)")
     ben = with_script(person, "ben", STEPS="2400", EACH_STEP=f"step < 8 or open({begun!r}, 'w'); time.sleep(0.1)")
