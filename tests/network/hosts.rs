@@ -329,7 +329,10 @@ fn a_laptop_that_slept_goes_on() {
     let Run { _folder, nodes, .. } = started(&network, 3, "480");
     nodes[2].wait_for("certified height=3 ");
     nodes[2].signal("STOP");
-    nodes[0].wait_for("nothing arrived for 5 s");
+    // It may have found only one of the others so far.
+    wait_until("a neighbor drops the link", || {
+        nodes[..2].iter().any(|node| node.said("nothing arrived for 5 s"))
+    });
     nodes[2].signal("CONT");
     all_identical(nodes);
 }

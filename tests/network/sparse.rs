@@ -53,7 +53,8 @@ fn the_model_and_the_flags_choose_the_method() {
 #[test]
 fn without_monna_two_liars_of_seven_ruin_the_model() {
     let home = Home::new();
-    let flags = "--method sparse --nodes 7 --family complete --rounds 200 --batch 32 --local-steps 10 --faulty 2:scaled-sign-flip";
+    // The rate sets the pace, so the liars miss no round on a busy machine.
+    let flags = "--method sparse --nodes 7 --family complete --rounds 200 --batch 32 --local-steps 10 --gradient-rate 25 --faulty 2:scaled-sign-flip";
     let defended = local(&home, flags);
     let mean = crate::support::run_command(
         &mut home.command(&format!("local --json --no-page {flags} --selection mean")),
