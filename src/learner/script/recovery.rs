@@ -2,7 +2,7 @@
 
 use super::Steps;
 use crate::run::manifest::Manifest;
-use crate::run::script_loss::LossWatch;
+use crate::run::script_loss::{LossWatch, WINDOW};
 use crate::sparse::job::Job;
 use crate::sparse::progress::Progress;
 
@@ -14,6 +14,8 @@ pub(super) struct Recovery {
     /// The run's first learning rate, and the last one. A script takes their ratio.
     first_rate: f64,
     rate: f64,
+    /// The run's step when the script began.
+    first_step: Option<u64>,
     /// Whether the optimizer's state is that of weights which were given up.
     pub(super) is_spoilt: bool,
 }
@@ -22,11 +24,12 @@ impl Recovery {
     pub(super) fn new(manifest: &Manifest) -> Recovery {
         let (watch, rate) =
             (manifest.guard.then(LossWatch::default), manifest.first_learning_rate());
-        Recovery { watch, phase: 0, first_rate: rate, rate, is_spoilt: false }
+        Recovery { watch, phase: 0, first_rate: rate, rate, first_step: None, is_spoilt: false }
     }
 
     /// The factor of the script's learning rate in this round, and whether it drops its optimizer's state.
     pub(super) fn order(&mut self, job: &Job) -> (f64, bool) {
+        self.first_step.get_or_insert(job.plan.first_step);
         let Some(watch) = &mut self.watch else {
             return (1.0, std::mem::take(&mut self.is_spoilt));
         };
@@ -38,9 +41,10 @@ impl Recovery {
         (self.rate / self.first_rate, std::mem::take(&mut self.is_spoilt))
     }
 
-    /// See [`LossWatch::gain`].
+    /// See [`LossWatch::gain`]. A late script begins at a low loss, so its gain is not known.
     pub(super) fn gain(&self) -> u8 {
-        self.watch.as_ref().map_or(0, LossWatch::gain)
+        let is_late = self.first_step.is_some_and(|step| step > WINDOW as u64);
+        self.watch.as_ref().filter(|_| !is_late).map_or(0, LossWatch::gain)
     }
 
     /// What the member reports after these steps.

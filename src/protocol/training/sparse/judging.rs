@@ -460,8 +460,8 @@ impl Judging<'_> {
             ratings.len() > 1 || ratings.iter().any(|(by, _)| *by == self.duty.members[0]);
         let best = ratings.into_iter().max_by(|a, b| a.1.total_cmp(&b.1));
         let Some((by, all)) = best.filter(|_| is_enough) else { return };
-        // Wrong labels stop opposing when the others' records become noise. A late script begins at a low loss, so its gain says nothing.
-        let learns_nothing = self.learns_far_less(origin, by) && self.far_by(origin) == 0.0;
+        // Wrong labels stop opposing when the others' records become noise.
+        let learns_nothing = self.learns_far_less(origin, by);
         let habits = &mut self.outcome.habits;
         if learns_nothing && matches!(habits[origin.index()].direction, Direction::Opposed(_)) {
             return;
