@@ -24,6 +24,7 @@ use crate::run::manifest::Manifest;
 use crate::sparse::built_in::BuiltIn;
 use crate::sparse::job::{Job, Trained};
 use crate::sparse::member::Member;
+use crate::sparse::orthogonal::Orthogonalizer;
 use projecting::Projecting;
 use validation::Validation;
 
@@ -122,6 +123,9 @@ impl Learner {
         let Task { objective, rows, population, base, threads } = task;
         let mut validation = Validation::new(manifest, population);
         let member = manifest.sparse.as_ref().map(|sparse| Member::new(sparse, manifest.draws()));
+        let multiplications = objective.step_multiplications(manifest.batch);
+        let orthogonalizer = Orthogonalizer::new(base.layout(), multiplications)
+            .filter(|_| manifest.orthogonalizes());
         let mut learner = Learner {
             basis: manifest.basis(),
             projecting: Projecting::new(manifest, &*objective, &base),
@@ -134,7 +138,7 @@ impl Learner {
             scratch: Scratch::default(),
             batch: manifest.batch as usize,
             share: manifest.schema.as_ref().map_or(1.0, |schema| schema.share(population)),
-            sparse: member.map(BuiltIn::new),
+            sparse: member.map(|member| BuiltIn::new(member, orthogonalizer)),
         };
         if manifest.has_local_steps() {
             learner.projecting.base_loss = learner.train_loss();

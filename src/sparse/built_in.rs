@@ -9,6 +9,7 @@ use super::adamw::AdamW;
 use super::fragment::Fragment;
 use super::job::{Fate, Job, Trained};
 use super::member::Member;
+use super::orthogonal::Orthogonalizer;
 use super::outer::Outer;
 use super::update::Update;
 use crate::base::float::pow2_f64;
@@ -24,6 +25,7 @@ pub struct BuiltIn {
     /// Its own weights, from the first round on.
     weights: Option<State>,
     optimizer: AdamW,
+    orthogonalizer: Option<Orthogonalizer>,
     outer: Option<Outer>,
     /// The factor that makes up for rounding its steps up.
     shortening: f64,
@@ -41,12 +43,13 @@ struct LastCut {
 
 impl BuiltIn {
     /// A member that has not trained yet.
-    pub fn new(member: Member) -> BuiltIn {
+    pub fn new(member: Member, orthogonalizer: Option<Orthogonalizer>) -> BuiltIn {
         let (optimizer, gradient) = Default::default();
         BuiltIn {
             member,
             weights: None,
             optimizer,
+            orthogonalizer,
             outer: None,
             shortening: 1.0,
             gradient,
@@ -83,6 +86,7 @@ impl BuiltIn {
         add_residual(&self.member, merged, part, weights);
         if job.last == Fate::Void {
             (self.optimizer, self.outer) = (AdamW::default(), None);
+            self.orthogonalizer.iter_mut().for_each(Orthogonalizer::forget);
         }
         self.gradient.resize(agreed.layout().dim(), 0.0);
         let taken = last.map_or(0, |last| last.taken);
@@ -155,12 +159,13 @@ impl BuiltIn {
             && gradient.iter().fold(true, |all, grad| all & (grad.abs() < GRADIENT_MAX))
         {
             let factor = job.plan.rate_factor(&member.fit, part);
-            optimizer.step(
-                weights,
-                gradient,
-                *shortening * job.learning_rate * factor,
-                &member.fit,
-            );
+            let rate = *shortening * job.learning_rate * factor;
+            let mut step =
+                |weights: &mut State| optimizer.step(weights, gradient, rate, &member.fit);
+            match &mut self.orthogonalizer {
+                Some(orthogonalizer) => orthogonalizer.step(weights, gradient, step),
+                None => step(weights),
+            }
         }
     }
 }

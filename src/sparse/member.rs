@@ -24,6 +24,8 @@ pub struct Member {
     pub(crate) fit: Fit,
     /// See [`Sparse::overlap`].
     pub(super) overlaps: bool,
+    /// See [`Sparse::orthogonalize`].
+    pub(crate) orthogonalizes: bool,
     /// One number per parameter, from the first round on.
     pub(super) residual: Vec<f32>,
     /// The last round that has ended, until the next one begins.
@@ -64,7 +66,8 @@ impl Member {
     /// A member that has not trained yet. `draws` is the run's shared seed.
     pub fn new(sparse: &Sparse, draws: RunId) -> Member {
         let (tensors, fit, overlaps) = (sparse.tensors.clone(), sparse.fit, sparse.overlap);
-        Member { tensors, draws, fit, overlaps, residual: Vec::new(), closed: None }
+        let orthogonalizes = sparse.orthogonalize;
+        Member { tensors, draws, fit, overlaps, orthogonalizes, residual: Vec::new(), closed: None }
     }
 
     /// The numbers from which the last record of a fragment was made. There are none before the first round.

@@ -14,8 +14,8 @@
 //! This is SparseLoCo (Sarfi et al. 2025, arXiv 2508.15706) with two changes: shared random groups replace the indices of top-k, and a
 //! member keeps a part of its residual in its weights. [`monna`] says which records count, and [`plan`] chooses `H` and `G`. The fitted
 //! numbers are settings of the run ([`fit`]). In a run with *overlap*, a round has one [`fragment`] of the model, and members train on while
-//! its records travel. The steps are taken by [`built_in`], or by a script ([`own_loop`]). Sites with own tables add an adaptive
-//! `outer` step.
+//! its records travel. The steps are taken by [`built_in`], or by a script ([`own_loop`]). Both make the sums of their steps
+//! [`orthogonal`]. Sites with own tables add an adaptive `outer` step instead.
 
 pub mod adamw;
 pub mod bounds;
@@ -30,6 +30,7 @@ pub mod gram;
 pub mod job;
 pub mod member;
 pub mod monna;
+pub mod orthogonal;
 pub mod outcome;
 mod outer;
 pub mod own_loop;

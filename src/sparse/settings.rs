@@ -78,6 +78,10 @@ pub struct Sparse {
     /// Whether members train on while records travel, and fragments of the model take turns. Otherwise they wait for each exchange.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overlap: bool,
+    /// Whether members replace the sum of several steps in a matrix by its [orthogonalized](super::orthogonal) form. Each does that
+    /// by itself, if it can afford it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub orthogonalize: bool,
     /// The fitted numbers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fit: Fit,
@@ -103,6 +107,7 @@ impl Sparse {
             group: None,
             monna: true,
             overlap: false,
+            orthogonalize: false,
             fit: Fit::default(),
         }
     }

@@ -24,6 +24,21 @@ fn four_members_learn_more_than_one_in_as_many_steps() {
 }
 
 #[test]
+fn a_built_in_model_learns_more_with_orthogonalized_steps_and_a_run_keeps_that_setting() {
+    let (home, model) = (Home::new(), "--model mlp:64,64 --method sparse --rounds 60");
+    let [on, off] = ["", "--no-orthogonalize"].map(|flag| {
+        let line = format!("local --json --no-page {model} --nodes 1 --local-steps 5 {flag}");
+        let ended = home.run(&line, 0);
+        assert_eq!(ended.stderr.contains("they orthogonalize"), flag.is_empty(), "{ended:#?}");
+        number(&ended.json()["loss"]["mean"])
+    });
+    assert!(on < 0.95 * off, "{on} {off}");
+    home.run(&format!("init {model} --members 2"), 0);
+    let said = home.run("share --no-orthogonalize", 1).stderr;
+    assert!(said.contains("orthogonalize = true"), "{said}");
+}
+
+#[test]
 fn the_model_and_the_flags_choose_the_method() {
     let home = Home::new();
     for (flags, method) in [

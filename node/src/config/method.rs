@@ -5,16 +5,17 @@ use rumormill::aggregation::Rule;
 use rumormill::data::schema::Schema;
 use rumormill::model::cross_validation::WIDE;
 use rumormill::model::objective::ModelSpec;
-use rumormill::model::params::Layout;
 use rumormill::run::manifest::{Manifest, MethodKind};
 use rumormill::sparse::adamw::usual_rate;
 use rumormill::sparse::fit::Fit;
+use rumormill::sparse::orthogonal::Orthogonalizer;
 use rumormill::sparse::settings::Sparse;
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 
 use crate::config::gradient::GradientChoice;
 use crate::config::prepared::Loaded;
 use crate::config::run_args::RunArgs;
+use crate::config::task::TrainingTask;
 use crate::console::usage;
 
 /// Built-in models of this size have the sparse method by default. A round of the subspace method has as many directions.
@@ -91,8 +92,9 @@ impl RunArgs {
         &self,
         manifest: Manifest,
         spec: &ModelSpec,
-        layout: &Layout,
+        task: &TrainingTask,
     ) -> Result<Manifest> {
+        let layout = task.base.layout();
         let rate = match (self.step, spec) {
             (StepChoice::Size(rate), _) if !(1e-7..=10.0).contains(&rate) => {
                 bail!(
@@ -113,10 +115,13 @@ impl RunArgs {
             .fixed(self.local_steps.and_then(LocalStepsChoice::most), self.group);
         let fitting = u16::try_from(ROUND_ROWS_MAX / manifest.batch.max(1)).unwrap_or(u16::MAX);
         let local_steps_max = sparse.local_steps_max.min(fitting).max(sparse.local_steps);
+        let multiplications = task.objective()?.step_multiplications(manifest.batch);
         let sparse = Sparse {
             local_steps_max,
             monna: self.selection != Some(Rule::Mean),
             overlap: !self.no_overlap,
+            orthogonalize: !self.no_orthogonalize
+                && Orthogonalizer::new(layout, multiplications).is_some(),
             ..sparse
         };
         Ok(Manifest { step_24: (rate * f64::from(1 << 24)).round() as u32, ..manifest }
@@ -148,6 +153,7 @@ pub(super) fn for_sites(manifest: &mut Manifest) {
     let adam_epsilon = if schema.target.is_some() { TARGETS_EPSILON } else { CLASSES_EPSILON };
     manifest.step_24 =
         (f64::from(manifest.step_24) * RATE_PER_EPSILON * adam_epsilon).round() as u32;
+    sparse.orthogonalize = false;
     sparse.fit = Fit {
         adam_epsilon,
         adam_momentum: 0.0,
@@ -178,6 +184,9 @@ pub(super) fn usual(Loaded { spec, task, .. }: &Loaded, has_own_files: bool) -> 
     }
 }
 
+const ORTHOGONALIZES: &str = ". Where that is cheap, they orthogonalize their steps as Muon does; \
+                              --no-orthogonalize switches it off";
+
 /// Says which method a run has.
 pub(crate) fn statement(manifest: &Manifest) -> String {
     let Some(sparse) = &manifest.sparse else {
@@ -191,8 +200,9 @@ pub(crate) fn statement(manifest: &Manifest) -> String {
         (false, None) => "; groups follow from the links",
         (false, Some(_)) => "",
     };
+    let more = if sparse.orthogonalize { ORTHOGONALIZES } else { "" };
     format!(
-        "method sparse: members train {}, and send one byte per {group}{follows}",
+        "method sparse: members train {}, and send one byte per {group}{follows}{more}",
         if manifest.has_scripts() { "with their own scripts" } else { "all parameters with AdamW" }
     )
 }

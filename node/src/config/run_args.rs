@@ -41,6 +41,9 @@ pub struct RunArgs {
     /// Sparse method: members wait for each exchange, instead of training on while records travel
     #[arg(long)]
     pub no_overlap: bool,
+    /// Sparse method: members keep their optimizer's steps as they are, instead of orthogonalizing the sum of several, as Muon does
+    #[arg(long)]
+    pub no_orthogonalize: bool,
     /// Whether members may lie, so that the defaults defend the run.
     #[arg(skip)]
     pub is_defended: bool,

@@ -102,6 +102,7 @@ impl RunArgs {
             buffers,
             monna,
             overlap,
+            orthogonalize: !self.no_orthogonalize && description.may_orthogonalize,
             fit: Fit::of_scripts(),
             ..sparse
         });

@@ -13,8 +13,8 @@ use crate::program::message::excerpt;
 /// Maximum length of a line from a script. The names of the most tensors fit.
 pub(super) const LINE_LEN_MAX: u64 = 16 << 20;
 
-/// The keys of orders that let a script end with its own weights. Clients of release 0.4.0 do not expect them.
-pub(super) const OWN_END_KEYS: [&str; 4] = ["stands_still", "waits", "is_own", "is_stale"];
+/// The keys of orders that let a script end with its own weights.
+const OWN_END_KEYS: [&str; 4] = ["stands_still", "waits", "is_own", "is_stale"];
 
 /// What a node tells a script before the run. Later, it gives [orders](rumormill::learner::script::Order).
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -80,7 +80,10 @@ pub struct Description {
     thawing: usize,
     /// Whether it knows the [`OWN_END_KEYS`].
     #[serde(default)]
-    pub(super) may_end_alone: bool,
+    may_end_alone: bool,
+    /// Whether it knows the key `orthogonalize`.
+    #[serde(default)]
+    pub may_orthogonalize: bool,
     /// A hash of the tensors that are not trained.
     #[serde(default)]
     pub frozen: String,
@@ -118,6 +121,14 @@ fn specs(tensors: &[(String, Vec<usize>)]) -> Vec<TensorSpec> {
 }
 
 impl Description {
+    /// Whether the script expects this key in an order. Clients of release 0.4.0 get only the keys of that release.
+    pub(super) fn knows(&self, key: &str) -> bool {
+        match key {
+            "orthogonalize" => self.may_orthogonalize,
+            _ => self.may_end_alone || !OWN_END_KEYS.contains(&key),
+        }
+    }
+
     fn check(&self) -> Result<(), String> {
         if !(2..=3).contains(&self.protocol) {
             return Err(format!(
@@ -210,6 +221,17 @@ mod tests {
             let problem = Said::parse(&MODEL.replace(right, wrong)).unwrap_err();
             assert!(problem.contains(reason), "{problem}");
         }
+    }
+
+    #[test]
+    fn a_client_of_an_earlier_release_gets_no_new_keys() {
+        let known = |keys: &str| {
+            let line = MODEL.replace(":2,", &format!(":3,{keys}"));
+            let Ok(Said::Model(own)) = Said::parse(&line) else { panic!("{line}") };
+            ["steps", "is_own", "orthogonalize"].map(|key| own.knows(key))
+        };
+        assert_eq!(known(""), [true, false, false]);
+        assert_eq!(known(r#""may_end_alone":true,"may_orthogonalize":true,"#), [true; 3]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rumormill::learner::script::Order;
 use tokio::sync::mpsc;
 
-use super::message::{Description, Farewell, LINE_LEN_MAX, OWN_END_KEYS, Opening, Said};
+use super::message::{Description, Farewell, LINE_LEN_MAX, Opening, Said};
 use crate::system::shared::Shared;
 
 /// Bytes that a node needs per parameter: the agreed model, the residual and the file take four each, and records the others.
@@ -146,8 +146,8 @@ impl Session {
     pub fn send(&self, order: Order) {
         self.is_released.fetch_or(matches!(order, Order::Finish { .. }), Ordering::Relaxed);
         let mut line = serde_json::json!(order);
-        if let Some(keys) = line.as_object_mut().filter(|_| !self.description.may_end_alone) {
-            keys.retain(|key, _| !OWN_END_KEYS.contains(&key.as_str()));
+        if let Some(keys) = line.as_object_mut() {
+            keys.retain(|key, _| self.description.knows(key));
         }
         let _ = send(&mut **self.orders.lock(), line);
     }

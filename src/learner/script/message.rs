@@ -90,6 +90,9 @@ pub struct Stream {
     pub rate: f64,
     /// Whether it drops its optimizer's state, which is that of weights that have diverged.
     pub reset: bool,
+    /// Whether it orthogonalizes its steps.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub orthogonalize: bool,
 }
 
 /// How far a script is ([`Progress`]).

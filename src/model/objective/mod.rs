@@ -64,6 +64,12 @@ pub trait Objective: Any + Send + Sync {
     /// Loss and accuracy over all rows of a table.
     fn quality(&self, state: &State, split: Split, scratch: &mut Scratch) -> Evaluation;
 
+    /// About the number of multiplications in the gradient of a minibatch of `batch` rows. It is zero if that is not known.
+    fn step_multiplications(&self, batch: u32) -> u64 {
+        let _ = batch;
+        0
+    }
+
     /// An upper estimate of the bytes that [`Objective::grads`] needs in addition to the state, for a minibatch of
     /// `batch` rows. It includes the gradient itself. It is zero if the amount does not matter.
     fn grads_memory(&self, batch: usize) -> usize {

@@ -211,6 +211,11 @@ impl Manifest {
             "needs protocol 21, monna, 64 parameters and no own rows: leave it out"
         );
         require!(
+            !sparse.orthogonalize || self.can_orthogonalize(),
+            "sparse.orthogonalize",
+            "needs protocol 22: leave it out"
+        );
+        require!(
             u64::from(sparse.frozen) <= self.frozen_max(),
             "sparse.frozen",
             "needs a script, protocol 21, monna and 64 other parameters: leave it out"

@@ -284,6 +284,11 @@ impl Manifest {
         self.sparse.as_ref().is_some_and(|sparse| sparse.overlap)
     }
 
+    /// See [`Sparse::orthogonalize`].
+    pub fn orthogonalizes(&self) -> bool {
+        self.sparse.as_ref().is_some_and(|sparse| sparse.orthogonalize)
+    }
+
     /// The largest number of heights, if all of them count. With overlap, a round may have a single step.
     pub fn heights_max(&self) -> u64 {
         let sparse = self.sparse.as_ref().filter(|sparse| sparse.overlap);

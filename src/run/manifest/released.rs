@@ -196,6 +196,11 @@ impl Manifest {
         self.version > REFERENCES_VERSION
     }
 
+    /// Whether the nodes of such a run know [`Sparse::orthogonalize`].
+    pub fn can_orthogonalize(&self) -> bool {
+        self.version > REFERENCES_VERSION
+    }
+
     /// Whether the run waits as long as it can for a lower validation loss. With one step per round, a height has so few gradients
     /// that the loss's noise hides its fall.
     pub fn has_noisy_losses(&self) -> bool {

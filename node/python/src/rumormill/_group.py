@@ -37,6 +37,14 @@ class Group:
         dist.broadcast_object_list(values, 0, self.ranks, torch.device("cpu"))
         return values[0]
 
+    def all(self, holds: bool) -> bool:
+        """Whether it holds at every rank."""
+        if self.ranks is None:
+            return holds
+        least = torch.tensor(int(holds), device="cpu")
+        dist.all_reduce(least, dist.ReduceOp.MIN, self.ranks)
+        return bool(least)
+
     def spread(self, numbers: torch.Tensor) -> None:
         """Gives the first rank's numbers to the others."""
         if self.ranks is not None:

@@ -83,7 +83,8 @@ class Channel:
     def open(self, weights: Weights) -> Weights:
         """Describes the model, and writes its first weights. Returns them in the order that the run has."""
         is_needed = self.link is not None or weights.is_sharded
-        self.say("model", protocol=3, may_end_alone=True, **(weights.describe() if is_needed else {}))
+        description = weights.describe() if is_needed else {}
+        self.say("model", protocol=3, may_end_alone=True, may_orthogonalize=True, **description)
         order = self.hear(waits=True)
         assert order
         if order["do"] == "describe":

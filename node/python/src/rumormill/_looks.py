@@ -45,6 +45,8 @@ class Looks:
         self.shown: torch.Tensor | None = None
         # Whether the script has loaded weights since its last step.
         self.has_loaded = False
+        # The number of these loads, with those that are a part of its method. The member resets it.
+        self.loads = 0
         self.lines, self.told = Lines(), set[str]()
         self.thread, self.is_busy = threading.get_ident(), False
         wrap_modules()
@@ -62,6 +64,7 @@ class Looks:
         """The script is about to look at the model, or to load weights into it."""
         is_often, gap, place = self.lines.note()
         self.has_loaded |= loads and not is_often
+        self.loads += loads
         if not self.is_idle():
             return
         if loads:

@@ -24,6 +24,7 @@ from ._group import Group
 from ._length import Length
 from ._link import Channel
 from ._looks import Looks
+from ._orthogonal import Orthogonalizer
 from ._recovery import WINDOW, Brake, Losses
 from ._steps import RANGE_STEPS, RangeTest, StepCounter
 from ._watch import Watch, warn
@@ -61,6 +62,7 @@ class Member:
         self._pending_calls: list[Callable[[], None]] = []
         self._round = Round()
         self._losses, self._brake = Losses(), Brake()
+        self._orthogonalizer = Orthogonalizer(weights, self._node.group)
         # The order that has brought an agreed model, as long as no step has counted since.
         self._given: dict[str, Any] | None = None
         # The steps of a search for the learning rate that is under way, and the steps after the run's end.
@@ -101,11 +103,16 @@ class Member:
         """Returns whether the optimizer trains this member's model."""
         if not self._counter.enter(optimizer):
             return False
-        if self._counter.depth == 1 and not self._is_testing(optimizer) and self._looks.hide():
-            self._looks.tell_once(
-                "your script has loaded weights in the middle of the run, which the other members cannot follow; "
-                "it goes on with those from before"
-            )
+        if self._counter.depth == 1 and not self._is_testing(optimizer):
+            if self._looks.hide():
+                self._looks.tell_once(
+                    "your script has loaded weights in the middle of the run, which the other members cannot follow; "
+                    "it goes on with those from before"
+                )
+            if self._looks.loads:
+                self._looks.loads = 0
+                self._orthogonalizer.forget()
+            self._orthogonalizer.before_step(optimizer, self._counter.known[optimizer].ids)
         self._brake.before_step(optimizer, is_outermost=self._counter.depth == 1)
         return True
 
@@ -113,6 +120,7 @@ class Member:
         steps = self._counter.leave(optimizer)
         if steps is not None:
             self._brake.after_step()
+            self._orthogonalizer.after_step()
         if steps is None or self._tested:
             return
         self._resume()
@@ -261,7 +269,9 @@ class Member:
         now.open(order)
         self.number, self.step = order["member"], order["step"] + now.taken
         self._node.group.spread(numbers[slice(*order["merge"])])
-        self._brake.rate = order["rate"]
+        self._brake.rate, self._orthogonalizer.is_wanted = order["rate"], order.get("orthogonalize", False)
+        if order["reset"] or not order["add"]:
+            self._orthogonalizer.forget()
         if order["reset"]:
             self._brake.reset()
             self._losses.window.clear()
@@ -290,6 +300,7 @@ class Member:
         assert self._given
         numbers = self._node.model(self._given["offset"])
         self._weights.read(numbers)
+        self._orthogonalizer.forget()
         self._fragments.note_rounding(numbers)
 
     def _resume(self) -> None:
@@ -315,6 +326,7 @@ class Member:
         """Whether this step belongs to a search for the learning rate. The run gets none of those."""
         tested, self._tested = self._tested, 0 if self._given else self._range_test.note(optimizer)
         if self._tested and not tested:
+            self._orthogonalizer.forget()
             self._looks.hide()
             self._looks.keep()
         elif tested and not self._tested:

@@ -168,7 +168,7 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 10] = [
     ),
     (
         "Training",
-        "task model from method rounds seconds step decay-from batch local-steps group no-overlap seed name",
+        "task model from method rounds seconds step decay-from batch local-steps group no-overlap no-orthogonalize seed name",
     ),
     (
         "Network",

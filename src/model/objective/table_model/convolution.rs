@@ -72,6 +72,11 @@ impl Convolutions {
         self.0[1].pooled_len()
     }
 
+    /// Those of one image's forward pass.
+    pub(super) fn multiplications(&self) -> usize {
+        self.0.iter().map(|own| own.positions() * own.filters.len()).sum()
+    }
+
     pub(super) fn filters(&self) -> [&Layer; 2] {
         self.0.each_ref().map(|convolution| &convolution.filters)
     }

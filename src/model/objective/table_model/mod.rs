@@ -243,6 +243,12 @@ impl TableModel {
 }
 
 impl Objective for TableModel {
+    fn step_multiplications(&self, batch: u32) -> u64 {
+        let convolutions = self.convolutions.iter().map(Convolutions::multiplications);
+        let forward: usize = convolutions.chain(self.layers.iter().map(Layer::len)).sum();
+        3 * u64::from(batch) * forward as u64
+    }
+
     fn tensors(&self) -> Vec<TensorSpec> {
         let mut tensors: Vec<_> =
             self.convolutions.iter().flat_map(Convolutions::tensors).collect();

@@ -168,6 +168,11 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
             (args.no_overlap && run.has_overlap()).then_some("given"),
             "overlap = true",
         ),
+        differs(
+            "no-orthogonalize",
+            (args.no_orthogonalize && run.orthogonalizes()).then_some("given"),
+            "orthogonalize = true",
+        ),
         differs("batch", args.batch, run.batch),
         differs("slots-per-round", args.slots_per_round, run.subspace.slots_per_round),
         differs("redundancy", args.redundancy, run.subspace.redundancy),

@@ -1,0 +1,186 @@
+"""Every few steps, a member replaces the sum of a matrix's steps by its orthogonalized form, as Muon does.
+
+A few directions dominate that sum, and evening them out learns faster. Only what an optimizer does counts as a step:
+the weights are subtracted before it, and added after it. So merges and the script's own writes stay as they are.
+"""
+
+import math
+import re
+import sys
+import time
+from collections.abc import Collection
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from ._device import Stopwatch, fast_type, free_bytes
+from ._group import Group, is_first_rank
+from ._weights import Weights, is_sharded
+
+# A sum has this number of steps, or more if there is no time for it. With more than the maximum, it gains too little.
+STEPS, STEPS_MAX = 6, 32
+# The part of the script's time that may be spent.
+TIME_SHARE = 0.045
+# The part of a device's memory that may be taken, of what the script has left free.
+MEMORY_SHARE = 0.25
+# The Newton-Schulz iteration of Muon (Jordan et al. 2024), and the copies of a matrix that it needs.
+COEFFICIENTS, ITERATIONS, COPIES = (3.4445, -4.775, 2.0315), 3, 6
+# The new sum has at most this multiple of the old one's norm.
+GROWTH_MAX = 2
+# Narrower matrices, such as most adapters, gain nothing.
+SIDE_MIN = 32
+LAYERS = (nn.Linear, nn.modules.conv._ConvNd, nn.MultiheadAttention, nn.RNNBase, nn.RNNCellBase)
+# Other optimizers precondition whole matrices themselves, or search along a line.
+OPTIMIZERS = re.compile("(?!.*muon).*(adam|adagrad|adafactor|adadelta|rmsprop|sgd|lion|lamb)", re.IGNORECASE)
+
+
+def orthogonalized(matrix: Tensor) -> Tensor:
+    """About the nearest matrix with equal singular values, which are about 1."""
+    x: Tensor = (matrix / (matrix.norm() + 1e-30)).to(fast_type(matrix))
+    is_tall, (a, b, c) = x.shape[0] > x.shape[1], COEFFICIENTS
+    x = x.T if is_tall else x
+    for iteration in range(ITERATIONS):
+        gram = x @ x.T
+        if iteration == 0:
+            # This bounds the singular values more tightly than the matrix's own norm, which saves an iteration.
+            bound = gram.norm() + 1e-30
+            x, gram = x / bound.sqrt(), gram / bound
+        x = torch.addmm(x, torch.addmm(gram, gram, gram, beta=b, alpha=c), x, beta=a)
+    return (x.T if is_tall else x).to(matrix.dtype)
+
+
+@dataclass
+class Matrix:
+    """A parameter, and the sum of its last steps."""
+
+    value: Tensor
+    sum: Tensor
+    steps: int = 0
+
+    def correct(self) -> None:
+        """Replaces the sum. Weights without a gradient take no part, so pruned ones stay zero."""
+        if (gradient := self.value.grad) is not None and not gradient.is_sparse:
+            is_still = (gradient == 0).flatten(1)
+            old = self.sum.flatten(1).masked_fill(is_still, 0)
+            new = orthogonalized(old).masked_fill_(is_still, 0)
+            # It goes as far along the old sum as that did. With the same norm, a low learning rate would learn less.
+            size = old.norm()
+            along = torch.maximum((new * old).sum() / size, new.norm() / GROWTH_MAX)
+            change = new.mul_(size / along).sub_(old).nan_to_num_(0, 0, 0)
+            self.value.data.add_(change.reshape(self.sum.shape))
+        self.forget()
+
+    def forget(self) -> None:
+        self.sum.zero_()
+        self.steps = 0
+
+    def has_moved(self) -> bool:
+        """Whether the script has given the parameter another device, type or shape."""
+        value, old = self.value, self.sum
+        return value.device != old.device or value.dtype != old.dtype or value.shape != old.shape
+
+
+class Orthogonalizer:
+    """It begins after a few steps, when the script's optimizers and its need for memory are known.
+
+    All ranks of a group follow the first one's clock, so that their weights stay equal.
+    """
+
+    def __init__(self, weights: Weights, group: Group) -> None:
+        self.weights, self.group = weights, group
+        # Whether the run's settings ask for it.
+        self.is_wanted = False
+        # `None` before it begins. Until then, the parameters of fitting optimizers are collected.
+        self.matrices: list[Matrix] | None = None
+        self.held, self.calls = set[int](), 0
+        # The matrices of the step that is under way.
+        self.open: list[Matrix] = []
+        self.began, self.stopwatch = time.monotonic(), Stopwatch()
+
+    def before_step(self, optimizer: Any, ids: Collection[int]) -> None:
+        """`ids` are those of the optimizer's parameters."""
+        if self.open:
+            # An exception has ended the last step.
+            self.forget()
+        if not self.is_wanted or self.matrices == [] or not OPTIMIZERS.match(type(optimizer).__name__):
+            return
+        if self.matrices is None:
+            self.held.update(ids)
+            self.calls += 1
+            if self.calls > STEPS:
+                self.begin()
+        elif any(matrix.has_moved() for matrix in self.matrices):
+            self.begin()
+        if own := [matrix for matrix in self.matrices or () if id(matrix.value) in ids]:
+            self.open = own
+            with self.stopwatch.running(own[0].sum.device, ("subtract", id(own[0]))):
+                torch._foreach_sub_([matrix.sum for matrix in own], [matrix.value.data for matrix in own])
+
+    def after_step(self) -> None:
+        if not (own := self.open):
+            return
+        with self.stopwatch.running(own[0].sum.device, ("add", id(own[0]))):
+            torch._foreach_add_([matrix.sum for matrix in own], [matrix.value.data for matrix in own])
+        for matrix in own:
+            matrix.steps += 1
+        oldest = sorted(own, key=lambda matrix: -matrix.steps)
+        has_time = self.group.share(self.stopwatch.seconds < TIME_SHARE * (time.monotonic() - self.began))
+        # Matrices take turns, so no step stalls, and records keep their size.
+        for matrix in oldest[: has_time * math.ceil(len(own) / STEPS)]:
+            if matrix.steps >= STEPS:
+                with self.stopwatch.running(matrix.sum.device, matrix.sum.shape):
+                    matrix.correct()
+        self.open = []
+        if oldest[0].steps >= STEPS_MAX:
+            self.stop("that would take more than 5 % of its time")
+
+    def forget(self) -> None:
+        """Drops the sums, because the weights no longer have these steps."""
+        for matrix in self.matrices or ():
+            matrix.forget()
+        self.open = []
+
+    def begin(self) -> None:
+        self.matrices = []
+        values = [value for value in hidden_matrices(self.weights) if id(value) in self.held]
+        if not self.group.all(has_room(values)):
+            return self.stop("its device has too little free memory for that")
+        with torch.inference_mode(False):
+            self.matrices = [Matrix(value, torch.zeros_like(value.data)) for value in values]
+        for value in values[:1]:
+            # A device loads its kernels at their first use, which says nothing about the cost.
+            orthogonalized(value.data.new_ones(SIDE_MIN, SIDE_MIN))
+
+    def stop(self, reason: str) -> None:
+        self.matrices = []
+        if is_first_rank():
+            print(f"note: your script's steps are not orthogonalized, because {reason}", file=sys.stderr)
+
+
+def hidden_matrices(weights: Weights) -> list[Tensor]:
+    """The trained matrices of all layers but embeddings and the last one. Steps in 16 bits are mostly rounding."""
+    found: dict[int, Tensor] = {}
+    others: set[int] = set()
+    for module in weights.modules.values():
+        # GPT-2 of Hugging Face has linear layers of its own.
+        layers = [own for own in module.modules() if isinstance(own, LAYERS) or type(own).__name__ == "Conv1D"]
+        found |= {id(value): value for layer in layers[:-1] for value in layer.parameters(recurse=False)}
+        embeddings = [own for own in module.modules() if isinstance(own, nn.Embedding | nn.EmbeddingBag)]
+        others |= {id(value) for layer in layers[-1:] + embeddings for value in layer.parameters(recurse=False)}
+    return [
+        value
+        for value in found.values()
+        if id(value) not in others and value.requires_grad and not is_sharded(value)
+        if value.dtype in (torch.float32, torch.float64)
+        if value.dim() > 1 and len(value) >= SIDE_MIN and value.numel() >= SIDE_MIN * len(value)
+    ]
+
+
+def has_room(values: list[Tensor]) -> bool:
+    """Whether each device can hold the sums of its matrices, and the copies of the largest one."""
+    sizes: dict[torch.device, list[int]] = {}
+    for value in values:
+        sizes.setdefault(value.device, []).append(value.numel() * value.element_size())
+    return all(sum(own) + COPIES * max(own) <= MEMORY_SHARE * free_bytes(device) for device, own in sizes.items())

@@ -1,0 +1,174 @@
+"""Members orthogonalize the sums of their steps where that is cheap, and change nothing else."""
+
+import copy
+import math
+import re
+import sys
+from pathlib import Path
+
+import pytest
+import torch
+from rumormill import _device, _orthogonal
+from rumormill._group import Group
+from rumormill._orthogonal import Orthogonalizer, hidden_matrices
+from rumormill._weights import Weights, optimized
+from test_command import are_equal, end, start
+from torch import nn
+
+
+class Loop:
+    """Trains a model beside a plain copy, both along the same gradients. One direction dominates these."""
+
+    def __init__(self, make=torch.optim.SGD, **keys):
+        torch.manual_seed(0)
+        self.model = nn.Sequential(nn.Linear(48, 32), nn.Linear(32, 40))
+        self.plain = copy.deepcopy(self.model)
+        self.optimizers = [make(own.parameters(), 0.01, **keys) for own in (self.model, self.plain)]
+        self.rule = Orthogonalizer(Weights({"": self.model}, self.optimizers[:1]), Group())
+        self.rule.is_wanted, self.mask = True, torch.ones(32, 48)
+
+    def take(self, steps, between=lambda model: None):
+        for _ in range(steps):
+            for value, other in zip(self.model.parameters(), self.plain.parameters(), strict=True):
+                gradient = (1 + torch.randn(value.shape)) * (self.mask if value.shape == self.mask.shape else 1)
+                value.grad, other.grad = gradient.to(value), gradient.to(other)
+            self.rule.before_step(self.optimizers[0], set(map(id, optimized(self.optimizers[0]))))
+            for optimizer in self.optimizers:
+                optimizer.step()
+            self.rule.after_step()
+            with torch.no_grad():
+                between(self.model), between(self.plain)
+        return self
+
+    def changed(self):
+        pairs = zip(self.model.named_parameters(), self.plain.parameters(), strict=True)
+        return [name for (name, value), other in pairs if not torch.equal(value, other)]
+
+
+@pytest.fixture
+def ample_time(monkeypatch):
+    monkeypatch.setattr(_orthogonal, "TIME_SHARE", math.inf)
+
+
+def test_six_steps_keep_their_progress_and_get_even_singular_values_whatever_else_moves_the_weights(ample_time):
+    loop = Loop().take(6)
+    before = loop.model[0].weight.detach().clone()
+    assert not loop.take(5, lambda model: model[0].weight.add_(1)).changed()
+    assert loop.take(1).changed() == ["0.weight"]
+    new, old = (own[0].weight.detach() - before - 5 for own in (loop.model, loop.plain))
+    assert abs((new * old).sum() / old.square().sum() - 1) < 1e-3
+    new, old = torch.linalg.svdvals(new), torch.linalg.svdvals(old)
+    assert old[0] > 8 * old[16] and new[0] < 2 * new[16]
+
+
+def test_weights_without_a_gradient_stay_as_the_optimizer_leaves_them(ample_time):
+    loop = Loop(torch.optim.AdamW, weight_decay=0.1)
+    loop.mask = (torch.rand(32, 48) < 0.5) * (torch.arange(32)[:, None] > 3)
+    assert loop.take(30).changed() == ["0.weight"]
+    assert torch.equal(loop.model[0].weight == loop.plain[0].weight, ~loop.mask)
+
+
+def test_a_step_that_fails_or_a_model_that_moves_spoils_no_sum(ample_time):
+    loop = Loop().take(1, lambda model: model[0].weight.add_(100)).take(8)
+    loop.rule.before_step(loop.optimizers[0], {id(loop.model[0].weight)})
+    assert not loop.take(5).changed() and loop.take(1).changed()
+    loop.model.double(), loop.plain.double()
+    loop.take(12)
+    assert (loop.model[0].weight - loop.plain[0].weight).abs().max() < 1
+
+
+def test_only_the_wide_matrices_of_hidden_layers_are_chosen():
+    layers = {
+        "letters": nn.Embedding(64, 64),
+        "tied": nn.Linear(64, 64),
+        "convolution": nn.Conv2d(4, 32, 3),
+        "attention": nn.MultiheadAttention(32, 2),
+        "adapter": nn.Linear(64, 16),
+        "frozen": nn.Linear(64, 64).requires_grad_(False),
+        "half": nn.Linear(64, 64).bfloat16(),
+        "head": nn.Linear(64, 64),
+    }
+    model = nn.ModuleDict({f"{name}_": layer for name, layer in layers.items()})
+    model.places, layers["tied"].weight = nn.Parameter(torch.ones(64, 64)), layers["letters"].weight
+    names = {id(value): name for name, value in model.named_parameters()}
+    chosen = [names[id(value)] for value in hidden_matrices(Weights({"": model}, []))]
+    assert chosen == ["convolution_.weight", "attention_.in_proj_weight", "attention_.out_proj.weight"]
+
+
+def test_the_steps_of_muon_stay(ample_time):
+    assert not Loop(type("MuonWithAuxAdam", (torch.optim.SGD,), {})).take(20).changed()
+
+
+def test_a_full_device_gets_no_sums(ample_time, monkeypatch, capsys):
+    monkeypatch.setattr(_orthogonal, "free_bytes", lambda device: 100_000)
+    assert not Loop().take(20).changed() and "too little free memory" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("cost", "corrections"), [(0.1, 49), (0.9, 15), (9, 1)])
+def test_the_number_of_steps_follows_from_the_cost(cost, corrections, monkeypatch, capsys):
+    clock, correct = {"wall": 0, "corrections": 0}, _orthogonal.Matrix.correct
+    monkeypatch.setattr(_orthogonal.time, "monotonic", lambda: clock["wall"])
+    monkeypatch.setattr(_device.time, "thread_time", lambda: cost * clock["corrections"])
+
+    def counted(matrix):
+        clock["corrections"] += 1
+        correct(matrix)
+
+    monkeypatch.setattr(_orthogonal.Matrix, "correct", counted)
+    Loop().take(300, lambda model: clock.update(wall=clock["wall"] + 0.5))
+    assert clock["corrections"] == corrections
+    assert ("more than 5 % of its time" in capsys.readouterr().err) == (corrections == 1)
+
+
+def test_a_gpu_is_waited_for_only_in_the_first_two_timings(monkeypatch):
+    times, stopwatch = iter([0, 9, 10, 12]), _device.Stopwatch()
+    monkeypatch.setattr(_device, "idle_time", lambda device: next(times))
+    for _ in range(5):
+        with stopwatch.running(torch.device("cuda"), "one kind"):
+            pass
+    assert stopwatch.seconds == 5 * 2
+
+
+# The inputs' scales differ a hundredfold, so SGD learns the small ones slowly.
+SCRIPT = """
+import os, sys, time, torch
+if "RANK" in os.environ:
+    torch.distributed.init_process_group("gloo")
+torch.manual_seed(0)
+model = torch.nn.Sequential(torch.nn.Linear(32, 32), torch.nn.Linear(32, 32))
+torch.nn.init.eye_(model[1].weight)
+wrapped = torch.nn.parallel.DistributedDataParallel(model) if "RANK" in os.environ else model
+# A client of release 0.4.0 does not orthogonalize, and neither does this optimizer.
+make = type("Other", (torch.optim.SGD,), {}) if sys.argv[1] in os.environ.get("PLAIN", "") else torch.optim.SGD
+optimizer = make(model.parameters(), 0.02)
+scales = torch.logspace(0, -1, 32)
+for step in range(120):
+    x = torch.randn(256, 32)
+    loss = (wrapped(scales * x) - x).square().sum(1).mean()
+    optimizer.zero_grad()
+    loss.backward()
+    time.sleep(0.03)
+    optimizer.step()
+print(f"last loss {loss:.3f}")
+torch.save(model.state_dict(), f"{sys.argv[2]}/{os.environ.get('RANK', 0)}.pt")
+"""
+
+
+def train(flags, *runner, **variables):
+    Path("train.py").write_text(SCRIPT)
+    script = [sys.executable, *runner, "train.py", "{member}", str(Path.cwd())]
+    out, err = end(start(f"local --no-page --local-steps 4 {flags}", *script, **variables))
+    return float(re.search(r"last loss ([\d.]+)", out)[1]), err
+
+
+def test_a_run_says_so_and_learns_more_also_beside_a_member_that_does_not():
+    plain, said = train("--nodes 4 --no-orthogonalize")
+    assert "orthogonalize" not in said
+    loss, said = train("--nodes 4", PLAIN="3")
+    assert "--no-orthogonalize switches it off" in said and "left out" not in said and "warning" not in said
+    assert loss < 0.9 * plain, (loss, plain)
+
+
+def test_the_ranks_of_a_group_keep_equal_weights():
+    train("--nodes 1 --max-steps 500", "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2")
+    assert are_equal(torch.load("0.pt"), torch.load("1.pt"))
