@@ -28,7 +28,7 @@ fn a_built_in_model_learns_more_with_orthogonalized_steps_and_a_run_keeps_that_s
     let (home, model) = (Home::new(), "--model mlp:64,64 --method sparse --rounds 60");
     let [on, off] = ["", "--no-orthogonalize"].map(|flag| {
         let line = format!("local --json --no-page {model} --nodes 1 --local-steps 5 {flag}");
-        let ended = home.run(&line, 0);
+        let ended = home.run(line.trim_end(), 0);
         assert_eq!(ended.stderr.contains("they orthogonalize"), flag.is_empty(), "{ended:#?}");
         number(&ended.json()["loss"]["mean"])
     });
