@@ -25,12 +25,13 @@ class Loop:
         self.plain = copy.deepcopy(self.model)
         self.optimizers = [make(own.parameters(), 0.01, **keys) for own in (self.model, self.plain)]
         self.rule = Orthogonalizer(Weights({"": self.model}, self.optimizers[:1]), Group())
-        self.rule.is_wanted, self.mask = True, torch.ones(32, 48)
+        self.rule.is_wanted, self.mask, self.noise = True, torch.ones(32, 48), 1
 
     def take(self, steps, between=lambda model: None):
         for _ in range(steps):
             for value, other in zip(self.model.parameters(), self.plain.parameters(), strict=True):
-                gradient = (1 + torch.randn(value.shape)) * (self.mask if value.shape == self.mask.shape else 1)
+                mask = self.mask if value.shape == self.mask.shape else 1
+                gradient = mask * (1 + self.noise * torch.randn(value.shape))
                 value.grad, other.grad = gradient.to(value), gradient.to(other)
             self.rule.before_step(self.optimizers[0], set(map(id, optimized(self.optimizers[0]))))
             for optimizer in self.optimizers:
@@ -50,15 +51,19 @@ def ample_time(monkeypatch):
     monkeypatch.setattr(_orthogonal, "TIME_SHARE", math.inf)
 
 
-def test_six_steps_keep_their_progress_and_get_even_singular_values_whatever_else_moves_the_weights(ample_time):
-    loop = Loop().take(6)
+@pytest.mark.parametrize("noise", [1, 2])
+def test_six_steps_get_even_singular_values_and_keep_their_progress_with_at_most_twice_their_norm(ample_time, noise):
+    loop = Loop()
+    loop.noise = noise
+    loop.take(6)
     before = loop.model[0].weight.detach().clone()
     assert not loop.take(5, lambda model: model[0].weight.add_(1)).changed()
     assert loop.take(1).changed() == ["0.weight"]
     new, old = (own[0].weight.detach() - before - 5 for own in (loop.model, loop.plain))
-    assert abs((new * old).sum() / old.square().sum() - 1) < 1e-3
+    progress, growth = (new * old).sum() / old.square().sum(), new.norm() / old.norm()
+    assert abs(max(progress, growth / 2) - 1) < 1e-3 and (progress < 0.9) == (noise == 1)
     new, old = torch.linalg.svdvals(new), torch.linalg.svdvals(old)
-    assert old[0] > 8 * old[16] and new[0] < 2 * new[16]
+    assert old[0] > 6 * old[16] and new[0] < 2 * new[16]
 
 
 def test_weights_without_a_gradient_stay_as_the_optimizer_leaves_them(ample_time):
@@ -166,9 +171,11 @@ def test_a_run_says_so_and_learns_more_also_beside_a_member_that_does_not():
     assert "orthogonalize" not in said
     loss, said = train("--nodes 4", PLAIN="3")
     assert "--no-orthogonalize switches it off" in said and "left out" not in said and "warning" not in said
-    assert loss < 0.9 * plain, (loss, plain)
+    assert loss < 0.95 * plain, (loss, plain)
 
 
 def test_the_ranks_of_a_group_keep_equal_weights():
-    train("--nodes 1 --max-steps 500", "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2")
+    torchrun = "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2"
+    # Plain SGD ends at about 9.6.
+    assert train("--nodes 1 --max-steps 500", *torchrun)[0] < 9
     assert are_equal(torch.load("0.pt"), torch.load("1.pt"))

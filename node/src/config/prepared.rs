@@ -182,7 +182,9 @@ impl Prepared {
             Some(sparse) => {
                 let reach = self.manifest.reach();
                 let rounds = (reach.rollback + reach.end + 3).min(self.manifest.rounds);
-                (44, (rounds * sparse.round_bytes(members.clamp(4, SENDERS_MAX))) as usize)
+                // Orthogonalizing needs the sums, and four copies of one matrix.
+                let parameter = if sparse.orthogonalize { 44 + 20 } else { 44 };
+                (parameter, (rounds * sparse.round_bytes(members.clamp(4, SENDERS_MAX))) as usize)
             }
             None => (12, SLOT_MEMORY * self.manifest.subspace.slots_per_round as usize),
         };

@@ -270,9 +270,8 @@ class Member:
         self.number, self.step = order["member"], order["step"] + now.taken
         self._node.group.spread(numbers[slice(*order["merge"])])
         self._brake.rate, self._orthogonalizer.is_wanted = order["rate"], order.get("orthogonalize", False)
-        if order["reset"] or not order["add"]:
-            self._orthogonalizer.forget()
         if order["reset"]:
+            self._orthogonalizer.forget()
             self._brake.reset()
             self._losses.window.clear()
         if now.number == 1 and order["step"] >= LATE_STEPS and self._node.link:

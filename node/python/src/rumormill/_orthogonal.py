@@ -17,7 +17,7 @@ from torch import Tensor, nn
 
 from ._device import Stopwatch, fast_type, free_bytes
 from ._group import Group, is_first_rank
-from ._weights import Weights, is_sharded
+from ._weights import Weights
 
 # A sum has this number of steps, or more if there is no time for it. With more than the maximum, it gains too little.
 STEPS, STEPS_MAX = 6, 32
@@ -116,15 +116,16 @@ class Orthogonalizer:
         if own := [matrix for matrix in self.matrices or () if id(matrix.value) in ids]:
             self.open = own
             with self.stopwatch.running(own[0].sum.device, ("subtract", id(own[0]))):
-                torch._foreach_sub_([matrix.sum for matrix in own], [matrix.value.data for matrix in own])
+                for matrix in own:
+                    matrix.sum.sub_(matrix.value.data)
 
     def after_step(self) -> None:
         if not (own := self.open):
             return
         with self.stopwatch.running(own[0].sum.device, ("add", id(own[0]))):
-            torch._foreach_add_([matrix.sum for matrix in own], [matrix.value.data for matrix in own])
-        for matrix in own:
-            matrix.steps += 1
+            for matrix in own:
+                matrix.sum.add_(matrix.value.data)
+                matrix.steps += 1
         oldest = sorted(own, key=lambda matrix: -matrix.steps)
         has_time = self.group.share(self.stopwatch.seconds < TIME_SHARE * (time.monotonic() - self.began))
         # Matrices take turns, so no step stalls, and records keep their size.
@@ -172,7 +173,7 @@ def hidden_matrices(weights: Weights) -> list[Tensor]:
     return [
         value
         for value in found.values()
-        if id(value) not in others and value.requires_grad and not is_sharded(value)
+        if id(value) not in others and value.requires_grad and type(value) is nn.Parameter
         if value.dtype in (torch.float32, torch.float64)
         if value.dim() > 1 and len(value) >= SIDE_MIN and value.numel() >= SIDE_MIN * len(value)
     ]
