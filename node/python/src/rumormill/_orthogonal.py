@@ -127,15 +127,17 @@ class Orthogonalizer:
                 matrix.sum.add_(matrix.value.data)
                 matrix.steps += 1
         oldest = sorted(own, key=lambda matrix: -matrix.steps)
-        has_time = self.group.share(self.stopwatch.seconds < TIME_SHARE * (time.monotonic() - self.began))
         # Matrices take turns, so no step stalls, and records keep their size.
-        for matrix in oldest[: has_time * math.ceil(len(own) / STEPS)]:
-            if matrix.steps >= STEPS:
+        for matrix in oldest[: math.ceil(len(own) / STEPS)]:
+            if matrix.steps >= STEPS and self.has_time():
                 with self.stopwatch.running(matrix.sum.device, matrix.sum.shape):
                     matrix.correct()
         self.open = []
         if oldest[0].steps >= STEPS_MAX:
             self.stop("that would take more than 5 % of its time")
+
+    def has_time(self) -> bool:
+        return self.group.share(self.stopwatch.seconds < TIME_SHARE * (time.monotonic() - self.began))
 
     def forget(self) -> None:
         """Drops the sums, because the weights no longer have these steps."""
