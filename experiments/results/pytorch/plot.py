@@ -9,9 +9,9 @@ from matplotlib import pyplot
 STYLES = {
     "one machine": ("#555555", "-", (4, -6)),
     "one machine for twice as long": ("#999999", "-", (-170, 50)),
-    "two members": ("#d9822b", "-", (6, 0)),
-    "four members": ("#1f6fd0", "-", (6, 0)),
-    "data-parallel: four machines in one rack": ("#2e8b57", "--", (6, 0)),
+    "two members": ("#d9822b", "-", (6, 5)),
+    "four members": ("#1f6fd0", "-", (6, -6)),
+    "data-parallel: four machines in one rack": ("#2e8b57", "--", (18, -2)),
 }
 
 with open(sys.argv[1]) as file:
@@ -22,6 +22,6 @@ for name, (color, style, offset) in STYLES.items():
     seconds, losses = ([float(row[key]) for row in rows if row["run"] == name] for key in ("seconds", "loss"))
     axes.plot(seconds, losses, style, color=color)
     axes.annotate(name, (seconds[-1], losses[-1]), offset, textcoords="offset points", color=color, va="center")
-axes.set(xlabel="seconds", ylabel="held-out loss", xlim=(0, 1020), ylim=(1.6, 2.4))
+axes.set(xlabel="seconds", ylabel="held-out loss", xlim=(0, 1020), ylim=(1.55, 2.4))
 axes.spines[["top", "right"]].set_visible(False)
 figure.savefig(sys.argv[2], metadata={"Date": None})
