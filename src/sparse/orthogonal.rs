@@ -45,7 +45,7 @@ struct Matrix {
 }
 
 impl Orthogonalizer {
-    /// Takes the matrices of all layers but the last one. `None` if there are none, or if they cost too much beside a step with this
+    /// Takes the matrices of all layers but the last one. `None` if there are none, or if they cost too much for a step with this
     /// number of `multiplications`.
     pub fn new(layout: &Layout, multiplications: u64) -> Option<Orthogonalizer> {
         let mut matrices = Vec::from_iter(layout.tensors().iter().filter_map(|tensor| {
