@@ -51,7 +51,8 @@ impl Orthogonalizer {
         let mut matrices = Vec::from_iter(layout.tensors().iter().filter_map(|tensor| {
             let outputs = *tensor.shape.get(1..)?.last()?;
             let range = tensor.offset..tensor.offset + tensor.len;
-            Some(Matrix { range, shape: (tensor.len / outputs, outputs), sum: Vec::new() })
+            let shape = (tensor.len.checked_div(outputs)?, outputs);
+            Some(Matrix { range, shape, sum: Vec::new() })
         }));
         matrices.pop();
         matrices.retain(|matrix| matrix.side() >= SIDE_MIN);
