@@ -119,6 +119,11 @@ impl Clusters {
         Clusters { test: draw(&centers, TEST_ROWS, rng), size, centers, base }
     }
 
+    /// The shape of the hidden layer's matrix, with which the values begin.
+    pub(super) fn matrix(&self) -> (usize, usize) {
+        (INPUTS, self.size.hidden)
+    }
+
     /// The gradient on a fresh minibatch. The buffers follow its statistics.
     pub(super) fn gradient(&self, values: &mut [f32], kind: Rows, rng: &mut KeyedRng) -> Vec<f32> {
         let (Size { hidden: width, batch, .. }, parameters) = (self.size, values.len() - BUFFERS);

@@ -41,6 +41,8 @@ pub struct Variation {
     pub members: Option<u8>,
     /// Whether members wait for each exchange.
     pub no_overlap: bool,
+    /// Whether scripts orthogonalize their steps, although their model is too narrow for a real one to do so.
+    pub orthogonalize: bool,
     /// The defect of the bad members.
     pub defect: Option<Defect>,
     /// The number of bad members, instead of as many as the run tolerates.
@@ -163,7 +165,9 @@ impl Evening {
         let mut manifest = manifest_of(seed, &task, STEPS, first, given.fit);
         let (group, overlap) =
             (pick(rng, &[None, Some(4), Some(32)]), !given.no_overlap && !given.no_references);
-        manifest.sparse = manifest.sparse.map(|sparse| Sparse { group, overlap, ..sparse });
+        let orthogonalize = given.orthogonalize;
+        manifest.sparse =
+            manifest.sparse.map(|own| Sparse { group, overlap, orthogonalize, ..own });
         if given.no_references || given.is_like_0_4 {
             manifest.version =
                 if given.no_references { HARDENED_VERSION } else { REFERENCES_VERSION };

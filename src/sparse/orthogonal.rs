@@ -9,8 +9,10 @@ use ndarray::{Array2, ArrayView2, Zip};
 
 use crate::model::params::{Layout, State};
 
-/// A sum has this number of steps, or more if that would cost too much. With more than the maximum, it gains too little.
-const STEPS: u64 = 6;
+/// A sum has this number of steps, or more if that would cost too much.
+pub const STEPS: u64 = 6;
+
+/// With more steps, it gains too little.
 const STEPS_MAX: u64 = 32;
 
 /// The steps take at least this many times as many multiplications.
@@ -97,26 +99,29 @@ impl Matrix {
         }
     }
 
-    /// Replaces the sum. Weights without a gradient take no part: only weight decay has moved them.
     fn correct(&mut self, weights: &mut State, gradient: &[f32]) {
-        const FITS: &str = "a tensor has as many numbers as its shape";
-        let gradient =
-            ArrayView2::from_shape(self.shape, &gradient[self.range.clone()]).expect(FITS);
-        let moving = |value: f32, grad: &f32| if *grad == 0.0 { 0.0 } else { value };
-        let sum = ArrayView2::from_shape(self.shape, &self.sum).expect(FITS);
-        let old = Zip::from(sum).and(gradient).map_collect(|sum, grad| moving(*sum as f32, grad));
-        let mut new = orthogonalized(old.view());
-        new.zip_mut_with(&gradient, |value, grad| *value = moving(*value, grad));
-        // It goes as far along the old sum as that did. With the same norm, a low learning rate would learn less.
-        let size = norm(old.view()) + 1e-30;
-        let along = ((&new * &old).sum() / size).max(norm(new.view()) / GROWTH_MAX);
-        let scale = size / (along + 1e-30);
-        let weights = weights.values_mut()[self.range.clone()].iter_mut();
-        for ((weight, new), old) in weights.zip(&new).zip(&old) {
-            *weight = weight.wrapping_add((scale * new - old) as i32);
+        let sum = Vec::from_iter(self.sum.drain(..).map(|sum| sum as f32));
+        let change = correction(self.shape, &sum, &gradient[self.range.clone()]);
+        for (weight, change) in weights.values_mut()[self.range.clone()].iter_mut().zip(&change) {
+            *weight = weight.wrapping_add(*change as i32);
         }
-        self.sum.clear();
     }
+}
+
+/// What to add to a matrix, to replace the `sum` of its steps. Weights without a gradient take no part: only weight decay has moved them.
+///
+/// # Panics
+/// If the sum or the gradient does not have this shape.
+pub fn correction(shape: (usize, usize), sum: &[f32], gradient: &[f32]) -> Array2<f32> {
+    let [sum, gradient] = [sum, gradient]
+        .map(|own| ArrayView2::from_shape(shape, own).expect("as many numbers as the shape"));
+    let moving = |value: &f32, grad: &f32| if *grad == 0.0 { 0.0 } else { *value };
+    let old = Zip::from(sum).and(gradient).map_collect(moving);
+    let new = Zip::from(&orthogonalized(old.view())).and(gradient).map_collect(moving);
+    // It goes as far along the old sum as that did. With the same norm, a low learning rate would learn less.
+    let size = norm(old.view()) + 1e-30;
+    let along = ((&new * &old).sum() / size).max(norm(new.view()) / GROWTH_MAX);
+    new * (size / (along + 1e-30)) - old
 }
 
 fn norm(matrix: ArrayView2<'_, f32>) -> f32 {

@@ -50,8 +50,8 @@ def measure(run: str) -> None:
         said = subprocess.run(script, stdout=PIPE, stderr=subprocess.STDOUT, text=True).stdout
     if args.logs:
         (args.logs / run).write_text(said)
-    found = [re.findall(pattern, said)[-1:] or [""] for pattern in (r"held-out ([\d.]+)", r"need about ([\d.]+) times")]
-    print(run, *(own[0] for own in found), sep=",", flush=True)
+    estimates = [own or "?" for own in re.findall(r"need about ([\d.]+) times|cannot know", said)]
+    print(run, "".join(re.findall(r"held-out ([\d.]+)", said)[-1:]), " ".join(estimates), sep=",", flush=True)
 
 
 def together(count: int, flags: list[str], uplink: int, script: list[str]) -> str:

@@ -127,6 +127,9 @@ pub struct Steps {
     /// How long it has copied weights, in seconds.
     #[serde(default)]
     pub copying: f64,
+    /// The number of parameters whose steps it orthogonalizes.
+    #[serde(default)]
+    pub orthogonalized: u64,
     /// Its training loss.
     pub loss: Option<f64>,
     /// The training losses of its last steps, for the guard. Those that are not finite are `None`.

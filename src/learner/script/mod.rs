@@ -453,6 +453,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             seconds: taken.seconds.unwrap_or(f64::INFINITY),
             node_s: 0.0,
             copying_s: taken.copying,
+            orthogonalized: taken.orthogonalized,
             minibatch: taken.minibatch,
             progress,
             verdict: self.recovery.verdict(&taken),

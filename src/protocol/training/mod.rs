@@ -41,6 +41,11 @@ impl Training {
         self.0.view().stalled
     }
 
+    /// The number of parameters whose steps this node's script orthogonalizes.
+    pub fn orthogonalized(&self) -> u64 {
+        self.0.view().orthogonalized
+    }
+
     /// Whether the model of [`Protocol::await_model`](super::Protocol::await_model) belongs to this history. `None` while that is not
     /// known.
     pub fn awaited_fits(&self) -> Option<bool> {

@@ -17,6 +17,7 @@ use rumormill::protocol::Input;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, Trained};
 use rumormill::sparse::monna::{COMPARED_MIN, Ratings};
+use rumormill::sparse::orthogonal;
 use rumormill::sparse::own_loop::write_agreed;
 use rumormill::sparse::update::Update;
 use rumormill::subspace::job::Assignment;
@@ -89,6 +90,8 @@ struct Script {
     /// Its weights and buffers.
     values: Vec<f32>,
     optimizer: Adam,
+    /// The sum of its last steps in the hidden layer's matrix. It is empty unless it orthogonalizes them.
+    sum: Vec<f32>,
     rng: KeyedRng,
     log: Log,
 }
@@ -128,7 +131,10 @@ impl Scripts {
     pub fn new(manifest: &Manifest, task: Clusters, steps: u64, conducts: &[Conduct]) -> Scripts {
         let member = |(node, conduct): (u64, &Conduct)| {
             let rng = KeyedRng::from_seed("rumormill v21 scripts", manifest.seed, node);
-            let script = Script::new(conduct.clone(), &task, steps, rng);
+            let mut script = Script::new(conduct.clone(), &task, steps, rng);
+            if manifest.orthogonalizes() {
+                script.sum = vec![0.0; task.matrix().0 * task.matrix().1];
+            }
             Member {
                 script,
                 process: Process::default(),
@@ -289,6 +295,7 @@ impl Script {
             steps,
             values: values(&task.base),
             optimizer: Adam::default(),
+            sum: Vec::new(),
             rng,
             log: Log::default(),
         }
@@ -307,7 +314,7 @@ impl TrainingLoop for Running<'_> {
     }
 
     fn step(&mut self, now: Time) {
-        let Running(Script { defect, steps, values, optimizer, rng, log, .. }, task, _) = self;
+        let Running(Script { defect, steps, values, optimizer, sum, rng, log, .. }, task, _) = self;
         let rows = match defect {
             Some(Defect::Flip) => Rows::Flipped,
             Some(Defect::Backdoor) => Rows::Poisoned,
@@ -322,7 +329,14 @@ impl TrainingLoop for Running<'_> {
             let schedule = 0.5
                 + 0.5 * (std::f32::consts::PI * (log.done % *steps) as f32 / *steps as f32).cos();
             let gradient = task.gradient(values, rows, rng);
+            sum.iter_mut().zip(&*values).for_each(|(sum, value)| *sum -= value);
             optimizer.step(values, &gradient, task.size.learning_rate * schedule * factor);
+            sum.iter_mut().zip(&*values).for_each(|(sum, value)| *sum += value);
+            if !sum.is_empty() && (log.done + 1).is_multiple_of(orthogonal::STEPS) {
+                let change = orthogonal::correction(task.matrix(), sum, &gradient[..sum.len()]);
+                values.iter_mut().zip(&change).for_each(|(value, change)| *value += change);
+                sum.fill(0.0);
+            }
         }
         let (parameters, buffers) = values.split_at_mut(task.base.layout().dim() - BUFFERS);
         if *defect == Some(Defect::Noise) {
@@ -397,6 +411,7 @@ impl Trainer for Scripts {
         }
         (own.process, own.learner) = (Process::default(), learner(&self.manifest, &own.base));
         (own.script.optimizer, own.script.log.done) = (Adam::default(), 0);
+        own.script.sum.fill(0.0);
         if own.script.conduct.defect == Some(Defect::Silent) {
             own.process.kill();
             own.learner.handle(ScriptEvent::Left);

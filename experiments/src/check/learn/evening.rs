@@ -19,6 +19,9 @@ pub(super) struct VariationArgs {
     /// With --scripts: members wait for each exchange.
     #[arg(long, requires = "scripts")]
     no_overlap: bool,
+    /// With --scripts: members orthogonalize their steps.
+    #[arg(long, requires = "scripts", conflicts_with_all = ["no_references", "is_like_0_4"])]
+    orthogonalize: bool,
     /// With --scripts: this defect of the bad members.
     #[arg(long, requires = "scripts", value_enum)]
     defect: Option<Defect>,
@@ -67,6 +70,7 @@ pub(super) fn row(seed: u64, args: &VariationArgs) -> Result<Row> {
     let given = Variation {
         members: args.members,
         no_overlap: args.no_overlap,
+        orthogonalize: args.orthogonalize,
         defect: args.defect,
         bad: None,
         presence: args.presence,

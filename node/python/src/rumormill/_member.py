@@ -229,7 +229,8 @@ class Member:
             finish = self._fragments.cut(span, node.model())
             now.copying += time.thread_time() - worked
             report = {"steps": now.taken, "seconds": max(began - now.began, 0), "copying": now.copying}
-            report |= {"minibatch": self._watch.hash, **({reason: True} if reason else {})}
+            report |= {"minibatch": self._watch.hash, "orthogonalized": self._orthogonalizer.parameters}
+            report |= {reason: True} if reason else {}
             progress = self._progress(has_arrived=reason == "arrives")
 
             def keys() -> dict[str, Any]:

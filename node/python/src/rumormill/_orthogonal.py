@@ -99,6 +99,11 @@ class Orthogonalizer:
         self.open: list[Matrix] = []
         self.began, self.stopwatch = time.monotonic(), Stopwatch()
 
+    @property
+    def parameters(self) -> int:
+        """The number of parameters whose steps it changes."""
+        return sum(matrix.sum.numel() for matrix in self.matrices or ())
+
     def before_step(self, optimizer: Any, ids: Collection[int]) -> None:
         """`ids` are those of the optimizer's parameters."""
         if self.open:

@@ -2,61 +2,125 @@
 //!
 //! `node/docs/guides/will-it-pay.md` has the formula, and links to the runs to which it was fitted.
 
+use rumormill::base::id::Round;
 use rumormill::protocol::Protocol;
 use rumormill::run::credit::Credit;
 use rumormill::sparse::settings::ENDLESS_STEPS;
 
-/// On free links, worth is this power of the number of machines. The load is subtracted from it.
+/// On free links, friends are worth this power of their independent machines. The load is subtracted from it.
 const POWER: f64 = 0.5;
 
-/// More machines than this add little.
-const MACHINES_MAX: f64 = 8.0;
+/// From this load on, members hear too little of each other for the formula to hold.
+const LOAD_MAX: f64 = 0.25;
 
-/// The rounds in which speeds and links are measured, once the number of members has changed.
+/// What orthogonalizing all parameters adds to a worth of 1.
+const ORTHOGONAL_GAIN: f64 = 0.9;
+
+/// The rounds until the first estimate, once the number of members has changed. Each further one comes after twice as many.
 const ROUNDS: u64 = 16;
 
-/// `load` is the time in which a member could send a byte per parameter to all others, as a part of the run's time.
-fn worth(machines: f64, load: f64) -> f64 {
-    machines.clamp(1.0, MACHINES_MAX).powf((POWER - load).max(0.0))
+/// The user is told again if an estimate differs from the last one by this factor.
+const CHANGE: f64 = 1.2;
+
+/// What a run's worth depends on.
+#[derive(Clone, Copy, Debug)]
+struct Factors {
+    /// The members' speeds together, in units of the fastest one.
+    machines: f64,
+    /// The usual cosine between two members' records. The more these agree, the less a larger batch can add.
+    agreement: f64,
+    /// The time in which a member could send a byte per parameter to all others, as a part of the run's time.
+    load: f64,
+    /// The part of the trained parameters whose steps this node's script orthogonalizes.
+    orthogonalized: f64,
+}
+
+impl Factors {
+    /// Measures them, with speeds since these credits. `None` while one is not known, or if the user was warned of the links.
+    fn of(protocol: &Protocol, before: &[Credit]) -> Option<Factors> {
+        let (manifest, state) = (protocol.manifest(), protocol.state());
+        let sparse = manifest.sparse.as_ref()?;
+        let plan =
+            state.last_plan().filter(|plan| plan.timing.step_s > 0.0 && !plan.is_too_slow)?;
+        let steps = state.outlook().map_or(sparse.steps, |outlook| outlook.length.into());
+        let now = state.credits(manifest);
+        let gains = now.iter().zip(before).map(|(now, then)| now.steps.saturating_sub(then.steps));
+        let most = gains.clone().max().filter(|most| *most > 0 && steps < ENDLESS_STEPS)?;
+        let parameters = (sparse.parameters() - u64::from(plan.fragment.frozen)) as f64;
+        let sending_s = f64::from(plan.timing.byte_s) * parameters;
+        let known = protocol.weights(Round(state.certified() - 1))?.trust;
+        let on_duty = state.on_duty(manifest)?.into_iter();
+        let mut trust = Vec::from_iter(on_duty.filter_map(|own| known.get(own.index()).copied()));
+        trust.sort_by(f64::total_cmp);
+        Some(Factors {
+            machines: gains.sum::<u64>() as f64 / most as f64,
+            agreement: trust.get(trust.len() / 2)?.max(0.0),
+            load: sending_s / (f64::from(plan.timing.step_s) * steps as f64),
+            orthogonalized: (protocol.training().orthogonalized() as f64 / parameters).min(1.0),
+        })
+    }
+
+    /// `None` if the formula does not hold.
+    fn worth(&self) -> Option<f64> {
+        let independent = self.machines / (1.0 + (self.machines - 1.0) * self.agreement);
+        let optimizer = 1.0 + ORTHOGONAL_GAIN * self.orthogonalized.powi(2);
+        (self.load < LOAD_MAX).then(|| independent.powf(POWER - self.load) * optimizer)
+    }
+
+    fn sentence(&self, members: usize) -> String {
+        let Factors { machines, agreement, load, orthogonalized } = self;
+        let estimate = match self.worth() {
+            Some(worth) => {
+                format!(
+                    "the fastest machine alone would need about {worth:.1} times as long for the same loss"
+                )
+            }
+            None => "the run cannot know what it gains, because it is short for these links".into(),
+        };
+        format!(
+            "estimate: {estimate} ({members} members with the speed of {machines:.1}; agreement {agreement:.2}; load on the links \
+             {load:.2}; {:.0} % orthogonalized)",
+            100.0 * orthogonalized
+        )
+    }
 }
 
 /// What is being measured.
 #[derive(Default)]
 pub(super) struct Estimate {
-    /// The number of members on duty.
+    /// The number of members on duty, the height at which that has changed, and the credits then.
     members: usize,
-    /// The height at which that has changed, and the credits then. `None` once the user was told.
-    since: Option<(u64, Vec<Credit>)>,
+    since: u64,
+    credits: Vec<Credit>,
+    /// The rounds from then to the next estimate.
+    rounds: u64,
+    /// What the user was last told about these members.
+    told: Option<Factors>,
 }
 
 impl Estimate {
-    /// A sentence, once for each number of members that train with scripts.
+    /// A sentence for each number of members that train with scripts, and another one whenever it no longer holds.
     pub(super) fn news(&mut self, protocol: &Protocol) -> Option<String> {
         let (manifest, state) = (protocol.manifest(), protocol.state());
-        let sparse =
-            manifest.sparse.as_ref().filter(|own| own.overlap && manifest.has_scripts())?;
+        manifest.sparse.as_ref().filter(|own| own.overlap && manifest.has_scripts())?;
         let members = state.on_duty(manifest)?.len();
-        if std::mem::replace(&mut self.members, members) != members {
-            self.since = (members > 1).then(|| (state.certified(), state.credits(manifest)));
+        if self.members != members {
+            let (since, credits) = (state.certified(), state.credits(manifest));
+            *self = Estimate { members, since, credits, rounds: ROUNDS, told: None };
         }
-        let (_, before) = self.since.take_if(|(since, _)| *since + ROUNDS <= state.certified())?;
-        let plan = state.last_plan().filter(|plan| plan.timing.step_s > 0.0)?;
-        let steps = state.outlook().map_or(sparse.steps, |outlook| outlook.length.into());
-        let now = state.credits(manifest);
-        let gains = now.iter().zip(&before).map(|(now, then)| now.steps.saturating_sub(then.steps));
-        let most = gains.clone().max().filter(|most| *most > 0 && steps < ENDLESS_STEPS)?;
-        let machines = gains.sum::<u64>() as f64 / most as f64;
-        let parameters = sparse.parameters() - u64::from(plan.fragment.frozen);
-        let sending_s = f64::from(plan.timing.byte_s) * parameters as f64;
-        let load = sending_s / (f64::from(plan.timing.step_s) * steps as f64);
-        let worth = worth(machines, load);
-        // Otherwise, the user was warned of the links.
-        (!plan.is_too_slow).then(|| {
-            format!(
-                "estimate: the fastest machine alone would need about {worth:.1} times as long for the same loss ({members} members \
-                 with the speed of {machines:.1}; load on the links {load:.2})"
-            )
-        })
+        if members < 2 || state.certified() < self.since + self.rounds {
+            return None;
+        }
+        self.rounds *= 2;
+        self.tell(Factors::of(protocol, &self.credits)?)
+    }
+
+    fn tell(&mut self, now: Factors) -> Option<String> {
+        let holds = self.told.is_some_and(|told| match (told.worth(), now.worth()) {
+            (Some(told), Some(now)) => told.max(now) < CHANGE * told.min(now),
+            (told, now) => told == now,
+        });
+        (!holds).then(|| self.told.insert(now).sentence(self.members))
     }
 }
 
