@@ -13,12 +13,12 @@ use crate::base::id::{Height, NodeId, Origin, RunId};
 use crate::base::keys::{Keys, Scheme, Signature};
 use crate::base::sample::KeyedRng;
 use crate::base::time::Time;
-use crate::consensus::block::{CertifiedBlock, ChainDigest, Control, Proposal};
+use crate::consensus::block::{ChainDigest, Control, Proposal};
 use crate::consensus::genesis::Gathering;
 use crate::consensus::ledger::{Context, Segment, SegmentDelta, SegmentLimits};
 use crate::consensus::simplex::{Question, VoteKind, VoteSignature};
-use crate::protocol::Entry;
 use crate::protocol::message::{Ballots, Exchange, Frame, Have, Sums, Transfer};
+use crate::protocol::{Entry, StoredHeight};
 use crate::run::manifest::Manifest;
 
 /// Heights of the node's own log that the saboteur remembers. A node exchanges fewer.
@@ -237,7 +237,7 @@ impl ProtocolAttack {
     }
 
     /// The certified history that other nodes get instead of `heights`.
-    pub fn history(&mut self, heights: Vec<CertifiedBlock>) -> Vec<CertifiedBlock> {
+    pub fn history(&mut self, heights: Vec<StoredHeight>) -> Vec<StoredHeight> {
         match self.kind {
             FaultKind::FalseHistory => {
                 heights.into_iter().map(|height| falsify(height, &mut self.rng)).collect()
@@ -400,7 +400,13 @@ impl ProtocolAttack {
     }
 }
 
-fn falsify(mut height: CertifiedBlock, rng: &mut KeyedRng) -> CertifiedBlock {
+fn falsify(mut stored: StoredHeight, rng: &mut KeyedRng) -> StoredHeight {
+    if !stored.verdict.is_empty() && rng.index(2) == 0 {
+        let at = rng.index(stored.verdict.len() as u32) as usize;
+        Arc::make_mut(&mut stored.verdict)[at] ^= 1;
+        return stored;
+    }
+    let height = &mut stored.block;
     match rng.index(6) {
         0 => height.clock = u64::MAX,
         1 => height.finals.truncate(1),
@@ -418,7 +424,7 @@ fn falsify(mut height: CertifiedBlock, rng: &mut KeyedRng) -> CertifiedBlock {
             }
         }
     }
-    height
+    stored
 }
 
 fn malformed(exchange: &Exchange, bytes: Vec<u8>, rng: &mut KeyedRng) -> Vec<Vec<u8>> {
@@ -482,6 +488,7 @@ fn malformed(exchange: &Exchange, bytes: Vec<u8>, rng: &mut KeyedRng) -> Vec<Vec
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consensus::block::CertifiedBlock;
     use crate::consensus::block::CertifiedSegment;
     use crate::protocol::message::Stage;
     use crate::subspace::projected_gradient::Gradient;
@@ -749,8 +756,8 @@ mod tests {
         let empty = CertifiedBlock { segments: Arc::default(), finals: Vec::new(), ..full.clone() };
         let mut saboteur = saboteur(FaultKind::FalseHistory);
         for _ in 0..50 {
-            assert_ne!(saboteur.history(vec![full.clone()])[0], full);
-            assert_eq!(saboteur.history(vec![empty.clone()]).len(), 1);
+            assert_ne!(saboteur.history(vec![full.clone().into()])[0].block, full);
+            assert_eq!(saboteur.history(vec![empty.clone().into()]).len(), 1);
         }
     }
 

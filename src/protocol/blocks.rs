@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use super::agreed::Verdicts;
+use super::agreed::Successor;
 use super::deciding::Situation;
 use super::method::Notice;
-use super::{Entry, Event, Output, Protocol, RunState};
+use super::{Entry, Event, Offence, Output, Protocol, StoredHeight};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
-use crate::consensus::block::Proposal;
+use crate::consensus::block::{CertifiedBlock, Proposal};
 use crate::protocol::message::Response;
 
 impl Protocol {
@@ -88,8 +88,9 @@ impl Protocol {
     /// Certifies the lowest open height, once it is decided, its records are here, and the method is prepared. Returns whether it did.
     pub(super) fn certify(&mut self, now: Time, out: &mut Vec<Output>) -> bool {
         let Some(blobs) = self.deciding.decided(&self.run.rules) else { return false };
+        let is_judged = self.certified_verdict.is_some();
         let (method, node) = self.method();
-        let is_prepared = method.is_prepared(node, &blobs, out);
+        let is_prepared = is_judged || method.is_prepared(node, &blobs, out);
         if is_prepared {
             self.commit(now, out);
         }
@@ -103,9 +104,9 @@ impl Protocol {
     pub(super) fn commit(&mut self, now: Time, out: &mut Vec<Output>) {
         let block = self.deciding.settle(now);
         self.tell(Notice::Decided(&block), now, out);
-        let (next, verdicts) = self.next_state(&block);
-        self.deciding.advance(&self.run, &block, next, out);
-        self.tell(Notice::Committed(&verdicts), now, out);
+        let Successor { state, exclusions, verdict } = self.successor(&block);
+        self.deciding.advance(&self.run, &block, state, verdict, out);
+        self.tell(Notice::Committed(&exclusions), now, out);
         if self.is_finished() && self.times.finished_at.is_none() {
             self.times.finished_at = Some(now);
             // Neighbors are to hear of it before their own clocks fire.
@@ -115,19 +116,47 @@ impl Protocol {
     }
 
     /// The state after the settled block. The nodes of one process derive it once.
-    fn next_state(&self, block: &Proposal) -> (Arc<RunState>, Verdicts) {
-        let height = self.certified();
+    fn successor(&mut self, block: &Proposal) -> Successor {
+        let (height, certified) = (self.certified(), self.certified_verdict.take());
         let cache = self.run.cache.as_ref().zip(self.deciding.certified_key(height));
         if let Some(known) = cache.and_then(|(cache, key)| cache.lock().next_state(height, &key)) {
             return known;
         }
-        let conclusion = self.training.0.conclude(self.node());
-        let next =
-            (Arc::new(self.state().next(&self.run.rules, block, &conclusion)), conclusion.verdicts);
+        let conclusion = certified.unwrap_or_else(|| self.training.0.conclude(self.node()));
+        let next = Successor {
+            state: Arc::new(self.state().next(&self.run.rules, block, &conclusion)),
+            exclusions: conclusion.exclusions,
+            verdict: Some(conclusion.update)
+                .filter(|_| self.manifest().stores_verdicts())
+                .unwrap_or_default()
+                .into(),
+        };
         if let Some((cache, key)) = cache {
             cache.lock().remember_state(height, key, next.clone());
         }
         next
+    }
+
+    /// Takes the decision on the lowest open height from history, and its verdict if the `following` block certifies that. Returns
+    /// `false` for any other height.
+    ///
+    /// # Errors
+    /// The voters have not signed the block, or the verdict.
+    pub(super) fn adopt(
+        &mut self,
+        height: &StoredHeight,
+        following: Option<&CertifiedBlock>,
+    ) -> Result<bool, Offence> {
+        let rules = &self.run.rules;
+        if !self.deciding.adopt(rules, &height.block)? {
+            return Ok(false);
+        }
+        let takes_verdict = rules.manifest.stores_verdicts() && !self.run.config.rejudges;
+        if let Some(following) = following.filter(|_| takes_verdict) {
+            let verdict = self.deciding.check_verdict(rules, &height.verdict, following)?;
+            self.certified_verdict = Some(verdict);
+        }
+        Ok(true)
     }
 
     /// Adopts the heights of a neighbor's history, as far as their blobs are here. Returns whether it certified any.
@@ -136,7 +165,8 @@ impl Protocol {
         while !self.deciding.awaits_blobs()
             && let Some((from, height)) = self.backlog.pop_front()
         {
-            match self.deciding.adopt(&self.run.rules, &height) {
+            let following = self.backlog.front().map(|(_, next)| next.block.clone());
+            match self.adopt(&height, following.as_ref()) {
                 Ok(true) if self.deciding.decided(&self.run.rules).is_some() => {
                     self.neighbors.go_on_recalling();
                     self.certify(now, out);
@@ -164,8 +194,8 @@ impl Protocol {
             Some(Response::Founders(Some(founding))) => {
                 self.deciding.adopt_founders(&mut self.run, founding, out);
             }
-            Some(Response::History(heights)) => {
-                self.backlog = heights.into_iter().map(|height| (from, height)).collect();
+            Some(history @ (Response::History(_) | Response::JudgedHistory(_))) => {
+                self.backlog = history.into_heights().into_iter().map(|own| (from, own)).collect();
                 self.take_backlog(now, out);
                 self.deciding.ask_to_join(&self.run);
             }

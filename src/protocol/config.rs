@@ -76,6 +76,8 @@ pub struct Config {
     pub run_key: Option<Keys>,
     /// The founders, if this node knows them from the start.
     pub founding: Option<Founding>,
+    /// Whether this node judges each height of history again, instead of taking its certified verdict.
+    pub rejudges: bool,
     /// Whether this node's log is known to be the newest one. Otherwise, a node that decides alone waits after a restart until
     /// another member has answered.
     pub is_alone: bool,

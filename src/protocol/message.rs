@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
+use super::StoredHeight;
 use crate::base::codec::{self, DecodeError, FRAME_LEN_MAX, RESPONSE_LEN_MAX};
 use crate::base::id::{NodeId, RunId};
 use crate::consensus::blob::{BlobId, Piece};
@@ -314,6 +315,8 @@ pub enum Response {
         /// The number of founders that are still missing.
         missing: u16,
     },
+    /// Certified heights in order, with their verdicts.
+    JudgedHistory(Vec<StoredHeight>),
 }
 
 impl Frame {

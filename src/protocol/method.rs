@@ -4,7 +4,7 @@
 //! of them, concludes what a decided block means, and applies it to the model. [`super::Protocol`] changes a method by these calls alone.
 //! What consensus asks of a method's rules is in [`MethodRules`](super::rules::MethodRules).
 
-use super::agreed::{Conclusion, Verdicts};
+use super::agreed::{Conclusion, Exclusions};
 use super::blobs::Blobs;
 use super::deciding::Deciding;
 use super::run::Run;
@@ -47,8 +47,8 @@ pub(super) enum Notice<'a> {
     Complete(u64),
     /// The ledger of the lowest open height holds exactly the records of this decided block.
     Decided(&'a Proposal),
-    /// The run's state includes that block, with these verdicts.
-    Committed(&'a Verdicts),
+    /// The run's state includes that block, with these exclusions.
+    Committed(&'a Exclusions),
     /// The history begins with a snapshot.
     Snapshot,
     /// The caller has the model after this height of this chain already.

@@ -31,6 +31,7 @@ mod restore;
 mod rules;
 mod run;
 mod run_state;
+mod stored;
 mod training;
 
 pub use config::{Config, EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate, GradientClock, LogSource};
@@ -42,6 +43,7 @@ pub use neighbors::Neighbors;
 pub use output::{EdgeCount, Entry, Event, Offence, Output, Stats};
 pub use rules::Rules;
 pub use run_state::{RunState, SNAPSHOT_LEN_MAX, Snapshot};
+pub use stored::StoredHeight;
 pub use training::{Commitment, Training};
 
 use std::collections::VecDeque;
@@ -50,7 +52,7 @@ use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::keys::Keys;
 use crate::base::time::Time;
 use crate::consensus::blob::Blob;
-use crate::consensus::block::{CertifiedBlock, ChainDigest, ModelDigest};
+use crate::consensus::block::{ChainDigest, ModelDigest};
 use crate::learner::Change;
 use crate::protocol::message::{Stage, Start};
 use crate::run::manifest::{Manifest, ManifestError};
@@ -84,7 +86,9 @@ pub struct Protocol {
     blobs: Blobs,
     training: Training,
     /// Heights that a neighbor has sent as history. They wait while the blobs of an earlier one are fetched.
-    backlog: VecDeque<(NodeId, CertifiedBlock)>,
+    backlog: VecDeque<(NodeId, StoredHeight)>,
+    /// The verdict on the lowest open height, if history has brought it with the voters' signatures.
+    certified_verdict: Option<agreed::Conclusion>,
     times: Times,
 }
 
@@ -116,6 +120,7 @@ impl Protocol {
             blobs: Blobs::default(),
             training: Training::new(&run),
             backlog: VecDeque::new(),
+            certified_verdict: None,
             times: Times::default(),
             run,
         })

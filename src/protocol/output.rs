@@ -6,7 +6,7 @@ use derive_more::Add;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{Passed, Snapshot};
+use super::{Passed, Snapshot, StoredHeight};
 use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
@@ -152,7 +152,7 @@ pub enum Entry {
     /// The first entry of a log whose older history was dropped. The headers are those of all earlier heights that
     /// changed the voters.
     Snapshot(Box<Snapshot>, Vec<Header>),
-    /// A certified height.
+    /// A certified height without a verdict.
     Certified(CertifiedBlock),
     /// Other voters' ballots in a decision, before this node says something that follows from them. After a restart, nobody
     /// else may be there to repeat them.
@@ -162,6 +162,8 @@ pub enum Entry {
         /// The voters with their ballots.
         ballots: Vec<(Origin, Ballot)>,
     },
+    /// A certified height with its verdict. Only logs of format 05 have it.
+    Judged(StoredHeight),
 }
 
 /// What a neighbor did wrong.

@@ -1,11 +1,11 @@
 //! How a node restores its state from its log.
 
 use super::method::Notice;
-use super::{Entry, Offence, Output, Protocol};
+use super::{Entry, Offence, Output, Protocol, StoredHeight};
 use crate::base::id::Height;
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
-use crate::consensus::block::ChainDigest;
+use crate::consensus::block::{CertifiedBlock, ChainDigest};
 
 impl Protocol {
     /// Tells the protocol that this node may have signed something that its log does not hold, because its key is older
@@ -16,15 +16,16 @@ impl Protocol {
 
     /// Restores an entry of the log on disk. All entries must come in order, before the first event.
     ///
+    /// `following` is the next block in the log. It certifies the verdict of this one; without it, the node judges the height again.
     /// `load` reads a blob that was [stored](Output::Store). Changes of the model come out as [`Output::Apply`]. There are no other
     /// outputs.
     ///
     /// # Errors
-    /// The entry is malformed, its signatures are not valid, or it does not follow from the entries before. A refused
-    /// height has no effect.
+    /// The entry is malformed, its signatures are not valid, or it does not follow from the entries before.
     pub fn restore(
         &mut self,
         entry: Entry,
+        following: Option<&CertifiedBlock>,
         load: &dyn Fn(&BlobId) -> Option<Blob>,
         out: &mut Vec<Output>,
     ) -> Result<(), Offence> {
@@ -37,23 +38,10 @@ impl Protocol {
                     return Err(Offence::InvalidStatement(problem));
                 }
             }
-            Entry::Certified(certified) => {
-                // The signatures were checked when the height was written, and are again.
-                let (height, expected) = (certified.height, self.certified());
-                if self.deciding.adopt(&self.run.rules, &certified)? {
-                    self.load_blobs(load);
-                    if self.deciding.decided(&self.run.rules).is_none() {
-                        return Err(Offence::FalseHistory(format!(
-                            "records of height {height} are missing or damaged"
-                        )));
-                    }
-                    self.commit(Time::ZERO, &mut effects);
-                }
-                if height != expected || self.certified() != expected + 1 {
-                    let problem = format!("height {height} stands where {expected} should");
-                    return Err(Offence::FalseHistory(problem));
-                }
+            Entry::Certified(block) => {
+                self.restore_height(&block.into(), following, load, &mut effects)?
             }
+            Entry::Judged(height) => self.restore_height(&height, following, load, &mut effects)?,
             Entry::Snapshot(snapshot, handovers) => {
                 self.deciding.build_on(&mut self.run.rules, *snapshot, handovers)?;
                 self.tell(Notice::Snapshot, Time::ZERO, &mut effects);
@@ -83,6 +71,33 @@ impl Protocol {
         self.load_blobs(load);
         out.extend(effects.into_iter().filter(|output| matches!(output, Output::Apply(_))));
         Ok(())
+    }
+
+    /// The signatures were checked when the height was written, and are again.
+    fn restore_height(
+        &mut self,
+        stored: &StoredHeight,
+        following: Option<&CertifiedBlock>,
+        load: &dyn Fn(&BlobId) -> Option<Blob>,
+        effects: &mut Vec<Output>,
+    ) -> Result<(), Offence> {
+        let (height, expected) = (stored.block.height, self.certified());
+        let refused = |problem: String| Err(Offence::FalseHistory(problem));
+        if !self.adopt(stored, following)? {
+            return refused(format!("height {height} stands where {expected} should"));
+        }
+        self.load_blobs(load);
+        if self.deciding.decided(&self.run.rules).is_none() {
+            return refused(format!("records of height {height} are missing or damaged"));
+        }
+        self.commit(Time::ZERO, effects);
+        let is_other = |output: &Output| matches!(output, Output::Record(Entry::Judged(own)) if own.verdict != stored.verdict);
+        match effects.iter().any(is_other) {
+            true => {
+                refused(format!("the verdict on height {height} does not follow from its records"))
+            }
+            false => Ok(()),
+        }
     }
 
     fn load_blobs(&mut self, load: &dyn Fn(&BlobId) -> Option<Blob>) {
@@ -193,7 +208,7 @@ mod tests {
         before.handle(Input::Trained(empty), now, &mut log);
         for output in log {
             if let Output::Record(entry) = output {
-                after.restore(entry, &|_| None, &mut Vec::new()).unwrap();
+                after.restore(entry, None, &|_| None, &mut Vec::new()).unwrap();
             }
         }
         let (next, now) = next_job(&mut after, &mut Vec::new());
@@ -212,7 +227,7 @@ mod tests {
         let proposal = Arc::new(Proposal::new(&ledger, Vec::new(), 0));
         let segments = vec![(Origin(1), Arc::clone(ledger.held(Origin(1)).unwrap()))];
         let entry = Entry::Backed { height: 0, proposal, segments, evidence: Vec::new() };
-        assert!(protocol.restore(entry, &|_| None, &mut Vec::new()).is_err());
+        assert!(protocol.restore(entry, None, &|_| None, &mut Vec::new()).is_err());
         wake_as_asked(&mut protocol);
     }
 
@@ -228,7 +243,7 @@ mod tests {
             Entry::Own { height: 0, segment }
         };
         for bytes in [vec![1, 2], vec![1, 2, 3], vec![1, 2], vec![4, 2, 3, 5]] {
-            protocol.restore(own(bytes), &|_| None, &mut Vec::new()).unwrap();
+            protocol.restore(own(bytes), None, &|_| None, &mut Vec::new()).unwrap();
         }
         let held = protocol.deciding.ledger(0).unwrap().segment(Origin(0)).unwrap();
         assert_eq!(held.bytes, [1, 2, 3]);

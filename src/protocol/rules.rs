@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use super::agreed::{HeightSettings, MethodSettings};
+use super::agreed::{HeightOutcome, HeightSettings, MethodSettings};
 use super::run_state::{RunState, SNAPSHOT_LEN_MAX};
 use crate::base::id::{Height, Origin, RunId};
 use crate::base::keys::Scheme;
@@ -49,6 +49,11 @@ pub(super) trait MethodRules: Debug + Send + Sync {
     /// The number of members whose blobs a fair leader tries to include. Zero if any proposal is fair.
     fn expected_blobs(&self, _: &Manifest, _: &RunState, _: &HeightSettings) -> usize {
         0
+    }
+
+    /// The outcome in the stored verdict on a decided height. `None` if it does not fit the height.
+    fn read_verdict(&self, _: &HeightSettings, _: &Ledger, _: &[u8]) -> Option<HeightOutcome> {
+        None
     }
 
     /// The blobs that are in the update of a remembered height.

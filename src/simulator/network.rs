@@ -15,7 +15,7 @@ use rumormill::consensus::header::Header;
 use rumormill::consensus::ticket::{Guest, Terms};
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::learner::Change;
-use rumormill::protocol::{Cache, Config, Entry, Event, Input, Protocol};
+use rumormill::protocol::{Cache, Config, Entry, Event, Input, Protocol, StoredHeight};
 use rumormill::run::manifest::{Founders, Manifest};
 use rumormill::sparse::job::{Job, Trained};
 use rumormill::subspace::job::{Assignment, Trail};
@@ -169,7 +169,7 @@ pub struct Simulation<T: Trainer> {
     /// Whether nodes keep a log, which a restart needs. The logs of a thousand nodes need much memory.
     pub keeps_logs: bool,
     /// Certified heights of the run, each as the first node recorded it.
-    history: BTreeMap<u64, CertifiedBlock>,
+    history: BTreeMap<u64, StoredHeight>,
     /// Encoded snapshots by height, each as the first node made it. A node can begin with one instead of the history.
     snapshots: BTreeMap<u64, Vec<u8>>,
     /// The large records that any node has stored.
@@ -296,8 +296,12 @@ impl<T: Trainer> Simulation<T> {
         self.trainer.reset(node);
         let mut outputs = Vec::new();
         let load = |id: &BlobId| self.blobs.get(id).filter(|_| host.stored.contains(id)).cloned();
-        for entry in host.log.clone() {
-            protocol.restore(entry, &load, &mut outputs).expect("a log made by the simulation");
+        for (at, entry) in host.log.iter().enumerate() {
+            let following =
+                entry.block().and_then(|_| host.log[at + 1..].iter().find_map(Entry::block));
+            protocol
+                .restore(entry.clone(), following, &load, &mut outputs)
+                .expect("a log made by the simulation");
         }
         host.protocol = Some(protocol);
         self.perform(node, outputs);
@@ -334,13 +338,14 @@ impl<T: Trainer> Simulation<T> {
 
     /// Keeps a certified height for nodes that ask for it. A node that decides alone may have lost a height that no other
     /// node has seen, and decide it again.
-    fn note_history(&mut self, height: &CertifiedBlock) {
-        let known = self.history.get(&height.height);
+    fn note_history(&mut self, stored: StoredHeight) {
+        let height = &stored.block;
+        let known = self.history.get(&height.height).map(|known| &known.block);
         let content =
             |certified: &CertifiedBlock| (certified.clock, Arc::clone(&certified.segments));
         if known.is_none_or(|known| content(known) != content(height)) {
             self.snapshots.split_off(&(height.height + 1));
-            self.history.insert(height.height, height.clone());
+            self.history.insert(height.height, stored);
         }
     }
 

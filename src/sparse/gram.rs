@@ -62,6 +62,13 @@ impl Gram {
         let place = |id: &BlobId| self.ids.iter().position(|known| known == id);
         Some(self.products.select(&ids.iter().map(place).collect::<Option<Vec<_>>>()?))
     }
+
+    /// That of records which are this many times as long.
+    #[cfg(test)]
+    pub fn scaled(mut self, factor: f64) -> Gram {
+        self.products.all.iter_mut().flatten().for_each(|product| *product *= factor * factor);
+        self
+    }
 }
 
 impl Products {

@@ -124,7 +124,7 @@ fn restore(bytes: &[u8]) {
     let mut node = node(0, open_manifest());
     for packet in unpack(bytes).into_iter().take(64) {
         if let Ok(entry) = codec::decode::<Entry, { 1 << 20 }>(packet) {
-            let _ = node.restore(entry, &|_| None, &mut Vec::new());
+            let _ = node.restore(entry, None, &|_| None, &mut Vec::new());
         }
     }
     drive(&mut node, Time::ZERO);

@@ -118,7 +118,7 @@ fn own_segments(path: &Path) -> BTreeMap<u64, Vec<u8>> {
 fn certified(path: &Path) -> BTreeMap<(u64, u16), Vec<u8>> {
     let mut all = BTreeMap::new();
     for entry in entries(path) {
-        if let Entry::Certified(height) = entry {
+        if let Some(height) = entry.block() {
             all.retain(|&(record_height, _), _| record_height < height.height);
             for segment in height.segments.iter() {
                 all.insert((height.height, segment.origin), segment.bytes.clone());
@@ -470,7 +470,7 @@ fn a_ledger_of_another_format_is_refused_with_both_numbers() {
     let mut bytes = fs::read(&path).unwrap();
     bytes[14..16].copy_from_slice(b"00");
     fs::write(&path, &bytes).unwrap();
-    refused(&solo(&run_file, &directory), &["ledger.log", "format 00", "reads format 04"]);
+    refused(&solo(&run_file, &directory), &["ledger.log", "format 00", "reads formats 04 and 05"]);
     // The header is cut short and names another run.
     bytes[14..16].copy_from_slice(b"04");
     bytes[20] ^= 1;

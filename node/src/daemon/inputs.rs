@@ -241,7 +241,7 @@ impl Daemon {
         let manifest = self.protocol.manifest().clone();
         let mut protocol = Protocol::new(manifest, self.keys.clone(), self.config.clone())?;
         let entry = Entry::Snapshot(snapshot, handovers);
-        if let Err(offence) = protocol.restore(entry.clone(), &|_| None, &mut Vec::new()) {
+        if let Err(offence) = protocol.restore(entry.clone(), None, &|_| None, &mut Vec::new()) {
             error!("cannot continue from the model that the voters have signed: {offence}");
             return self.feed(Input::SyncFailed { from });
         }

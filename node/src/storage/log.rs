@@ -21,7 +21,7 @@ use rumormill::base::id::RunId;
 use rumormill::consensus::blob::Blob;
 use rumormill::consensus::block::CertifiedBlock;
 use rumormill::consensus::header::Header;
-use rumormill::protocol::{Entry, Snapshot};
+use rumormill::protocol::{Entry, Snapshot, StoredHeight};
 use smart_default::SmartDefault;
 
 use super::file::count_written;
@@ -31,7 +31,10 @@ use super::records::Records;
 pub const LOG_NAME: &str = "ledger.log";
 
 /// First bytes of the log; the last two are the version of its format.
-const MAGIC: [u8; 16] = *b"rumormill log 04";
+const MAGIC: [u8; 16] = *b"rumormill log 05";
+
+/// Those of releases 0.1.0 to 0.4.0. Their logs have the same entries, but none with a verdict.
+const RELEASED_MAGIC: [u8; 16] = *b"rumormill log 04";
 
 /// [`MAGIC`] and the run.
 const HEADER_LEN: usize = MAGIC.len() + 32;
@@ -90,8 +93,8 @@ pub enum StoreError {
     },
     /// The log has the format of another version.
     #[error(
-        "{} has format {found}, this program reads format {}; use the version of rumormill that wrote \
-         it, or another data directory", path.display(), format_version()
+        "{} has format {found}, this program reads formats 04 and 05; use the version of rumormill that wrote \
+         it, or another data directory", path.display()
     )]
     Version {
         /// The file.
@@ -200,7 +203,8 @@ impl Store {
             prelude,
             ..Store::memory()
         };
-        if bytes.len() < header.len() && header.starts_with(&bytes) {
+        let is_cut = |magic: &[u8; 16]| [&magic[..], &run.0].concat().starts_with(&bytes);
+        if bytes.len() < header.len() && [MAGIC, RELEASED_MAGIC].iter().any(is_cut) {
             store.truncate(0)?;
             store.buffer = header;
             store.urgent = true;
@@ -230,8 +234,9 @@ impl Store {
 
     fn note(&mut self, entry: &Entry, offset: u64, len: usize) {
         match entry {
-            Entry::Certified(certified)
-                if certified.height == self.first + self.index.len() as u64 =>
+            _ if entry
+                .block()
+                .is_some_and(|own| own.height == self.first + self.index.len() as u64) =>
             {
                 self.index.push((offset, len));
             }
@@ -254,7 +259,7 @@ impl Store {
         self.note(entry, offset, payload.len());
         push_entry(&mut self.buffer, &payload);
         self.urgent |= match entry {
-            Entry::Certified(_) => false,
+            Entry::Certified(_) | Entry::Judged(_) => false,
             Entry::Own { .. } => self.sync == Sync::Always,
             _ => true,
         };
@@ -320,7 +325,7 @@ impl Store {
         let height = |height: u64| match height.checked_sub(self.first) {
             Some(index) => {
                 let (offset, len) = self.index.get(index as usize).copied()?;
-                self.certified_at(offset, len).ok()
+                Some(self.certified_at(offset, len).ok()?.block)
             }
             None => of_snapshot.iter().find(|certified| certified.height == height).cloned(),
         };
@@ -480,7 +485,7 @@ impl Store {
     }
 
     /// Certified heights from `from` on, up to about `bytes_max` bytes. At least one, if there is one.
-    pub fn history(&mut self, from: u64, bytes_max: usize) -> Vec<CertifiedBlock> {
+    pub fn history(&mut self, from: u64, bytes_max: usize) -> Vec<StoredHeight> {
         let mut heights = Vec::new();
         let mut used = 0;
         let skipped = from.saturating_sub(self.first) as usize;
@@ -504,11 +509,8 @@ impl Store {
     /// Reads a certified height from its place in the log.
     ///
     /// If the disk has changed the data, they are not served. Otherwise peers would take this node for a Byzantine member.
-    fn certified_at(&mut self, offset: u64, len: usize) -> Result<CertifiedBlock, String> {
-        match self.read_back(offset, len)? {
-            Entry::Certified(height) => Ok(height),
-            _ => Err("it is no certified height".into()),
-        }
+    fn certified_at(&mut self, offset: u64, len: usize) -> Result<StoredHeight, String> {
+        self.read_back(offset, len)?.into_height().ok_or_else(|| "it is no certified height".into())
     }
 
     fn read_back(&mut self, offset: u64, len: usize) -> Result<Entry, String> {
@@ -562,7 +564,8 @@ fn damaged(path: &Path, offset: u64, problem: String) -> StoreError {
 
 /// Reads the bytes of a run's log.
 fn parse(path: &Path, bytes: &[u8], run: RunId) -> Result<ParsedLog, StoreError> {
-    let found = bytes.strip_prefix(&MAGIC).and_then(|rest| rest.first_chunk());
+    let found = bytes.strip_prefix(&MAGIC).or(bytes.strip_prefix(&RELEASED_MAGIC));
+    let found = found.and_then(|rest| rest.first_chunk());
     let found = RunId(*found.ok_or_else(|| unknown(path.into(), bytes))?);
     if found != run {
         return Err(StoreError::Run { path: path.into(), found, expected: run });
@@ -624,7 +627,7 @@ pub fn cut_off(path: &Path, offset: u64) -> Result<PathBuf, StoreError> {
 fn unknown(path: PathBuf, bytes: &[u8]) -> StoreError {
     let name = &MAGIC[..MAGIC.len() - 2];
     match bytes.get(name.len()..MAGIC.len()).filter(|_| bytes.starts_with(name)) {
-        Some(version) if *version != MAGIC[name.len()..] => {
+        Some(version) if !bytes.starts_with(&MAGIC) && !bytes.starts_with(&RELEASED_MAGIC) => {
             StoreError::Version { path, found: String::from_utf8_lossy(version).into_owned() }
         }
         _ => StoreError::Format { path },
@@ -640,10 +643,6 @@ pub(super) fn open_height(entry: &Entry) -> Option<u64> {
         | Entry::Heard { height, .. } => Some(*height),
         _ => None,
     }
-}
-
-fn format_version() -> std::borrow::Cow<'static, str> {
-    String::from_utf8_lossy(&MAGIC[MAGIC.len() - 2..])
 }
 
 /// Advice for an error of the system.
@@ -732,7 +731,7 @@ mod tests {
     }
 
     fn heights(store: &mut Store) -> Vec<(u64, u64)> {
-        store.history(0, 1 << 20).iter().map(|h| (h.height, h.clock)).collect()
+        store.history(0, 1 << 20).iter().map(|h| (h.block.height, h.block.clock)).collect()
     }
 
     #[test]

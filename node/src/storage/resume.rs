@@ -122,8 +122,11 @@ fn restore(
     watch: &mut dyn FnMut(Vec<Change>),
 ) -> Result<(), ResumeError> {
     let mut outputs = Vec::new();
-    for Logged { offset, entry } in log {
-        let restored = protocol.restore(entry.clone(), &|id| records.get(id), &mut outputs);
+    for (at, Logged { offset, entry }) in log.iter().enumerate() {
+        let following =
+            entry.block().and_then(|_| log[at + 1..].iter().find_map(|own| own.entry.block()));
+        let restored =
+            protocol.restore(entry.clone(), following, &|id| records.get(id), &mut outputs);
         restored.map_err(|offence| match protocol.deciding().awaits_blobs() {
             true => {
                 let height = protocol.certified();

@@ -4,6 +4,9 @@
 
 mod released;
 
+use std::sync::Arc;
+
+use super::RunState;
 use crate::base::id::{Origin, Round};
 use crate::consensus::ledger::SegmentLimits;
 use crate::run::attendance::Attendance;
@@ -135,13 +138,22 @@ impl HeightOutcome {
     }
 }
 
+/// The run after one more height.
+#[derive(Clone, Debug)]
+pub(super) struct Successor {
+    pub(super) state: Arc<RunState>,
+    pub(super) exclusions: Exclusions,
+    /// See [`StoredHeight::verdict`](super::StoredHeight::verdict).
+    pub(super) verdict: Arc<[u8]>,
+}
+
 /// Members that are excluded from now on, with their audit scores.
-pub(super) type Verdicts = Vec<(Origin, Score)>;
+pub(super) type Exclusions = Vec<(Origin, Score)>;
 
 /// What a method concludes from a decided height.
 pub(super) struct Conclusion {
     pub(super) outcome: HeightOutcome,
     /// The bytes that stand for the height's update in the chain digest.
     pub(super) update: Vec<u8>,
-    pub(super) verdicts: Verdicts,
+    pub(super) exclusions: Exclusions,
 }

@@ -102,7 +102,7 @@ impl<Context> Decode<Context> for Sparse20<SparseOutcome> {
 }
 
 impl HeightOutcome {
-    /// The bytes that stand for a round of the sparse method in the chain digest.
+    /// The bytes that stand for a round of the sparse method in the chain digest, before protocol 22.
     pub(in crate::protocol) fn sparse_bytes(&self) -> Vec<u8> {
         match &self.attendance {
             None => codec::encode(&Sparse20(self.sparse())),

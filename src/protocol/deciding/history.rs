@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use super::super::agreed::Conclusion;
 use super::super::run::Run;
 use super::super::run_state::{RunState, Snapshot};
-use super::super::{Entry, Event, Offence, Output, Rules};
+use super::super::{Event, Offence, Output, Rules, StoredHeight};
 use super::agreement::Agreement;
 use super::{Chain, Deciding, Heights, StateSync};
 use crate::base::id::{Height, Origin};
@@ -43,6 +44,7 @@ impl Deciding {
         run: &Run,
         block: &Proposal,
         next: Arc<RunState>,
+        verdict: Arc<[u8]>,
         out: &mut Vec<Output>,
     ) {
         let (rules, before) = (&run.rules, self.chain.push(next));
@@ -58,7 +60,7 @@ impl Deciding {
         self.sync.note(rules, &self.chain, &before, last);
         let certified = last.export(run.cache.as_ref());
         let (view, records, digest) = (certified.view, block.len(), state.chain());
-        out.push(Output::Record(Entry::Certified(certified)));
+        out.push(Output::Record(StoredHeight { block: certified, verdict }.into()));
         out.push(Output::Event(Event::Certified { height: Height(height), view, records, digest }));
         self.heights.forget(self.chain.oldest());
         self.heights.follow(rules, &self.chain);
@@ -90,13 +92,9 @@ impl Deciding {
         else {
             return Ok(false);
         };
-        let chain = state.chain();
-        let question = Question { run: &rules.genesis_id, height: Height(height), chain: &chain };
+        let VerifiedHeight { mut ledger, proposal, finals } =
+            verify(rules, state, certified).map_err(Offence::FalseHistory)?;
         let electorate = state.electorate(rules);
-        let (roster, limits) = (state.roster(), rules.shape.limits);
-        let VerifiedHeight { mut ledger, proposal, finals } = certified
-            .check(&question, rules.scheme, roster, &electorate, limits)
-            .map_err(|error| Offence::FalseHistory(error.to_string()))?;
         if !state.is_lawful(rules, &proposal) {
             let problem =
                 format!("height {height} has members or voters that the run does not admit");
@@ -108,6 +106,32 @@ impl Deciding {
         keep_signatures(&lowest.ledger, &mut ledger);
         lowest.agreement = Agreement::adopted(decision, digest, ledger);
         Ok(true)
+    }
+
+    /// Reads the verdict on the adopted height. The voters of the `following` one do not depend on it, and have signed its hash.
+    ///
+    /// # Errors
+    /// It is malformed, or they have signed another one.
+    pub(in crate::protocol) fn check_verdict(
+        &self,
+        rules: &Rules,
+        verdict: &[u8],
+        following: &CertifiedBlock,
+    ) -> Result<Conclusion, Offence> {
+        let (state, height) = (self.chain.state(), self.certified());
+        let refused = |problem: &str| {
+            Offence::FalseHistory(format!("the verdict on height {height} {problem}"))
+        };
+        let lowest = self.lowest().expect("it is adopted");
+        let (block, ledger) = lowest.agreement.decided(&lowest.ledger).expect("it is adopted");
+        let outcome = (rules.method.read_verdict(&lowest.settings, ledger, verdict))
+            .filter(|outcome| outcome.is_plausible(&rules.manifest, state.roster().len()))
+            .ok_or_else(|| refused("is impossible"))?;
+        let conclusion = Conclusion { outcome, update: verdict.into(), exclusions: Vec::new() };
+        let next = state.without(&block.equivocators).next(rules, block, &conclusion);
+        verify(rules, &next, following)
+            .map_err(|problem| refused(&format!("is not certified by the next one: {problem}")))?;
+        Ok(conclusion)
     }
 
     /// Begins with a snapshot, before anything else is restored.
@@ -134,6 +158,19 @@ impl Deciding {
         self.heights.follow(rules, &self.chain);
         Ok(())
     }
+}
+
+/// Checks that the voters have signed this block after this state.
+fn verify(
+    rules: &Rules,
+    state: &RunState,
+    certified: &CertifiedBlock,
+) -> Result<VerifiedHeight, String> {
+    let (height, chain) = (Height(state.certified()), state.chain());
+    let question = Question { run: &rules.genesis_id, height, chain: &chain };
+    let (electorate, limits) = (state.electorate(rules), rules.shape.limits);
+    let checked = certified.check(&question, rules.scheme, state.roster(), &electorate, limits);
+    checked.map_err(|error| error.to_string())
 }
 
 /// Who has lost weight, joined, left or votes after a block.

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use crate::base::id::Origin;
 use crate::consensus::block::{CertifiedSegment, ProposalDigest};
 use crate::consensus::ledger::VerifiedSegments;
-use crate::protocol::agreed::Verdicts;
+use crate::protocol::agreed::Successor;
 use crate::protocol::run_state::RunState;
 use crate::subspace::round::{RoundUpdate, SlotOrder};
 
@@ -48,7 +48,7 @@ pub(in crate::protocol) struct Results {
     /// Updates of certified rounds.
     updates: BTreeMap<u64, Keyed<Key, Arc<RoundUpdate>>>,
     /// The states after certified heights.
-    states: BTreeMap<u64, Keyed<Key, (Arc<RunState>, Verdicts)>>,
+    states: BTreeMap<u64, Keyed<Key, Successor>>,
     exports: BTreeMap<u64, Keyed<ProposalDigest, Arc<Vec<CertifiedSegment>>>>,
 }
 
@@ -98,20 +98,11 @@ impl Results {
         }
     }
 
-    pub(in crate::protocol) fn next_state(
-        &self,
-        height: u64,
-        key: &Key,
-    ) -> Option<(Arc<RunState>, Verdicts)> {
+    pub(in crate::protocol) fn next_state(&self, height: u64, key: &Key) -> Option<Successor> {
         find(self.states.get(&height)?, key)
     }
 
-    pub(in crate::protocol) fn remember_state(
-        &mut self,
-        height: u64,
-        key: Key,
-        next: (Arc<RunState>, Verdicts),
-    ) {
+    pub(in crate::protocol) fn remember_state(&mut self, height: u64, key: Key, next: Successor) {
         bounded(self.states.entry(height).or_default(), (key, next));
         if self.states.len() > HEIGHTS_MAX {
             self.states.pop_first();

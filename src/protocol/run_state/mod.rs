@@ -82,7 +82,7 @@ impl RunState {
         next.certified += 1;
         next.chains.push_back(self.chain().next(&block.digest(), &concluded.update));
         next.failed_audits
-            .extend(concluded.verdicts.iter().map(|(origin, _)| (*origin, effective)));
+            .extend(concluded.exclusions.iter().map(|(origin, _)| (*origin, effective)));
         next.voters = self.voters_after(rules, block);
         for (place, id, _) in self.newcomers(rules, block) {
             Arc::make_mut(&mut next.roster).seat(*id, place, Height(effective));

@@ -201,6 +201,11 @@ impl Manifest {
         self.version > REFERENCES_VERSION
     }
 
+    /// Whether logs and history have each height's [verdict](crate::protocol::StoredHeight).
+    pub fn stores_verdicts(&self) -> bool {
+        self.version > REFERENCES_VERSION && self.sparse.is_some()
+    }
+
     /// Whether the run waits as long as it can for a lower validation loss. With one step per round, a height has so few gradients
     /// that the loss's noise hides its fall.
     pub fn has_noisy_losses(&self) -> bool {

@@ -4,7 +4,7 @@ use rumormill::base::id::{Height, NodeId};
 use rumormill::base::time::Time;
 use rumormill::consensus::block::MODEL_EVERY;
 use rumormill::learner::script::ScriptEvent;
-use rumormill::protocol::{Entry, Event, Input, Output, Protocol};
+use rumormill::protocol::{Event, Input, Output, Protocol};
 use rumormill::sparse::job::{Fate, Job, LoopReport};
 use rumormill::subspace::job::Assignment;
 
@@ -25,9 +25,9 @@ impl<T: Trainer> Simulation<T> {
             }
             match output {
                 Output::Record(entry) => {
-                    if let Entry::Certified(height) = &entry {
+                    if let Some(height) = entry.block().and_then(|_| entry.clone().into_height()) {
+                        let certified = height.block.height + 1;
                         self.note_history(height);
-                        let certified = height.height + 1;
                         if self.nodes.len() <= NAMING_MAX && certified.is_multiple_of(MODEL_EVERY) {
                             to_name = Some(Height(certified));
                         }

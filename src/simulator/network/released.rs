@@ -104,7 +104,7 @@ impl Case {
         let protocol = network.protocol(0);
         let (rules, heights) = (protocol.rules(), protocol.certified());
         let last = network.history.range(heights.saturating_sub(rules.looked_back())..);
-        let last = last.map(|(_, block)| block.clone()).collect();
+        let last = last.map(|(_, height)| height.block.clone()).collect();
         let snapshot =
             protocol.deciding().chain.snapshot(rules, Height(heights), last).unwrap().encode();
         let digests =

@@ -16,7 +16,8 @@ impl<T: Trainer> Simulation<T> {
         let host = &mut self.nodes[node];
         let Some(protocol) = &mut host.protocol else { return };
         let first = certified.0.saturating_sub(protocol.rules().looked_back());
-        let heights = self.history.range(first..certified.0).map(|(_, height)| height.clone());
+        let heights =
+            self.history.range(first..certified.0).map(|(_, height)| height.block.clone());
         let Some(snapshot) =
             protocol.deciding().chain.snapshot(protocol.rules(), certified, heights.collect())
         else {
@@ -121,7 +122,7 @@ impl<T: Trainer> Simulation<T> {
                 }
                 let held = self.history.range(from..certified.max(from));
                 let heights = held.take(16).map(|(_, height)| height.clone()).collect();
-                Response::History(match &mut self.nodes[other].saboteur {
+                Response::of_heights(match &mut self.nodes[other].saboteur {
                     Some(saboteur) => saboteur.history(heights),
                     None => heights,
                 })

@@ -51,7 +51,7 @@ pub(super) fn run_file(directory: &Path) -> Result<RunFile> {
 }
 
 impl Replayed {
-    /// Replays the log of a directory. Starts from the directory's checkpoint, unless `whole` is set.
+    /// Replays the log of a directory. Starts from the directory's checkpoint, and takes certified verdicts, unless `whole` is set.
     pub(crate) fn read(directory: &Path, whole: bool) -> Result<Replayed> {
         let directory = &newest(directory);
         let mut file = run_file(directory)?;
@@ -85,7 +85,7 @@ impl Replayed {
         let protocol = resume(
             &file.run,
             &keys,
-            &Config::default(),
+            &Config { rejudges: whole, ..Config::default() },
             &log,
             &Records::of(directory),
             checkpoints,

@@ -90,8 +90,8 @@ impl Faults {
     /// The answer that is sent instead of the true one.
     pub(crate) fn falsify(&mut self, response: Response) -> Response {
         match (&mut self.saboteur, response) {
-            (Some(saboteur), Response::History(heights)) => {
-                Response::History(saboteur.history(heights))
+            (Some(saboteur), history @ (Response::History(_) | Response::JudgedHistory(_))) => {
+                Response::of_heights(saboteur.history(history.into_heights()))
             }
             (Some(saboteur), Response::Checkpoint { total, bytes }) => {
                 Response::Checkpoint { total, bytes: saboteur.checkpoint(bytes) }

@@ -137,13 +137,30 @@ mod tests {
             Vec::from_iter(cells.filter_map(|cell| cell.parse::<f64>().ok()))
         };
         let rows =
-            ["members", "millions", "uplink", "seconds", "steps", "load", "**worth"].map(row);
+            ["members", "millions", "uplink", "seconds", "steps", "orthog", "load", "**worth"]
+                .map(row);
         for example in 0..3 {
-            let [members, millions, mbit, step_s, steps, load, stated] =
-                rows.each_ref().map(|row| row[example]);
-            let found = (members - 1.0) * 8.0 * millions / (mbit * step_s * steps);
-            assert!((found - load).abs() < 0.006, "{found}");
-            assert!((worth(members, found) - stated).abs() < 0.051, "{}", worth(members, found));
+            let [machines, millions, mbit, step_s, steps, orthogonalized, stated] =
+                std::array::from_fn(|row| rows[row][example]);
+            let load = (machines - 1.0) * 8.0 * millions / (mbit * step_s * steps);
+            assert!((load - stated).abs() < 0.006, "{load}");
+            let worth = Factors { machines, agreement: 0.05, load, orthogonalized }.worth();
+            assert_eq!(worth.map(|own| (10.0 * own).round() / 10.0), rows[7].get(example).copied());
         }
+    }
+
+    #[test]
+    fn the_user_is_told_again_only_when_the_last_estimate_no_longer_holds() {
+        let mut estimate = Estimate::default();
+        let mut tell = |agreement, load| {
+            let told =
+                estimate.tell(Factors { machines: 4.0, agreement, load, orthogonalized: 0.0 });
+            told.map_or(String::new(), |told| told.split(" (").next().unwrap().into())
+        };
+        assert!(tell(1.0, 0.0).contains("about 1.0 times"));
+        assert_eq!(tell(0.8, 0.0), "");
+        assert!(tell(0.0, 0.0).contains("about 2.0 times"));
+        assert!(tell(0.0, 0.3).contains("cannot know"));
+        assert_eq!(tell(0.0, 0.6), "");
     }
 }

@@ -146,7 +146,7 @@ impl StateSync {
         disk.run(move |store| {
             let response = match store.first() {
                 first if from < first => Response::HistoryFrom(first),
-                _ => Response::History(store.history(from, HISTORY_BYTES)),
+                _ => Response::of_heights(store.history(from, HISTORY_BYTES)),
             };
             Some(DiskResult::Answer { peer, token, response })
         });

@@ -3,13 +3,14 @@
 //! The agreed model is the base model plus the updates of all heights that no rollback has undone.
 
 use super::Commitment;
+use crate::base::codec;
 use crate::base::id::{Height, Origin, Round};
 use crate::base::sample::KeyedRng;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ledger::{Ledger, SegmentLimits};
-use crate::protocol::agreed::{HeightSettings, MethodOutcome, MethodSettings};
+use crate::protocol::agreed::{HeightOutcome, HeightSettings, MethodOutcome, MethodSettings};
 use crate::protocol::rules::{LINK_BYTES_PER_S, MethodRules, Rules, Shape};
-use crate::protocol::run_state::RunState;
+use crate::protocol::run_state::{RunState, SNAPSHOT_LEN_MAX};
 use crate::run::attendance::{Attendance, Duty, Standing};
 use crate::run::guard;
 use crate::run::manifest::Manifest;
@@ -104,6 +105,21 @@ impl MethodRules for SparseRules {
         let (agreed, senders) = (Agreed::new(manifest, state), &settings.sparse().senders);
         let seen = senders.iter().filter(|origin| agreed.was_seen(**origin)).count();
         if seen < COMPARED_MIN { 0 } else { seen }
+    }
+
+    fn read_verdict(
+        &self,
+        settings: &HeightSettings,
+        ledger: &Ledger,
+        verdict: &[u8],
+    ) -> Option<HeightOutcome> {
+        let outcome = codec::decode::<HeightOutcome, SNAPSHOT_LEN_MAX>(verdict).ok()?;
+        let MethodOutcome::Sparse(own) = &outcome.method else { return None };
+        let (plan, decided) = (settings.sparse().plan, self.blobs(settings, ledger));
+        let fits = outcome.height == settings.height
+            && (own.plan.fragment, own.plan.group_log2) == (plan.fragment, plan.group_log2)
+            && own.counted.iter().all(|(origin, id, _)| decided.contains(&(*origin, *id)));
+        fits.then_some(outcome)
     }
 
     fn applied_blobs(&self, state: &RunState, height: u64) -> Vec<BlobId> {

@@ -2,6 +2,7 @@
 
 use super::Commitment;
 use super::agreed::{Agreed, SparseRules};
+use crate::base::codec;
 use crate::base::id::Origin;
 use crate::consensus::blob::BlobId;
 use crate::consensus::ledger::Ledger;
@@ -146,7 +147,11 @@ impl<'a> Decided<'a> {
             attendance,
             method: MethodOutcome::Sparse(own),
         };
-        Conclusion { update: outcome.sparse_bytes(), outcome, verdicts: Vec::new() }
+        let update = match manifest.stores_verdicts() {
+            true => codec::encode(&outcome),
+            false => outcome.sparse_bytes(),
+        };
+        Conclusion { update, outcome, exclusions: Vec::new() }
     }
 
     /// The time of a step at the slowest member that a round needs, in seconds: the first reference, or the last of `2f + 1`.

@@ -211,7 +211,7 @@ pub(super) fn conclude(
         watch: Watch::default(),
         reputation: reputation(records, updates),
     };
-    let (verdicts, distrusted) = verdicts::judge(manifest, state, &mut own, rollback);
+    let (exclusions, distrusted) = verdicts::judge(manifest, state, &mut own, rollback);
     let mut update = Vec::new();
     updates.iter().for_each(|(_, round)| round.write_digest_bytes(&mut update));
     let outcome = HeightOutcome {
@@ -228,7 +228,7 @@ pub(super) fn conclude(
         credits: credits(manifest, records, updates),
         method: MethodOutcome::Subspace(own),
     };
-    Conclusion { outcome, update, verdicts }
+    Conclusion { outcome, update, exclusions }
 }
 
 /// The members' credits after a height, whose rounds have these updates.

@@ -24,7 +24,7 @@ use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::ledger::Segment;
 use crate::learner::Change;
-use crate::protocol::agreed::{Conclusion, Verdicts};
+use crate::protocol::agreed::{Conclusion, Exclusions};
 use crate::protocol::deciding::Deciding;
 use crate::protocol::method::{Context, Method, Notice, Progress, View, Weights};
 use crate::protocol::run::Run;
@@ -114,9 +114,9 @@ impl SubspaceTraining {
     }
 
     /// Reports the members that have failed the audits in the height that was certified just now.
-    fn convict(&mut self, deciding: &Deciding, verdicts: &Verdicts, out: &mut Vec<Output>) {
+    fn convict(&mut self, deciding: &Deciding, exclusions: &Exclusions, out: &mut Vec<Output>) {
         let (state, from) = (deciding.state(), Height(deciding.certified() + 1));
-        for &(origin, score) in verdicts {
+        for &(origin, score) in exclusions {
             self.convicted.insert(origin, score.correlation);
             let origin = state.roster().id(origin).copied().unwrap_or(NodeId([0; 32]));
             out.push(Output::Event(Event::Convicted { origin, from, score }));
@@ -178,8 +178,8 @@ impl Method for SubspaceTraining {
                 self.end_height(run, deciding, !block.equivocators.is_empty(), now, out);
                 self.count_rounds(run, deciding);
             }
-            Notice::Committed(verdicts) => {
-                self.convict(deciding, verdicts, out);
+            Notice::Committed(exclusions) => {
+                self.convict(deciding, exclusions, out);
                 self.roll_back(&run.rules, deciding, out);
                 self.return_to_best(&run.rules, deciding, out);
                 self.meet_model(run, deciding);

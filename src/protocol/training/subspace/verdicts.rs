@@ -5,7 +5,7 @@ use super::records::Records;
 use crate::base::digest::ProposalDigest;
 use crate::base::id::{Height, Origin};
 use crate::base::keys::Signature;
-use crate::protocol::agreed::Verdicts;
+use crate::protocol::agreed::Exclusions;
 use crate::protocol::rules::Rules;
 use crate::protocol::run_state::RunState;
 use crate::run::guard::Rollback;
@@ -92,7 +92,7 @@ pub(super) fn judge(
     state: &RunState,
     outcome: &mut SubspaceOutcome,
     rollback: Option<Rollback>,
-) -> (Verdicts, Vec<Origin>) {
+) -> (Exclusions, Vec<Origin>) {
     if manifest.subspace.audit_permille == 0 {
         return (Vec::new(), Vec::new());
     }
@@ -103,7 +103,7 @@ pub(super) fn judge(
     let is_hardened = manifest.is_hardened();
     let is_verdict = |score: &Score| score.fails && (!is_hardened || score.is_beyond_doubt());
     let failed = (0..).map(Origin).zip(scores);
-    let failed: Verdicts = failed
+    let failed: Exclusions = failed
         .filter_map(|(origin, score)| Some((origin, score.filter(is_verdict)?)))
         .filter(|(origin, _)| !state.failed_audits().contains_key(origin))
         .filter(|(origin, _)| !manifest.spares_noisy_members() || found.is_recurring(*origin))
