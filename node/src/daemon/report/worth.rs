@@ -11,7 +11,7 @@ use rumormill::sparse::settings::ENDLESS_STEPS;
 const POWER: f64 = 0.5;
 
 /// From this load on, members hear too little of each other for the formula to hold.
-const LOAD_MAX: f64 = 0.25;
+const LOAD_MAX: f64 = 0.2;
 
 /// What orthogonalizing all parameters adds to a worth of 1.
 const ORTHOGONAL_GAIN: f64 = 0.9;
@@ -20,7 +20,7 @@ const ORTHOGONAL_GAIN: f64 = 0.9;
 const ROUNDS: u64 = 16;
 
 /// The user is told again if an estimate differs from the last one by this factor.
-const CHANGE: f64 = 1.2;
+const CHANGE: f64 = 1.25;
 
 /// What a run's worth depends on.
 #[derive(Clone, Copy, Debug)]
