@@ -37,7 +37,7 @@ impl Protocol {
         Situation {
             is_recalling: self.neighbors.is_recalling_of(&self.run, &self.deciding, height),
             closed: self.training.round().0,
-            skew_s: self.progress().skew_s,
+            skew_s: self.activity().skew_s,
             round_trip_s: self.neighbors.round_trip_s(),
         }
     }

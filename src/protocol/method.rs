@@ -55,8 +55,8 @@ pub(super) enum Notice<'a> {
     Checkpoint(Height, ChainDigest),
 }
 
-/// How far a method is at this node.
-pub(super) struct Progress {
+/// How a method works at this node.
+pub(super) struct Activity {
     pub(super) tempo: Tempo,
     /// By how much later than this node others may complete a height, in seconds.
     pub(super) skew_s: f64,
@@ -113,8 +113,8 @@ pub(super) trait Method {
     /// When time alone gives it something to do. No height becomes complete while the node `is_recovering`.
     fn deadline(&self, node: Context<'_>, is_started: bool, is_recovering: bool) -> Option<Time>;
 
-    /// How far it is.
-    fn progress(&self, node: Context<'_>) -> Progress;
+    /// How fast it works, and whether it is idle.
+    fn activity(&self, node: Context<'_>) -> Activity;
 
     /// The changes that lead to the model before a round. `None` if some of the later rounds are forgotten.
     fn changes_to(&self, node: Context<'_>, round: Round) -> Option<Vec<Change>>;

@@ -213,8 +213,8 @@ impl Protocol {
         }
     }
 
-    fn progress(&self) -> method::Progress {
-        self.training.0.progress(self.node())
+    fn activity(&self) -> method::Activity {
+        self.training.0.activity(self.node())
     }
 
     /// Keeps a whole blob, and tells the neighbors. A follower tells only those that ask.
@@ -284,7 +284,7 @@ impl Protocol {
 
     /// Begins an exchange on every edge whose clock has fired.
     fn fire_edges(&mut self, now: Time, out: &mut Vec<Output>) {
-        let mut tempo: Tempo = self.progress().tempo;
+        let mut tempo: Tempo = self.activity().tempo;
         if self.is_resting() {
             // Exchanges without news would be most of a resting run's traffic.
             tempo.round_s = tempo.round_s.max(RESTING_ROUND_S);
@@ -318,7 +318,7 @@ impl Protocol {
         let Some(started) = self.times.started_at else { return };
         let end = self.times.finished_at.unwrap_or(now);
         self.times.running = end.since(started);
-        match (self.progress().is_idle, self.times.idle_since) {
+        match (self.activity().is_idle, self.times.idle_since) {
             (true, None) => self.times.idle_since = Some(now),
             (false, Some(since)) => {
                 self.times.idle = self.times.idle + now.since(since);

@@ -33,6 +33,7 @@ parser.add_argument("data")
 parser.add_argument("runs", nargs="+")
 parser.add_argument("--at-once", type=int, default=2)
 parser.add_argument("--flags", default="", help="more flags of `rumormill share`")
+parser.add_argument("--uplink", type=int, help="in kB/s, instead of the kind's")
 parser.add_argument("--logs", type=Path, help="a folder for what the first member's node says")
 args = parser.parse_args()
 
@@ -45,7 +46,7 @@ def measure(run: str) -> None:
     if count:
         # Many members share few cores.
         script += [f"--step-s={step_s * max(1, count / 4)}", f"--members={count}"]
-        said = together(count, [f"--seed={seed}", *["--no-orthogonalize"] * (rule == "off")], uplink, script)
+        said = together(count, [f"--seed={seed}", *["--no-orthogonalize"] * (rule == "off")], args.uplink or uplink, script)
     else:
         said = subprocess.run(script, stdout=PIPE, stderr=subprocess.STDOUT, text=True).stdout
     if args.logs:

@@ -3,6 +3,7 @@
 //! It never waits for the script. It hands out the weights, and goes on when the script has answered. So an evaluation of any length
 //! holds up neither updates nor checkpoints. The daemon connects it to a process, and the simulator to a model of one.
 
+mod life;
 mod message;
 mod recovery;
 
@@ -18,6 +19,7 @@ use crate::sparse::member::{Member, OpenRound};
 use crate::sparse::own_loop::{self, BEHIND, Orders, OwnLoop, Unfit, WeightFile};
 use crate::sparse::progress::{Pause, Progress};
 use crate::sparse::settings::ENDLESS_STEPS;
+use life::{Act, Cue, Life, Round};
 use recovery::Recovery;
 
 /// The connection to a script. Its file has room for the model twice.
@@ -86,23 +88,6 @@ impl ScriptEvent {
     }
 }
 
-#[derive(Clone, Copy, PartialEq)]
-enum Phase {
-    Training,
-    /// The script has taken its last steps, and waits for the model that they are in. This number of fragments still lacks them.
-    Leaving(u8),
-    /// The script has ended its loop, and waits for the run's pause. It has sent its residual in this number of further rounds.
-    Arrived(u8),
-    /// It has the agreed model, and may go on or exit.
-    Released,
-    /// It exits, and waits until the run knows that.
-    Exiting,
-    Gone,
-}
-
-/// A script that has ended its loop waits for others for at most this number of rounds.
-const ARRIVED_ROUNDS_MAX: u8 = 16;
-
 /// A script is near its end with one step left for this number of past ones.
 const NEAR_END: u32 = 50;
 
@@ -119,7 +104,7 @@ pub struct ScriptLearner<L> {
     pub link: L,
     /// The last training loss that the script has told, or NaN.
     loss: f64,
-    phase: Phase,
+    life: Life,
     open: Option<OpenRound>,
     /// A job that has come before the end of the open round. That happens when the node skips ahead.
     next: Option<Job>,
@@ -141,8 +126,6 @@ pub struct ScriptLearner<L> {
     frozen: u32,
     /// The run's step, while it pauses.
     paused_at: Option<u64>,
-    /// Whether the script has begun another loop, and has had no round since.
-    is_going_on: bool,
     /// Whether the run can pause.
     has_progress: bool,
     /// Whether the user is still to be told if the script's length is not known.
@@ -190,7 +173,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             own: OwnLoop::new(Member::new(sparse, manifest.draws()), !link.can_overlap()),
             link,
             loss: f64::NAN,
-            phase: Phase::Training,
+            life: Life::Training { has_gone_on: false },
             open: None,
             next: None,
             steps: 0,
@@ -203,7 +186,6 @@ impl<L: ScriptLink> ScriptLearner<L> {
             progress: None,
             frozen: sparse.frozen,
             paused_at: None,
-            is_going_on: false,
             has_progress: manifest.has_progress(),
             needs_length: manifest.has_progress() && sparse.steps == ENDLESS_STEPS,
             recovery: Recovery::new(manifest),
@@ -228,39 +210,42 @@ impl<L: ScriptLink> ScriptLearner<L> {
         }
         (self.paused_at, self.frozen) = (None, self.frozen.min(job.plan.fragment.frozen));
         (self.step, self.backlog) = (job.plan.first_step, job.backlog.steps);
-        let (fragments, has_backlog) = (job.plan.fragment.count(), job.backlog.steps > 0);
-        if let Phase::Arrived(rounds) = self.phase
-            && rounds >= if job.is_pause_near { ARRIVED_ROUNDS_MAX } else { fragments - 1 }
-        {
-            self.release(job.plan.first_step, false);
-        }
-        match self.phase {
-            Phase::Training if job.resends => return self.flush(&job),
-            // Protocol 2 has no round without steps.
-            Phase::Training if job.steps == 0 && !self.link.can_overlap() => {}
-            Phase::Released | Phase::Exiting if has_backlog && self.holds_own => {
-                // The other scripts are not to end with a model that this one did not wait for.
+        let cue = Cue::Round(Round {
+            fragments: job.plan.fragment.count(),
+            resends: job.resends,
+            is_empty: job.steps == 0 && !self.link.can_overlap(),
+            has_backlog: job.backlog.steps > 0,
+            holds_own: self.holds_own,
+            is_pause_near: job.is_pause_near,
+        });
+        match self.follow(cue, self.step) {
+            Act::Release { .. } => self.train(job),
+            Act::HandOut => {
+                self.hand_out(&job).unwrap_or_else(|error| self.fail(error));
+                None
+            }
+            Act::Flush { has_steps: true } => self.flush(&job),
+            Act::Flush { has_steps: false } => self.flush(&Job { steps: 0, ..job }),
+            Act::SendRest => {
                 let progress = self.progress.map(|own| Progress { left: Some(1), ..own });
                 let own_loop = Some(LoopReport { progress, ..LoopReport::default() });
-                return self.flush(&Job { steps: 0, ..job }).map(|own| Trained { own_loop, ..own });
+                self.flush(&Job { steps: 0, ..job }).map(|own| Trained { own_loop, ..own })
             }
-            Phase::Training | Phase::Released => {
-                self.hand_out(&job).unwrap_or_else(|error| self.fail(error));
-                return None;
-            }
-            Phase::Leaving(_) if has_backlog => return self.flush(&Job { steps: 0, ..job }),
-            Phase::Leaving(0) | Phase::Exiting => self.finish(job.plan.first_step),
-            Phase::Leaving(unsent) => {
-                self.phase = Phase::Leaving(unsent.min(fragments) - 1);
-                return self.flush(&job);
-            }
-            Phase::Arrived(rounds) => {
-                self.phase = Phase::Arrived(rounds + 1);
-                return self.flush(&Job { steps: 0, ..job });
-            }
-            Phase::Gone => {}
+            _ => Some(self.own.member.open(&job).skipped()),
         }
-        Some(self.own.member.open(&job).skipped())
+    }
+
+    /// Moves the script's life on, with the run at this step. Does what needs no job, and returns the act.
+    fn follow(&mut self, cue: Cue, step: u64) -> Act {
+        let (life, act) = self.life.next(cue);
+        let before = std::mem::replace(&mut self.life, life);
+        match act {
+            Act::Release { is_common } => self.release(step, is_common),
+            Act::Finish => self.finish(step, matches!(before, Life::Leaving(_))),
+            Act::Refuse => self.link.tell(News::NotDue),
+            _ => {}
+        }
+        act
     }
 
     /// Makes a record of the residual alone.
@@ -272,7 +257,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
 
     /// Gives the agreed model to a script that has ended its loop. If that lacks steps of the script, it keeps its own weights.
     fn release(&mut self, step: u64, is_common: bool) {
-        (self.phase, self.holds_own) = (Phase::Released, !is_common && self.own.is_ahead());
+        self.holds_own = !is_common && self.own.is_ahead();
         // The next round may use the first half before the script has read the model.
         let (offset, frozen, is_own) = (self.agreed.layout().dim(), self.frozen, self.holds_own);
         match if is_own { Ok(()) } else { self.own.release(&self.agreed, &mut self.link) } {
@@ -287,34 +272,11 @@ impl<L: ScriptLink> ScriptLearner<L> {
 
     /// Lets the script go on without its next job.
     fn train_on(&mut self, delay: Delay, steps: u16) {
-        match self.phase {
-            Phase::Arrived(_) if delay == Delay::TooLong => self.release(self.step, false),
-            Phase::Training if self.link.can_overlap() => {
-                if delay == Delay::Standstill && !std::mem::replace(&mut self.stands_still, true) {
-                    self.link.tell(News::StandsStill { is_paused: self.paused_at.is_some() });
-                }
-                self.waits &= delay != Delay::TooLong;
-                self.link.send(Order::Ahead {
-                    steps,
-                    stands_still: self.stands_still,
-                    waits: self.waits,
-                });
-            }
-            _ => {}
+        if delay == Delay::Standstill && !std::mem::replace(&mut self.stands_still, true) {
+            self.link.tell(News::StandsStill { is_paused: self.paused_at.is_some() });
         }
-    }
-
-    /// Goes on after a round of a pause.
-    fn pause(&mut self, Pause { step, is_over, knows_exit }: Pause) {
-        self.paused_at = Some(step);
-        match self.phase {
-            Phase::Arrived(_) => self.release(step, true),
-            Phase::Leaving(_) => self.finish(step),
-            Phase::Exiting if knows_exit => self.finish(step),
-            // A new script goes on with the run instead.
-            Phase::Training if is_over && self.steps > 0 && !self.is_going_on => self.finish(step),
-            _ => {}
-        }
+        self.waits &= delay != Delay::TooLong;
+        self.link.send(Order::Ahead { steps, stands_still: self.stands_still, waits: self.waits });
     }
 
     /// Opens a round: writes what the script merges, and tells it.
@@ -339,75 +301,69 @@ impl<L: ScriptLink> ScriptLearner<L> {
         });
         let (steps, step, member) = (job.steps, job.plan.first_step, job.member);
         self.link.send(Order::Train { steps, step, member, stream });
-        (self.open, self.is_going_on) = (Some(open), false);
+        self.open = Some(open);
         Ok(())
     }
 
     /// Returns the round that this event ends, and its result.
     pub fn handle(&mut self, event: ScriptEvent) -> Option<(Job, Trained)> {
-        let steps = match event {
-            ScriptEvent::Left => {
-                self.phase = Phase::Gone;
-                None
-            }
-            _ if self.phase == Phase::Gone => return None,
-            ScriptEvent::RunEnded(step) => {
-                self.finish(step);
-                None
-            }
-            ScriptEvent::Paused(pause) => {
-                self.pause(pause);
-                if self.phase != Phase::Gone {
-                    return None;
-                }
-                None
-            }
-            ScriptEvent::GoesOn(_) if self.phase == Phase::Released => {
-                (self.phase, self.is_going_on, self.holds_own) = (Phase::Training, true, false);
-                return None;
-            }
-            ScriptEvent::Exits if self.phase == Phase::Released => {
-                self.phase = Phase::Exiting;
-                if self.holds_own && self.backlog > 0 {
-                    self.link.tell(News::SendsRest(self.backlog));
-                }
-                let step = self.open.as_ref()?.job.plan.first_step;
-                self.finish(step);
-                None
-            }
+        let open_step = self.open.as_ref().map(|open| open.job.plan.first_step);
+        match event {
+            _ if self.life == Life::Gone => {}
+            ScriptEvent::Trained(steps) => return self.end_round(steps),
             ScriptEvent::Looks => {
                 let offset = self.agreed.layout().dim();
                 let is_stale =
                     self.own.is_ahead() && (self.step as f64) < BEHIND * self.steps as f64;
                 self.offer(offset, false, Order::Read { offset, is_stale });
-                return None;
+            }
+            ScriptEvent::NotDue => self.link.tell(News::NotDue),
+            ScriptEvent::Left => _ = self.follow(Cue::Left, self.step),
+            ScriptEvent::RunEnded(step) => _ = self.follow(Cue::RunEnded, step),
+            ScriptEvent::Paused(pause) => {
+                self.paused_at = Some(pause.step);
+                // A new script goes on with the run instead.
+                let is_over = pause.is_over && self.steps > 0;
+                self.follow(Cue::Paused(Pause { is_over, ..pause }), pause.step);
+            }
+            ScriptEvent::GoesOn(_) => {
+                self.holds_own &= self.follow(Cue::GoesOn, self.step) == Act::Refuse;
+            }
+            ScriptEvent::Exits => {
+                if self.life == Life::Released && self.holds_own && self.backlog > 0 {
+                    self.link.tell(News::SendsRest(self.backlog));
+                }
+                let cue = Cue::Exits { is_in_round: open_step.is_some() };
+                self.follow(cue, open_step.unwrap_or(self.step));
             }
             ScriptEvent::Delayed(delay, steps) => {
-                self.train_on(delay, steps);
-                return None;
+                let act = self.follow(Cue::Delayed(delay), self.step);
+                if act == Act::TrainOn && self.link.can_overlap() {
+                    self.train_on(delay, steps);
+                }
             }
-            ScriptEvent::Trained(steps) if self.open.is_some() => Some(steps),
-            _ => {
-                self.link.tell(News::NotDue);
-                return None;
-            }
-        };
-        let mut open = self.open.take()?;
-        // Other fragments may lack the steps before the last cut.
-        let least = u16::from(open.job.plan.fragment.count() > 1 && self.steps > 0);
-        let steps =
-            steps.map(|own| Steps { steps: own.steps.max(least * u16::from(own.last)), ..own });
-        if steps.as_ref().is_some_and(|steps| steps.last && steps.steps == 0) {
-            // Without steps, there is no round to wait for.
-            self.finish(open.job.plan.first_step);
         }
-        let trained = steps.and_then(|steps| self.close(&mut open, steps));
-        let trained = trained.unwrap_or_else(|| open.skipped());
+        let open = self.open.take_if(|_| self.life == Life::Gone)?;
+        let skipped = open.skipped();
+        Some((open.job, skipped))
+    }
+
+    /// Ends the open round with the script's cut.
+    fn end_round(&mut self, taken: Steps) -> Option<(Job, Trained)> {
+        let Some(mut open) = self.open.take() else {
+            self.link.tell(News::NotDue);
+            return None;
+        };
+        // Other fragments may lack the steps before the last cut.
+        let least = taken.last && open.job.plan.fragment.count() > 1 && self.steps > 0;
+        let taken = Steps { steps: taken.steps.max(least.into()), ..taken };
+        if taken.last && taken.steps == 0 {
+            self.follow(Cue::Last(None), open.job.plan.first_step);
+        }
+        let trained = self.close(&mut open, taken).unwrap_or_else(|| open.skipped());
         // A script can end a round that the run has left behind.
-        match (self.phase, self.paused_at) {
-            (Phase::Arrived(_), Some(step)) => self.release(step, true),
-            (Phase::Leaving(_), Some(step)) => self.finish(step),
-            _ => {}
+        if let Some(step) = self.paused_at {
+            self.follow(Cue::Paused(Pause { step, is_over: false, knows_exit: false }), step);
         }
         Some((open.job, trained))
     }
@@ -427,8 +383,8 @@ impl<L: ScriptLink> ScriptLearner<L> {
             return (!taken.last).then(|| Trained { steps: 1, ..open.skipped() });
         }
         if taken.last || taken.arrives {
-            let unsent = open.job.plan.fragment.count() - 1;
-            self.phase = if taken.last { Phase::Leaving(unsent) } else { Phase::Arrived(0) };
+            let unsent = Some(open.job.plan.fragment.count() - 1);
+            self.follow(if taken.last { Cue::Last(unsent) } else { Cue::Arrives }, self.step);
             open.job.cut = open.job.cut.whole();
         }
         self.steps += u64::from(steps);
@@ -464,7 +420,9 @@ impl<L: ScriptLink> ScriptLearner<L> {
             Err(unfit) => {
                 self.unfit += 1;
                 self.recovery.is_spoilt = true;
-                self.phase = if taken.last { Phase::Leaving(0) } else { self.phase };
+                if taken.last {
+                    self.follow(Cue::Last(Some(0)), self.step);
+                }
                 if self.unfit.is_power_of_two() {
                     self.link.tell(News::Unfit(unfit, self.unfit));
                 }
@@ -474,8 +432,8 @@ impl<L: ScriptLink> ScriptLearner<L> {
     }
 
     /// Gives the script its last model. In an open round, the script may write to the first half of the file at any time.
-    fn finish(&mut self, step: u64) {
-        let has_cut_all = matches!(self.phase, Phase::Leaving(_)) && self.paused_at.is_none();
+    fn finish(&mut self, step: u64, was_leaving: bool) {
+        let has_cut_all = was_leaving && self.paused_at.is_none();
         let is_own = self.holds_own || (has_cut_all && self.own.is_ahead());
         let offset = if self.open.is_some() || is_own { self.agreed.layout().dim() } else { 0 };
         let order = Order::Finish { offset, step, is_own, frozen: self.frozen };
@@ -484,7 +442,6 @@ impl<L: ScriptLink> ScriptLearner<L> {
             true => self.link.send(order),
             false => self.offer(offset, is_own, order),
         }
-        self.phase = Phase::Gone;
     }
 
     /// Writes the agreed model to the file, or the script's own one, and tells the script.

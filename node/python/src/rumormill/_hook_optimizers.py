@@ -77,7 +77,7 @@ class StepHooks:
 
 
 def is_compiling() -> bool:
-    """Before PyTorch 2.3, that cannot be asked."""
+    """As in `_observe.py`, which must not be imported while PyTorch traces."""
     import torch
 
     return hasattr(torch, "compiler") and hasattr(torch.compiler, "is_compiling") and torch.compiler.is_compiling()

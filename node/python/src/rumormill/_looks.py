@@ -16,8 +16,7 @@ from typing import Any
 
 import torch
 
-from ._hook_optimizers import is_compiling
-from ._observe import is_plumbing
+from ._observe import is_compiling, is_plumbing
 from ._watch import warn
 from ._weights import Weights, assign, whole
 

@@ -17,8 +17,6 @@ from typing import Any, cast
 import torch
 from torch.nn.modules.module import register_module_forward_pre_hook
 
-from ._hook_optimizers import is_compiling
-
 PLUMBING = {"torch", "rumormill", "sitecustomize", "contextlib", "copy", "copyreg", "pickle"}
 # Python's own modules, and the programs of its environment.
 LIBRARIES = (sysconfig.get_path("stdlib") + os.sep, sysconfig.get_path("scripts") + os.sep, "<frozen")
@@ -29,6 +27,11 @@ UNFREEZING = re.compile(
 LOSS_NAMES = ("loss", "train_loss", "tr_loss_step")
 # Number of values of each input that are hashed.
 SAMPLE = 4096
+
+
+def is_compiling() -> bool:
+    """Before PyTorch 2.3, that cannot be asked."""
+    return hasattr(torch, "compiler") and hasattr(torch.compiler, "is_compiling") and torch.compiler.is_compiling()
 
 
 def is_plumbing(frame: FrameType) -> bool:

@@ -52,7 +52,7 @@ pub struct Fetch {
 
 /// How a download goes on after an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum Fetching {
     /// More is to be asked for.
     Open,
     /// Everything is here.
@@ -131,11 +131,11 @@ impl Fetch {
     }
 
     /// Takes the answer to a request, or its absence. `None` if the request is not of this download.
-    pub fn take(&mut self, id: RequestId, answer: Option<&Response>) -> Option<Progress> {
+    pub fn take(&mut self, id: RequestId, answer: Option<&Response>) -> Option<Fetching> {
         if self.pieces.take(id, answer)? == Taken::Refused {
-            return Some(Progress::Failed);
+            return Some(Fetching::Failed);
         }
-        let Some(file) = self.pieces.take_file() else { return Some(Progress::Open) };
+        let Some(file) = self.pieces.take_file() else { return Some(Fetching::Open) };
         let (host, len_max) = (peer_of(self.from)?, self.model_len_max);
         match self.part {
             Part::Snapshot if !self.helpers.is_empty() => {
@@ -154,10 +154,10 @@ impl Fetch {
             }
             Part::Model | Part::Data => {
                 self.state = file;
-                return Some(Progress::Complete);
+                return Some(Fetching::Complete);
             }
         }
-        Some(Progress::Open)
+        Some(Fetching::Open)
     }
 
     /// The bytes of the model's file.
@@ -384,7 +384,7 @@ mod tests {
             let Request::Checkpoint { part, offset, .. } = asked[id].1 else { unreachable!() };
             let (total, bytes) = chunk(&path_of(folder.path(), height, part), offset).unwrap();
             let answer = Response::Checkpoint { total, bytes };
-            if fetch.take(RequestId(id as u64), Some(&answer)) == Some(Progress::Complete) {
+            if fetch.take(RequestId(id as u64), Some(&answer)) == Some(Fetching::Complete) {
                 break;
             }
         }

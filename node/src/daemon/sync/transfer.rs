@@ -12,7 +12,7 @@ use rumormill::protocol::{Entry, Protocol};
 use rumormill::run::manifest::Manifest;
 use tracing::{debug, info, warn};
 
-use crate::daemon::sync::download::{self, Fetch, Progress};
+use crate::daemon::sync::download::{self, Fetch, Fetching};
 use crate::daemon::sync::{Checkpoints, DiskResult, Failed, Next, StateSync};
 use crate::net::{Network, RequestId, ResponseToken};
 use crate::storage::disk::Disk;
@@ -67,7 +67,7 @@ impl StateSync {
         else {
             return self.on_base(network, id, answer.as_ref());
         };
-        if taken == Progress::Open {
+        if taken == Fetching::Open {
             return None;
         }
         let (Some(fetch), Some(Checkpoints { directory, .. })) =
@@ -76,7 +76,7 @@ impl StateSync {
             return None;
         };
         let from = fetch.from;
-        if taken == Progress::Failed {
+        if taken == Fetching::Failed {
             debug!("{} has no such model", name_of(&from));
             return Some(Failed::Checkpoint(from));
         }
@@ -125,8 +125,8 @@ impl StateSync {
         answer: Option<&Response>,
     ) -> Option<Failed> {
         let taken = take(&mut self.following.as_mut()?.1, network, id, answer)?;
-        let (manifest, fetch) = self.following.take_if(|_| taken != Progress::Open)?;
-        if taken == Progress::Failed {
+        let (manifest, fetch) = self.following.take_if(|_| taken != Fetching::Open)?;
+        if taken == Fetching::Failed {
             // The node asks again when it meets the peer again.
             warn!("{} does not send the base model of its run", name_of(&fetch.from));
             return Some(Failed::Base(fetch.from));
@@ -206,9 +206,9 @@ fn take(
     network: &mut Network,
     id: RequestId,
     answer: Option<&Response>,
-) -> Option<Progress> {
+) -> Option<Fetching> {
     let progress = fetch.take(id, answer)?;
-    if progress == Progress::Open {
+    if progress == Fetching::Open {
         ask(fetch, network);
     }
     Some(progress)

@@ -31,7 +31,7 @@ use crate::consensus::blob::BlobId;
 use crate::consensus::ledger::Segment;
 use crate::learner::Change;
 use crate::protocol::agreed::Conclusion;
-use crate::protocol::method::{Context, Method, Notice, Progress, View, Weights};
+use crate::protocol::method::{Activity, Context, Method, Notice, View, Weights};
 use crate::protocol::{Event, Input, Output, Tempo};
 use crate::sparse::progress::Pause;
 use crate::sparse::update::WHOLE_SHARE;
@@ -189,10 +189,10 @@ impl Method for SparseTraining {
         self.waiting.due.filter(|_| !is_recovering).into_iter().chain(self.worker.due()).min()
     }
 
-    fn progress(&self, node: Context<'_>) -> Progress {
+    fn activity(&self, node: Context<'_>) -> Activity {
         let (round_s, is_over) =
             (self.round_s(node), node.deciding.settings(self.rounds).is_none());
-        Progress {
+        Activity {
             tempo: Tempo { round_s, is_waiting: is_over },
             skew_s: SKEW * round_s,
             is_idle: self.worker.is_idle() && !is_over && !node.run.rules.manifest.has_overlap(),

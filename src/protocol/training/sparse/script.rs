@@ -79,7 +79,7 @@ impl Script {
     }
 
     /// Whether this node takes part in a round of a paused run. There is none unless a member has news.
-    pub(super) fn speaks(
+    pub(super) fn takes_part_in_pause(
         &mut self,
         agreed: Agreed<'_>,
         me: Origin,

@@ -216,7 +216,9 @@ impl Worker {
             return Err(Some("the other members are being asked how far the run is".into()));
         }
         let agreed = Agreed::new(&run.rules.manifest, deciding.state());
-        if agreed.is_paused() && !self.script.speaks(agreed, origin, ledger, run.follows) {
+        if agreed.is_paused()
+            && !self.script.takes_part_in_pause(agreed, origin, ledger, run.follows)
+        {
             return Err(Some("the scripts have ended their loops".into()));
         }
         if !agreed.is_paused() && self.script.holds_back(node, agreed, ledger) {

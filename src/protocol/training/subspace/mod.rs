@@ -26,7 +26,7 @@ use crate::consensus::ledger::Segment;
 use crate::learner::Change;
 use crate::protocol::agreed::{Conclusion, Exclusions};
 use crate::protocol::deciding::Deciding;
-use crate::protocol::method::{Context, Method, Notice, Progress, View, Weights};
+use crate::protocol::method::{Activity, Context, Method, Notice, View, Weights};
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Input, Output, Stats, Tempo};
 pub(super) use agreed::SubspaceRules;
@@ -226,8 +226,8 @@ impl Method for SubspaceTraining {
         [patience, complete, self.closing.grace_due, self.worker.due].into_iter().flatten().min()
     }
 
-    fn progress(&self, Context { run, deciding, .. }: Context<'_>) -> Progress {
-        Progress {
+    fn activity(&self, Context { run, deciding, .. }: Context<'_>) -> Activity {
+        Activity {
             tempo: self.tempo(run, deciding),
             skew_s: 0.0,
             is_idle: self.is_idle(run, deciding),
