@@ -46,7 +46,9 @@ def measure(run: str) -> None:
     if count:
         # Many members share few cores.
         script += [f"--step-s={step_s * max(1, count / 4)}", f"--members={count}"]
-        said = together(count, [f"--seed={seed}", *["--no-orthogonalize"] * (rule == "off")], args.uplink or uplink, script)
+        said = together(
+            count, [f"--seed={seed}", *["--no-orthogonalize"] * (rule == "off")], args.uplink or uplink, script
+        )
     else:
         said = subprocess.run(script, stdout=PIPE, stderr=subprocess.STDOUT, text=True).stdout
     if args.logs:
