@@ -43,6 +43,9 @@ pub struct Job {
     /// The factor of the record, if the member's script is short ([`Outlook::weight`](super::progress::Outlook::weight)). Then the record
     /// stands for all steps of the plan.
     pub weight: Option<f32>,
+    /// Whether most scripts are far behind the fastest one. Their records are noise to it at its end, and grow with its own. So nobody
+    /// orthogonalizes then.
+    pub are_most_behind: bool,
     /// Whether the run is about to pause, because the scripts end their loops.
     pub is_pause_near: bool,
     /// Whether the member's last cut came too late for its round. Then it neither merges nor trains, and makes this round's record from its

@@ -213,6 +213,7 @@ pub(super) mod tests {
             usual_norm: Some(0.1),
             member: 0,
             is_alone: false,
+            are_most_behind: false,
             is_pause_near: false,
             weight: None,
             resends: false,

@@ -8,6 +8,8 @@
 
 use bincode::{Decode, Encode};
 
+use super::own_loop::BEHIND;
+
 /// A script is *short* if it has less than this part of the longest one's steps.
 const SHORT: f64 = 0.9;
 
@@ -132,6 +134,17 @@ impl Outlook {
         (self.left as f32 / self.done().max(1) as f32).sqrt().clamp(NOISE_FACTOR_MIN, 1.0)
     }
 
+    /// Whether most of these scripts, but not all, are far behind the fastest ones.
+    pub fn leads_most(&self, all: &[Progress]) -> bool {
+        let is_behind = |own: &&Progress| {
+            own.phase == self.phase
+                && own.goes_on()
+                && !self.paces(own)
+                && f64::from(own.done) < BEHIND * f64::from(self.done())
+        };
+        (all.len() / 2 + 1..all.len()).contains(&all.iter().filter(is_behind).count())
+    }
+
     /// Whether this script takes fewer steps per round, to end with the longest ones.
     pub fn paces(&self, own: &Progress) -> bool {
         own.phase == self.phase
@@ -223,6 +236,16 @@ mod tests {
 
     fn at(done: u32, length: u32) -> Progress {
         Progress { done, left: Some(length - done), ..Progress::UNKNOWN }
+    }
+
+    #[test]
+    fn only_a_slow_majority_of_long_scripts_is_led() {
+        let (fast, near, slow, short) = (at(50, 100), at(47, 100), at(20, 100), at(20, 40));
+        let leads = |all: &[Progress]| Outlook::of(all, 0, None).unwrap().leads_most(all);
+        assert!(leads(&[slow, slow, fast]));
+        assert!(
+            !leads(&[slow, fast]) && !leads(&[slow, near, fast]) && !leads(&[short, short, fast])
+        );
     }
 
     #[test]

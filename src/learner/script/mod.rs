@@ -297,7 +297,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             releases: self.has_progress,
             rate,
             reset,
-            orthogonalize: self.own.member.orthogonalizes,
+            orthogonalize: self.own.member.orthogonalizes && !job.are_most_behind,
         });
         let (steps, step, member) = (job.steps, job.plan.first_step, job.member);
         self.link.send(Order::Train { steps, step, member, stream });

@@ -271,8 +271,9 @@ class Member:
         self.number, self.step = order["member"], order["step"] + now.taken
         self._node.group.spread(numbers[slice(*order["merge"])])
         self._brake.rate, self._orthogonalizer.is_wanted = order["rate"], order.get("orthogonalize", False)
-        if order["reset"]:
+        if order["reset"] or not self._orthogonalizer.is_wanted:
             self._orthogonalizer.forget()
+        if order["reset"]:
             self._brake.reset()
             self._losses.window.clear()
         if now.number == 1 and order["step"] >= LATE_STEPS and self._node.link:

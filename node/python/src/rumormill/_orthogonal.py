@@ -90,7 +90,7 @@ class Orthogonalizer:
 
     def __init__(self, weights: Weights, group: Group) -> None:
         self.weights, self.group = weights, group
-        # Whether the run's settings ask for it.
+        # Whether the node asks for it in this round.
         self.is_wanted = False
         # `None` before it begins. Until then, the parameters of fitting optimizers are collected.
         self.matrices: list[Matrix] | None = None
@@ -102,7 +102,7 @@ class Orthogonalizer:
     @property
     def parameters(self) -> int:
         """The number of parameters whose steps it changes."""
-        return sum(matrix.sum.numel() for matrix in self.matrices or ())
+        return sum(matrix.sum.numel() for matrix in self.matrices or () if self.is_wanted)
 
     def before_step(self, optimizer: Any, ids: Collection[int]) -> None:
         """`ids` are those of the optimizer's parameters."""

@@ -153,6 +153,15 @@ impl Script {
 /// See [`Script::is_pause_near`].
 pub(super) const NEAR_ROUNDS: u32 = 8;
 
+/// Whether most scripts on duty are far behind the fastest ones.
+pub(super) fn are_most_behind(agreed: Agreed<'_>) -> bool {
+    agreed.state.outlook().is_some_and(|outlook| {
+        let duty = agreed.state.on_duty(agreed.manifest).unwrap_or_default();
+        outlook
+            .leads_most(&Vec::from_iter(duty.iter().filter_map(|own| agreed.habit(*own).progress)))
+    })
+}
+
 fn has_commitment(agreed: Agreed<'_>, ledger: &Ledger) -> bool {
     agreed.state.roster().ids().any(|(origin, _)| Commitment::of(ledger, origin).is_some())
 }

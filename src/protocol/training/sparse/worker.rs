@@ -7,7 +7,7 @@ use super::agreed::{Agreed, SparseRules};
 use super::overlap::Overlap;
 use super::pace::Pace;
 use super::patience::Patience;
-use super::script::Script;
+use super::script::{Script, are_most_behind};
 use super::waiting::{Exchange, grace_min_s};
 use crate::base::id::{NodeId, Origin, Round};
 use crate::base::time::Time;
@@ -366,6 +366,7 @@ impl Worker {
             weight: outlook.map(|outlook| self.script.weight(outlook)),
             member: me.0,
             is_alone,
+            are_most_behind: are_most_behind(agreed),
             is_pause_near: self.script.is_pause_near(agreed, round.plan.steps),
             learning_rate: settings.learning_rate,
             sends,
