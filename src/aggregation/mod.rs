@@ -29,6 +29,7 @@ mod krum;
 mod median;
 mod monna;
 mod nearest;
+pub mod quorum;
 mod reputation;
 mod stack;
 mod sums;

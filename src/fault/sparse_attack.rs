@@ -17,7 +17,7 @@ use crate::learner::Learner;
 use crate::sparse::codec::Codec;
 use crate::sparse::job::{Job, Trained};
 use crate::sparse::member::Member;
-use crate::sparse::monna::Ratings;
+use crate::sparse::ratings::Ratings;
 
 /// The largest number in a record.
 const VALUE_MAX: f64 = 1e6;

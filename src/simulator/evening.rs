@@ -9,7 +9,7 @@ use rumormill::protocol::Config;
 use rumormill::run::attendance::Standing;
 use rumormill::run::manifest::{DataMode, HARDENED_VERSION, Manifest, REFERENCES_VERSION};
 use rumormill::sparse::fit::Fit;
-use rumormill::sparse::monna::COMPARED_MIN;
+use rumormill::sparse::judge::COMPARED_MIN;
 use rumormill::sparse::settings::Sparse;
 
 use crate::clusters::{BUFFERS, Clusters, Size};

@@ -422,7 +422,7 @@ fn sums<const N: usize>(keys: &[u32], terms: impl Fn(f32) -> [f32; N]) -> [f32; 
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use proptest::prelude::*;
 
     use super::*;
@@ -430,7 +430,7 @@ pub(super) mod tests {
     pub(in crate::sparse) const DRAWS: RunId = RunId([7; 32]);
 
     /// Sums of uniform numbers, which are nearly normal.
-    pub(in crate::sparse) fn noise(len: usize, seed: u64) -> Vec<f32> {
+    pub(crate) fn noise(len: usize, seed: u64) -> Vec<f32> {
         let mut rng = KeyedRng::from_seed("test", seed, 0);
         (0..len).map(|_| (0..4).map(|_| rng.symmetric(0.01)).sum()).collect()
     }

@@ -2,9 +2,6 @@
 
 use bincode::{Decode, Encode};
 
-/// With this number of records, a median outvotes one accident.
-pub const MEDIAN_MIN: usize = 3;
-
 /// What is wrong with a member's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Finding {

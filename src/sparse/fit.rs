@@ -98,10 +98,7 @@ fit! {
     /// In each block, a robust update clips a record to this multiple of the median norm. Otherwise, an attacker could spend its whole
     /// norm on one sensitive tensor.
     block_clip: f64 = 3.0, 1.0..=1000.0;
-    /// With 1, bounds allow for members of unlike speed. A record may grow in proportion to its steps, and it is not
-    /// clipped below the norm that `f + 1` records reach.
-    uneven_speeds: u8 = 0, 0.0..=1.0;
-    /// The part of a new score in a member's trust.
+    /// The part of a pass over the model in a member's trust.
     trust_rate: f64 = 0.3, 0.001..=1.0;
     /// A member is left out if its trust is lower than the median by this part of the median.
     trust_margin: f64 = 0.5, 0.0..=10.0;
@@ -109,7 +106,7 @@ fit! {
     trust_gap: f64 = 0.0, 0.0..=2.0;
     /// And by this much, divided by the root of a fragment's parameters. The cosines of small fragments differ by chance.
     trust_noise: f64 = 0.0, 0.0..=1000.0;
-    /// With 1, a member has a trust for each fragment. With 0, it has one for all.
+    /// Only protocol 21: with 1, a member has a trust for each fragment. With 0, it has one for all.
     fragment_trust: u8 = 1, 0.0..=1.0;
     /// A record with less than this part of the median norm stands for less than a whole member. So it does not dilute the others.
     whole_norm: f64 = 0.5, 0.001..=1.0;
@@ -128,16 +125,16 @@ fit! {
     behind_power: f64 = 0.5, 0.0..=4.0;
     /// A member has finished if its script ends after this part of the run's steps. It still counts for the run's tolerance then.
     finished_part: f64 = 0.9, 0.0..=1e9;
-    /// If nobody may lie, records are clipped to this multiple of the references' norm.
+    /// If nobody may lie, records are clipped to this multiple of the references' norm. A fast member's allowance grows by this factor per record.
     accident_norm: f64 = 1.5, 1.0..=1e9;
-    /// A record is left out if it has more than this multiple of the references' norm. So is one that needs a clip, if it follows
-    /// two such records, or has grown half as many times more than the references.
+    /// A record is left out if it has more than this multiple of the references' norm. After two such records,
+    /// a member stays out until it needs no clip.
     long_norm: f64 = 8.0, 1.0..=1e9;
     /// Of two or three members, one is accepted for good when its mean cosine with the others reaches this.
     accepted_cosine: f64 = 0.15, -1.0..=1.0;
     /// Until then, it is left out while that cosine is below this.
     opposed_cosine: f64 = -0.1, -1.0..=1.0;
-    /// It counts again when that cosine has risen to this. The others no longer have to undo its records, so these look less opposed.
+    /// Only protocol 21: it counts again when that cosine has risen to this. In later runs, it must be accepted.
     returning_cosine: f64 = 0.1, -1.0..=1.0;
     /// It is accepted, too, when its mean cosine in the output layer's bias falls to this. Then it has other classes.
     other_classes_cosine: f64 = -0.45, -1.0..=1.0;
@@ -150,9 +147,19 @@ fit! {
 }
 
 impl Fit {
+    /// The keys that are set here, and that only the judge of protocol 21 reads.
+    pub fn retired_keys(&self) -> Vec<&'static str> {
+        let usual = Fit::default();
+        let keys = [
+            ("fragment_trust", self.fragment_trust != usual.fragment_trust),
+            ("returning_cosine", self.returning_cosine != usual.returning_cosine),
+        ];
+        keys.into_iter().filter_map(|(key, is_set)| is_set.then_some(key)).collect()
+    }
+
     /// The numbers of a new run of scripts.
     pub fn of_scripts() -> Fit {
-        Fit { uneven_speeds: 1, trust_margin: 0.75, trust_noise: 5.0, ..Fit::default() }
+        Fit { trust_margin: 0.75, trust_noise: 5.0, ..Fit::default() }
     }
 }
 

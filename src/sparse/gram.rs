@@ -77,6 +77,12 @@ impl Products {
         self.all[index][index].sqrt()
     }
 
+    /// The cosine between two records. It is zero if one of both is.
+    pub fn cosine(&self, a: usize, b: usize) -> f64 {
+        let both = self.norm(a) * self.norm(b);
+        if both > 0.0 { self.all[a][b] / both } else { 0.0 }
+    }
+
     /// The cosine between the last tensor of a record and the sum of all others'. It is zero if one of both is.
     pub fn bias_cosine(&self, index: usize) -> f64 {
         let others = || (0..self.bias.len()).filter(|other| *other != index);

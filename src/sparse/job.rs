@@ -1,9 +1,9 @@
 //! What the protocol asks of a member in a round, and what it gets back.
 
 use super::fragment::Fragment;
-use super::monna::Ratings;
 use super::plan::Plan;
 use super::progress::Progress;
+use super::ratings::Ratings;
 use crate::base::id::{NodeId, Round};
 use crate::consensus::blob::Blob;
 

@@ -11,7 +11,7 @@ use super::codec::Codec;
 use super::fit::Fit;
 use super::fragment::Fragment;
 use super::job::{Fate, Job, Trained};
-use super::monna::Ratings;
+use super::ratings::Ratings;
 use super::settings::Sparse;
 use crate::base::id::RunId;
 use crate::consensus::blob::Blob;

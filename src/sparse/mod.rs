@@ -12,29 +12,28 @@
 //! ```
 //!
 //! This is SparseLoCo (Sarfi et al. 2025, arXiv 2508.15706) with two changes: shared random groups replace the indices of top-k, and a
-//! member keeps a part of its residual in its weights. [`monna`] says which records count, and [`plan`] chooses `H` and `G`. The fitted
+//! member keeps a part of its residual in its weights. The [`judge`] says which records count, and [`plan`] chooses `H` and `G`. The fitted
 //! numbers are settings of the run ([`fit`]). In a run with *overlap*, a round has one [`fragment`] of the model, and members train on while
 //! its records travel. The steps are taken by [`built_in`], or by a script ([`own_loop`]). Both make the sums of their steps
 //! [`orthogonal`]. Sites with own tables add an adaptive `outer` step instead.
 
 pub mod adamw;
-pub mod bounds;
 pub mod buffers;
 pub mod built_in;
 pub mod codec;
-pub mod direction;
 pub mod finding;
 pub mod fit;
 pub mod fragment;
 pub mod gram;
 pub mod job;
+pub mod judge;
 pub mod member;
-pub mod monna;
 pub mod orthogonal;
 pub mod outcome;
 mod outer;
 pub mod own_loop;
 pub mod plan;
 pub mod progress;
+pub mod ratings;
 pub mod settings;
 pub mod update;

@@ -2,8 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use super::direction::Direction;
-use super::fragment::{Fragment, SLICES};
+use super::judge::Memory;
 use super::plan::Plan;
 use super::progress::{Outlook, Progress, Stage};
 use super::settings::Sparse;
@@ -22,8 +21,8 @@ pub struct SparseSettings {
     pub record_len: u32,
 }
 
-/// What later rounds need to know of a certified one. Its encoding is hashed into the chain.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+/// What later rounds need to know of a certified one. It is hashed into the chain.
+#[derive(Clone, Debug, PartialEq)]
 pub struct SparseOutcome {
     /// The plan of this round. In a run with references, it has the steps of the update, and ends at the run's present step.
     pub plan: Plan,
@@ -37,77 +36,27 @@ pub struct SparseOutcome {
     pub gain: f32,
     /// Whether the records are clipped in each block.
     pub is_robust: bool,
-    /// The members' trust in this round's fragment, by origin.
+    /// The members' trust, by origin.
     pub trust: Vec<Option<f32>>,
     /// How many of the counted records, from the first one on, are references.
     pub references: u8,
-    /// In a run with references: what is remembered of the members' records, by origin.
-    pub habits: Vec<Habit>,
+    /// What is remembered of the members, by origin.
+    pub members: Vec<MemberState>,
     /// What the scripts' statements say about the rest of the run.
     pub outlook: Option<Outlook>,
     /// Whether members train in the next round.
     pub stage: Stage,
 }
 
-/// What a run remembers of a member's records.
+/// What a run remembers of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
-pub struct Habit {
-    /// How many fewer steps they had than the run has counted. With overlap, a member can be ahead, and then this is negative.
+pub struct MemberState {
+    /// How many fewer steps it has taken than the run has counted. With overlap, a member can be ahead, and then this is negative.
     pub lag: i32,
-    /// How they have related to the others'.
-    pub direction: Direction,
-    /// The last cosine with the others' in the bias of the output layer. Only the last fragment has that.
-    pub bias_cosine: f32,
     /// The last statement of its script.
     pub progress: Option<Progress>,
-    /// What is known of each slice. So a liar cannot earn trust on one fragment, and spend it on another.
-    slices: [SliceHabit; SLICES as usize],
-}
-
-/// What a run remembers of a member's records in a part of the model.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
-pub struct SliceHabit {
-    /// Their largest norm, without those that were too long.
-    pub peak: f32,
-    /// MoNNA's trust in them.
-    pub trust: Option<f32>,
-    /// The others' median rating of the last one, until the next one is judged.
-    pub rating: Option<f32>,
-}
-
-impl Habit {
-    /// What is known of a fragment. Its worst slice sets trust and rating.
-    pub fn of(&self, fragment: Fragment) -> SliceHabit {
-        let slices = || self.slices[fragment.slices()].iter();
-        SliceHabit {
-            peak: slices().map(|own| own.peak * own.peak).sum::<f32>().sqrt(),
-            trust: slices().filter_map(|own| own.trust).reduce(f32::min),
-            rating: slices().filter_map(|own| own.rating).reduce(f32::min),
-        }
-    }
-
-    /// Forgets the norms, because the slices have become others.
-    pub fn forget_norms(&mut self) {
-        self.slices.iter_mut().for_each(|own| own.peak = 0.0);
-    }
-
-    /// Notes the others' rating of a record.
-    pub fn rate(&mut self, fragment: Fragment, rating: f32) {
-        self.slices[fragment.slices()].iter_mut().for_each(|own| own.rating = Some(rating));
-    }
-
-    /// Notes the trust after a record.
-    pub fn note_trust(&mut self, fragment: Fragment, trust: Option<f32>) {
-        for own in &mut self.slices[fragment.slices()] {
-            (own.trust, own.rating) = (trust, None);
-        }
-    }
-
-    /// Notes the norm of a record that was not too long.
-    pub fn note_norm(&mut self, fragment: Fragment, norm: f32) {
-        let peak = norm / (fragment.slices().len() as f32).sqrt();
-        self.slices[fragment.slices()].iter_mut().for_each(|own| own.peak = own.peak.max(peak));
-    }
+    /// What the judge knows of its records.
+    pub memory: Memory,
 }
 
 impl SparseOutcome {
@@ -132,7 +81,6 @@ impl SparseOutcome {
             power_8: self.plan.power_8(&sparse.fit).min(most),
             gain: self.gain,
             block_clip: self.is_robust.then_some(sparse.fit.block_clip as f32),
-            is_by_shares: sparse.fit.uneven_speeds > 0,
             references: self.references.into(),
             buffer_octaves: (!self.is_robust).then_some(sparse.fit.buffer_octaves),
             records: records.collect::<Option<_>>()?,
@@ -160,7 +108,7 @@ impl SparseOutcome {
     /// Forgets the member of a place, because a new one takes it.
     pub fn forget(&mut self, place: Origin) {
         self.trust.get_mut(place.index()).map(Option::take);
-        self.habits.get_mut(place.index()).map(std::mem::take);
+        self.members.get_mut(place.index()).map(std::mem::take);
     }
 
     /// Whether these numbers are possible in a run with this number of members.
@@ -173,6 +121,6 @@ impl SparseOutcome {
             && self.next.is_plausible(sparse)
             && self.counted.len() <= SENDERS_MAX
             && self.counted.iter().all(fits)
-            && self.trust.len().max(self.habits.len()) <= roster_len
+            && self.trust.len().max(self.members.len()) <= roster_len
     }
 }

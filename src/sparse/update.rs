@@ -40,7 +40,7 @@ pub struct Weight {
 
 impl Weight {
     /// The weight of a record that stands for this part of a member.
-    pub(super) fn new(clip: f64, part: f64) -> Weight {
+    pub fn new(clip: f64, part: f64) -> Weight {
         Weight { clip: clip as f32, share: ((part * f64::from(WHOLE_SHARE)).round() as u8).max(1) }
     }
 
@@ -50,11 +50,24 @@ impl Weight {
     }
 }
 
-/// The [`Update::gain`] for this number of [independent](super::monna::independent) records. Their mean has less noise than a member's
+/// The [`Update::gain`] for this number of [`independent`] records. Their mean has less noise than a member's
 /// own path, so a dense update is lengthened by the fourth root.
 pub fn gain(fit: &Fit, group_log2: u8, independent: f64) -> f32 {
     let is_dense = group_log2 <= fit.dense_group_log2;
     if is_dense { independent.min(fit.gain_records_max).sqrt().sqrt() as f32 } else { 1.0 }
+}
+
+/// How many independent records those that count are worth: 1 if they are equal, and their number if they are orthogonal.
+pub fn independent(gram: &[Vec<f64>], weights: &[Option<Weight>]) -> f64 {
+    let counted = || {
+        let clip = |weight: &Option<Weight>| Some(f64::from(weight.filter(Weight::counts)?.clip));
+        weights.iter().enumerate().filter_map(move |(index, weight)| Some((index, clip(weight)?)))
+    };
+    let norms: f64 = counted().map(|(index, clip)| clip * gram[index][index].sqrt()).sum();
+    let square: f64 = counted()
+        .flat_map(|(a, clip)| counted().map(move |(b, other)| clip * other * gram[a][b]))
+        .sum();
+    (norms * norms / square).min(counted().count() as f64).max(1.0)
 }
 
 /// The records of a round that count.
@@ -74,8 +87,6 @@ pub struct Update {
     pub gain: f32,
     /// In each block, records are clipped to this multiple of the references' median norm.
     pub block_clip: Option<f32>,
-    /// Whether a slow reference stands for a whole member there, by the root of its share.
-    pub is_by_shares: bool,
     /// The number of records, from the first one on, that are references.
     pub references: usize,
     /// The values of other records' buffers count if they are within this number of doublings of the references'.
@@ -201,14 +212,7 @@ impl Update {
             .zip(clips.clone())
             .map(|(own, clip)| clip * dot(own, own).sqrt())
             .collect();
-        let whole = |(norm, (_, weight)): (&f32, &(Blob, Weight))| match self.is_by_shares
-            && weight.counts()
-        {
-            true => norm * (f32::from(WHOLE_SHARE) / f32::from(weight.share)).sqrt(),
-            false => *norm,
-        };
-        let mut sorted =
-            Vec::from_iter(norms.iter().zip(&self.records).take(self.references).map(whole));
+        let mut sorted = Vec::from_iter(norms.iter().copied().take(self.references));
         sorted.sort_by(f32::total_cmp);
         let most = block_clip * sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);
         clips
@@ -268,7 +272,6 @@ mod tests {
         let decoded = records.iter().map(|(record, _)| codec.decode(record.bytes())).collect();
         (
             Update {
-                is_by_shares: false,
                 draws: DRAWS,
                 round: Round(2),
                 fragment: Fragment::WHOLE,
@@ -303,6 +306,15 @@ mod tests {
                 assert!((found - expected).abs() < 1e-6, "{index}: {found} {expected}");
             }
         }
+    }
+
+    #[test]
+    fn equal_records_are_worth_one_and_orthogonal_ones_their_number() {
+        let worth = |cosine: f64| {
+            let gram = [vec![1.0, cosine], vec![cosine, 1.0]];
+            independent(&gram, &[Some(Weight::new(1.0, 1.0)); 2])
+        };
+        assert_eq!([1.0, 0.0, -1.0].map(worth), [1.0, 2.0, 2.0]);
     }
 
     #[test]

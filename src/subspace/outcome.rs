@@ -4,8 +4,8 @@ use super::audit::{Sample, Watch};
 use super::learning_rate::Lengths;
 use super::pace::Pace;
 use crate::aggregation::Reputation;
+use crate::aggregation::quorum::Duty;
 use crate::base::id::Origin;
-use crate::run::attendance::Duty;
 use crate::run::stopping::Schedule;
 
 /// The settings of a height.

@@ -14,8 +14,8 @@ use rumormill::protocol::Commitment;
 use rumormill::protocol::message::{Frame, Misfit, Part, Refusal, Request, Response, Transfer};
 use rumormill::run::manifest::Manifest;
 use rumormill::run::stopping::Report;
-use rumormill::sparse::monna::Ratings;
 use rumormill::sparse::plan::Timing;
+use rumormill::sparse::ratings::Ratings;
 
 /// A manifest with a script and buffers, as it is hashed and sent.
 const MANIFEST: &str = concat!(

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use rumormill::aggregation::quorum::Duty;
 use rumormill::base::codec;
-use rumormill::base::id::{Height, NodeId, Round, RunId, Slot};
+use rumormill::base::id::{Height, NodeId, Origin, Round, RunId, Slot};
 use rumormill::base::keys::{Keys, Scheme};
 use rumormill::base::time::Time;
 use rumormill::baselines::peer;
@@ -25,8 +26,9 @@ use rumormill::protocol::message::{Frame, Part, Request, Response};
 use rumormill::protocol::{Config, Entry, Input, Output, Protocol};
 use rumormill::run::manifest::{Founders, Manifest, Subspace};
 use rumormill::sparse::codec::{Codec, record_len};
+use rumormill::sparse::gram::Comparison;
 use rumormill::sparse::job;
-use rumormill::sparse::monna::{Sender, weigh};
+use rumormill::sparse::judge::{self, Claim, Memory};
 use rumormill::sparse::settings::Sparse;
 use rumormill::sparse::update::Update;
 use rumormill::subspace::learning_rate::Distance;
@@ -276,25 +278,27 @@ fn record(bytes: &[u8]) {
         bytes.iter().copied().cycle(),
     );
     let blobs = [(); 4].map(|()| Blob::new(0, bytes.by_ref().take(codec.record_len()).collect()));
-    let verdicts = weigh(
-        &Default::default(),
-        &codec.gram(&blobs.each_ref().map(Blob::bytes)),
-        &[Sender { steps: 1, trust: None, rating: None }; 4],
-        &[],
-        1,
+    let comparison = Comparison { codec, records: blobs.to_vec(), buffers: 0, buffer_octaves: 2 };
+    let claim = |at| Claim { steps: 1, is_drawn: true, record: Some(at), ..Claim::default() };
+    let (members, mut memory) = (Vec::from([0, 1, 2, 3].map(Origin)), [Memory::default(); 4]);
+    let verdict = judge::judge(
+        &judge::Round {
+            fit: &Default::default(),
+            duty: &Duty { voters: members.clone(), members, tolerance: None },
+            claims: &[0, 1, 2, 3].map(claim),
+            products: &comparison.run().of(&blobs.each_ref().map(Blob::id)).expect("compared"),
+            planned_steps: 1,
+            fragment: Default::default(),
+            parameters: base.layout().dim(),
+            has_output_bias: true,
+        },
+        &mut memory,
     );
-    assert!(
-        verdicts.iter().all(|verdict| verdict.trust.is_some_and(f32::is_finite)),
-        "{verdicts:?}"
-    );
-    let records = blobs
-        .into_iter()
-        .zip(verdicts)
-        .filter_map(|(blob, verdict)| Some((blob, verdict.weight?)))
-        .collect();
+    assert!(memory.iter().all(|own| own.trust.is_some_and(f32::is_finite)), "{memory:?}");
+    let weighted = |own: &judge::Ruling| Some((blobs[own.origin.index()].clone(), own.weight?));
+    let records = verdict.members.iter().filter_map(weighted).collect();
     let (update, mut state) = (
         Update {
-            is_by_shares: false,
             draws,
             round,
             fragment: Default::default(),

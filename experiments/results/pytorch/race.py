@@ -129,7 +129,7 @@ def start_nodes(folder: str) -> list[subprocess.Popen[str]]:
     run = [f"--run={folder}/run.toml", f"--max-steps={args.steps}", f"--members={members}", f"--seed={args.seed}"]
     first = start(0, folder, args.tool, "share", *run, "--no-stay", *args.flags.split(), *own(0))
     assert first.stdout
-    join = first.stdout.readline().split()[1:]
+    join = first.stdout.readline().split()[1:] if members > 1 else []
     return [first, *(start(member, folder, args.tool, *join, *own(member)) for member in range(1, members))]
 
 

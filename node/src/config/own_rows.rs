@@ -12,7 +12,7 @@ use rumormill::data::summary::Summary;
 use rumormill::data::{Dataset, listed};
 use rumormill::model::cross_validation::train_alone;
 use rumormill::model::objective::Evaluation;
-use rumormill::sparse::monna::COMPARED_MIN;
+use rumormill::sparse::judge::COMPARED_MIN;
 use serde::{Deserialize, Serialize};
 
 use crate::config::busy::busy;

@@ -2,6 +2,7 @@
 //!
 //! Consensus reads only the common parts. `released` has the bytes of an outcome.
 
+pub(super) mod habit;
 mod released;
 
 use std::sync::Arc;
@@ -80,6 +81,8 @@ pub(super) struct HeightOutcome {
     pub(super) attendance: Option<Attendance>,
     /// What each member has given so far, by origin. Runs of released protocols have none.
     pub(super) credits: Vec<Credit>,
+    /// What the sparse method of protocol 21 remembers of each member, by origin. Other runs have none.
+    pub(super) habits: Vec<habit::Habit>,
     pub(super) method: MethodOutcome,
 }
 
@@ -115,6 +118,7 @@ impl HeightOutcome {
         let standing = self.attendance.as_mut().and_then(|own| own.members.get_mut(place.index()));
         standing.map(std::mem::take);
         self.credits.get_mut(place.index()).map(std::mem::take);
+        self.habits.get_mut(place.index()).map(std::mem::take);
     }
 
     /// Whether these numbers are possible in a run with this number of members.

@@ -8,6 +8,7 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode, impl_borrow_decode};
 
+use super::habit::Habit;
 use super::{HeightOutcome, MethodOutcome};
 use crate::base::codec;
 use crate::sparse::fragment::Fragment;
@@ -35,6 +36,9 @@ const REFERENCES: f64 = -5.0;
 
 /// The section with the members' credits.
 const CREDITS: f64 = -6.0;
+
+/// The section with what the sparse method remembers of its members, from protocol 22 on.
+const MEMBERS: f64 = -7.0;
 
 /// The fields of the sparse method that protocol 20 has. All its records are references.
 struct Sparse20<T>(T);
@@ -84,7 +88,7 @@ impl<Context> Decode<Context> for Sparse20<SparseOutcome> {
             _,
             _,
         ) = Decode::decode(decoder)?;
-        let (references, habits) = (counted.len() as u8, Vec::new());
+        let (references, members) = (counted.len() as u8, Vec::new());
         Ok(Sparse20(SparseOutcome {
             plan,
             next,
@@ -94,7 +98,7 @@ impl<Context> Decode<Context> for Sparse20<SparseOutcome> {
             is_robust,
             trust,
             references,
-            habits,
+            members,
             outlook: None,
             stage: Stage::Training,
         }))
@@ -106,7 +110,26 @@ impl HeightOutcome {
     pub(in crate::protocol) fn sparse_bytes(&self) -> Vec<u8> {
         match &self.attendance {
             None => codec::encode(&Sparse20(self.sparse())),
-            Some(attendance) => codec::encode(&(self.sparse(), attendance)),
+            Some(attendance) => {
+                let own = self.sparse();
+                let first = (
+                    own.plan,
+                    own.next,
+                    &own.counted,
+                    &own.norms,
+                    own.gain,
+                    own.is_robust,
+                    &own.trust,
+                );
+                codec::encode(&(
+                    first,
+                    own.references,
+                    &self.habits,
+                    own.outlook,
+                    own.stage,
+                    attendance,
+                ))
+            }
         }
     }
 }
@@ -140,16 +163,14 @@ impl Encode for HeightOutcome {
         }
         if let Some(attendance) = &self.attendance {
             (REFERENCES, attendance).encode(encoder)?;
-            if let Some(SparseOutcome { plan, next, references, habits, outlook, stage, .. }) =
-                sparse
-            {
+            if let Some(SparseOutcome { plan, next, references, outlook, stage, .. }) = sparse {
                 (
                     plan.fragment,
                     plan.ahead,
                     next.fragment,
                     next.ahead,
                     references,
-                    habits,
+                    &self.habits,
                     outlook,
                     stage,
                 )
@@ -158,6 +179,9 @@ impl Encode for HeightOutcome {
         }
         if !self.credits.is_empty() {
             (CREDITS, &self.credits).encode(encoder)?;
+        }
+        if let Some(own) = sparse.filter(|own| self.habits.is_empty() && !own.members.is_empty()) {
+            (MEMBERS, &own.members).encode(encoder)?;
         }
         (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
     }
@@ -185,8 +209,9 @@ impl<Context> Decode<Context> for HeightOutcome {
             (sparse, next) = (Some(own), Decode::decode(decoder)?);
         }
         let attendance = (next == REFERENCES).then(|| Decode::decode(decoder)).transpose()?;
+        let mut habits: Vec<Habit> = Vec::new();
         if attendance.is_some() {
-            if let Some(SparseOutcome { plan, next, references, habits, outlook, stage, .. }) =
+            if let Some(SparseOutcome { plan, next, references, outlook, stage, members, .. }) =
                 &mut sparse
             {
                 (
@@ -195,16 +220,20 @@ impl<Context> Decode<Context> for HeightOutcome {
                     next.fragment,
                     next.ahead,
                     *references,
-                    *habits,
+                    habits,
                     *outlook,
                     *stage,
                 ) = Decode::decode(decoder)?;
+                *members = habits.iter().map(Habit::state).collect();
             }
             next = Decode::decode(decoder)?;
         }
         let mut credits = Vec::new();
         if next == CREDITS {
             (credits, next) = Decode::decode(decoder)?;
+        }
+        if let Some(own) = sparse.as_mut().filter(|_| next == MEMBERS && habits.is_empty()) {
+            (own.members, next) = Decode::decode(decoder)?;
         }
         first.lengths.squares = next;
         (first.audits, distrusted, first.reputation) = Decode::decode(decoder)?;
@@ -223,6 +252,7 @@ impl<Context> Decode<Context> for HeightOutcome {
             distrusted,
             attendance,
             credits,
+            habits,
             method,
         })
     }
@@ -252,6 +282,7 @@ mod tests {
             distrusted: vec![Origin(1)],
             attendance: None,
             credits: Vec::new(),
+            habits: Vec::new(),
             method: MethodOutcome::Subspace(own),
         }
     }

@@ -1,11 +1,12 @@
-//! Who is on duty ([`crate::run::attendance`]).
+//! Who is on duty ([`crate::aggregation::quorum`]).
 //!
 //! Founders are on duty from the start, and others from their first steps. A member that pauses or sleeps stays so, until its time
 //! lapses as a vote does. One that withdraws, or says that it only follows, goes off duty at once, unless it has finished.
 
 use super::RunState;
+use crate::aggregation::quorum::Duty;
 use crate::base::id::{Height, Origin};
-use crate::run::attendance::{Attendance, Duty, Standing};
+use crate::run::attendance::{Attendance, Standing};
 use crate::run::credit::Credit;
 use crate::run::manifest::Manifest;
 
@@ -86,7 +87,7 @@ impl RunState {
         }
         let (added_heights, void_rounds) =
             self.attendance().map_or((0, 0), |own| (own.added_heights, own.void_rounds));
-        Attendance { members, added_heights, void_rounds, is_thin: false }
+        Attendance { members, added_heights, void_rounds, has_only_voters: false }
     }
 
     /// The members on duty. Voters come first, and those that are left out come last.

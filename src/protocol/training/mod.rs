@@ -26,7 +26,7 @@ pub struct Training(pub(super) Box<dyn Method + Send + Sync>);
 impl Training {
     pub(super) fn new(run: &Run) -> Training {
         Training(match run.rules.manifest.sparse {
-            Some(_) => Box::new(SparseTraining::default()),
+            Some(_) => Box::new(SparseTraining::new(&run.rules.manifest)),
             None => Box::new(SubspaceTraining::new(run)),
         })
     }

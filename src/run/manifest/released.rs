@@ -26,7 +26,7 @@ pub(super) const LOCAL_STEPS_VERSION: u16 = 19;
 /// their slots ([`crate::subspace::round`]), and audits return to doubtful members ([`crate::subspace::audit`]).
 pub const HARDENED_VERSION: u16 = 20;
 
-/// The version of release 0.4.0. The bounds against liars do not depend on who is present ([`crate::run::attendance`]).
+/// The version of release 0.4.0. The bounds against liars do not depend on who is present ([`crate::aggregation::quorum`]).
 pub const REFERENCES_VERSION: u16 = 21;
 
 /// The versions whose runs go on. The others were never released.
@@ -180,7 +180,7 @@ impl Manifest {
         self.version > HARDENED_VERSION && self.has_own_rows()
     }
 
-    /// Whether a round counts only if it has references ([`crate::run::attendance`]).
+    /// Whether a round counts only if it has references ([`crate::aggregation::quorum`]).
     pub fn has_references(&self) -> bool {
         self.version > HARDENED_VERSION && self.compares_members()
     }

@@ -111,16 +111,6 @@ fn a_run_ends_when_two_of_three_scripts_have_finished_far_ahead_of_it() {
 }
 
 #[test]
-fn honesty_in_other_fragments_earns_a_liar_no_trust() {
-    // These fragments are so small that the allowance for chance would hide most of the difference.
-    let given =
-        Variation { fit: Fit::default(), ..with_defect(4, Defect::OneFragment, Presence::Even) };
-    let [with, without]: [f64; 2] = on_and_off(given, |off| off.fit.fragment_trust = 0)
-        .map(|given| [1, 2, 7].map(|seed| ended(seed, &given).believed).iter().sum());
-    assert!(with < 0.7 * without, "{with} {without}");
-}
-
-#[test]
 fn a_fast_friend_that_goes_wrong_does_not_use_up_the_run() {
     // In 62, its learning rate rises at step 100. In 312, its buffers break at step 300.
     for seed in [62, 312] {

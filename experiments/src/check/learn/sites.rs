@@ -15,7 +15,7 @@ use rumormill::model::cross_validation::train_alone;
 use rumormill::model::objective::{Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
 use rumormill::run::failure::is_worse_than_alone;
-use rumormill::sparse::monna::COMPARED_MIN;
+use rumormill::sparse::judge::COMPARED_MIN;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_node::config::gradient::GradientChoice;
 use rumormill_node::config::language::look;

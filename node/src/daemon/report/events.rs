@@ -33,6 +33,10 @@ impl Reports {
                          run has no such hole",
                     );
                 }
+                let sparse = manifest.sparse.iter().filter(|_| manifest.stores_verdicts());
+                for key in sparse.flat_map(|sparse| sparse.fit.retired_keys()) {
+                    info!("sparse.fit.{key} has no effect: its rule is only in runs of release 0.4.0");
+                }
             }
             Event::Joined { height } => {
                 info!(height = height.0, "this node is a member");

@@ -245,7 +245,7 @@ impl Told {
 
     fn of_thin_rounds(&mut self, state: &RunState) -> Option<String> {
         let has_counted = state.last_plan().is_none_or(|plan| plan.steps > 0);
-        if !(has_counted && state.attendance().is_some_and(|own| own.is_thin)) {
+        if !(has_counted && state.attendance().is_some_and(|own| own.has_only_voters)) {
             self.thin = (state.certified(), false);
         }
         let is_news = !self.thin.1 && state.certified() > self.thin.0 + STREAK_MIN;

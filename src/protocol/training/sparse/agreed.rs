@@ -3,20 +3,21 @@
 //! The agreed model is the base model plus the updates of all heights that no rollback has undone.
 
 use super::Commitment;
+use crate::aggregation::quorum::Duty;
 use crate::base::codec;
 use crate::base::id::{Height, Origin, Round};
 use crate::base::sample::KeyedRng;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ledger::{Ledger, SegmentLimits};
+use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::protocol::agreed::{HeightOutcome, HeightSettings, MethodOutcome, MethodSettings};
 use crate::protocol::rules::{LINK_BYTES_PER_S, MethodRules, Rules, Shape};
-use crate::protocol::run_state::{RunState, SNAPSHOT_LEN_MAX};
-use crate::run::attendance::{Attendance, Duty, Standing};
+use crate::protocol::run_state::RunState;
+use crate::run::attendance::{Attendance, Standing};
 use crate::run::guard;
 use crate::run::manifest::Manifest;
-use crate::sparse::direction::Direction;
-use crate::sparse::monna::COMPARED_MIN;
-use crate::sparse::outcome::{Habit, SparseOutcome, SparseSettings};
+use crate::sparse::judge::{COMPARED_MIN, Direction};
+use crate::sparse::outcome::{MemberState, SparseOutcome, SparseSettings};
 use crate::sparse::plan::{Plan, Planner};
 use crate::sparse::progress::{Outlook, Progress, STRETCH_MAX, Stage};
 use crate::sparse::settings::Sparse;
@@ -24,6 +25,9 @@ use crate::sparse::update::{SENDERS_MAX, Update};
 
 /// Assumed time of two round trips, in seconds.
 const ROUND_TRIPS_S: f64 = 0.05;
+
+/// A verdict is decoded before its hash is checked. It needs about 200 bytes per member.
+const VERDICT_LEN_MAX: usize = 1024 * ROSTER_LEN_MAX;
 
 #[derive(Debug)]
 pub(in crate::protocol) struct SparseRules;
@@ -59,8 +63,9 @@ impl MethodRules for SparseRules {
         KeyedRng::new("rumormill v20 senders", &manifest.draws(), &[&height.to_le_bytes()])
             .shuffle(&mut senders);
         let attendance = state.before_last(height).and_then(|before| before.attendance.as_ref());
-        let standings =
-            attendance.filter(|known| known.is_thin).map_or(&[][..], |known| &known.members);
+        let standings = attendance
+            .filter(|known| known.has_only_voters)
+            .map_or(&[][..], |known| &known.members);
         let is_needed = |origin: &Origin| {
             standings.get(origin.index()).is_some_and(|own| own.votes && own.worked_at.is_some())
         };
@@ -113,7 +118,7 @@ impl MethodRules for SparseRules {
         ledger: &Ledger,
         verdict: &[u8],
     ) -> Option<HeightOutcome> {
-        let outcome = codec::decode::<HeightOutcome, SNAPSHOT_LEN_MAX>(verdict).ok()?;
+        let outcome = codec::decode::<HeightOutcome, VERDICT_LEN_MAX>(verdict).ok()?;
         let MethodOutcome::Sparse(own) = &outcome.method else { return None };
         let (plan, decided) = (settings.sparse().plan, self.blobs(settings, ledger));
         let fits = outcome.height == settings.height
@@ -151,7 +156,7 @@ impl RunState {
 
     /// The last statement of a member's script.
     pub fn progress(&self, origin: Origin) -> Option<Progress> {
-        self.last_sparse()?.habits.get(origin.index())?.progress
+        self.last_sparse()?.members.get(origin.index())?.progress
     }
 }
 
@@ -211,7 +216,7 @@ impl<'a> Agreed<'a> {
     }
 
     /// Who is on duty in the lowest open round, given the `steps` of those whose commitments are there.
-    pub(super) fn roll(
+    pub(super) fn on_duty(
         &self,
         settings: &HeightSettings,
         steps: impl Fn(Origin) -> Option<u16>,
@@ -219,7 +224,7 @@ impl<'a> Agreed<'a> {
         let has_steps = self.has_steps(settings);
         let trains = |origin| steps(origin).filter(|_| has_steps).map(|steps| steps > 0);
         let is_through = |origin: Origin, own: &Standing| {
-            let lead = if self.sparse.overlap { -i64::from(self.habit(origin).lag) } else { 0 };
+            let lead = if self.sparse.overlap { -i64::from(self.member(origin).lag) } else { 0 };
             self.is_near_end(own.steps.max(self.steps_done().saturating_add_signed(lead)))
         };
         let attendance = self.state.attendance_now(self.manifest, trains, is_through);
@@ -244,15 +249,15 @@ impl<'a> Agreed<'a> {
             || (finished().count() > duty.faulty() && (duty.faulty() > 0 || is_stuck()))
     }
 
-    /// What the run remembers of a member's records.
-    pub(super) fn habit(&self, origin: Origin) -> Habit {
-        let habit = self.state.last().and_then(|last| last.sparse().habits.get(origin.index()));
-        habit.copied().unwrap_or_default()
+    /// What the run remembers of a member.
+    pub(super) fn member(&self, origin: Origin) -> MemberState {
+        let known = self.state.last().and_then(|last| last.sparse().members.get(origin.index()));
+        known.copied().unwrap_or_default()
     }
 
     /// Whether a member's direction was found to fit the others'.
     pub(super) fn is_accepted(&self, origin: Origin) -> bool {
-        self.habit(origin).direction == Direction::Accepted
+        self.member(origin).memory.direction == Direction::Accepted
     }
 
     /// Whether a member has sent a commitment in one of the last heights, and is not excluded.

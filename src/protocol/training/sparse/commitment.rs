@@ -4,9 +4,9 @@ use crate::base::id::Origin;
 use crate::consensus::ledger::Ledger;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::Report;
-use crate::sparse::monna::Ratings;
 use crate::sparse::plan::Timing;
 use crate::sparse::progress::Progress;
+use crate::sparse::ratings::Ratings;
 use crate::sparse::update::SENDERS_MAX;
 
 /// A member's segment of a height.

@@ -1,498 +1,166 @@
-//! A decided round in a run with references ([`crate::run::attendance`]): whether it counts, and what is found about each member.
+//! Puts a decided round before the [`judge`], and notes the verdict.
 
-use super::conclusion::{Decided, Weighed};
+use super::conclusion::{Judge, Tally};
+use super::decided::Decided;
+use super::steps::Stepping;
+use crate::aggregation::quorum::Duty;
+use crate::base::codec;
 use crate::base::id::Origin;
-use crate::run::attendance::{Attendance, Duty, References, Standing};
-use crate::sparse::bounds::{self, Entry, Weighing};
-use crate::sparse::direction::{Cosines, Direction, has_output_bias};
-use crate::sparse::finding::Finding;
-use crate::sparse::fit::Fit;
-use crate::sparse::fragment::{Fragment, SLICES};
+use crate::protocol::agreed::HeightOutcome;
+use crate::run::attendance::Attendance;
 use crate::sparse::gram::Products;
-use crate::sparse::monna::{COMPARED_MIN, Sender, nth_largest};
-use crate::sparse::outcome::{Habit, SliceHabit, SparseOutcome};
-use crate::sparse::own_loop::BEHIND;
+use crate::sparse::judge::{self, Claim, Memory, Round, Verdict};
+use crate::sparse::outcome::{MemberState, SparseOutcome};
 use crate::sparse::plan::Plan;
-use crate::sparse::progress::Progress;
-use crate::sparse::update::SENDERS_MAX;
 
-/// The percent by which two members' losses can fall differently by chance.
-const GAIN_GAP: u16 = 10;
+type Decide = fn(&Round<'_>, &mut [Memory]) -> Verdict;
 
-/// Smaller fragments get no more allowance for chance, or it would hide each liar.
-const NOISY_PARAMETERS: usize = 2_500;
+pub(super) struct PresentJudge;
 
-/// A round that is being judged.
-struct Judging<'a> {
-    round: &'a Decided<'a>,
-    /// Those of all its records.
-    products: &'a Products,
-    duty: Duty,
-    attendance: Attendance,
-    outcome: SparseOutcome,
-}
+impl Judge for PresentJudge {
+    fn tally(&self, round: &Decided<'_>, products: &Products) -> Tally {
+        if round.agreed.sparse.monna { round.judged(products) } else { round.averaged(products) }
+    }
 
-/// The part of the model in which a record of this fragment earns or loses trust.
-fn trusted(fit: &Fit, fragment: Fragment) -> Fragment {
-    if fit.fragment_trust > 0 { fragment } else { Fragment::WHOLE }
+    fn chain_bytes(&self, outcome: &HeightOutcome) -> Vec<u8> {
+        codec::encode(outcome)
+    }
 }
 
 impl Decided<'_> {
-    /// Weighs the records by the round's references. Without any, the round is void.
-    pub(super) fn weigh_by_references(&self, products: &Products) -> Weighed {
+    fn judged(&self, products: &Products) -> Tally {
         let (agreed, planned) = (self.agreed, self.settings.sparse().plan);
-        let (attendance, duty) =
-            agreed.roll(self.settings, |origin| Some(self.commitment(origin)?.steps));
+        let (mut attendance, duty) =
+            agreed.on_duty(self.settings, |origin| Some(self.commitment(origin)?.steps));
         let mut outcome =
             self.unchanged(Plan { steps: 0, first_step: agreed.steps_done(), ..planned });
-        outcome.habits.resize(outcome.trust.len(), Habit::default());
-        let mut judging = Judging { round: self, products, duty, attendance, outcome };
-        judging.recall();
-        judging.prefer_the_learner();
         let has_steps = agreed.has_steps(self.settings);
-        let references = has_steps.then(|| judging.references()).flatten();
-        if has_steps {
-            judging.spend_steps();
+        let decide: Decide = if has_steps { judge::judge } else { |_, _| Verdict::default() };
+        let verdict = self.ask(decide, &duty, products, &mut outcome);
+        if let Some(origin) = verdict.cleared {
+            attendance.members[origin.index()].clear();
         }
-        let (heard, faulty) = match &references {
-            Some(references) => {
-                let usual_steps = judging.weigh(references);
-                judging.count_steps(references, usual_steps);
-                judging.heard(references)
-            }
-            None if has_steps => {
-                judging.explain_void();
-                judging.heard_in_void()
-            }
-            None => (judging.duty.members.clone(), judging.duty.faulty()),
+        for own in &verdict.members {
+            attendance.members[own.origin.index()].note(own.finding);
+        }
+        let stepping = Stepping { round: self, duty: &duty };
+        stepping.move_on(&verdict, &mut attendance, &mut outcome);
+        let (heard, faulty) = match has_steps {
+            true => self.heard(&duty, &attendance, &verdict),
+            false => (duty.members.clone(), duty.faulty()),
         };
-        let is_ending = agreed.is_ending(&judging.attendance, &judging.duty);
-        let Judging { mut attendance, outcome, .. } = judging;
-        let is_void = has_steps && references.is_none();
-        attendance.is_thin = references.is_none_or(|references| references.is_thin);
-        let standings = (0..).map(Origin).zip(&attendance.members);
-        let left_out =
-            standings.filter(|(_, own)| own.is_left_out()).map(|(origin, _)| origin).collect();
-        Weighed {
-            outcome,
-            left_out,
+        attendance.has_only_voters =
+            verdict.references.as_ref().is_none_or(|own| own.has_only_voters);
+        let is_left_out = |origin: &Origin| attendance.members[origin.index()].is_left_out();
+        Tally {
+            left_out: self.origins().filter(is_left_out).collect(),
             heard,
             faulty,
+            taken: self.origins().map(|origin| stepping.taken(origin)).collect(),
+            needed_step_s: stepping.needed_step_s(&verdict),
+            is_void: has_steps && verdict.references.is_none(),
+            is_ending: agreed.is_ending(&attendance, &duty),
             attendance: Some(attendance),
-            is_void,
-            is_ending,
+            habits: Vec::new(),
+            outcome,
         }
     }
-}
 
-impl Judging<'_> {
-    /// Takes the ratings of the last round's records, and looks up the members' trust in this round's fragment.
-    fn recall(&mut self) {
-        let (round, SparseOutcome { plan, trust, habits, .. }) = (self.round, &mut self.outcome);
-        let rated = round.agreed.state.last_plan().map(|last| last.fragment).unwrap_or_default();
-        for origin in round.rated() {
-            if let Some(rating) = round.rating(*origin, self.duty.faulty()) {
-                habits[origin.index()]
-                    .rate(trusted(&round.agreed.sparse.fit, rated), rating as f32);
+    /// A round of a run that takes the plain mean. It counts, whoever has sent.
+    fn averaged(&self, products: &Products) -> Tally {
+        let heard = Vec::from_iter(self.origins().filter(|own| self.commitment(*own).is_some()));
+        let duty = Duty { members: heard.clone(), voters: Vec::new(), tolerance: Some(0) };
+        let mut outcome = self.unchanged(self.settings.sparse().plan);
+        self.ask(judge::mean, &duty, products, &mut outcome);
+        let recent = self.origins().filter(|origin| self.agreed.was_seen(*origin)).count();
+        let faulty = self.agreed.manifest.faulty_of(recent.max(heard.len()));
+        Tally {
+            outcome,
+            left_out: Vec::new(),
+            faulty: faulty.min(heard.len().saturating_sub(1) / 2),
+            heard,
+            taken: self.origins().map(|origin| self.claimed(origin)).collect(),
+            needed_step_s: 0.0,
+            attendance: None,
+            habits: Vec::new(),
+            is_void: false,
+            is_ending: false,
+        }
+    }
+
+    /// Has the round decided, and puts the weights and the judge's memory into the outcome.
+    fn ask(
+        &self,
+        decide: Decide,
+        duty: &Duty,
+        products: &Products,
+        outcome: &mut SparseOutcome,
+    ) -> Verdict {
+        let (sparse, plan) = (self.agreed.sparse, self.settings.sparse().plan);
+        let round = Round {
+            fit: &sparse.fit,
+            duty,
+            claims: &Vec::from_iter(self.origins().map(|origin| self.claim(origin))),
+            products,
+            planned_steps: plan.steps,
+            parameters: plan.fragment.range(sparse.parameters() as usize).len(),
+            fragment: plan.fragment,
+            has_output_bias: judge::has_output_bias(&sparse.tensors),
+        };
+        outcome.members.resize(outcome.trust.len(), MemberState::default());
+        let mut memory = Vec::from_iter(outcome.members.iter().map(|own| own.memory));
+        let verdict = decide(&round, &mut memory);
+        outcome.trust = memory.iter().map(|own| own.trust).collect();
+        outcome.members.iter_mut().zip(memory).for_each(|(own, memory)| own.memory = memory);
+        let weighted = verdict.members.iter().filter(|own| own.weight.is_some());
+        let (places, weights): (Vec<_>, Vec<_>) =
+            weighted.filter_map(|own| Some((self.place(own.origin)?, own.weight))).unzip();
+        self.count(outcome, &places, &weights, products);
+        if let Some(references) = &verdict.references {
+            (outcome.references, outcome.is_robust) =
+                (references.origins.len() as u8, duty.faulty() > 0);
+        }
+        verdict
+    }
+
+    fn claim(&self, origin: Origin) -> Claim {
+        let (round, claimed) = (self.settings.sparse(), self.claimed(origin));
+        Claim {
+            steps: if self.agreed.is_exact() { claimed } else { claimed.min(round.plan.steps) },
+            is_drawn: round.senders.contains(&origin),
+            record: self.place(origin),
+            ratings: self.commitment(origin).map(|own| own.ratings).unwrap_or_default(),
+            rated_at: self.rated_place(origin),
+            gain: self.commitment(origin).map_or(0, |own| own.gain),
+            is_off_schedule: self.is_off_schedule(origin),
+        }
+    }
+
+    /// The members whose times and losses count, and how many of them may lie. Scripts that have diverged have no records to send, and
+    /// need a rollback all the more. So their losses count in a void round, too.
+    fn heard(
+        &self,
+        duty: &Duty,
+        attendance: &Attendance,
+        verdict: &Verdict,
+    ) -> (Vec<Origin>, usize) {
+        let has_trained = |origin: Origin| self.claimed(origin) > 0;
+        let in_void = || {
+            duty.references(has_trained, |_, _| false)
+                .filter(|_| self.agreed.manifest.has_scripts())
+        };
+        let (all, faulty) = match verdict.references.clone().or_else(in_void) {
+            None => return Default::default(),
+            Some(references) if references.has_only_voters => {
+                (references.origins, references.faulty)
             }
-        }
-        *trust = habits.iter().map(|habit| habit.of(plan.fragment).trust).collect();
-    }
-
-    /// Of two members that undo each other's work, the second is left out. They change places if its loss has fallen far more than that of the first.
-    fn prefer_the_learner(&mut self) {
-        let [first, second] = self.duty.members[..] else { return };
-        if let opposed @ Direction::Opposed(_) = self.outcome.habits[second.index()].direction
-            && self.learns_far_less(first, second)
-        {
-            let habits = &mut self.outcome.habits;
-            (habits[first.index()].direction, habits[second.index()].direction) =
-                (opposed, Direction::New);
-            self.duty.members.swap(0, 1);
-            // The findings were the other one's.
-            let cleared = &mut self.attendance.members[second.index()];
-            (cleared.finding, cleared.flagged, cleared.streak) = (None, 0, 0);
-        }
-    }
-
-    /// Whether a member's loss has fallen far less than another one's.
-    fn learns_far_less(&self, origin: Origin, than: Origin) -> bool {
-        let gain = |origin| {
-            self.round.commitment(origin).map(|own| u16::from(own.gain)).filter(|gain| *gain > 0)
+            Some(_) => (
+                duty.members.iter().copied().filter(|own| has_trained(*own)).collect(),
+                duty.faulty(),
+            ),
         };
-        gain(origin).zip(gain(than)).is_some_and(|(own, other)| other > 2 * own + GAIN_GAP)
-    }
-
-    fn standing(&self, origin: Origin) -> Standing {
-        self.attendance.members[origin.index()]
-    }
-
-    fn note(&mut self, origin: Origin, finding: Option<Finding>) {
-        self.attendance.members[origin.index()].note(finding);
-    }
-
-    /// The steps that a member claims, as far as a round can have them.
-    fn claimed(&self, origin: Origin) -> u16 {
-        let most = self.round.agreed.claim_max(&self.round.settings.sparse().plan);
-        self.round.commitment(origin).map_or(0, |own| own.steps.min(most))
-    }
-
-    /// The steps that a member claims, as far as the plan has them.
-    fn planned(&self, origin: Origin) -> u16 {
-        self.claimed(origin).min(self.round.settings.sparse().plan.steps)
-    }
-
-    /// The steps that a member's record stands for.
-    fn steps(&self, origin: Origin) -> u16 {
-        let agreed = self.round.agreed;
-        match agreed.is_exact() && !agreed.state.standing(origin).had_accident() {
-            true => self.claimed(origin),
-            false => self.planned(origin),
-        }
-    }
-
-    /// The steps by which a member was behind the run before this round. A newcomer begins at its first step, however far the run is.
-    fn lag(&self, origin: Origin) -> i32 {
-        let agreed = self.round.agreed;
-        match agreed.habit(origin).lag {
-            0 if agreed.is_exact() && agreed.state.standing(origin).steps == 0 => {
-                agreed.steps_done().min(i32::MAX as u64) as i32
-            }
-            _ => self.outcome.habits[origin.index()].lag,
-        }
-    }
-
-    /// The steps by which a script is ahead of the run, or behind it if they are negative. Zero unless it is so far off that it trains
-    /// another model.
-    fn far_by(&self, origin: Origin) -> f64 {
-        let (agreed, progress) = (self.round.agreed, self.outcome.habits[origin.index()].progress);
-        let step = agreed.steps_done() as f64;
-        // A script that begins anew has its old steps in its lag.
-        let own = progress.filter(|own| own.phase == 0 && own.done > 0);
-        let lead = own.map_or(-f64::from(self.lag(origin)), |own| f64::from(own.done) - step);
-        let is_far = lead.abs() > (1.0 - BEHIND) * step + f64::from(SLICES);
-        if is_far && agreed.sparse.fit.uneven_speeds > 0 { lead } else { 0.0 }
-    }
-
-    fn norm(&self, origin: Origin) -> Option<f64> {
-        Some(self.products.norm(self.round.place(origin)?))
-    }
-
-    fn is_drawn(&self, origin: Origin) -> bool {
-        self.round.settings.sparse().senders.contains(&origin)
-    }
-
-    /// Whether a member has taken steps, and was not asked for a record.
-    fn stands_by(&self, origin: Origin) -> bool {
-        self.steps(origin) > 0 && !self.is_drawn(origin)
-    }
-
-    /// The members whose records set the bounds. Empty records do so only if they could be the liars', or if all are empty.
-    /// They also do if no member of a built-in model is missing: no later round would be better, and the run would never end.
-    fn references(&self) -> Option<References> {
-        let fit = &self.round.agreed.sparse.fit;
-        let agree = |a: Origin, b: Origin| {
-            let path = |origin| self.round.place(origin).map(|place| (place, self.steps(origin)));
-            [a, b].iter().all(|origin| !self.standing(*origin).is_left_out())
-                && !self.are_opposed(a, b)
-                && path(a)
-                    .zip(path(b))
-                    .is_some_and(|(a, b)| bounds::agree(fit, self.products, a, b))
-        };
-        let norms =
-            Vec::from_iter(self.duty.members.iter().filter_map(|origin| self.norm(*origin)));
-        let empty = norms.iter().filter(|norm| **norm == 0.0).count();
-        let find = |takes_empty: bool, takes_others: bool| {
-            let has_record =
-                |origin| self.norm(origin).is_some_and(|norm| takes_empty || norm > 0.0);
-            let has_sent = |origin| has_record(origin) || (takes_others && self.stands_by(origin));
-            let mut found = self.duty.references(has_sent, agree)?;
-            // In a large run, the records are a sample of those who have trained.
-            found.origins.retain(|origin| has_record(*origin));
-            found.faulty = found.faulty.min(self.round.agreed.manifest.faulty_of(SENDERS_MAX));
-            (found.origins.len() > 2 * found.faulty).then_some(found)
-        };
-        let is_complete = !self.round.agreed.manifest.has_scripts()
-            && self.duty.faulty() > 0
-            && self.duty.members.iter().all(|origin| self.steps(*origin) > 0);
-        let takes_empty = empty <= self.duty.faulty() || empty == norms.len() || is_complete;
-        find(false, true).or_else(|| find(false, false)).or_else(|| find(takes_empty, true))
-    }
-
-    /// Whether the members' directions are judged without MoNNA.
-    fn watches(&self) -> bool {
-        self.duty.members.len() < COMPARED_MIN && has_output_bias(&self.round.agreed.sparse.tensors)
-    }
-
-    /// The cosine between the last residuals of two members, as one has rated it.
-    fn rating(&self, of: Origin, by: Origin) -> Option<f64> {
-        let round = self.round;
-        round.commitment(by)?.ratings.relative(round.rated_place(of)?, round.rated_place(by)?)
-    }
-
-    /// Whether two members undo each other's work, and one of them is not accepted yet.
-    fn are_opposed(&self, a: Origin, b: Origin) -> bool {
-        let is_open =
-            |origin: Origin| self.outcome.habits[origin.index()].direction != Direction::Accepted;
-        let is_opposed = |cosine: f64| cosine < self.round.agreed.sparse.fit.opposed_cosine;
-        self.watches() && (is_open(a) || is_open(b)) && self.rating(a, b).is_some_and(is_opposed)
-    }
-
-    /// Notes why records that have come are no references, so that the next round waits for others.
-    fn explain_void(&mut self) {
-        let (full, empty): (Vec<Origin>, Vec<Origin>) =
-            self.asked().partition(|origin| self.norm(*origin).is_some_and(|norm| norm > 0.0));
-        empty.into_iter().for_each(|origin| self.note(origin, Some(Finding::Empty)));
-        if let [a, b] = full[..]
-            && self.duty.faulty() == 0
-            && [a, b].iter().all(|origin| self.standing(*origin).ongoing().is_none())
-        {
-            full.into_iter().for_each(|origin| self.note(origin, Some(Finding::Disagrees)));
-        }
-    }
-
-    /// The members that have taken steps, and were asked for a record.
-    fn asked(&self) -> impl Iterator<Item = Origin> + '_ {
-        self.duty
-            .members
-            .iter()
-            .copied()
-            .filter(|origin| self.steps(*origin) > 0 && self.is_drawn(*origin))
-    }
-
-    /// Weighs the records, and notes what is found. Returns the steps that the update stands for.
-    fn weigh(&mut self, references: &References) -> u16 {
-        let (round, faulty) = (self.round, self.duty.faulty());
-        let (mut senders, failed): (Vec<Origin>, Vec<Origin>) =
-            self.asked().partition(|origin| self.norm(*origin).is_some());
-        senders.sort_by_key(|origin| !references.origins.contains(origin));
-        let places = Vec::from_iter(senders.iter().filter_map(|origin| round.place(*origin)));
-        let products = self.products.select(&places);
-        let (watches, fragment) = (self.watches(), self.outcome.plan.fragment);
-        for (index, origin) in senders.iter().enumerate().filter(|_| watches && senders.len() > 1) {
-            if fragment.is_last() {
-                self.outcome.habits[origin.index()].bias_cosine =
-                    products.bias_cosine(index) as f32;
-            }
-            self.watch(*origin);
-        }
-        let is_uneven = round.agreed.sparse.fit.uneven_speeds > 0;
-        let entry = |&origin: &Origin| {
-            let (habit, is_reference) =
-                (self.outcome.habits[origin.index()], references.origins.contains(&origin));
-            let SliceHabit { peak, trust, rating } = habit.of(fragment);
-            Entry {
-                sender: Sender { steps: self.steps(origin), trust, rating: rating.map(f64::from) },
-                is_reference,
-                is_off_schedule: self.far_by(origin) != 0.0,
-                had_accident: self.round.agreed.state.standing(origin).had_accident(),
-                before: self.standing(origin).ongoing(),
-                streak: self.standing(origin).streak,
-                is_opposed: watches
-                    && matches!(habit.direction, Direction::Opposed(_))
-                    && references.origins != [origin],
-                // The first records have few steps and bytes, so later ones jump above them.
-                peak: if is_uneven && !is_reference && self.standing(origin).judged < SLICES.into()
-                {
-                    0.0
-                } else {
-                    peak
-                },
-            }
-        };
-        let absent = self
-            .duty
-            .members
-            .iter()
-            .filter(|origin| self.is_drawn(**origin) && !senders.contains(origin));
-        let fit = &round.agreed.sparse.fit;
-        let parameters = fragment.range(round.agreed.sparse.parameters() as usize).len();
-        let chance = fit.trust_noise / (parameters.max(NOISY_PARAMETERS) as f64).sqrt();
-        let weighing = Weighing {
-            fit: &Fit { trust_gap: fit.trust_gap.max(chance), ..*fit },
-            products: &products,
-            entries: &Vec::from_iter(senders.iter().map(entry)),
-            absent: &Vec::from_iter(absent.map(|origin| self.outcome.trust[origin.index()])),
-            faulty,
-            faulty_references: references.faulty,
-            is_thin: references.is_thin,
-            has_buffers: fragment.is_last(),
-        };
-        let bounded = weighing.weigh();
-        let weights = Vec::from_iter(bounded.records.iter().map(|own| own.weight));
-        round.count(&mut self.outcome, &places, &products, &weights);
-        self.outcome.references =
-            weights[..references.origins.len()].iter().flatten().count() as u8;
-        self.outcome.gain *= bounded.gain;
-        self.outcome.is_robust = faulty > 0;
-        // A member with few rows of its own takes few steps on purpose.
-        let has_own_files = round.agreed.planner.has_own_files;
-        self.outcome.plan.steps = if has_own_files {
-            round.settings.sparse().plan.steps
-        } else {
-            bounded.steps.min(round.settings.sparse().plan.steps)
-        };
-        let longest = nth_largest((0..references.origins.len()).map(|at| products.norm(at)), 0);
-        for (index, (origin, judged)) in senders.into_iter().zip(bounded.records).enumerate() {
-            let norm = (judged.finding != Some(Finding::Long)).then(|| products.norm(index) as f32);
-            let habit = &mut self.outcome.habits[origin.index()];
-            habit.note_trust(trusted(&round.agreed.sparse.fit, fragment), judged.trust);
-            habit.note_norm(fragment, norm.unwrap_or(0.0));
-            // A script that leads sends little of its residual, and that has what it has declined of the others. This is no fault.
-            let is_excused = self.far_by(origin) > 0.0
-                && matches!(judged.finding, Some(Finding::Distrusted | Finding::Disagrees))
-                && 2.0 * products.norm(index) < longest;
-            self.note(origin, judged.finding.filter(|_| !is_excused));
-            self.outcome.trust[origin.index()] = judged.trust;
-            if self.duty.members.len() >= COMPARED_MIN && !is_excused {
-                // MoNNA's verdict holds on if members leave. One low score can be chance, and is no verdict.
-                let finding = match round.agreed.is_exact() {
-                    true => self.standing(origin).lasting(),
-                    false => judged.finding,
-                };
-                self.outcome.habits[origin.index()].direction = match finding {
-                    Some(Finding::Distrusted) => Direction::Opposed(Cosines::default()),
-                    _ => Direction::Accepted,
-                };
-            }
-        }
-        failed.into_iter().for_each(|origin| self.note(origin, Some(Finding::Empty)));
-        bounded.steps
-    }
-
-    /// Notes the steps that members have spent. One that was in the last round, and is missing now, has been too late with them.
-    fn spend_steps(&mut self) {
-        let round = self.round;
-        for origin in self.duty.members.clone() {
-            let is_late =
-                round.commitment(origin).is_none() && round.agreed.state.was_present(origin);
-            let steps =
-                if is_late { round.settings.sparse().plan.steps } else { self.planned(origin) };
-            let spent = &mut self.attendance.members[origin.index()].steps;
-            *spent = spent.saturating_add(steps.into());
-        }
-    }
-
-    /// Moves the run on. A script has a schedule of its own, so the run must not end while all scripts that count are far from theirs. If
-    /// only slow ones are left, they first make up for their lag.
-    ///
-    /// With overlap, members take steps as time passes. So all that they claim count, and scripts can be ahead of the run.
-    fn count_steps(&mut self, references: &References, usual_steps: u16) {
-        let (agreed, whole) = (self.round.agreed, self.outcome.plan.steps);
-        let (overlaps, has_scripts) = (agreed.sparse.overlap, agreed.manifest.has_scripts());
-        let is_exact = agreed.is_exact();
-        let steps = |origin| match overlaps {
-            // Steps that are left out give no lead.
-            true if is_exact && self.standing(origin).is_left_out() => 0,
-            true => self.round.taken(origin),
-            false => self.steps(origin),
-        };
-        let gained = |origin: &Origin| f64::from(steps(*origin)) - f64::from(self.lag(*origin));
-        let mut most =
-            if overlaps { agreed.sparse.steps - agreed.steps_done() } else { whole.into() };
-        let leaders = self.leaders(references);
-        if is_exact {
-            most = most.min(usual_steps.into());
-        } else if self.duty.faulty() == 0 {
-            // The lead of a friend that was left out has not reached the model.
-            most = leaders
-                .iter()
-                .map(|origin| steps(*origin).into())
-                .max()
-                .map_or(most, |own| most.min(own));
-        }
-        let counted = match (has_scripts || overlaps) && !leaders.is_empty() {
-            true => nth_largest(leaders.iter().map(gained), references.faulty) as u16,
-            false => whole,
-        };
-        let counted = most.min(counted.into()) * u64::from(!self.only_sends(&leaders));
-        // The run also leaves those behind that are off duty.
-        let all = Vec::from_iter((0..self.attendance.members.len() as u16).map(Origin));
-        let members = if is_exact { &all } else { &self.duty.members };
-        let lags = members.iter().filter(|_| has_scripts).filter_map(|&origin| {
-            let lag = self.lag(origin).saturating_add(counted as i32 - i32::from(steps(origin)));
-            (overlaps || steps(origin) > 0)
-                .then_some((origin, if overlaps { lag } else { lag.max(0) }))
-        });
-        for (origin, lag) in Vec::from_iter(lags) {
-            self.outcome.habits[origin.index()].lag = lag;
-        }
-        let (plan, done) = (&mut self.outcome.plan, agreed.steps_done() + counted);
-        plan.first_step = done.saturating_sub(whole.into());
-    }
-
-    /// Whether all these members' scripts had ended their loops before this round. Their records have only residuals.
-    fn only_sends(&self, members: &[Origin]) -> bool {
-        let has_arrived = |own: Option<Progress>| own.is_some_and(|own| own.has_arrived());
-        let sends = |origin: &Origin| {
-            has_arrived(self.outcome.habits[origin.index()].progress)
-                && has_arrived(self.round.commitment(*origin).and_then(|own| own.progress))
-        };
-        !members.is_empty() && members.iter().all(sends)
-    }
-
-    /// The members whose steps move the run on. A script that has ended during a standstill still sends its residual, and reports no time
-    /// for a step. The run must not end with that, while others are in the middle of their schedules.
-    fn leaders(&self, references: &References) -> Vec<Origin> {
-        let all = match self.duty.faulty() {
-            0 => self.asked().filter(|origin| self.standing(*origin).ongoing().is_none()).collect(),
-            _ => references.origins.clone(),
-        };
-        let trains = |origin: &Origin| {
-            self.round.commitment(*origin).is_some_and(|own| own.timing.step_s > 0.0)
-        };
-        let training = Vec::from_iter(all.iter().copied().filter(trains));
-        if self.round.agreed.sparse.overlap && training.len() > references.faulty {
-            training
-        } else {
-            all
-        }
-    }
-
-    /// Follows the direction of one of two or three members. It must fit the first member, or one of two others.
-    fn watch(&mut self, origin: Origin) {
-        let round = self.round;
-        let rating = |by: &Origin| Some((*by, self.rating(origin, *by)?));
-        let is_rater =
-            |by: &&Origin| **by != origin && self.standing(**by).ongoing() != Some(Finding::Empty);
-        let ratings = Vec::from_iter(self.duty.members.iter().filter(is_rater).filter_map(rating));
-        let is_enough =
-            ratings.len() > 1 || ratings.iter().any(|(by, _)| *by == self.duty.members[0]);
-        let best = ratings.into_iter().max_by(|a, b| a.1.total_cmp(&b.1));
-        let Some((by, all)) = best.filter(|_| is_enough) else { return };
-        // Wrong labels stop opposing when the others' records become noise.
-        let learns_nothing = self.learns_far_less(origin, by);
-        let habits = &mut self.outcome.habits;
-        if learns_nothing && matches!(habits[origin.index()].direction, Direction::Opposed(_)) {
-            return;
-        }
-        let cosines = Cosines { all: all as f32, bias: habits[origin.index()].bias_cosine };
-        let direction = habits[origin.index()].direction.next(&round.agreed.sparse.fit, cosines);
-        habits[origin.index()].direction = direction;
-        if direction == Direction::Accepted && self.duty.members.len() == 2 {
-            habits[by.index()].direction = direction;
-        }
-    }
-
-    /// The members whose losses count in a void round, and how many of them may lie. Scripts that have diverged have no records to
-    /// send, and need a rollback all the more.
-    fn heard_in_void(&self) -> (Vec<Origin>, usize) {
-        let trained = self.duty.references(|origin| self.steps(origin) > 0, |_, _| false);
-        let trained = trained.filter(|_| self.round.agreed.manifest.has_scripts());
-        trained.map(|trained| self.heard(&trained)).unwrap_or_default()
-    }
-
-    /// The members whose times and losses count, and how many of them may lie.
-    fn heard(&self, references: &References) -> (Vec<Origin>, usize) {
-        let faulty = if references.is_thin { references.faulty } else { self.duty.faulty() };
-        let is_heard = |origin: &Origin| match references.is_thin {
-            true => references.origins.contains(origin),
-            false => self.steps(*origin) > 0,
-        };
-        let all = Vec::from_iter(self.duty.members.iter().copied().filter(is_heard));
-        let kept = Vec::from_iter(
-            all.iter().copied().filter(|origin| self.standing(*origin).ongoing().is_none()),
-        );
-        (if kept.len() > 2 * faulty { kept } else { all }, faulty)
+        let fits = |origin: &Origin| attendance.members[origin.index()].ongoing().is_none();
+        let fitting = Vec::from_iter(all.iter().copied().filter(fits));
+        (if fitting.len() > 2 * faulty { fitting } else { all }, faulty)
     }
 }

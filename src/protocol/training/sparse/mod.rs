@@ -1,8 +1,8 @@
 //! The sparse method as a client of consensus. A round is a height, and nothing is tentative:
 //!
 //! ```text
-//! train ─► sign a commitment ─► records travel ─► enough are here ─► the voters decide ─► MoNNA weighs ─► the model moves
-//! `worker`   `commitment`          `blobs`           `waiting`              `comparing`, `judging`, `conclusion`   `model`
+//! train ─► sign a commitment ─► records travel ─► enough are here ─► the voters decide ─► the judge weighs ─► the model moves
+//! `worker`   `commitment`          `blobs`           `waiting`          `decided`   `judging`, `steps`, `conclusion`   `model`
 //! ```
 //!
 //! `agreed` has the rules that follow from the run's state. With `overlap`, members train on during all of this. `script` and
@@ -12,13 +12,16 @@ mod agreed;
 mod commitment;
 mod comparing;
 mod conclusion;
+mod decided;
 mod judging;
 mod model;
 mod outlook;
 mod overlap;
 mod pace;
 mod patience;
+mod released;
 mod script;
+mod steps;
 mod waiting;
 mod worker;
 
@@ -33,11 +36,13 @@ use crate::learner::Change;
 use crate::protocol::agreed::Conclusion;
 use crate::protocol::method::{Activity, Context, Method, Notice, View, Weights};
 use crate::protocol::{Event, Input, Output, Tempo};
+use crate::run::manifest::Manifest;
 use crate::sparse::progress::Pause;
 use crate::sparse::update::WHOLE_SHARE;
 use agreed::Agreed;
 use comparing::Comparing;
-use conclusion::Decided;
+use conclusion::Judge;
+use decided::Decided;
 use model::Model;
 use waiting::Waiting;
 use worker::Worker;
@@ -52,8 +57,10 @@ const SKEW: f64 = 0.0625;
 const WARNED_FROM: u64 = 5;
 
 /// This node's part in a run of the sparse method.
-#[derive(Default)]
+#[derive(smart_default::SmartDefault)]
 pub(super) struct SparseTraining {
+    #[default(&judging::PresentJudge)]
+    judge: &'static dyn Judge,
     worker: Worker,
     waiting: Waiting,
     comparing: Comparing,
@@ -76,6 +83,14 @@ fn twin(Context { run, deciding, .. }: Context<'_>, height: u64) -> Option<NodeI
 }
 
 impl SparseTraining {
+    /// Chooses the judge of a run. Nothing else reaches the [`released`] ones.
+    pub(super) fn new(manifest: &Manifest) -> SparseTraining {
+        match manifest.stores_verdicts() {
+            true => SparseTraining::default(),
+            false => SparseTraining { judge: &released::ReleasedJudge, ..Default::default() },
+        }
+    }
+
     /// Goes on after a height was certified.
     fn commit(&mut self, node: Context<'_>, now: Time, out: &mut Vec<Output>) {
         let (state, height) = (node.deciding.state(), node.deciding.certified() - 1);
@@ -182,7 +197,7 @@ impl Method for SparseTraining {
         let (settings, ledger) =
             deciding.settings(height).zip(deciding.ledger(height)).expect("it is decided");
         let decided = Decided::new(&run.rules, deciding.state(), settings, ledger);
-        decided.conclude(&self.comparing.gram(node, &decided.ids()))
+        decided.conclude(self.judge, &self.comparing.gram(node, &decided.ids()))
     }
 
     fn deadline(&self, _: Context<'_>, _: bool, is_recovering: bool) -> Option<Time> {

@@ -1,41 +1,18 @@
 //! What the scripts' statements in a decided round mean for the run ([`crate::sparse::progress`]).
 
-use super::conclusion::Decided;
+use super::decided::Decided;
 use super::script::NEAR_ROUNDS;
+use crate::aggregation::quorum::Duty;
 use crate::base::id::Origin;
-use crate::run::attendance::Duty;
-use crate::sparse::outcome::{Habit, SparseOutcome};
+use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::progress::{Outlook, Progress};
 use crate::sparse::settings::ENDLESS_STEPS;
 
 impl Decided<'_> {
-    /// Puts the statements, the outlook and the stage into the round's outcome. Returns how many parameters may stay frozen.
+    /// Puts the outlook and the stage into the round's outcome. Returns how many parameters may stay frozen.
     pub(super) fn look_ahead(&self, outcome: &mut SparseOutcome, duty: &Duty) -> u32 {
         let (agreed, plan) = (self.agreed, outcome.plan);
         let stated = |origin: Origin| self.commitment(origin)?.progress;
-        for (origin, habit) in (0..).map(Origin).zip(&mut outcome.habits) {
-            // The steps of a void round are claimed again.
-            let is_void = plan.steps == 0
-                && agreed.manifest.counts_steps_as_taken()
-                && agreed.sparse.overlap
-                && agreed.has_steps(self.settings);
-            let counted = |now: Progress| match habit
-                .progress
-                .filter(|before| is_void && before.phase == now.phase)
-            {
-                Some(before) => {
-                    let again = now.done.saturating_sub(before.done);
-                    let left =
-                        now.left.map(|left| if left > 0 { left.saturating_add(again) } else { 0 });
-                    Progress { done: now.done - again, left, ..now }
-                }
-                None => now,
-            };
-            habit.progress = stated(origin).map(counted).or(habit.progress);
-        }
-        if self.agreed.plan(self.settings.height + 1).fragment.frozen != plan.fragment.frozen {
-            outcome.habits.iter_mut().for_each(Habit::forget_norms);
-        }
         // All nodes answer in a pause. One that does not is gone, and must not hold up the others.
         let is_heard = |origin: &&Origin| match agreed.is_paused() {
             true => self.commitment(**origin).is_some(),
@@ -43,7 +20,7 @@ impl Decided<'_> {
         };
         let members = Vec::from_iter(duty.members.iter().filter(is_heard).copied());
         let progress =
-            |origin: &Origin| outcome.habits[origin.index()].progress.unwrap_or(Progress::UNKNOWN);
+            |origin: &Origin| outcome.members[origin.index()].progress.unwrap_or(Progress::UNKNOWN);
         let all = Vec::from_iter(members.iter().map(progress));
         let (steps, step) = (agreed.sparse.steps, plan.first_step + u64::from(plan.steps));
         let limit =
@@ -55,8 +32,7 @@ impl Decided<'_> {
         };
         let is_complete =
             plan.steps > 0 && plan.fragment.count() == 1 && !members.iter().any(is_near);
-        let origins = (0..self.settings.roster_len as u16).map(Origin);
-        let has_gone_on = origins.filter_map(stated).any(|own| own.goes_on());
+        let has_gone_on = self.origins().filter_map(stated).any(|own| own.goes_on());
         // A run that has had all its steps ends instead.
         let open = outlook.filter(|_| step < steps);
         (outcome.outlook, outcome.stage) =

@@ -36,13 +36,13 @@ impl Overlap {
     /// The steps that a member may take from its last cut to the end of the run. `None` if it has nothing more to send.
     pub(super) fn steps_left(&self, agreed: Agreed<'_>, me: Origin) -> Option<u64> {
         let left = agreed.sparse.steps - agreed.steps_done();
-        let left = left.saturating_add_signed(agreed.habit(me).lag.into());
+        let left = left.saturating_add_signed(agreed.member(me).lag.into());
         (left > 0 && !self.is_done).then(|| left.saturating_sub(self.uncounted))
     }
 
     /// The steps that a member may take while its record travels, if it has at least `steps` in a round.
     pub(super) fn ahead(agreed: Agreed<'_>, me: Origin, plan: &Plan, steps: u16) -> u16 {
-        let lead = u16::try_from(agreed.habit(me).lag.min(0).unsigned_abs()).unwrap_or(u16::MAX);
+        let lead = u16::try_from(agreed.member(me).lag.min(0).unsigned_abs()).unwrap_or(u16::MAX);
         plan.ahead.saturating_sub(lead).max(steps.min(plan.ahead))
     }
 
@@ -51,11 +51,11 @@ impl Overlap {
     pub(super) fn lag_factor(agreed: Agreed<'_>, me: Origin) -> f32 {
         let (state, step) = (agreed.state, agreed.steps_done().max(1) as f64);
         let part = |origin: Origin| {
-            let habit = agreed.habit(origin);
-            habit
+            let member = agreed.member(origin);
+            member
                 .progress
                 .filter(|own| own.done > 0)
-                .map_or(step - f64::from(habit.lag), |own| own.done.into())
+                .map_or(step - f64::from(member.lag), |own| own.done.into())
                 / step
         };
         let counts = |origin: &Origin| {
@@ -63,14 +63,14 @@ impl Overlap {
         };
         let others = Vec::from_iter(state.roster().ids().map(|(origin, _)| origin).filter(counts));
         let punctual = others.iter().filter(|origin| part(**origin) >= BEHIND).count();
-        let fit = &agreed.sparse.fit;
+        let (fit, has_allowance) = (&agreed.sparse.fit, agreed.is_exact());
         let duty = state.on_duty(agreed.manifest).unwrap_or_default();
         let sets_bounds = match others.len() {
-            1 => fit.uneven_speeds > 0 && duty.first() == Some(&me),
+            1 => has_allowance && duty.first() == Some(&me),
             count => 2 * punctual <= count + 1,
         };
         // Bounds against accidents have room for that. Those against liars have none.
-        let has_room = fit.uneven_speeds > 0 && agreed.manifest.faulty_of(duty.len()) == 0;
+        let has_room = has_allowance && agreed.manifest.faulty_of(duty.len()) == 0;
         let least = match (sets_bounds, has_room) {
             _ if punctual == 0 || !agreed.sparse.overlap => 1.0,
             (false, _) => 0.0,
@@ -83,7 +83,7 @@ impl Overlap {
     /// The steps that the run lacks before a round. It has not followed a script that leads, so it will take little more than in the last round.
     pub(super) fn backlog_before(&self, agreed: Agreed<'_>, me: Origin, plan: &Plan) -> Backlog {
         let (lead, most) =
-            (agreed.habit(me).lag.min(0).unsigned_abs().into(), agreed.claim_max(plan));
+            (agreed.member(me).lag.min(0).unsigned_abs().into(), agreed.claim_max(plan));
         let ends = Vec::from_iter(
             agreed
                 .state

@@ -86,7 +86,7 @@ impl Script {
         ledger: &Ledger,
         follows: bool,
     ) -> bool {
-        let is_known = agreed.habit(me).progress == Some(self.progress);
+        let is_known = agreed.member(me).progress == Some(self.progress);
         self.is_news &= !(is_known && self.progress.has_exited);
         (self.is_news && self.due.is_none() && !follows) || has_commitment(agreed, ledger)
     }
@@ -105,7 +105,7 @@ impl Script {
     pub(super) fn paced_by(&self, node: Context<'_>, agreed: Agreed<'_>) -> Option<Outlook> {
         let outlook = agreed.state.outlook().filter(|outlook| outlook.paces(&self.progress))?;
         let is_long = |origin: Origin| {
-            agreed.habit(origin).progress.is_some_and(|own| {
+            agreed.member(origin).progress.is_some_and(|own| {
                 own.phase == outlook.phase && !own.has_exited && !outlook.paces(&own)
             })
         };
@@ -158,7 +158,7 @@ pub(super) fn are_most_behind(agreed: Agreed<'_>) -> bool {
     agreed.state.outlook().is_some_and(|outlook| {
         let duty = agreed.state.on_duty(agreed.manifest).unwrap_or_default();
         outlook
-            .leads_most(&Vec::from_iter(duty.iter().filter_map(|own| agreed.habit(*own).progress)))
+            .leads_most(&Vec::from_iter(duty.iter().filter_map(|own| agreed.member(*own).progress)))
     })
 }
 
@@ -171,7 +171,7 @@ impl Pause {
     pub(super) fn of(agreed: Agreed<'_>, me: Option<Origin>) -> Option<Pause> {
         let stage = agreed.state.stage();
         let on_duty = stage.is_paused().then(|| agreed.state.on_duty(agreed.manifest))??;
-        let progress = |origin: Origin| agreed.habit(origin).progress;
+        let progress = |origin: Origin| agreed.member(origin).progress;
         // A script that has not waited for the pause withdraws without a last statement.
         let is_undecided = |origin: &Origin| {
             progress(*origin).is_some_and(|own| own.has_arrived())

@@ -7,7 +7,7 @@
 //! With overlap, nobody is idle meanwhile. So a round lasts its planned time unless all recent members are here, and slow ones get a chance. It
 //! also waits for records in transit.
 //!
-//! A round without references would be void ([`crate::run::attendance`]). So it waits for them, however long members pause,
+//! A round without references would be void ([`crate::aggregation::quorum`]). So it waits for them, however long members pause,
 //! unless all members are here already. Only at the end of a run or of the scripts' loops, it does not wait for members that are away.
 
 use std::collections::BTreeMap;
@@ -19,8 +19,7 @@ use crate::base::time::Time;
 use crate::protocol::method::Context;
 use crate::protocol::rules::MethodRules;
 use crate::run::manifest::Manifest;
-use crate::sparse::finding::Finding;
-use crate::sparse::monna::COMPARED_MIN;
+use crate::sparse::judge::{COMPARED_MIN, Memory, Sent, quorum};
 use crate::sparse::progress::Stage;
 
 /// The grace time, as a part of the round's time so far. Two round trips and the shortest time of a busy machine are added.
@@ -271,27 +270,25 @@ impl Waiting {
                 };
                 return is_for_members || senders().any(has_sent);
             }
-            let (attendance, duty) = agreed.roll(settings, steps);
-            let finding = |origin| state.standing(origin).ongoing();
-            let may_try = |origin| named.is_empty() || finding(origin) != Some(Finding::Empty);
-            let has_sent = |origin| has_record(origin) || (has_tried(origin) && may_try(origin));
-            // Two that keep disagreeing need the third one's ratings in every round.
-            let has_disagreed = |origin: Origin| {
-                let own = state.standing(origin);
-                own.finding == Some(Finding::Disagrees) && own.flagged > 1
+            let (attendance, duty) = agreed.on_duty(settings, steps);
+            let sent = |origin| match steps(origin).unwrap_or(0) {
+                0 => Sent::Nothing,
+                _ if !round.senders.contains(&origin) => Sent::Steps,
+                _ if has_record(origin) => Sent::Record,
+                _ if has_tried(origin) => Sent::Failure,
+                _ => Sent::Nothing,
             };
-            let is_disputed = |pair: [Origin; 2]| {
-                pair.into_iter().all(has_disagreed)
-                    && !pair.into_iter().all(|own| agreed.is_accepted(own))
+            let memory = |origin| Memory {
+                finding: state.standing(origin).ongoing(),
+                ..agreed.member(origin).memory
             };
-            let agree = |a, b| finding(a).or(finding(b)).is_none() && !is_disputed([a, b]);
             let is_closing = matches!(state.stage(), Stage::Closing(_));
             let has_worked = |origin: &Origin| has_record(*origin) || has_tried(*origin);
             (is_for_members && duty.members.is_empty())
                 || (duty.members.iter().all(is_here) && duty.members.iter().any(has_worked))
                 || ((is_closing || agreed.is_ending(&attendance, &duty))
                     && expected.clone().all(|origin| is_here(&origin)))
-                || duty.references(has_sent, agree).is_some()
+                || quorum(&duty, sent, memory).is_some()
         };
         Some(Arrivals {
             here,

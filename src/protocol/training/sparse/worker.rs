@@ -17,13 +17,11 @@ use crate::protocol::agreed::HeightSettings;
 use crate::protocol::method::Context;
 use crate::protocol::rules::MethodRules;
 use crate::protocol::{Event, GradientClock, Output, Stats};
-use crate::run::attendance::STREAK_MIN;
 use crate::run::stopping::Report;
-use crate::sparse::direction::has_output_bias;
 use crate::sparse::finding::Finding;
 use crate::sparse::fragment::Fragment;
 use crate::sparse::job::{Backlog, Fate, Job, Trained};
-use crate::sparse::monna::COMPARED_MIN;
+use crate::sparse::judge::{COMPARED_MIN, has_output_bias};
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::{Plan, Timing};
 
@@ -282,13 +280,6 @@ impl Worker {
             height <= last.round + STALE_ROUNDS
                 || (last.is_late && has_few_steps)
                 || (overlaps && step <= last.step + STALE_STEPS)
-        });
-        // What a script has learned on its own after it was left out is no better.
-        let before = before.filter(|_| {
-            !(keeps_late_steps
-                && deciding.state().standing(me).had_accident()
-                && deciding.state().standing(me).flagged >= STREAK_MIN
-                && self.overlap.backlog() > STALE_STEPS)
         });
         if keeps_late_steps && before.is_none() {
             self.overlap.drop_backlog();

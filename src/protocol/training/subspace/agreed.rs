@@ -97,11 +97,12 @@ impl MethodRules for SubspaceRules {
         }
         let duty = references::duty(manifest, state, height, &suspected);
         // While only the voters' records count, these must fill all slots.
-        let is_thin =
-            common.and_then(|outcome| outcome.attendance.as_ref()).is_some_and(|own| own.is_thin);
+        let has_only_voters = common
+            .and_then(|outcome| outcome.attendance.as_ref())
+            .is_some_and(|own| own.has_only_voters);
         let fillers = duty
             .as_ref()
-            .filter(|_| is_thin)
+            .filter(|_| has_only_voters)
             .map_or(active.len(), |duty| duty.voters.len().max(1).min(active.len()));
         let assignment_len = manifest.assignment_len(fillers) * usize::from(pace.copies.max(1));
         let least = match () {
@@ -215,6 +216,7 @@ pub(super) fn conclude(
     let mut update = Vec::new();
     updates.iter().for_each(|(_, round)| round.write_digest_bytes(&mut update));
     let outcome = HeightOutcome {
+        habits: Vec::new(),
         height: settings.height,
         present: own.quotas.iter().map(|quota| *quota > 0).collect(),
         learning_rate_next: match rollback {

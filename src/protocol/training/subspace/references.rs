@@ -1,4 +1,4 @@
-//! Which records count while members are away ([`crate::run::attendance`]).
+//! Which records count while members are away ([`crate::aggregation::quorum`]).
 //!
 //! Rounds close before they are decided, so the members on duty are those of the height before last. With local steps, each round needs
 //! references. Single steps have a fixed length, and slow members skip many of them. There, a record in the aggregation rule's window is
@@ -7,10 +7,11 @@
 use std::sync::Arc;
 
 use super::records::Records;
+use crate::aggregation::quorum::{Duty, References};
 use crate::base::id::{Height, Origin};
 use crate::protocol::agreed::HeightSettings;
 use crate::protocol::run_state::RunState;
-use crate::run::attendance::{Attendance, Duty, References};
+use crate::run::attendance::Attendance;
 use crate::run::manifest::Manifest;
 use crate::sparse::finding::Finding;
 use crate::subspace::round::RoundUpdate;
@@ -30,7 +31,7 @@ impl Heard {
     pub(super) fn of(settings: &HeightSettings, has_sent: impl Fn(Origin) -> bool) -> Heard {
         let Some(duty) = &settings.subspace().duty else { return Heard::All };
         match duty.references(has_sent, |_, _| true) {
-            Some(references) if references.is_thin => Heard::Voters(references),
+            Some(references) if references.has_only_voters => Heard::Voters(references),
             Some(_) => Heard::All,
             None => Heard::Void,
         }
@@ -105,7 +106,7 @@ pub(super) fn attendance(
         !sent.is_empty() && !sent.iter().any(has_weight)
     };
     attendance.void_rounds += updates.iter().enumerate().filter(is_void).count() as u32;
-    attendance.is_thin =
+    attendance.has_only_voters =
         updates.iter().any(|(_, update)| update.trust.is_empty() && !update.weights.is_empty());
     attendance
 }

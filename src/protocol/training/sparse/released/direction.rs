@@ -4,41 +4,12 @@
 //! other classes pull it in opposite directions. Late in a run, even equal data lead to opposed records. So a member that was once found
 //! to fit stays *accepted*.
 
-use bincode::{Decode, Encode};
-
-use super::fit::Fit;
-
-/// How a member's records have related to the others'.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
-pub enum Direction {
-    /// Nothing is known.
-    #[default]
-    New,
-    /// It is not decided yet.
-    Watched(Cosines),
-    /// It undoes the others' work.
-    Opposed(Cosines),
-    /// It fits them.
-    Accepted,
-}
-
-/// Cosines between a member's records and the others'.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
-pub struct Cosines {
-    /// In all parameters.
-    pub all: f32,
-    /// In the bias of the output layer.
-    pub bias: f32,
-}
-
-/// Whether a model with tensors of these sizes ends with the bias of a linear layer. Otherwise, directions are not judged.
-pub fn has_output_bias(tensors: &[u64]) -> bool {
-    matches!(tensors, [.., weights, bias] if bias < weights && weights.is_multiple_of(*bias))
-}
+use crate::protocol::agreed::habit::{Cosines, Direction};
+use crate::sparse::fit::Fit;
 
 impl Direction {
     /// Follows the cosines of one more round, by their momentum.
-    pub fn next(self, fit: &Fit, new: Cosines) -> Direction {
+    pub(super) fn next(self, fit: &Fit, new: Cosines) -> Direction {
         let (before, threshold) = match self {
             Direction::Accepted => return self,
             Direction::New => (Cosines::default(), fit.opposed_cosine),
@@ -86,15 +57,5 @@ mod tests {
         assert_eq!(after(&[(0.6, 0.5), (-0.9, 0.0), (-0.9, 0.0)]), Direction::Accepted);
         assert!(matches!(after(&[(-0.5, 0.0), (0.0, 0.0), (0.0, 0.0)]), Direction::Opposed(_)));
         assert!(matches!(after(&[(-0.5, 0.0), (0.4, 0.0), (0.4, 0.0)]), Direction::Watched(_)));
-    }
-
-    #[test]
-    fn only_a_linear_output_layer_has_a_bias() {
-        assert!(has_output_bias(&[640, 10]));
-        assert!(
-            !has_output_bias(&[128, 128])
-                && !has_output_bias(&[10, 640])
-                && !has_output_bias(&[10])
-        );
     }
 }

@@ -1,76 +1,74 @@
-//! How much the records of a round count, given its references ([`crate::run::attendance`]).
+//! How much the records of a round count, given its references ([`crate::aggregation::quorum`]).
 //!
 //! If the run tolerates liars, [MoNNA](super::monna) weighs the records, with medians of the references. Otherwise, they are only
 //! protected from accidents: far more leeway is left to members with other data.
 
-use super::finding::{Finding, MEDIAN_MIN};
-use super::fit::Fit;
-use super::gram::Products;
-use super::monna::{self, Sender, Usual, nth_largest};
-use super::update::{WHOLE_SHARE, Weight};
+use super::monna::{self, Sender, Usual};
+use super::nth_largest;
+use crate::aggregation::quorum::MEDIAN_MIN;
+use crate::sparse::finding::Finding;
+use crate::sparse::fit::Fit;
+use crate::sparse::gram::Products;
+use crate::sparse::update::{WHOLE_SHARE, Weight};
 
 /// A record of a round, and what is known of its member.
 #[derive(Clone, Copy, Debug)]
-pub struct Entry {
+pub(super) struct Entry {
     /// What MoNNA needs.
-    pub sender: Sender,
+    pub(super) sender: Sender,
     /// Whether it is a reference.
-    pub is_reference: bool,
+    pub(super) is_reference: bool,
     /// The finding on the member's last record.
-    pub before: Option<Finding>,
-    /// Whether its script is far behind the run, or far ahead. It trains another model then, and need not agree with the others.
-    pub is_off_schedule: bool,
-    /// Whether it has had an accident before. Then it gets no allowance for being fast.
-    pub had_accident: bool,
+    pub(super) before: Option<Finding>,
     /// How many of its last records had a finding, in a row.
-    pub streak: u64,
+    pub(super) streak: u64,
     /// Whether the member's [direction](super::direction) is opposed.
-    pub is_opposed: bool,
+    pub(super) is_opposed: bool,
     /// The largest norm of the member's earlier records that were not too long. Zero if it has none.
-    pub peak: f32,
+    pub(super) peak: f32,
 }
 
 /// What follows for a record.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Judged {
+pub(super) struct Judged {
     /// `None` if the update does not need it.
-    pub weight: Option<Weight>,
+    pub(super) weight: Option<Weight>,
     /// Its member's trust after this round.
-    pub trust: Option<f32>,
+    pub(super) trust: Option<f32>,
     /// What is wrong with it.
-    pub finding: Option<Finding>,
+    pub(super) finding: Option<Finding>,
 }
 
 /// What follows from the records of a round.
 #[derive(Clone, Debug)]
-pub struct Bounded {
+pub(super) struct Bounded {
     /// By record.
-    pub records: Vec<Judged>,
+    pub(super) records: Vec<Judged>,
     /// The number of steps that the update stands for.
-    pub steps: u16,
+    pub(super) steps: u16,
     /// A factor of the update, below 1 if so few records count that a liar's would weigh more than with all members.
-    pub gain: f32,
+    pub(super) gain: f32,
 }
 
 /// A round that has references.
 #[derive(Clone, Copy)]
-pub struct Weighing<'a> {
+pub(super) struct Weighing<'a> {
     /// The run's fitted numbers.
-    pub fit: &'a Fit,
+    pub(super) fit: &'a Fit,
     /// How the records relate to each other.
-    pub products: &'a Products,
+    pub(super) products: &'a Products,
     /// The records.
-    pub entries: &'a [Entry],
+    pub(super) entries: &'a [Entry],
     /// The trust of the members on duty whose records are missing.
-    pub absent: &'a [Option<f32>],
+    pub(super) absent: &'a [Option<f32>],
     /// How many members may lie.
-    pub faulty: usize,
+    pub(super) faulty: usize,
     /// How many of the references may lie.
-    pub faulty_references: usize,
+    pub(super) faulty_references: usize,
     /// Whether only voters are references.
-    pub is_thin: bool,
+    pub(super) has_only_voters: bool,
     /// Whether the records have the buffers. Otherwise, what was found about these still holds.
-    pub has_buffers: bool,
+    pub(super) has_buffers: bool,
 }
 
 /// The least and the most norm that `steps` steps are expected to have, if `of` steps have this `norm`. Noise grows with the root of the
@@ -81,7 +79,7 @@ fn expected(norm: f64, of: u16, steps: u16) -> [f64; 2] {
 }
 
 /// Whether two records, given by their index and steps, could both be right.
-pub fn agree(
+pub(super) fn agree(
     fit: &Fit,
     products: &Products,
     (a, steps_a): (usize, u16),
@@ -94,7 +92,7 @@ pub fn agree(
 
 impl Weighing<'_> {
     /// Judges and weighs the records.
-    pub fn weigh(&self) -> Bounded {
+    pub(super) fn weigh(&self) -> Bounded {
         let all = || 0..self.entries.len();
         let (trust, is_distrusted) = self.trust();
         let findings = Vec::from_iter(all().map(|index| self.finding(index, is_distrusted[index])));
@@ -111,13 +109,6 @@ impl Weighing<'_> {
                 medians.iter().map(|&index| (self.norm(index), steps(index))),
                 self.faulty_references,
             ),
-        };
-        let usual = match self.fit.uneven_speeds {
-            0 => usual,
-            _ => usual.at_least(nth_largest(
-                medians.iter().map(|index| self.norm(*index)),
-                self.faulty_references,
-            )),
         };
         let others = all().filter(|index| is_kept(index) && !self.entries[*index].is_reference);
         let shares =
@@ -159,49 +150,20 @@ impl Weighing<'_> {
         nth_largest(self.references().map(number), self.references().count() / 2)
     }
 
-    /// The least and the most norm that the references lead to expect of a record, if its steps are mostly noise.
-    fn expected_of_noise(&self, index: usize) -> [f64; 2] {
+    /// The least and the most norm that the references lead to expect of a record.
+    fn expected(&self, index: usize) -> [f64; 2] {
         let steps = |index: usize| self.entries[index].sender.steps;
         [0, 1].map(|end| self.median(|by| expected(self.norm(by), steps(by), steps(index))[end]))
     }
 
-    /// The least and the most norm that the references lead to expect of a record.
-    fn expected(&self, index: usize) -> [f64; 2] {
-        let steps = |index: usize| self.entries[index].sender.steps;
-        let [least, most] = self.expected_of_noise(index);
-        let in_proportion =
-            self.median(|by| self.norm(by) * f64::from(steps(index)) / f64::from(steps(by)));
-        match self.fit.uneven_speeds {
-            0 => [least, most],
-            _ if self.entries[index].had_accident => [least, most],
-            // Many steps can also lead back to where they began.
-            _ => [least.min(self.median(|by| self.norm(by))), most.max(in_proportion)],
-        }
-    }
-
     /// The members' trust after this round, and whether it is too low. In a thin round, liars could choose the scores.
     fn trust(&self) -> (Vec<Option<f32>>, Vec<bool>) {
-        if self.is_thin {
+        if self.has_only_voters {
             let stays = |own: &Entry| !own.is_reference && own.before == Some(Finding::Distrusted);
             return self.entries.iter().map(|own| (own.sender.trust, stays(own))).unzip();
         }
         let senders = Vec::from_iter(self.entries.iter().map(|own| own.sender));
-        let (trust, mut is_low) = monna::trust(
-            self.fit,
-            &self.products.all,
-            &senders,
-            self.absent,
-            self.faulty_references,
-        );
-        // If most members train other models, they are no measure for the rest either.
-        let are_apart =
-            2 * self.entries.iter().filter(|own| own.is_off_schedule).count() > senders.len();
-        let opposed = self.fit.opposed_cosine.min(-self.fit.trust_gap);
-        for ((own, trust), is_low) in self.entries.iter().zip(&trust).zip(&mut is_low) {
-            *is_low &= !(own.is_off_schedule || are_apart)
-                || trust.is_some_and(|trust| f64::from(trust) < opposed);
-        }
-        (trust, is_low)
+        monna::trust(self.fit, &self.products.all, &senders, self.absent, self.faulty_references)
     }
 
     fn finding(&self, index: usize, is_distrusted: bool) -> Option<Finding> {
@@ -210,10 +172,7 @@ impl Weighing<'_> {
         let is_still = |finding: Finding| own.before == Some(finding);
         // At the end of a schedule, a small lag makes norms differ by any factor. Then both are far below their peaks.
         let peak = |of: usize| self.norm(of).max(self.entries[of].peak.into());
-        // The allowance for speed is no factor of that for accidents, or a fast member's accident would pass.
-        let far = fit.long_norm * self.expected_of_noise(index)[1];
-        let far = if fit.uneven_speeds > 0 { far.max(fit.accident_norm * most) } else { far };
-        let is_far = norm > far && norm > self.median(peak);
+        let is_far = norm > fit.long_norm * most && norm > self.median(peak);
         let growth = |of: usize| match self.entries[of].peak {
             0.0 => 1.0,
             before => peak(of) / f64::from(before),
@@ -264,16 +223,6 @@ mod tests {
 
     /// Weighs orthogonal records with these norms and steps. The first ones are the references.
     fn weigh(records: &[(f64, u16)], references: usize, faulty: usize, trust: &[f32]) -> Bounded {
-        weigh_apart(records, references, faulty, trust, 0..0)
-    }
-
-    fn weigh_apart(
-        records: &[(f64, u16)],
-        references: usize,
-        faulty: usize,
-        trust: &[f32],
-        off_schedule: std::ops::Range<usize>,
-    ) -> Bounded {
         let len = records.len();
         let row = |a: usize| (0..len).map(|b| f64::from(a == b) * records[a].0.powi(2)).collect();
         let zeros = vec![vec![0.0; len]; len];
@@ -283,21 +232,19 @@ mod tests {
             sender: Sender { steps, trust: trust.get(index).copied(), rating: None },
             is_reference: index < references,
             before: None,
-            had_accident: false,
-            is_off_schedule: off_schedule.contains(&index),
             streak: 0,
             is_opposed: false,
             peak: norm as f32,
         };
-        let is_thin = references <= 2 * faulty;
+        let has_only_voters = references <= 2 * faulty;
         let weighing = Weighing {
             fit: &Fit::default(),
             products: &products,
             entries: &Vec::from_iter(records.iter().enumerate().map(entry)),
             absent: &vec![Some(1.0); (3 * faulty + 1).saturating_sub(len)],
             faulty,
-            faulty_references: if is_thin { 0 } else { faulty },
-            is_thin,
+            faulty_references: if has_only_voters { 0 } else { faulty },
+            has_only_voters,
             has_buffers: true,
         };
         weighing.weigh()
@@ -342,21 +289,6 @@ mod tests {
             let clips = Vec::from_iter(round.records.iter().map(|own| own.weight.unwrap().clip));
             let liars: f32 = clips[1..].iter().take(faulty).sum();
             assert!((liars / clips.iter().sum::<f32>() - 1.0 / 3.0).abs() < 1e-6, "{clips:?}");
-        }
-    }
-
-    #[test]
-    fn among_scripts_that_are_far_apart_only_an_opposed_one_is_left_out() {
-        // Who is off schedule, the first member's trust, and whether it is left out.
-        for (off, trust, is_left_out) in [
-            (0..0, -0.05, true),
-            (3..4, -0.05, true),
-            (0..1, -0.05, false),
-            (1..4, -0.05, false),
-            (0..4, -0.5, true),
-        ] {
-            let round = weigh_apart(&[(1.0, 5); 4], 4, 1, &[trust, 0.3, 0.3, 0.3], off.clone());
-            assert_eq!(round.records[0].finding.is_some(), is_left_out, "{off:?} {trust}");
         }
     }
 }

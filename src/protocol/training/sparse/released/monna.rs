@@ -6,73 +6,35 @@
 //! the others are clipped to the median norm. All of this is in the decided block, so every node finds the same, without audits or
 //! common data.
 
-use super::fit::Fit;
-use super::update::{SENDERS_MAX, WHOLE_SHARE, Weight};
-
-/// With fewer members, none can be outvoted.
-pub const COMPARED_MIN: usize = 4;
-
-/// A member's cosines with the records of a round, by sender, in 1/127. −128 stands for none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ratings(pub [i8; SENDERS_MAX]);
-
-impl Default for Ratings {
-    fn default() -> Ratings {
-        Ratings([i8::MIN; SENDERS_MAX])
-    }
-}
-
-impl Ratings {
-    /// The ratings with these cosines.
-    pub fn new(mut cosines: impl Iterator<Item = Option<f64>>) -> Ratings {
-        let rating = |cosine: f64| (127.0 * cosine.clamp(-1.0, 1.0)).round() as i8;
-        Ratings(std::array::from_fn(|_| cosines.next().flatten().map_or(i8::MIN, rating)))
-    }
-
-    /// The cosine with one sender's record, divided by that with the member's `own`. A record has only a part of its residual, so this
-    /// estimates the cosine between both residuals.
-    pub fn relative(&self, sender: usize, own: usize) -> Option<f64> {
-        let (rating, own) = (*self.0.get(sender)?, *self.0.get(own)?);
-        (rating != i8::MIN && own > 0)
-            .then(|| (f64::from(rating) / f64::from(own)).clamp(-1.0, 1.0))
-    }
-
-    /// The median of some members' cosines with one sender. `None` if `faulty` of them could have chosen it.
-    pub fn median(all: impl Iterator<Item = Ratings>, sender: usize, faulty: usize) -> Option<f64> {
-        let mut known: Vec<i8> = all
-            .filter_map(|ratings| ratings.0.get(sender).copied())
-            .filter(|rating| *rating != i8::MIN)
-            .collect();
-        known.sort_unstable();
-        (known.len() > 2 * faulty).then(|| f64::from(known[known.len() / 2]) / 127.0)
-    }
-}
+use super::nth_largest;
+use crate::sparse::fit::Fit;
+use crate::sparse::update::{WHOLE_SHARE, Weight};
 
 /// A member with a record in this round.
 #[derive(Clone, Copy, Debug)]
-pub struct Sender {
+pub(super) struct Sender {
     /// The number of steps that it claims.
-    pub steps: u16,
+    pub(super) steps: u16,
     /// Its trust so far. `None` for its first record.
-    pub trust: Option<f32>,
+    pub(super) trust: Option<f32>,
     /// The median rating of its last record.
-    pub rating: Option<f64>,
+    pub(super) rating: Option<f64>,
 }
 
 /// What follows for a member.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Verdict {
+pub(super) struct Verdict {
     /// `None` if its record does not count.
-    pub weight: Option<Weight>,
+    pub(super) weight: Option<Weight>,
     /// Its trust after this round.
-    pub trust: Option<f32>,
+    pub(super) trust: Option<f32>,
     /// Whether its trust is too low. An empty record does not count either.
-    pub is_left_out: bool,
+    pub(super) is_left_out: bool,
 }
 
 /// The members' trust after the round with this Gram matrix, and whether it is too low. `absent` is the trust of the members whose
 /// records are missing in this round. Up to `faulty` of all these members may lie.
-pub fn trust(
+pub(super) fn trust(
     fit: &Fit,
     gram: &[Vec<f64>],
     senders: &[Sender],
@@ -126,11 +88,6 @@ impl Usual {
         Usual { norm: nth_largest(norms, count / 2), ..usual }
     }
 
-    /// The same with at least this norm.
-    pub(super) fn at_least(self, norm: f64) -> Usual {
-        Usual { norm: self.norm.max(norm), ..self }
-    }
-
     /// The part of a member that so many steps stand for.
     pub(super) fn part(&self, steps: u16) -> f64 {
         (f64::from(steps) / self.steps).clamp(1.0 / f64::from(WHOLE_SHARE), 1.0)
@@ -151,7 +108,7 @@ impl Usual {
 
 /// Weighs the records by medians of those that are here, with the arguments of [`trust`]. If none may lie, nothing is left out or
 /// clipped. Runs that have [references](super::bounds) take their medians from these.
-pub fn weigh(
+pub(super) fn weigh(
     fit: &Fit,
     gram: &[Vec<f64>],
     senders: &[Sender],
@@ -172,19 +129,6 @@ pub fn weigh(
     (0..senders.len()).map(verdict).collect()
 }
 
-/// How many independent records those that count are worth: 1 if they are equal, and their number if they are orthogonal.
-pub fn independent(gram: &[Vec<f64>], weights: &[Option<Weight>]) -> f64 {
-    let counted = || {
-        let clip = |weight: &Option<Weight>| Some(f64::from(weight.filter(Weight::counts)?.clip));
-        weights.iter().enumerate().filter_map(move |(index, weight)| Some((index, clip(weight)?)))
-    };
-    let norms: f64 = counted().map(|(index, clip)| clip * gram[index][index].sqrt()).sum();
-    let square: f64 = counted()
-        .flat_map(|(a, clip)| counted().map(move |(b, other)| clip * other * gram[a][b]))
-        .sum();
-    (norms * norms / square).min(counted().count() as f64).max(1.0)
-}
-
 /// The mean cosine with the nearest records. `None` if there is no other record, or honest ones may be no majority.
 fn score(gram: &[Vec<f64>], norms: &[f64], own: usize, faulty: usize) -> Option<f64> {
     let cosine = |other: usize| match norms[own] * norms[other] {
@@ -201,17 +145,11 @@ fn score(gram: &[Vec<f64>], norms: &[f64], own: usize, faulty: usize) -> Option<
     Some(nearest.iter().map(|cosine| cosine.min(most)).sum::<f64>() / nearest.len() as f64)
 }
 
-/// The value that has this number of larger ones. It is zero if there are too few.
-pub(crate) fn nth_largest(values: impl Iterator<Item = f64>, larger: usize) -> f64 {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(|a, b| b.total_cmp(a));
-    values.get(larger).copied().unwrap_or(0.0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::sparse::codec::tests::noise;
+    use crate::sparse::ratings::Ratings;
 
     /// Five honest records with a common part, and two of `liar`.
     fn verdicts(liar: impl Fn(&[f32], u64) -> Vec<f32>, steps: u16, faulty: usize) -> Vec<Verdict> {
@@ -267,15 +205,6 @@ mod tests {
         let verdicts =
             weigh(&Fit::default(), &gram, &[sender(0.4), sender(-0.4)], &[Some(0.4); 2], 1);
         assert_eq!((counted(&verdicts), verdicts[0].trust), (vec![true, false], Some(0.4)));
-    }
-
-    #[test]
-    fn equal_records_are_worth_one_and_orthogonal_ones_their_number() {
-        let worth = |cosine: f64| {
-            let gram = [vec![1.0, cosine], vec![cosine, 1.0]];
-            independent(&gram, &[Some(Weight::new(1.0, 1.0)); 2])
-        };
-        assert_eq!([1.0, 0.0, -1.0].map(worth), [1.0, 2.0, 2.0]);
     }
 
     #[test]
