@@ -141,7 +141,6 @@ fn records(dim: usize) {
     let records: Vec<_> =
         (0..8).map(|_| (Blob::new(0, codec.encode(&noise()).expect("finite")), weight)).collect();
     let update = sparse::update::Update {
-        is_by_shares: false,
         draws,
         round,
         fragment: Default::default(),

@@ -194,7 +194,7 @@ fn each_fault_has_its_finding() {
     let [one_class, other_class] =
         [Member { bias: 0.9, ..USUAL }, Member { bias: -0.9, ..OPPOSES }];
     let [stuck, learns] = [Member { gain: 5, ..USUAL }, Member { gain: 60, ..OPPOSES }];
-    let cases: [Case; 22] = [
+    let cases: [Case; 23] = [
         ("all are alike", &[&four(USUAL)], &[]),
         ("no step moves a weight", &[&[USUAL, sized(0.0, 16)]], &[(1, Empty)]),
         ("numbers are not finite", &[&four(FAILS)], &[(3, Empty)]),
@@ -211,6 +211,7 @@ fn each_fault_has_its_finding() {
         ("one good round", &[&four(OPPOSES), &four(USUAL)], &[(3, Distrusted)]),
         ("slander", &[&four(slanders)], &[]),
         ("far behind", &[&four(off(UNRELATED))], &[]),
+        ("the others are far behind", &[&[off(USUAL), off(USUAL), off(USUAL), UNRELATED]], &[]),
         ("far behind, and opposed", &[&four(off(OPPOSES))], &[(3, Distrusted)]),
         ("wrong labels", &[&[USUAL, OPPOSES]], &[(1, Opposed)]),
         (

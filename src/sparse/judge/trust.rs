@@ -52,9 +52,11 @@ pub(super) fn is_low(round: &Round<'_>, memory: &[Memory], origin: Origin) -> bo
     // Where honest records hardly agree, half of them could be below any threshold. So only as many are left out as may lie. They stay
     // out if members leave, and fewer may lie.
     let is_among_lowest = own < nth_largest(all, count.saturating_sub(faulty_senders(round) + 1));
-    // A script that trains another model need not agree with the others. It must only not oppose them.
-    let is_excused = round.claim(origin).is_off_schedule && own >= fit.opposed_cosine;
+    // Scripts that train other models need not agree, and are no measure for the rest. They must only not oppose each other.
+    let is_off = |own: &Origin| round.claim(*own).is_off_schedule;
+    let is_apart =
+        is_off(&origin) || 2 * round.senders().filter(is_off).count() > round.senders().count();
     own < usual - fit.trust_gap.max(chance).max(fit.trust_margin * usual.abs())
-        && !is_excused
+        && (!is_apart || own < fit.opposed_cosine)
         && (is_among_lowest || memory[origin.index()].finding == Some(Finding::Distrusted))
 }
