@@ -127,7 +127,7 @@ pub struct Steps {
     /// How long it has copied weights, in seconds.
     #[serde(default)]
     pub copying: f64,
-    /// The number of parameters whose steps it orthogonalizes.
+    /// The number of parameters with orthogonalized steps.
     #[serde(default)]
     pub orthogonalized: u64,
     /// Its training loss.

@@ -41,7 +41,7 @@ impl Training {
         self.0.view().stalled
     }
 
-    /// The number of parameters whose steps this node's script orthogonalizes.
+    /// The number of parameters in which this node's script orthogonalizes its steps.
     pub fn orthogonalized(&self) -> u64 {
         self.0.view().orthogonalized
     }

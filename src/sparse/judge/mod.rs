@@ -191,6 +191,10 @@ fn weigh(round: &Round<'_>, references: References, memory: &mut [Memory]) -> Ve
         return void([a, b].into_iter(), |_| Some(Finding::Disagrees));
     }
     let steps = sizes.weigh(&mut members);
+    // A script that leads sends little of its residual, and that has what it has declined of the others. This is no fault.
+    for own in members.iter_mut().filter(|own| sizes.is_excused(own.origin)) {
+        own.finding.take_if(|finding| matches!(finding, Finding::Distrusted | Finding::Disagrees));
+    }
     let remembered = Vec::from_iter(members.iter().map(|own| sizes.remember(own, steps)));
     for (own, remembered) in members.iter().zip(remembered) {
         let memory = &mut memory[own.origin.index()];

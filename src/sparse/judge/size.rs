@@ -37,6 +37,13 @@ impl Sizes<'_> {
             && (was_short || self.peak(origin) < least)
     }
 
+    /// Whether a script that is far from the run's step has sent too little to be named for it.
+    pub(super) fn is_excused(&self, origin: Origin) -> bool {
+        let round = self.round;
+        let longest = nth_largest(self.references.origins.iter().map(|by| round.norm(*by)), 0);
+        round.claim(origin).is_off_schedule && round.norm(origin) < round.fit.whole_norm * longest
+    }
+
     /// Whether a member's buffers are far from those of at least half of the references.
     pub(super) fn has_far_buffers(&self, origin: Origin) -> bool {
         let (round, all) = (self.round, &self.references.origins);

@@ -249,6 +249,13 @@ fn beside_more_empty_records_than_liars_nothing_counts_and_only_these_are_named(
 }
 
 #[test]
+fn a_short_record_of_a_script_that_leads_has_neither_weight_nor_finding() {
+    let leads = Member { norm: Some(0.2), is_off_schedule: true, ..OPPOSES };
+    let verdict = after(&[&[USUAL, USUAL, USUAL, leads]]);
+    assert_eq!((weight(&verdict, 3).1, findings(&verdict)), (0, vec![]));
+}
+
+#[test]
 fn a_liar_stays_out_when_a_member_leaves() {
     let mut memory = [Memory::default(); 4];
     verdict(&[OPPOSES, USUAL, USUAL, USUAL], 4, &mut memory);

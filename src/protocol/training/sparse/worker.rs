@@ -86,7 +86,7 @@ pub(super) struct Worker {
     pub(super) is_on: bool,
     pub(super) stalled: Option<String>,
     pub(super) stats: Stats,
-    /// The number of parameters whose steps its script orthogonalizes.
+    /// The number of parameters in which its script orthogonalizes its steps.
     pub(super) orthogonalized: u64,
     task: Option<Task>,
     /// The first round that this node has not begun, and the last height of which it may have signed what it does not remember.
