@@ -21,7 +21,7 @@ impl Sizes<'_> {
     /// exceed all that the references have sent.
     pub(super) fn is_long(&self, origin: Origin) -> bool {
         let (fit, norm) = (self.round.fit, self.round.norm(origin));
-        let noise = self.expected(self.steps(origin), f64::sqrt);
+        let noise = self.expected(self.steps(origin), f64::MAX, f64::sqrt);
         (noise > 0.0 && norm > fit.long_norm * noise && norm > self.median(|by| self.peak(by)))
             || (self.is_suspect(origin)
                 && norm > fit.accident_norm * noise
@@ -30,7 +30,7 @@ impl Sizes<'_> {
 
     /// Whether the only reference would be an accident, if a member's record set the bounds.
     pub(super) fn is_short(&self, origin: Origin) -> bool {
-        let least = self.expected(self.steps(origin), |ratio| ratio.min(1.0));
+        let least = self.expected(self.steps(origin), f64::MAX, |ratio| ratio.min(1.0));
         let was_short = self.memory[origin.index()].finding == Some(Finding::Disagrees);
         self.references.origins.len() == 1
             && self.round.fit.long_norm * self.round.norm(origin) < least
@@ -99,7 +99,7 @@ impl Sizes<'_> {
                 ..before
             };
         }
-        let noise = self.expected(self.steps(own.origin).min(whole.into()), f64::sqrt);
+        let noise = self.expected(self.steps(own.origin), whole.into(), f64::sqrt);
         let counted = norm * self.clip(own.origin, whole.into());
         let allowance =
             if noise > 0.0 && !self.is_suspect(own.origin) { counted / noise } else { 0.0 };
@@ -109,18 +109,18 @@ impl Sizes<'_> {
 
     /// The factor of a member's record. It gets no allowance for more than `whole` steps.
     fn clip(&self, origin: Origin, whole: f64) -> f64 {
-        let (round, fit, steps) = (self.round, self.round.fit, self.steps(origin).min(whole));
+        let (round, fit, steps) = (self.round, self.round.fit, self.steps(origin));
         let leeway = if round.duty.faulty() > 0 { fit.median_clip } else { fit.accident_norm };
-        let progress = leeway * self.expected(steps, |ratio| ratio.max(ratio.sqrt()));
+        let progress = leeway * self.expected(steps, whole, |ratio| ratio.max(ratio.sqrt()));
         // The allowance grows slowly, or a fast member's accident would count in full.
         let allowance = fit.accident_norm * f64::from(self.memory[origin.index()].allowance);
-        let limit = progress.min(leeway.max(allowance) * self.expected(steps, f64::sqrt));
+        let limit = progress.min(leeway.max(allowance) * self.expected(steps, whole, f64::sqrt));
         if round.norm(origin) > limit { limit / round.norm(origin) } else { 1.0 }
     }
 
     /// The part of a member that a record stands for. A slow member or a tiny record must not dilute the others.
     fn part(&self, origin: Origin, whole: f64) -> f64 {
-        let least = self.round.fit.whole_norm * self.expected(whole, f64::sqrt);
+        let least = self.round.fit.whole_norm * self.expected(whole, whole, f64::sqrt);
         (self.steps(origin) / whole).min(1.0).min(self.round.norm(origin) / least)
     }
 
@@ -141,9 +141,10 @@ impl Sizes<'_> {
         self.round.norm(origin).max(before * (self.round.parameters as f64).sqrt())
     }
 
-    /// The norm that the references lead to expect of so many steps, if it follows their ratio by this `growth`.
-    fn expected(&self, steps: f64, growth: fn(f64) -> f64) -> f64 {
-        self.median(|by| self.round.norm(by) * growth(steps / self.steps(by)))
+    /// The norm that the references lead to expect of so many steps, if it follows their ratio by this `growth`. No record stands for
+    /// more than `most` steps.
+    fn expected(&self, steps: f64, most: f64, growth: fn(f64) -> f64) -> f64 {
+        self.median(|by| self.round.norm(by) * growth(steps.min(most) / self.steps(by).min(most)))
     }
 
     /// The median of a number over the references. Of two in the middle, it is the lower one.

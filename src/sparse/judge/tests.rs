@@ -202,7 +202,7 @@ fn each_fault_has_its_finding() {
         ("the creator's, of three", &[&[long, USUAL, USUAL]], &[(0, Long)]),
         ("the creator's, of two", &[&[long, USUAL]], &[(1, Disagrees)]),
         ("the creator's schedule ends first", &[&[USUAL, USUAL], &[ending, sized(0.9, 16)]], &[]),
-        ("the friend's schedule ends first", &[&[USUAL, USUAL], &[USUAL, ending]], &[]),
+        ("the friend's schedule ends first", &[&[USUAL, USUAL], &[sized(0.9, 16), ending]], &[]),
         ("one accident", &[&[USUAL, long], &[USUAL, triple]], &[]),
         ("two accidents", &[&[USUAL, long], &[USUAL, long], &[USUAL, triple]], &[(1, Long)]),
         ("mended", &[&[USUAL, long], &[USUAL, long], &[USUAL, USUAL]], &[]),
