@@ -28,7 +28,7 @@ mod geometric;
 mod krum;
 mod median;
 mod monna;
-mod nearest;
+pub(crate) mod nearest;
 pub mod quorum;
 mod reputation;
 mod stack;
@@ -86,15 +86,6 @@ impl Rule {
     /// Default number of members per slot. With fewer than three, a rule sees too little of each member.
     pub fn usual_redundancy(self) -> u16 {
         if self == Rule::Mean { 1 } else { 3 }
-    }
-
-    /// The rule as runs of releases 0.1.0 and 0.2.0 have it.
-    pub(crate) fn released(self) -> &'static dyn Aggregator {
-        match self {
-            Rule::Nna => &nearest::Nearest { dropped_per_faulty: 2 },
-            Rule::Nnm => &nearest::Nearest { dropped_per_faulty: 1 },
-            rule => rule.selection(),
-        }
     }
 }
 

@@ -1,34 +1,19 @@
-//! Votes for nearest neighbors: the last part of `stack`, and in runs of releases 0.1.0 and 0.2.0 all of `nna` and `nnm`.
+//! Votes for nearest neighbors, the last part of `stack`.
 //!
 //! The distance between two origins is the mean squared difference of their values over the slots that both measured,
-//! weighted by `β^(2·age)`. Every origin votes for its `n − c·f` nearest origins, and each vote has the weight
-//! `1/(n − c·f)`. It votes for itself, too, at distance 0. Ties are broken by roster position. An origin's weight is
-//! the sum of the votes for it.
-//!
-//! `c = 2` keeps MoNNA's count: a node there receives `n − f` vectors and keeps `n − 2f`. `c = 1` is nearest-neighbor
-//! mixing on the full list.
+//! weighted by `β^(2·age)`. Every origin votes for its nearest origins, and its votes add up to 1. It votes for itself, too, at
+//! distance 0. Ties are broken by roster position. An origin's weight is the sum of the votes for it.
 
 use super::sums::Window;
-use super::{Aggregator, Choice, Momenta, trust};
+use super::{Choice, Momenta, trust};
 
-/// Nearest-neighbor averaging at every origin.
-pub(super) struct Nearest {
-    /// How many origins are dropped for each faulty one.
-    pub(super) dropped_per_faulty: usize,
-}
-
-impl Aggregator for Nearest {
-    fn uses_window(&self) -> bool {
-        true
-    }
-
-    fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {
-        let window = Window::new(momenta);
-        let members = window.members();
-        let kept = members.len().saturating_sub(self.dropped_per_faulty * faulty).max(1);
-        let weights = votes(&members, kept, window.origins, |a, b| window.distance(a, b));
-        Choice { weights, trust: trust::scores(&window, &members) }
-    }
+/// The weights if every origin votes for all but the `dropped` farthest.
+pub(crate) fn choose(momenta: &Momenta<'_>, dropped: usize) -> Choice {
+    let window = Window::new(momenta);
+    let members = window.members();
+    let kept = members.len().saturating_sub(dropped).max(1);
+    let weights = votes(&members, kept, window.origins, |a, b| window.distance(a, b));
+    Choice { weights, trust: trust::scores(&window, &members) }
 }
 
 /// The votes for each of `origins`. Every member votes for the `kept` nearest of `members`, and its votes add up to 1.
@@ -63,7 +48,7 @@ mod tests {
             &[2.0, 2.1, 1.9, 2.05, 1.95, -9.0, 9.0],
         ]);
         for dropped_per_faulty in [1, 2] {
-            let weights = Nearest { dropped_per_faulty }.choose(&momenta(&[&round], 7), 2).weights;
+            let weights = choose(&momenta(&[&round], 7), 2 * dropped_per_faulty).weights;
             let outliers = weights[5] + weights[6];
             let total: f64 = weights.iter().sum();
             // The outliers choose themselves; no other origin chooses them.
@@ -75,7 +60,7 @@ mod tests {
     #[test]
     fn without_faulty_ones_every_weight_is_equal() {
         let round = round(&[&[1.0, 5.0, -3.0]]);
-        let weights = Nearest { dropped_per_faulty: 1 }.choose(&momenta(&[&round], 3), 0).weights;
+        let weights = choose(&momenta(&[&round], 3), 0).weights;
         assert!(weights.iter().all(|weight| (weight - 1.0).abs() < 1e-15), "{weights:?}");
     }
 

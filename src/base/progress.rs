@@ -9,7 +9,7 @@ thread_local! {
 
 /// A part of the work, and how much of it is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct PercentDone {
     /// What is being worked through, such as "the rows".
     pub part: &'static str,
     /// From 0 to 100.
@@ -18,7 +18,7 @@ pub struct Progress {
 
 /// The progress of one thread, which other threads can read.
 #[derive(Clone, Debug, Default)]
-pub struct Meter(Arc<Mutex<Option<Progress>>>);
+pub struct Meter(Arc<Mutex<Option<PercentDone>>>);
 
 impl Meter {
     /// Does the work, and takes what it [reports](report).
@@ -30,7 +30,7 @@ impl Meter {
     }
 
     /// The last report.
-    pub fn last(&self) -> Option<Progress> {
+    pub fn last(&self) -> Option<PercentDone> {
         *self.0.lock().ok()?
     }
 }
@@ -39,7 +39,7 @@ impl Meter {
 pub fn report(part: &'static str, done: usize, total: usize) {
     METER.with_borrow(|meter| {
         if let Some(mut last) = meter.as_ref().and_then(|meter| meter.0.lock().ok()) {
-            *last = Some(Progress {
+            *last = Some(PercentDone {
                 part,
                 percent: (done.saturating_mul(100) / total.max(1)).min(100),
             });

@@ -27,6 +27,7 @@ pub mod message;
 mod method;
 mod neighbors;
 mod output;
+mod released;
 mod restore;
 mod rules;
 mod run;

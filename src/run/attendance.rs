@@ -12,7 +12,7 @@ const OFTEN: u64 = 4;
 
 /// What a run knows about a member's work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Standing {
+pub struct MemberAttendance {
     /// When it last trained, in the run's time. `None` if it has not begun, only follows, or was away for too long.
     pub worked_at: Option<u64>,
     /// Whether its script has ended close to the end of the run. It stays on duty then, so the last rounds tolerate as many liars as
@@ -32,7 +32,7 @@ pub struct Standing {
     pub streak: u64,
 }
 
-impl Standing {
+impl MemberAttendance {
     /// The finding on its last record.
     pub fn ongoing(&self) -> Option<Finding> {
         self.finding.filter(|_| self.streak > 0)
@@ -73,7 +73,7 @@ impl Standing {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Attendance {
     /// By origin.
-    pub members: Vec<Standing>,
+    pub members: Vec<MemberAttendance>,
     /// The heights that the run has beyond those of its manifest, because others did not count in full.
     pub added_heights: u64,
     /// The void rounds for which no height has been added yet, if a height has several.
@@ -85,7 +85,7 @@ pub struct Attendance {
 impl Attendance {
     /// Whether these numbers are possible after this height, with this number of members.
     pub fn is_plausible(&self, height: u64, roster_len: usize) -> bool {
-        let fits = |own: &Standing| {
+        let fits = |own: &MemberAttendance| {
             own.streak.max(own.flagged).max(own.judged) <= height.saturating_add(1)
         };
         self.members.len() <= roster_len
@@ -102,9 +102,9 @@ mod tests {
     #[test]
     fn people_are_told_of_a_first_round_and_of_three_in_a_row() {
         let told = |findings: &[Option<Finding>]| {
-            let mut standing = Standing::default();
-            findings.iter().for_each(|finding| standing.note(*finding));
-            standing.lasting().is_some()
+            let mut attended = MemberAttendance::default();
+            findings.iter().for_each(|finding| attended.note(*finding));
+            attended.lasting().is_some()
         };
         let (long, buffers) = (Some(Finding::Long), Some(Finding::Buffers));
         assert!(told(&[long]) && told(&[None, long, long, long]) && told(&[buffers; 3]));

@@ -8,5 +8,6 @@ pub mod guard;
 pub mod manifest;
 pub mod name;
 pub mod relative_loss;
+pub mod ruleset;
 pub mod script_loss;
 pub mod stopping;

@@ -6,7 +6,7 @@ use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::model::objective::SCRIPT;
 use rumormill::protocol::Config;
-use rumormill::run::attendance::Standing;
+use rumormill::run::attendance::MemberAttendance;
 use rumormill::run::manifest::{DataMode, HARDENED_VERSION, Manifest, REFERENCES_VERSION};
 use rumormill::sparse::fit::Fit;
 use rumormill::sparse::judge::COMPARED_MIN;
@@ -251,7 +251,7 @@ impl Evening {
         if self.do_all_vote || members < COMPARED_MIN {
             set_loose(&mut network);
         }
-        let (mut limit_s, mut standings) = (0.0, vec![Standing::default(); members]);
+        let (mut limit_s, mut attendances) = (0.0, vec![MemberAttendance::default(); members]);
         while !network.trainer.have_ended() {
             let is_over = network.run(Time::from_secs_f64(limit_s));
             let Some(protocol) =
@@ -260,11 +260,11 @@ impl Evening {
                 break;
             };
             let state = protocol.state();
-            for (standing, host) in standings.iter_mut().zip(&network.nodes) {
-                *standing = state
+            for (attended, host) in attendances.iter_mut().zip(&network.nodes) {
+                *attended = state
                     .roster()
                     .origin(&host.id())
-                    .map_or(*standing, |origin| state.standing(origin));
+                    .map_or(*attended, |origin| state.attendance_of(origin));
             }
             if limit_s >= LIMIT_S {
                 return Err(format!("the run stands still: {}", protocol.missing()));
@@ -278,7 +278,8 @@ impl Evening {
             limit_s += 0.25;
         }
         let is_named = |node: &usize| {
-            standings[*node].flagged >= 3 && 4 * standings[*node].flagged >= standings[*node].judged
+            attendances[*node].flagged >= 3
+                && 4 * attendances[*node].flagged >= attendances[*node].judged
         };
         let named = [false, true].map(|honest| {
             (0..members).filter(|node| is_honest(node) == honest && is_named(node)).count()

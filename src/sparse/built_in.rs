@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::adamw::AdamW;
 use super::fragment::Fragment;
-use super::job::{Fate, Job, Trained};
+use super::job::{Job, LastRecord, Trained};
 use super::member::Member;
 use super::orthogonal::Orthogonalizer;
 use super::outer::Outer;
@@ -75,7 +75,7 @@ impl BuiltIn {
         let (part, steps) = (fit.own_part as f32, due.ceil() as u16);
         self.shortening =
             if fit.exact_shares > 0 && steps > 0 { due / f64::from(steps) } else { 1.0 };
-        let last = self.last.take().filter(|_| overlaps && job.last != Fate::Void);
+        let last = self.last.take().filter(|_| overlaps && job.last != LastRecord::Void);
         let weights = self.weights.get_or_insert_with(|| agreed.clone());
         let merged = last.as_ref().map_or(Fragment::WHOLE, |last| last.job.plan.fragment);
         match last {
@@ -84,7 +84,7 @@ impl BuiltIn {
         }
         let open = self.member.open(job);
         add_residual(&self.member, merged, part, weights);
-        if job.last == Fate::Void {
+        if job.last == LastRecord::Void {
             (self.optimizer, self.outer) = (AdamW::default(), None);
             self.orthogonalizer.iter_mut().for_each(Orthogonalizer::forget);
         }

@@ -31,7 +31,7 @@ pub struct Job {
     /// Whether this member sends a record in this round.
     pub sends: bool,
     /// What became of its last round.
-    pub last: Fate,
+    pub last: LastRecord,
     /// The records of that round, by sender, if this member is to rate them.
     pub rated: Vec<Option<Blob>>,
     /// The norm that the other members' last records lead to expect of this one, while any of these members is there.
@@ -101,7 +101,7 @@ impl Job {
 
 /// What became of a member's last round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum LastRecord {
     /// Its record is in the agreed model.
     Counted,
     /// It is not, so the others still do not know what it said.

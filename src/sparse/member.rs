@@ -10,7 +10,7 @@ use super::buffers;
 use super::codec::Codec;
 use super::fit::Fit;
 use super::fragment::Fragment;
-use super::job::{Fate, Job, Trained};
+use super::job::{Job, LastRecord, Trained};
 use super::ratings::Ratings;
 use super::settings::Sparse;
 use crate::base::id::RunId;
@@ -92,11 +92,12 @@ impl Member {
         let ratings = closed.as_ref().map(|last| self.rate(last, job)).unwrap_or_default();
         self.residual.resize(self.range(Fragment::WHOLE).end, 0.0);
         match (job.last, closed) {
-            (Fate::Counted, Some(ClosedRound { codec, range, record: Some(record), weight })) => {
-                codec.add_to(record.bytes(), -1.0 / weight, &mut self.residual[range])
-            }
-            (Fate::Refused, Some(last)) => self.residual[last.range].fill(0.0),
-            (Fate::Void, _) => self.forget(Fragment::WHOLE),
+            (
+                LastRecord::Counted,
+                Some(ClosedRound { codec, range, record: Some(record), weight }),
+            ) => codec.add_to(record.bytes(), -1.0 / weight, &mut self.residual[range]),
+            (LastRecord::Refused, Some(last)) => self.residual[last.range].fill(0.0),
+            (LastRecord::Void, _) => self.forget(Fragment::WHOLE),
             _ => {}
         }
         // The rated records must not stay in memory for a whole round.
@@ -205,7 +206,7 @@ pub(super) mod tests {
             steps: 4,
             learning_rate: 0.0,
             sends: true,
-            last: Fate::Void,
+            last: LastRecord::Void,
             rated: Vec::new(),
             ahead: 0,
             steps_left: 100,
@@ -225,9 +226,11 @@ pub(super) mod tests {
     #[test]
     fn only_a_record_that_counted_leaves_the_residual() {
         let learned = noise(1000, 1);
-        for (last, kept, subtracted) in
-            [(Fate::Counted, 1.0, 1.0), (Fate::Unsent, 1.0, 0.0), (Fate::Void, 0.0, 0.0)]
-        {
+        for (last, kept, subtracted) in [
+            (LastRecord::Counted, 1.0, 1.0),
+            (LastRecord::Unsent, 1.0, 0.0),
+            (LastRecord::Void, 0.0, 0.0),
+        ] {
             let (mut member, job) = member();
             let open = member.open(&job);
             member.accumulate(0, 0.5, &learned);

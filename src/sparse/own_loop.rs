@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use super::buffers;
 use super::fragment::{Fragment, SLICES};
-use super::job::{Fate, Job, Trained};
+use super::job::{Job, LastRecord, Trained};
 use super::member::{Member, OpenRound};
 use crate::base::float::pow2_f64;
 use crate::model::params::{Layout, STATE_MAX, State, Tensor};
@@ -187,7 +187,7 @@ impl OwnLoop {
             self.drop_starts();
         }
         let mut open = self.member.open(job);
-        let cut = self.cut.take().filter(|_| job.last != Fate::Void);
+        let cut = self.cut.take().filter(|_| job.last != LastRecord::Void);
         let (merged, adds) =
             (cut.unwrap_or(if self.writes_moves { Fragment::WHOLE } else { whole }), cut.is_some());
         let part = if job.is_alone { 1.0 } else { self.sparing(self.member.fit.script_own_part) };
@@ -508,7 +508,7 @@ mod tests {
             let changed = if step == 0.0 { job.cut } else { Fragment::WHOLE };
             own.keep_starts(&agreed, Some(changed));
             agreed.values_mut()[changed.range(1000)].iter_mut().for_each(|value| *value += 12_345);
-            job.last = Fate::Unsent;
+            job.last = LastRecord::Unsent;
         }
         own.member.residual
     }
@@ -519,7 +519,7 @@ mod tests {
         let (mut own, mut merged) = (OwnLoop::new(member, false), Vec::new());
         for (frozen, is_sent) in [(600, false), (600, false), (0, true)] {
             job.cut = Fragment::WHOLE.without(frozen);
-            (job.plan.fragment, job.last) = (job.cut, Fate::Unsent);
+            (job.plan.fragment, job.last) = (job.cut, LastRecord::Unsent);
             let Ok((open, orders)) = own.open(&agreed, &job, &mut vec![0.0; 1000]);
             let Ok(trained) = own.close(&agreed, &open, 4, false, &mut vec![0.1; 1000]);
             let len = trained.unwrap().record.unwrap().bytes().len();

@@ -321,7 +321,7 @@ pub fn choose(manifest: &Manifest, window: &[&RoundRecords], candidates: Candida
         reputation: candidates.reputation,
     };
     let mut choice = manifest.rule().choose(&momenta, candidates.faulty);
-    if let Some(round) = window.last().filter(|_| manifest.spares_noisy_members()) {
+    if let Some(round) = window.last().filter(|_| manifest.ruleset().subspace.noise_tolerance) {
         spare_small_members(&mut choice.weights, round.values(), candidates);
     }
     choice

@@ -58,11 +58,11 @@ impl Norm {
         if self.bias.is_some() {
             return self.back_in_place(x.force_contiguous()?, &dy, parts);
         }
-        let mut by_weight = vec![0.0; self.weight.elem_count()];
+        let mut weight_grad = vec![0.0; self.weight.elem_count()];
         change(&dy, [x, &self.weight], |dy, [x, weight]| {
-            kernel::backward::rms_norm(x, dy, weight, self.epsilon, &mut by_weight);
+            kernel::backward::rms_norm(x, dy, weight, self.epsilon, &mut weight_grad);
         })?;
-        parts.add_vector(&self.weight, by_weight);
+        parts.add_vector(&self.weight, weight_grad);
         Ok(dy)
     }
 
@@ -74,13 +74,14 @@ impl Norm {
         parts: &mut Parts,
     ) -> Result<Tensor> {
         let Some(bias) = &self.bias else { return self.back(&x, dy.copy()?, parts) };
-        let [mut by_weight, mut by_bias] = [(); 2].map(|()| vec![0.0; self.weight.elem_count()]);
-        let grads = [&mut by_weight[..], &mut by_bias[..]];
+        let [mut weight_grad, mut bias_grad] =
+            [(); 2].map(|()| vec![0.0; self.weight.elem_count()]);
+        let grads = [&mut weight_grad[..], &mut bias_grad[..]];
         change(&x, [dy, &self.weight], |x, [dy, weight]| {
             kernel::backward::layer_norm(x, dy, weight, self.epsilon, grads);
         })?;
-        parts.add_vector(&self.weight, by_weight);
-        parts.add_vector(bias, by_bias);
+        parts.add_vector(&self.weight, weight_grad);
+        parts.add_vector(bias, bias_grad);
         Ok(x)
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use rumormill::base::progress::{Meter, Progress};
+use rumormill::base::progress::{Meter, PercentDone};
 
 /// Time after which people want to know what a program does.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ pub fn busy<T>(what: &str, work: impl FnOnce() -> T) -> T {
             while ended.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
                 let part = meter
                     .last()
-                    .map(|Progress { part, percent }| format!(" ({percent} % of {part})"))
+                    .map(|PercentDone { part, percent }| format!(" ({percent} % of {part})"))
                     .unwrap_or_default();
                 say!("{what}{part}, for {} s so far…", started.elapsed().as_secs());
                 wait = INTERVAL;

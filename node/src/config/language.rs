@@ -43,7 +43,7 @@ pub(super) fn look_past_delta_log(path: &Path) -> std::io::Result<Found> {
 
 /// How the data of a run are looked at.
 pub(crate) fn look_for(run: &Manifest) -> fn(&Path) -> std::io::Result<Found> {
-    if run.predates_0_4() { look_past_delta_log } else { look }
+    if run.ruleset().delta_tables { look } else { look_past_delta_log }
 }
 
 /// How a pretrained model is trained.

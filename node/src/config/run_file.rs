@@ -230,8 +230,10 @@ impl RunFile {
     pub fn model(&self, dataset: &Arc<Dataset>) -> Result<(Arc<dyn Objective>, State)> {
         let spec = self.run.model.parse()?;
         let inputs = &self.node.inputs;
-        let (objective, mut base) = model(&spec, dataset, self.run.seed, self.run.math(), inputs)?;
-        if !self.run.is_hardened() && matches!(spec, ModelSpec::Regression { .. }) {
+        let (objective, mut base) =
+            model(&spec, dataset, self.run.seed, self.run.ruleset().math, inputs)?;
+        if self.run.ruleset().random_regression_base && matches!(spec, ModelSpec::Regression { .. })
+        {
             let parameters =
                 TableModel::new(&spec, Arc::clone(dataset))?.glorot_base(self.run.seed);
             base = State::from_base(objective.tensors(), parameters)?;

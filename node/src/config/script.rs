@@ -141,7 +141,7 @@ pub(crate) fn needs_old_tensors(run: &Manifest, own: &Description) -> bool {
     };
     let is_sequel = run.continues != Some(Continuation::OF_FILE);
     run.has_scripts()
-        && (run.predates_0_4() || (is_sequel && !run.sparse.as_ref().is_some_and(fits)))
+        && (!run.ruleset().next_runs || (is_sequel && !run.sparse.as_ref().is_some_and(fits)))
 }
 
 /// Says what it means for validation rows if members' seeds differ.

@@ -39,7 +39,7 @@ impl ProgramObjective {
         session: Option<Arc<Session>>,
         run: &Manifest,
     ) -> ProgramObjective {
-        let (batch, seeds_steps) = (run.batch.max(1) as usize, run.is_hardened());
+        let (batch, seeds_steps) = (run.batch.max(1) as usize, run.ruleset().step_seeds);
         ProgramObjective { tensors, session, batch, seeds_steps, known: Mutex::default() }
     }
 

@@ -33,7 +33,7 @@ pub struct Session {
     said: Mutex<Option<mpsc::Receiver<Said>>>,
     failure: Arc<OnceLock<String>>,
     /// Whether it needs the node no more: it has the last model, or has left.
-    is_released: Arc<AtomicBool>,
+    has_last_model: Arc<AtomicBool>,
     /// Set when its last line has come, or none will.
     farewell: Arc<OnceLock<Option<Farewell>>>,
     /// Whether it is started again after a crash.
@@ -111,12 +111,12 @@ impl Session {
             orders: Mutex::new(Box::new(to)),
             said: Mutex::new(Some(said)),
             failure: Arc::default(),
-            is_released: Arc::default(),
+            has_last_model: Arc::default(),
             farewell: Arc::default(),
             is_restarted: false,
         };
-        let (failure, is_released) =
-            (Arc::clone(&session.failure), Arc::clone(&session.is_released));
+        let (failure, has_last_model) =
+            (Arc::clone(&session.failure), Arc::clone(&session.has_last_model));
         let farewell = Arc::clone(&session.farewell);
         std::thread::spawn(move || {
             while let Some(said) = next_line(&mut lines) {
@@ -131,7 +131,7 @@ impl Session {
                     }
                 }
             }
-            is_released.store(true, Ordering::Relaxed);
+            has_last_model.store(true, Ordering::Relaxed);
             farewell.get_or_init(|| None);
         });
         Ok(Some(session))
@@ -144,7 +144,7 @@ impl Session {
 
     /// Sends an order. A script that has ended misses it.
     pub fn send(&self, order: Order) {
-        self.is_released.fetch_or(matches!(order, Order::Finish { .. }), Ordering::Relaxed);
+        self.has_last_model.fetch_or(matches!(order, Order::Finish { .. }), Ordering::Relaxed);
         let mut line = serde_json::json!(order);
         if let Some(keys) = line.as_object_mut() {
             keys.retain(|key, _| self.description.knows(key));
@@ -189,8 +189,8 @@ impl Session {
     }
 
     /// Whether the script needs the node no more: it has the last model, or has left.
-    pub fn is_released(&self) -> bool {
-        self.is_released.load(Ordering::Relaxed)
+    pub fn has_last_model(&self) -> bool {
+        self.has_last_model.load(Ordering::Relaxed)
     }
 }
 

@@ -24,7 +24,9 @@ use super::{acid, dadao, monna};
 use crate::base::id::{NodeId, Origin, RunId};
 use crate::base::time::Time;
 use crate::protocol::EdgeCount;
-use crate::run::manifest::HARDENED_VERSION;
+
+/// The version of these frames, which a hello states.
+const FRAMES_VERSION: u16 = 20;
 
 /// How the learning rate changes over a run.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -280,7 +282,7 @@ impl Peer {
         match input {
             PeerInput::Connected(peer) if settings.edges.contains_key(&peer) => {
                 session.connected.insert(peer);
-                let hello = VectorFrame::Hello { version: HARDENED_VERSION, run: settings.run.0 };
+                let hello = VectorFrame::Hello { version: FRAMES_VERSION, run: settings.run.0 };
                 session.send(peer, hello.encode());
                 method.on_connected(peer, session);
             }
@@ -315,7 +317,7 @@ impl Peer {
         session.stats.bytes_received += bytes.len() as u64;
         match VectorFrame::decode(bytes).map_err(|error| error.to_string())? {
             _ if !settings.edges.contains_key(&from) => Err("no neighbor in the graph".into()),
-            VectorFrame::Hello { version: HARDENED_VERSION, run } if run == settings.run.0 => {
+            VectorFrame::Hello { version: FRAMES_VERSION, run } if run == settings.run.0 => {
                 session.greeted.insert(from);
                 Ok(())
             }

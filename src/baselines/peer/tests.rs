@@ -266,7 +266,7 @@ fn frames_that_the_algorithm_does_not_allow_change_nothing() {
         true => (0, 3),
         false => (3, 0),
     };
-    let hello = |run| VectorFrame::Hello { version: crate::run::manifest::HARDENED_VERSION, run };
+    let hello = |run| VectorFrame::Hello { version: FRAMES_VERSION, run };
     let offer = |number, body| VectorFrame::Offer { number, body };
     let cases = [
         (owner, hello([1; 32]).encode(), "takes part in run"),

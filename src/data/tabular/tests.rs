@@ -234,10 +234,10 @@ proptest! {
 
 #[test]
 fn a_reader_says_how_far_it_came_while_it_is_observed() {
-    use rumormill_base::progress::{Meter, Progress, report};
+    use rumormill_base::progress::{Meter, PercentDone, report};
     let text = "1,2,a\n".repeat(750) + &"1,b\n".repeat(375);
     let meter = Meter::default();
     assert!(meter.observe(|| parse(text.as_bytes(), false, &Default::default())).is_err());
     report("other work", 1, 2);
-    assert_eq!(meter.last(), Some(Progress { part: "the numbers", percent: 75 }));
+    assert_eq!(meter.last(), Some(PercentDone { part: "the numbers", percent: 75 }));
 }

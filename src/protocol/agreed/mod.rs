@@ -1,13 +1,11 @@
 //! What all nodes agree on about one height. Each value has a common part, and a part of the run's method.
 //!
-//! Consensus reads only the common parts. `released` has the bytes of an outcome.
-
-pub(super) mod habit;
-mod released;
+//! Consensus reads only the common parts. `released/outcome.rs` has the bytes of an outcome.
 
 use std::sync::Arc;
 
 use super::RunState;
+use super::released::habit::Habit;
 use crate::base::id::{Origin, Round};
 use crate::consensus::ledger::SegmentLimits;
 use crate::run::attendance::Attendance;
@@ -82,7 +80,7 @@ pub(super) struct HeightOutcome {
     /// What each member has given so far, by origin. Runs of released protocols have none.
     pub(super) credits: Vec<Credit>,
     /// What the sparse method of protocol 21 remembers of each member, by origin. Other runs have none.
-    pub(super) habits: Vec<habit::Habit>,
+    pub(super) habits: Vec<Habit>,
     pub(super) method: MethodOutcome,
 }
 
@@ -115,8 +113,8 @@ impl HeightOutcome {
             MethodOutcome::Subspace(own) => own.reputation.forget(place.index()),
             MethodOutcome::Sparse(own) => own.forget(place),
         }
-        let standing = self.attendance.as_mut().and_then(|own| own.members.get_mut(place.index()));
-        standing.map(std::mem::take);
+        let attended = self.attendance.as_mut().and_then(|own| own.members.get_mut(place.index()));
+        attended.map(std::mem::take);
         self.credits.get_mut(place.index()).map(std::mem::take);
         self.habits.get_mut(place.index()).map(std::mem::take);
     }

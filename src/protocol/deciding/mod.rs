@@ -247,11 +247,11 @@ impl Deciding {
     pub fn hears(&self, id: &NodeId) -> bool {
         let Some(origin) = self.origin(id) else { return false };
         let works = |height| self.ledger(height).is_some_and(|ledger| ledger.len_of(origin) > 0);
-        let speaks =
+        let is_its_ballot =
             |said: &Broadcast| matches!(said, Broadcast::Ballot(voter, _) if *voter == origin);
         let decision = self.decision(self.certified());
         self.chain.open().any(works)
-            || decision.is_some_and(|decision| decision.said().iter().any(speaks))
+            || decision.is_some_and(|decision| decision.said().iter().any(is_its_ballot))
     }
 
     /// Why the run does not go on, in words. `closed` is the number of rounds that are closed here.

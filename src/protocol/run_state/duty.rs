@@ -6,7 +6,7 @@
 use super::RunState;
 use crate::aggregation::quorum::Duty;
 use crate::base::id::{Height, Origin};
-use crate::run::attendance::{Attendance, Standing};
+use crate::run::attendance::{Attendance, MemberAttendance};
 use crate::run::credit::Credit;
 use crate::run::manifest::Manifest;
 
@@ -20,7 +20,7 @@ impl RunState {
     }
 
     /// What is known about a member's work.
-    pub fn standing(&self, origin: Origin) -> Standing {
+    pub fn attendance_of(&self, origin: Origin) -> MemberAttendance {
         let known = self.attendance().and_then(|known| known.members.get(origin.index()));
         known.copied().unwrap_or_default()
     }
@@ -28,15 +28,17 @@ impl RunState {
     /// What each member has given so far, by origin. It is empty before protocol 21.
     pub fn credits(&self, manifest: &Manifest) -> Vec<Credit> {
         let mut credits = self.last().map(|last| last.credits.clone()).unwrap_or_default();
-        credits
-            .resize(if manifest.predates_0_4() { 0 } else { self.roster.len() }, Credit::default());
+        credits.resize(
+            if manifest.ruleset().credits { self.roster.len() } else { 0 },
+            Credit::default(),
+        );
         credits
     }
 
     /// The steps in the [`RunState::credits`]. `None` if the run has no credits.
     pub(in crate::protocol) fn credited_steps(&self, manifest: &Manifest) -> Option<Vec<u64>> {
         let steps = self.credits(manifest).into_iter().map(|credit| credit.steps);
-        (!manifest.predates_0_4()).then(|| steps.collect())
+        manifest.ruleset().credits.then(|| steps.collect())
     }
 
     /// The largest number of heights that the run can have by now.
@@ -50,11 +52,11 @@ impl RunState {
         &self,
         manifest: &Manifest,
         trains: impl Fn(Origin) -> Option<bool>,
-        is_through: impl Fn(Origin, &Standing) -> bool,
+        is_through: impl Fn(Origin, &MemberAttendance) -> bool,
     ) -> Attendance {
         let (now, height) = (self.voters.time(), self.certified);
-        let standing = |origin: Origin| {
-            let before = self.standing(origin);
+        let attended = |origin: Origin| {
+            let before = self.attendance_of(origin);
             let lapse_s = match self.voters.is_candidate(origin) {
                 true => manifest.lapse_s.into(),
                 false => STRANGER_LAPSE_S.min(manifest.lapse_s.into()),
@@ -78,10 +80,10 @@ impl RunState {
             let has_finished = has_finished && worked_at.is_some();
             // Otherwise, liars that never finish would be left as the voters, whose records stand in for all.
             let votes = before.votes && has_finished && manifest.vote_rule().rests;
-            Standing { worked_at, has_finished, votes, ..before }
+            MemberAttendance { worked_at, has_finished, votes, ..before }
         };
         let origins = (0..self.roster.len_at(Height(height)) as u16).map(Origin);
-        let mut members = Vec::from_iter(origins.map(standing));
+        let mut members = Vec::from_iter(origins.map(attended));
         for voter in self.voters.voting() {
             members.get_mut(voter.index()).into_iter().for_each(|own| own.votes = true);
         }
@@ -92,16 +94,16 @@ impl RunState {
 
     /// The members on duty. Voters come first, and those that are left out come last.
     pub(in crate::protocol) fn duty(&self, manifest: &Manifest, now: &Attendance) -> Duty {
-        let standing =
+        let attended =
             |origin: &Origin| now.members.get(origin.index()).copied().unwrap_or_default();
         let voting = self.voters.voting();
         let others = (0..now.members.len() as u16).map(Origin);
         let mut others = Vec::from_iter(others.filter(|origin| !voting.contains(origin)));
         others.sort_by_key(|origin| self.roster.from(*origin));
         let mut members = [voting, &others].concat();
-        members.retain(|origin| standing(origin).worked_at.is_some());
-        members.sort_by_key(|origin| standing(origin).is_left_out());
-        let voters = members.iter().copied().filter(|origin| standing(origin).votes).collect();
+        members.retain(|origin| attended(origin).worked_at.is_some());
+        members.sort_by_key(|origin| attended(origin).is_left_out());
+        let voters = members.iter().copied().filter(|origin| attended(origin).votes).collect();
         Duty { members, voters, tolerance: manifest.faulty }
     }
 

@@ -40,7 +40,9 @@ impl RunState {
             if manifest.has_scripts() && before.rollbacks() >= script_loss::ROLLBACKS_MAX {
                 return before.noting(height, report.loss);
             }
-            let is_anew = manifest.rejudges_after_rollback() && before.has_returned(height);
+            let is_anew = manifest.ruleset().loss_anew_after_rollback
+                && manifest.has_own_rows()
+                && before.has_returned(height);
             let before = before.within(height, if is_anew { 0 } else { manifest.reach().rollback });
             before.next(
                 height,

@@ -29,7 +29,7 @@ impl Rules {
         let is_signed = || control.is_signed(&self.genesis_id, Height(height), self.scheme);
         match control {
             Control::Revoke(revocation) => {
-                manifest.is_hardened()
+                manifest.ruleset().revocation
                     && manifest.key.is_some_and(|key| revocation.is_valid(run, self.scheme, &key))
             }
             Control::Leave { .. } => is_signed(),
@@ -81,7 +81,7 @@ impl RunState {
     /// and have no claim to a vote.
     pub(super) fn departed(&self, rules: &Rules) -> Vec<Origin> {
         let members = self.roster.members();
-        if !rules.manifest.reuses_places() || members <= KEPT_MEMBERS {
+        if !rules.manifest.ruleset().reused_places || members <= KEPT_MEMBERS {
             return Vec::new();
         }
         let joined_long_ago = 1..self.certified.saturating_sub(rules.remembered());

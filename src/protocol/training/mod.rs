@@ -1,6 +1,6 @@
 //! The training methods, as clients of consensus. Each implements the seam: `method` for its work, and `rules` for its rules.
 
-mod sparse;
+pub(super) mod sparse;
 mod subspace;
 
 use super::method::Method;

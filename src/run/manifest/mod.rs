@@ -4,28 +4,45 @@
 //! records. Numbers that influence the coefficients are integers or exact binary fractions.
 
 mod check;
-mod released;
+mod sparse;
 mod subspace;
 
 pub use check::ManifestError;
-pub use released::{HARDENED_VERSION, OLDEST_VERSION, REFERENCES_VERSION};
-pub use subspace::{LOCAL_STEPS_MAX, LocalSteps, PROBES, SLOTS_MAX, Subspace};
+pub(crate) use check::require;
+pub use subspace::{
+    HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, LocalSteps, PROBES, SEGMENT_LEN_MAX, SLOTS_MAX, Subspace,
+};
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::base::id::{NodeId, RunId};
 use crate::base::keys::Scheme;
+use crate::consensus::voters::VoteRule;
 use crate::data::schema::Schema;
 use crate::model::objective::SCRIPT;
 use crate::run::continuation::{Continuation, Succession};
 use crate::run::failure::Baseline;
 use crate::run::{guard, stopping};
-use crate::sparse::plan::Planner;
-use crate::sparse::settings::{OVERLAP_PARAMETERS_MIN, Sparse};
+use crate::sparse::settings::Sparse;
 
 /// The version of protocol and manifest. `ARCHITECTURE.md` has the rules that each version has brought.
 pub const PROTOCOL_VERSION: u16 = 22;
+
+/// The version of release 0.1.0.
+pub const OLDEST_VERSION: u16 = 15;
+
+/// The version of release 0.2.0.
+pub const LOCAL_STEPS_VERSION: u16 = 19;
+
+/// The version of release 0.3.0.
+pub const HARDENED_VERSION: u16 = 20;
+
+/// The version of release 0.4.0.
+pub const REFERENCES_VERSION: u16 = 21;
+
+/// Maximum length of a manifest's JSON, in bytes. With the most founders, it has about 300 kB. Parsing allocates a multiple of it.
+pub(crate) const JSON_LEN_MAX: usize = 1 << 19;
 
 /// The longest name of a model, in bytes. There is room for a template and the words of labels.
 pub const MODEL_LEN_MAX: usize = 2048;
@@ -54,12 +71,6 @@ pub enum MethodKind {
 }
 
 crate::base::named!(MethodKind, "method");
-
-/// Maximum number of record bytes in a segment.
-pub const SEGMENT_LEN_MAX: u64 = 1 << 17;
-
-/// Maximum number of record bytes in a height, without common slots.
-pub const HEIGHT_LEN_MAX: u64 = 1 << 23;
 
 /// The nodes that start the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -176,7 +187,7 @@ pub struct Manifest {
     pub sparse: Option<Sparse>,
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -257,57 +268,6 @@ impl Manifest {
         Manifest { subspace, ..Manifest::template() }
     }
 
-    /// This manifest for the sparse method. A round is a height. The run has overlap only if it [can](Manifest::can_overlap).
-    pub fn with_sparse(self, sparse: Sparse) -> Manifest {
-        let mut manifest = Manifest {
-            method: MethodKind::Sparse,
-            rounds: sparse.steps.div_ceil(sparse.local_steps.max(1).into()),
-            rounds_per_height: 1,
-            subspace: Subspace::unused(),
-            sparse: Some(sparse),
-            ..self
-        };
-        let can_overlap = manifest.can_overlap();
-        manifest.sparse.iter_mut().for_each(|sparse| sparse.overlap &= can_overlap);
-        manifest
-    }
-
-    /// Whether members could train on while records travel. The references count their steps then. Members with files of their own
-    /// must take steps in proportion to their rows, so they wait for each other.
-    fn can_overlap(&self) -> bool {
-        let is_large = |sparse: &Sparse| sparse.parameters() >= OVERLAP_PARAMETERS_MIN;
-        self.has_references() && self.schema.is_none() && self.sparse.as_ref().is_some_and(is_large)
-    }
-
-    /// Whether members of the sparse method train on while records travel.
-    pub fn has_overlap(&self) -> bool {
-        self.sparse.as_ref().is_some_and(|sparse| sparse.overlap)
-    }
-
-    /// See [`Sparse::orthogonalize`].
-    pub fn orthogonalizes(&self) -> bool {
-        self.sparse.as_ref().is_some_and(|sparse| sparse.orthogonalize)
-    }
-
-    /// The largest number of heights, if all of them count. With overlap, a round may have a single step.
-    pub fn heights_max(&self) -> u64 {
-        let sparse = self.sparse.as_ref().filter(|sparse| sparse.overlap);
-        sparse.map_or_else(|| self.heights(), |sparse| sparse.steps + 2)
-    }
-
-    /// What plans the rounds, if the run has the sparse method.
-    pub fn planner(&self) -> Option<Planner<'_>> {
-        Some(Planner {
-            sparse: self.sparse.as_ref()?,
-            decay_from_permille: self.decay_from_permille,
-            time_limit_s: self.time_limit_s(),
-            has_own_files: self.schema.is_some(),
-            outlook: None,
-            stretch: 1,
-            has_loss_reports: self.validates(),
-        })
-    }
-
     /// How many heights can be taken back. Large records are kept for fewer.
     pub fn reach(&self) -> Reach {
         let kept = self.sparse.as_ref().map_or(u64::MAX, Sparse::past_rounds);
@@ -347,6 +307,28 @@ impl Manifest {
             value => shorten(value.to_string()),
         });
         Some(Difference { field: field.into(), ours, theirs })
+    }
+
+    /// Its derived JSON.
+    pub(crate) fn json(&self) -> String {
+        serde_json::to_string(self).expect("all keys are text")
+    }
+
+    /// Whether the run judges members by their records over several rounds, as MoNNA does.
+    pub fn compares_members(&self) -> bool {
+        self.sparse.as_ref().map_or_else(|| self.rule().uses_window(), |sparse| sparse.monna)
+    }
+
+    /// Whether a round counts only if it has references ([`crate::aggregation::quorum`]).
+    pub fn has_references(&self) -> bool {
+        self.ruleset().references && self.compares_members()
+    }
+
+    /// How members get a vote, and how they lose it.
+    pub fn vote_rule(&self) -> VoteRule {
+        let (trial, lapse) = (self.trial_s.into(), self.lapse_s.into());
+        let (lasts, rests) = (self.ruleset().lasting_votes, self.ruleset().resting_votes);
+        VoteRule { trial, lapse, early: self.early_s.into(), lasts, rests }
     }
 
     /// The identity of the run: a hash over every field.
@@ -390,17 +372,6 @@ impl Manifest {
         self.model == SCRIPT
     }
 
-    /// Whether scripts state how far they are ([`crate::sparse::progress`]).
-    pub fn has_progress(&self) -> bool {
-        self.has_scripts() && self.has_references()
-    }
-
-    /// The largest possible [`Sparse::frozen`].
-    pub fn frozen_max(&self) -> u64 {
-        let sparse = self.sparse.as_ref().filter(|_| self.has_progress());
-        sparse.map_or(0, |sparse| sparse.parameters().saturating_sub(OVERLAP_PARAMETERS_MIN))
-    }
-
     /// The learning rate of the first round.
     pub fn first_learning_rate(&self) -> f64 {
         f64::from(self.step_24) / f64::from(1 << 24)
@@ -418,7 +389,7 @@ impl Manifest {
 
     /// Whether nodes without a ticket learn nothing about the run.
     pub fn is_private(&self) -> bool {
-        self.is_hardened() && self.admission != Admission::Open
+        self.ruleset().revocation && self.admission != Admission::Open
     }
 
     /// The identity from which directions, minibatches and permutations are drawn. It depends on the seed alone, so
@@ -467,7 +438,6 @@ fn shorten(text: String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::released::LOCAL_STEPS_VERSION;
     use super::*;
     use crate::aggregation::Rule;
     use crate::base::codec;

@@ -3,8 +3,10 @@
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use super::{Manifest, OLDEST_VERSION};
-use crate::aggregation::Rule;
+use super::check::{ROWS_MAX, check_ranges, require};
+use super::{DataMode, Manifest, ManifestError, MethodKind};
+use crate::aggregation::{Aggregator, Rule};
+use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::data::shard::Shards;
 use crate::model::direction::{Basis, PAGE_SLOTS, usual_shared_slots};
 
@@ -30,6 +32,15 @@ pub const PROBES: usize = 32;
 /// Maximum number of slots in a round.
 pub const SLOTS_MAX: u32 = 1 << 15;
 
+/// Maximum number of record bytes in a segment.
+pub const SEGMENT_LEN_MAX: u64 = 1 << 17;
+
+/// Maximum number of record bytes in a height, without common slots.
+pub const HEIGHT_LEN_MAX: u64 = 1 << 23;
+
+/// Maximum number of digits in [`Subspace::scales`]. This is enough for the tensors of the largest models.
+const SCALES_LEN_MAX: usize = 4096;
+
 /// From this Dirichlet parameter on, shards are alike enough for local steps.
 const ALIKE_ALPHA: f64 = 1.0;
 
@@ -48,7 +59,7 @@ pub struct Subspace {
     #[serde(default = "one")]
     #[default(2)]
     pub staleness: u32,
-    /// Number of steps that a member usually takes in a round. It is 1 in runs of [`OLDEST_VERSION`].
+    /// Number of steps that a member usually takes in a round.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     #[default(1)]
     pub local_steps: u16,
@@ -137,12 +148,30 @@ impl Manifest {
 
     /// Whether members take several steps in a round.
     pub fn has_local_steps(&self) -> bool {
-        self.version > OLDEST_VERSION && self.subspace.local_steps_max > 1
+        self.ruleset().local_steps && self.subspace.local_steps_max > 1
+    }
+
+    /// The aggregation rule.
+    pub fn rule(&self) -> &'static dyn Aggregator {
+        (self.ruleset().subspace.aggregator)(self.subspace.selection)
+    }
+
+    /// Number of slots with which all assignments of a round begin.
+    pub fn common_slots(&self) -> u32 {
+        let is_needed = self.rule().uses_window() && self.subspace.redundancy < 3;
+        if is_needed { self.ruleset().subspace.common_slots } else { 0 }
+    }
+
+    /// Whether the run waits as long as it can for a lower validation loss. With one step per round, a height has so few gradients
+    /// that the loss's noise hides its fall.
+    pub fn has_noisy_losses(&self) -> bool {
+        self.ruleset().subspace.noise_tolerance && self.sparse.is_none() && !self.has_local_steps()
     }
 
     /// Whether the slots are dealt so that assignments of any length overlap, as an aggregation rule needs it.
     pub fn interleaves_assignments(&self) -> bool {
-        self.is_hardened() && self.subspace.selection != Rule::Mean && self.subspace.redundancy > 1
+        let Subspace { selection, redundancy, .. } = self.subspace;
+        self.ruleset().subspace.common_slots == 0 && selection != Rule::Mean && redundancy > 1
     }
 
     /// How many times more slots than [`PROBES`] a probing member fills, each on as many times fewer rows. Where several
@@ -191,5 +220,67 @@ impl Manifest {
         let own =
             (usize::from(self.subspace.redundancy) * (slots - common)).div_ceil(active.max(1));
         (common + own).min(slots)
+    }
+
+    pub(super) fn check_subspace(&self) -> Result<(), ManifestError> {
+        let Subspace { scale_exponent, selection, .. } = self.subspace;
+        require!(
+            self.method != MethodKind::Spsa || !self.has_local_steps(),
+            "method",
+            "is spsa, which has one step per round: leave local_steps out"
+        );
+        let (staleness_max, steps_max) = match self.has_local_steps() {
+            true => (1, LOCAL_STEPS_MAX),
+            false => (64, 1),
+        };
+        check_ranges(&[
+            ("slots_per_round", self.subspace.slots_per_round.into(), 1, SLOTS_MAX.into()),
+            ("redundancy", self.subspace.redundancy.into(), 1, ROSTER_LEN_MAX as u64),
+            ("staleness", self.subspace.staleness.into(), 1, staleness_max),
+            ("local_steps", self.subspace.local_steps.into(), 1, steps_max.into()),
+            (
+                "local_steps_max",
+                self.subspace.local_steps_max.into(),
+                self.subspace.local_steps.into(),
+                steps_max.into(),
+            ),
+            ("window", self.subspace.window.into(), 1, 256),
+            ("beta_permille", self.subspace.beta_permille.into(), 0, 1000),
+            ("audit_permille", self.subspace.audit_permille.into(), 0, 1000),
+        ])?;
+        let rows = u64::from(self.batch) * u64::from(self.subspace.local_steps_max);
+        let segment = u64::from(self.subspace.slots_per_round) * u64::from(self.rounds_per_height);
+        let height = segment * u64::from(self.subspace.redundancy);
+        for (field, factors, value, most) in [
+            ("batch", "local_steps_max", rows, ROWS_MAX),
+            ("slots_per_round", "rounds_per_height", segment, SEGMENT_LEN_MAX),
+            ("redundancy", "slots_per_round times rounds_per_height", height, HEIGHT_LEN_MAX),
+        ] {
+            require!(value <= most, field, "times {factors} is {value}, must be at most {most}");
+        }
+        let least = 2 * self.common_slots();
+        require!(
+            self.subspace.slots_per_round >= least,
+            "selection",
+            "{selection} compares members along the slots that they share: have at least {least} slots a round, or a \
+             redundancy of 3"
+        );
+        require!(
+            (-60..=60).contains(&scale_exponent),
+            "scale_exponent",
+            "is {scale_exponent}, must be between -60 and 60"
+        );
+        require!(
+            self.subspace.scales.len() <= SCALES_LEN_MAX
+                && self.subspace.scales.bytes().all(|b| b.is_ascii_digit()),
+            "scales",
+            "must be at most {SCALES_LEN_MAX} decimal digits"
+        );
+        require!(
+            self.subspace.audit_permille == 0 || self.data_mode == DataMode::Public,
+            "audit_permille",
+            "must be 0 with private data: no other node can repeat a measurement"
+        );
+        Ok(())
     }
 }

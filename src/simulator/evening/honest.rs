@@ -241,7 +241,7 @@ impl HonestEvening {
                     let Some(origin) = state.roster().origin(&host.id()) else { continue };
                     (*counted, *is_named) = (
                         credits[origin.index()].steps.max(*counted),
-                        *is_named || state.standing(origin).named().is_some(),
+                        *is_named || state.attendance_of(origin).named().is_some(),
                     );
                 }
             }

@@ -5,7 +5,7 @@ use rumormill::base::time::Time;
 use rumormill::consensus::block::MODEL_EVERY;
 use rumormill::learner::script::ScriptEvent;
 use rumormill::protocol::{Event, Input, Output, Protocol};
-use rumormill::sparse::job::{Fate, Job, LoopReport};
+use rumormill::sparse::job::{Job, LastRecord, LoopReport};
 use rumormill::subspace::job::Assignment;
 
 use super::{Happening, STEP_PASSES, ScriptCall, Simulation, Skip, Trainer, passes};
@@ -157,7 +157,7 @@ impl<T: Trainer> Simulation<T> {
             return self.compute(node, 0, Input::Trained(trained));
         }
         let ahead = std::mem::take(&mut host.steps_ahead);
-        let steps = job.steps.saturating_sub(if job.last == Fate::Void { 0 } else { ahead });
+        let steps = job.steps.saturating_sub(if job.last == LastRecord::Void { 0 } else { ahead });
         if self.manifest.has_overlap() {
             let step_s = STEP_PASSES as f64 * host.pass_time.as_secs_f64();
             let seconds = step_s * (f64::from(ahead) + f64::from(steps));

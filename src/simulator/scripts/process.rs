@@ -96,7 +96,7 @@ pub(super) struct Process {
     releases: bool,
     gives_up: bool,
     /// Whether the node has released it, and whether the run has ended for it.
-    is_released: bool,
+    has_last_model: bool,
     is_finished: bool,
     /// It does nothing before this time.
     pub(super) paused_until: Time,
@@ -147,12 +147,12 @@ impl Process {
                 Doing::Starting | Doing::Obeying | Doing::Arriving if self.is_finished => {
                     self.leave(own, now)
                 }
-                Doing::Arriving if self.is_released => {
+                Doing::Arriving if self.has_last_model => {
                     self.leave(own, now);
                     return Some(ScriptEvent::Exits);
                 }
                 Doing::Arriving | Doing::Leaving(_)
-                    if self.order.is_some() && !self.is_released =>
+                    if self.order.is_some() && !self.has_last_model =>
                 {
                     return Some(self.cut(own, pipe));
                 }
@@ -188,7 +188,7 @@ impl Process {
 
     fn obey(&mut self, own: &mut impl TrainingLoop, pipe: &mut Pipe) {
         match pipe.orders.pop_front() {
-            Some(Order::Train { steps, stream: Some(order), .. }) if !self.is_released => {
+            Some(Order::Train { steps, stream: Some(order), .. }) if !self.has_last_model => {
                 for at in order.merge[0]..order.merge[1] {
                     let value = &mut own.values()[at];
                     *value = if order.add { *value + pipe.file[at] } else { pipe.file[at] };
@@ -203,7 +203,7 @@ impl Process {
             Some(order @ (Order::Release { offset, .. } | Order::Finish { offset, .. })) => {
                 let values = own.values();
                 values.copy_from_slice(&pipe.file[offset..][..values.len()]);
-                (self.is_released, self.is_finished) =
+                (self.has_last_model, self.is_finished) =
                     (true, matches!(order, Order::Finish { .. }));
             }
             _ => {}

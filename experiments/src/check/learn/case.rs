@@ -171,7 +171,8 @@ impl Case {
         let honest = members.filter(|origin| plan.lies[origin.index()].is_none());
         // The sparse method excludes nobody for its values. It leaves records out, and names the member.
         let is_excluded = |origin: &Origin| {
-            let is_left_out = || state.standing(*origin).named().is_some_and(Finding::leaves_out);
+            let is_left_out =
+                || state.attendance_of(*origin).named().is_some_and(Finding::leaves_out);
             state.excluded().contains_key(origin)
                 || (run.manifest.sparse.is_some() && is_left_out())
         };

@@ -196,12 +196,12 @@ impl Sites {
             gradients += protocol.stats().backward;
         }
         let state = network.nodes[0].protocol.as_ref().context("a node is down")?.state();
-        let standings = state.roster().ids().map(|(origin, _)| state.standing(origin));
+        let attendances = state.roster().ids().map(|(origin, _)| state.attendance_of(origin));
         Ok(Ended {
             model: network.trainer.state(0).clone(),
             gradients,
             rollbacks: state.guard().map_or(0, |guard| guard.rollbacks()),
-            left_out: standings.filter(|own| 4 * own.flagged > own.judged).count(),
+            left_out: attendances.filter(|own| 4 * own.flagged > own.judged).count(),
         })
     }
 

@@ -344,16 +344,16 @@ mod tests {
             [(38, 4), (38, 5), (19, 6), (19, 7)].map(|(n, s)| numbers(n, s));
         let wide = |values: &[f32]| values.iter().map(|v| f64::from(*v)).collect::<Vec<f64>>();
         let (x64, w64, b64) = (wide(&x), wide(&weight), wide(&bias));
-        let (mut dx, mut by_weight, mut by_bias) = (x.clone(), vec![0.0; 19], vec![0.0; 19]);
-        layer_norm(&mut dx, &dy, &weight, 0.1, [&mut by_weight, &mut by_bias]);
+        let (mut dx, mut weight_grad, mut bias_grad) = (x.clone(), vec![0.0; 19], vec![0.0; 19]);
+        layer_norm(&mut dx, &dy, &weight, 0.1, [&mut weight_grad, &mut bias_grad]);
         check("layer", &x, &dx, &dy, |x| normalized(x, &w64, &b64, true));
-        check("layer's weight", &weight, &by_weight, &dy, |w| normalized(&x64, w, &b64, true));
-        check("layer's bias", &bias, &by_bias, &dy, |b| normalized(&x64, &w64, b, true));
-        let (mut dx, mut by_weight) = (dy.clone(), vec![0.0; 19]);
-        rms_norm(&x, &mut dx, &weight, 0.1, &mut by_weight);
+        check("layer's weight", &weight, &weight_grad, &dy, |w| normalized(&x64, w, &b64, true));
+        check("layer's bias", &bias, &bias_grad, &dy, |b| normalized(&x64, &w64, b, true));
+        let (mut dx, mut weight_grad) = (dy.clone(), vec![0.0; 19]);
+        rms_norm(&x, &mut dx, &weight, 0.1, &mut weight_grad);
         let none = vec![0.0; 19];
         check("size", &x, &dx, &dy, |x| normalized(x, &w64, &none, false));
-        check("size's weight", &weight, &by_weight, &dy, |w| normalized(&x64, w, &none, false));
+        check("size's weight", &weight, &weight_grad, &dy, |w| normalized(&x64, w, &none, false));
     }
 
     #[test]

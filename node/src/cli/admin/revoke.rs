@@ -58,7 +58,7 @@ impl Creator {
     fn find(OwnRun { run: path, data_dir }: &OwnRun) -> Result<Creator> {
         let manifest = RunFile::read(path)?.run;
         ensure!(
-            manifest.is_hardened(),
+            manifest.ruleset().revocation,
             "a run of rumormill 0.2 or older cannot revoke anything; make a new one, with --from for its model"
         );
         let keys = run_key::find(path, &manifest)?.with_context(|| {

@@ -9,7 +9,8 @@ use libp2p::Multiaddr;
 use rumormill::base::id::RunId;
 use rumormill::base::keys::Keys;
 use rumormill::consensus::ticket::Terms;
-use rumormill::run::manifest::{Admission, HARDENED_VERSION};
+use rumormill::run::manifest::Admission;
+use rumormill::run::ruleset::Ruleset;
 
 use crate::cli::common::directory::directory_or_default;
 use crate::config::run_file::RunFile;
@@ -52,10 +53,10 @@ pub(crate) fn lifetime(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected a number with its unit, such as 30m, 12h or 7d".into())
 }
 
-/// The terms of a ticket that is made now, for a run of this version.
-pub(crate) fn terms(uses: u16, lifetime: Option<Duration>, version: u16) -> Result<Terms> {
+/// The terms of a ticket that is made now, for a run with these rules.
+pub(crate) fn terms(uses: u16, lifetime: Option<Duration>, rules: &Ruleset) -> Result<Terms> {
     refuse_if(
-        lifetime.is_some() && version < HARDENED_VERSION,
+        lifetime.is_some() && !rules.revocation,
         "--expires: tickets of a run of rumormill 0.2 or older cannot expire; make a new run",
     )?;
     Ok(Terms {
@@ -84,7 +85,7 @@ pub(crate) fn run(args: &InviteArgs) -> Result<u8> {
     if keys.is_none() {
         say!("without {}, new members get no vote", key_path.display());
     }
-    let terms = terms(args.uses, args.expires, file.run.version)?;
+    let terms = terms(args.uses, args.expires, file.run.ruleset())?;
     let secret = keys.map(|keys| secret(&run, &keys, terms, &directory)).transpose()?;
     crate::console::print(&command(&run, &addresses, secret)?)?;
     Ok(0)

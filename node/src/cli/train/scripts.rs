@@ -63,7 +63,7 @@ pub(crate) fn around(
     });
     let is_free = |number: &usize| {
         processes[*number].code().is_some()
-            || sessions.get(*number).is_some_and(|session| session.is_released())
+            || sessions.get(*number).is_some_and(|session| session.has_last_model())
     };
     let (free, waiting): (Vec<usize>, Vec<usize>) = (0..count).partition(is_free);
     process::terminate(&Vec::from_iter(waiting.iter().map(|number| &*processes[*number])));

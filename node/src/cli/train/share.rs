@@ -11,7 +11,8 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use rumormill::base::keys::Keys;
 use rumormill::data::shard::Shards;
-use rumormill::run::manifest::{Admission, Manifest, MethodKind, PROTOCOL_VERSION};
+use rumormill::run::manifest::{Admission, Manifest, MethodKind};
+use rumormill::run::ruleset::Ruleset;
 
 use crate::cli::common::directory::{check_new_folder, directory_or_default};
 use crate::cli::model::models::with_earlier_model;
@@ -147,7 +148,7 @@ fn share(args: &ShareArgs, code: Option<String>) -> Result<u8> {
             exposure(run.is_private(), args.with_data || run.code.is_some()),
         );
         let mut invitation =
-            Invitation::new(args, run.ticket_id(), run.version, keys, &plan.directory, exposed)?;
+            Invitation::new(args, run.ticket_id(), run.ruleset(), keys, &plan.directory, exposed)?;
         invitation.offer(run.code.as_deref());
         invitation.has_relay = !plan.file.node.part.relays.is_empty();
         invitation.teller(args, &plan.directory)
@@ -245,7 +246,7 @@ fn gather(args: &ShareArgs, init: &InitArgs, key: &Identity) -> Result<Option<Fo
     let teller = Invitation::new(
         args,
         run,
-        PROTOCOL_VERSION,
+        &Ruleset::PRESENT,
         keys,
         &directory,
         exposure(needs_ticket, false),

@@ -25,7 +25,7 @@ pub(crate) const FLAG: &str = "--train-on";
 pub(super) fn begin(args: &ShareArgs, code: impl FnOnce() -> Result<Option<String>>) -> Result<()> {
     let first = RunFile::read(&args.run).context("--train-on")?.run;
     ensure!(
-        !first.predates_0_4(),
+        first.ruleset().next_runs,
         "--train-on: this run is of rumormill 0.3 or older; `rumormill continue` goes on from its model"
     );
     let keys = run_key::find(&args.run, &first)?.with_context(|| {
@@ -103,7 +103,7 @@ pub(super) fn advice(run: &Manifest, is_creator: bool) -> Option<String> {
         Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
     let own = words.iter().position(|word| word == "--").unwrap_or(words.len());
     let share = words[..own].iter().position(|word| word == "share").filter(|_| is_creator);
-    if run.predates_0_4() || (is_creator && share.is_none()) {
+    if !run.ruleset().next_runs || (is_creator && share.is_none()) {
         return None;
     }
     let Some(share) = share else {

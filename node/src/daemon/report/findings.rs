@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rumormill::base::id::{NodeId, Origin};
 use rumormill::protocol::{Protocol, RunState};
-use rumormill::run::attendance::{STREAK_MIN, Standing};
+use rumormill::run::attendance::{MemberAttendance, STREAK_MIN};
 use rumormill::run::credit::Credit;
 use rumormill::sparse::finding::Finding;
 use rumormill::sparse::progress::{STRETCH_MAX, Stage};
@@ -63,8 +63,8 @@ fn causes(finding: Finding) -> &'static str {
 }
 
 /// A few words for a table of members.
-pub(super) fn short(standing: Standing) -> Option<String> {
-    let finding = standing.lasting()?;
+pub(super) fn short(attended: MemberAttendance) -> Option<String> {
+    let finding = attended.lasting()?;
     let verdict = if finding.leaves_out() { "and left out:" } else { "but" };
     Some(format!("{verdict} {}", reason(finding)))
 }
@@ -101,8 +101,8 @@ fn sentence(
 pub(super) fn lines(protocol: &Protocol, names: &Names) -> Vec<FindingLine> {
     let state = protocol.state();
     let line = |(origin, member): (Origin, &NodeId)| {
-        let standing @ Standing { judged, flagged, .. } = state.standing(origin);
-        let finding = standing.named()?;
+        let attended @ MemberAttendance { judged, flagged, .. } = state.attendance_of(origin);
+        let finding = attended.named()?;
         let [judged, flagged] = [judged, flagged].map(|heights| rounds(protocol, heights));
         let text = sentence(
             protocol,
@@ -145,16 +145,16 @@ impl Told {
     pub(super) fn news(&mut self, protocol: &Protocol, names: &Names) -> Vec<(String, bool)> {
         let (state, mut news) = (protocol.state(), Vec::new());
         for (origin, member) in state.roster().ids() {
-            let (standing, told) = (state.standing(origin), self.members.get(member).copied());
-            match (standing.lasting(), told) {
+            let (attended, told) = (state.attendance_of(origin), self.members.get(member).copied());
+            match (attended.lasting(), told) {
                 (Some(finding), _) if told != Some((finding, true)) => {
-                    let before = state.certified().saturating_sub(standing.streak);
+                    let before = state.certified().saturating_sub(attended.streak);
                     let since = format!("since round {}", rounds(protocol, before) + 1);
                     let is_new = told.is_none_or(|(before, _)| before != finding);
                     news.push((sentence(protocol, names, member, finding, &since), is_new));
                     self.members.insert(*member, (finding, true));
                 }
-                (None, Some((finding, true))) if standing.streak == 0 => {
+                (None, Some((finding, true))) if attended.streak == 0 => {
                     news.push((
                         format!("the updates of {} fit the others' again", names.label(member)),
                         false,
@@ -195,7 +195,7 @@ impl Told {
                     false => (format!("{text}. So it takes fewer steps per round, and all end together"), false),
                 });
             }
-            let has_trained = state.standing(origin).judged > 0 && *member != protocol.id();
+            let has_trained = state.attendance_of(origin).judged > 0 && *member != protocol.id();
             if own.has_exited
                 && has_trained
                 && !state.stage().is_paused()
@@ -225,7 +225,7 @@ impl Told {
             let (gain, before) = (*gains.get(origin.index())?, before.get(origin.index())?);
             // A fast member that evaluates or ends has few steps for a while, too.
             let is_behind = (1..most_before / 2).contains(&before.steps);
-            let is_steady = is_behind && gain > 0 && state.standing(origin).finding.is_none();
+            let is_steady = is_behind && gain > 0 && state.attendance_of(origin).finding.is_none();
             (is_steady && SLOW * gain < most && !self.short.contains(member) && told.insert(*member)).then(|| {
                 format!("{} has taken {gain} steps while the fastest member took {most}, so the model may be no better than without it", names.label(member))
             })

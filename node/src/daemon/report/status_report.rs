@@ -174,7 +174,7 @@ impl Inspector<'_> {
                 trust: trust.get(origin.index()).copied(),
                 audit_score: audit_scores[origin.index()],
                 suspected: suspected.contains(&origin)
-                    && (!has_findings || state.standing(origin).lasting().is_some()),
+                    && (!has_findings || state.attendance_of(origin).lasting().is_some()),
                 excluded_from_round: excluded.map(|(_, round)| *round),
                 cause: excluded.map(|_| cause),
             }

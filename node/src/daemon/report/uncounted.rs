@@ -110,11 +110,11 @@ impl Watch {
 
 /// Whether a member is meant to send steps, and is not named for another reason.
 fn is_expected(protocol: &Protocol, origin: Origin) -> bool {
-    let (state, standing) = (protocol.state(), protocol.state().standing(origin));
-    let has_begun = standing.steps > 0;
-    (standing.worked_at.is_some() || (!has_begun && protocol.manifest().has_scripts()))
+    let (state, attended) = (protocol.state(), protocol.state().attendance_of(origin));
+    let has_begun = attended.steps > 0;
+    (attended.worked_at.is_some() || (!has_begun && protocol.manifest().has_scripts()))
         && !state.stage().is_paused()
-        && standing.lasting().is_none()
+        && attended.lasting().is_none()
         && state.progress(origin).is_none_or(|own| own.goes_on())
 }
 

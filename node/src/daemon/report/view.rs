@@ -159,7 +159,7 @@ impl Inspector<'_> {
 
         let active = self.protocol.state().active(self.protocol.manifest());
         let members = members.iter().zip(&places).map(|(line, origin)| {
-            let finding = super::findings::short(self.protocol.state().standing(*origin));
+            let finding = super::findings::short(self.protocol.state().attendance_of(*origin));
             let (state, why) = match (line.excluded_from_round, line.cause) {
                 (Some(round), Some(cause)) => {
                     (MemberState::Excluded, Some(format!("from round {round} on, by {cause}")))

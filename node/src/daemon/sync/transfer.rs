@@ -37,7 +37,7 @@ impl StateSync {
             .neighbors()
             .edges()
             .map(|edge| edge.peer)
-            .filter(|_| protocol.manifest().is_hardened());
+            .filter(|_| protocol.manifest().ruleset().shared_downloads);
         let Some(fetch) = Fetch::new(from, certified, model, handovers, len_max, dim) else {
             return false;
         };

@@ -24,7 +24,7 @@ impl TableModel {
         } else if offset != 0.0 {
             weights.chunks_exact(width).for_each(|row| add_scaled(&mut base, offset, row));
         }
-        let (mut loss, mut deltas, mut by_bias) = (0.0, base.clone(), vec![0.0; width]);
+        let (mut loss, mut deltas, mut bias_grad) = (0.0, base.clone(), vec![0.0; width]);
         for &row in batch {
             inputs.take_row(&table.features, row as usize);
             if let Goal::Sign(class, math) = self.goal(table, row) {
@@ -36,7 +36,7 @@ impl TableModel {
                 // −y / (1 + exp(margin)), without overflow.
                 let delta = -sign * if margin >= 0.0 { tail } else { 1.0 } / (1.0 + tail);
                 inputs.entries().for_each(|(column, x)| out[column] += x * delta);
-                by_bias[0] += delta;
+                bias_grad[0] += delta;
             } else {
                 let entries = || inputs.entries().map(|(column, x)| (column * width, x));
                 deltas.copy_from_slice(&base);
@@ -45,20 +45,22 @@ impl TableModel {
                 deltas[usize::from(table.labels[row as usize])] -= 1.0;
                 loss += deltas.iter().map(|delta| delta * delta).sum::<f64>() / 2.0;
                 entries().for_each(|(first, x)| add_scaled(&mut out[first..][..width], x, &deltas));
-                add_scaled(&mut by_bias, 1.0, &deltas);
+                add_scaled(&mut bias_grad, 1.0, &deltas);
             }
         }
         let count = batch.len() as f64;
-        let (by_weights, rest) = out.split_at_mut(weights.len());
+        let (weights_grad, rest) = out.split_at_mut(weights.len());
         if offset != 0.0 && width == 1 {
-            by_weights.iter_mut().for_each(|grad| *grad += offset * by_bias[0]);
+            weights_grad.iter_mut().for_each(|grad| *grad += offset * bias_grad[0]);
         }
-        by_weights.iter_mut().chain(&mut by_bias).for_each(|grad| *grad /= count);
+        weights_grad.iter_mut().chain(&mut bias_grad).for_each(|grad| *grad /= count);
         if offset != 0.0 && width > 1 {
-            by_weights.chunks_exact_mut(width).for_each(|row| add_scaled(row, offset, &by_bias));
+            weights_grad
+                .chunks_exact_mut(width)
+                .for_each(|row| add_scaled(row, offset, &bias_grad));
         }
-        add_scaled(by_weights, self.l2, weights);
-        add_scaled(rest, 1.0, &by_bias);
+        add_scaled(weights_grad, self.l2, weights);
+        add_scaled(rest, 1.0, &bias_grad);
         loss / count + self.penalty(params)
     }
 }

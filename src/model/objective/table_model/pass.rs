@@ -248,28 +248,28 @@ impl Pass<'_> {
     fn backward(&mut self, rows: usize, share: f64, out: &mut [f64]) {
         let TableModel { layers, convolutions, .. } = self.model;
         let Buffers { sparse_rows, values, deltas, grads, images, .. } = self.buffers;
-        let [deltas, by_inputs] = deltas;
+        let [deltas, inputs_grad] = deltas;
         deltas.clone_from(&values[layers.len()]);
         for (index, layer) in layers.iter().enumerate().rev() {
             let grads = kernel::zeros(grads, layer.len());
-            let (by_weights, by_bias) = grads.split_at_mut(layer.inputs * layer.outputs);
-            layer.add_bias_grads(deltas, by_bias);
+            let (weights_grad, bias_grad) = grads.split_at_mut(layer.inputs * layer.outputs);
+            layer.add_bias_grads(deltas, bias_grad);
             let mut offset = 0.0;
             if index == 0 && self.is_sparse {
                 offset = self.table.features.offset();
                 for (inputs, deltas) in sparse_rows.iter().zip(deltas.chunks_exact(layer.outputs)) {
-                    kernel::add_outer(inputs, deltas, by_weights);
+                    kernel::add_outer(inputs, deltas, weights_grad);
                 }
             } else {
-                layer.add_weight_grads(&values[index], deltas, by_weights, rows);
+                layer.add_weight_grads(&values[index], deltas, weights_grad, rows);
             }
-            let (out_weights, out_bias) = out[layer.offset..].split_at_mut(by_weights.len());
-            add_grads(by_weights, offset, by_bias, share, out_weights);
-            add_grads(by_bias, 0.0, by_bias, share, out_bias);
+            let (out_weights, out_bias) = out[layer.offset..].split_at_mut(weights_grad.len());
+            add_grads(weights_grad, offset, bias_grad, share, out_weights);
+            add_grads(bias_grad, 0.0, bias_grad, share, out_bias);
             if index > 0 || convolutions.is_some() {
-                layer.backward(self.params, deltas, by_inputs, rows);
-                layer::rectify_grads(by_inputs, &values[index]);
-                std::mem::swap(deltas, by_inputs);
+                layer.backward(self.params, deltas, inputs_grad, rows);
+                layer::rectify_grads(inputs_grad, &values[index]);
+                std::mem::swap(deltas, inputs_grad);
             }
         }
         if let Some(convolutions) = convolutions {

@@ -13,7 +13,7 @@ use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::protocol::agreed::{HeightOutcome, HeightSettings, MethodOutcome, MethodSettings};
 use crate::protocol::rules::{LINK_BYTES_PER_S, MethodRules, Rules, Shape};
 use crate::protocol::run_state::RunState;
-use crate::run::attendance::{Attendance, Standing};
+use crate::run::attendance::{Attendance, MemberAttendance};
 use crate::run::guard;
 use crate::run::manifest::Manifest;
 use crate::sparse::judge::{COMPARED_MIN, Direction};
@@ -63,11 +63,13 @@ impl MethodRules for SparseRules {
         KeyedRng::new("rumormill v20 senders", &manifest.draws(), &[&height.to_le_bytes()])
             .shuffle(&mut senders);
         let attendance = state.before_last(height).and_then(|before| before.attendance.as_ref());
-        let standings = attendance
+        let known_members = attendance
             .filter(|known| known.has_only_voters)
             .map_or(&[][..], |known| &known.members);
         let is_needed = |origin: &Origin| {
-            standings.get(origin.index()).is_some_and(|own| own.votes && own.worked_at.is_some())
+            known_members
+                .get(origin.index())
+                .is_some_and(|own| own.votes && own.worked_at.is_some())
         };
         senders.sort_by_key(|origin| (!is_needed(origin), active.binary_search(origin).is_err()));
         senders.truncate(SENDERS_MAX);
@@ -162,38 +164,38 @@ impl RunState {
 
 /// The state of a run, as this method reads it.
 #[derive(Clone, Copy)]
-pub(super) struct Agreed<'a> {
-    pub(super) manifest: &'a Manifest,
-    pub(super) sparse: &'a Sparse,
-    pub(super) planner: Planner<'a>,
-    pub(super) state: &'a RunState,
+pub(in crate::protocol) struct Agreed<'a> {
+    pub(in crate::protocol) manifest: &'a Manifest,
+    pub(in crate::protocol) sparse: &'a Sparse,
+    pub(in crate::protocol) planner: Planner<'a>,
+    pub(in crate::protocol) state: &'a RunState,
 }
 
 impl<'a> Agreed<'a> {
-    pub(super) fn new(manifest: &'a Manifest, state: &'a RunState) -> Agreed<'a> {
+    pub(in crate::protocol) fn new(manifest: &'a Manifest, state: &'a RunState) -> Agreed<'a> {
         let planner = manifest.planner().expect("the run has this method");
         Agreed { manifest, sparse: planner.sparse, planner, state }
     }
 
     /// The plan of an open height, or of one of the last.
-    pub(super) fn plan(&self, height: u64) -> Plan {
+    pub(in crate::protocol) fn plan(&self, height: u64) -> Plan {
         let founders = self.state.roster().len_at(Height(0)).min(SENDERS_MAX);
         let first = || self.planner.first(height.min(1), founders);
         self.state.before_last(height).map_or_else(first, |outcome| outcome.sparse().next)
     }
 
     /// The steps that have counted in all certified rounds.
-    pub(super) fn steps_done(&self) -> u64 {
+    pub(in crate::protocol) fn steps_done(&self) -> u64 {
         self.state.last_plan().map_or(0, |last| last.first_step + u64::from(last.steps))
     }
 
     /// Whether scripts train while records travel, and their steps count as they were taken, not as they were planned.
-    pub(super) fn is_exact(&self) -> bool {
-        self.manifest.counts_steps_as_taken() && self.sparse.overlap && self.manifest.has_scripts()
+    pub(in crate::protocol) fn is_exact(&self) -> bool {
+        self.manifest.ruleset().steps_as_taken && self.sparse.overlap && self.manifest.has_scripts()
     }
 
     /// The most steps that count for a member in a round.
-    pub(super) fn claim_max(&self, plan: &Plan) -> u16 {
+    pub(in crate::protocol) fn claim_max(&self, plan: &Plan) -> u16 {
         let usual = plan.claim_max(&self.sparse.fit);
         match self.is_exact() {
             true => usual.max(plan.steps.saturating_mul(STRETCH_MAX as u16)),
@@ -202,13 +204,13 @@ impl<'a> Agreed<'a> {
     }
 
     /// Whether the run pauses, because the scripts have ended their loops.
-    pub(super) fn is_paused(&self) -> bool {
+    pub(in crate::protocol) fn is_paused(&self) -> bool {
         self.state.stage().is_paused()
     }
 
     /// Whether members train in a round. They do not in a pause, if it is undone by a rollback, if its plan has no steps, or if the run has
     /// had all of its steps.
-    pub(super) fn has_steps(&self, settings: &HeightSettings) -> bool {
+    pub(in crate::protocol) fn has_steps(&self, settings: &HeightSettings) -> bool {
         settings.sparse().plan.steps > 0
             && !self.is_paused()
             && (!self.sparse.overlap || self.steps_done() < self.sparse.steps)
@@ -216,14 +218,14 @@ impl<'a> Agreed<'a> {
     }
 
     /// Who is on duty in the lowest open round, given the `steps` of those whose commitments are there.
-    pub(super) fn on_duty(
+    pub(in crate::protocol) fn on_duty(
         &self,
         settings: &HeightSettings,
         steps: impl Fn(Origin) -> Option<u16>,
     ) -> (Attendance, Duty) {
         let has_steps = self.has_steps(settings);
         let trains = |origin| steps(origin).filter(|_| has_steps).map(|steps| steps > 0);
-        let is_through = |origin: Origin, own: &Standing| {
+        let is_through = |origin: Origin, own: &MemberAttendance| {
             let lead = if self.sparse.overlap { -i64::from(self.member(origin).lag) } else { 0 };
             self.is_near_end(own.steps.max(self.steps_done().saturating_add_signed(lead)))
         };
@@ -233,7 +235,7 @@ impl<'a> Agreed<'a> {
     }
 
     /// Whether the run has reached this step, or a script that ends after it has finished.
-    pub(super) fn is_near_end(&self, step: u64) -> bool {
+    pub(in crate::protocol) fn is_near_end(&self, step: u64) -> bool {
         step.max(self.steps_done()) as f64
             >= self.sparse.fit.finished_part * self.sparse.steps as f64
     }
@@ -241,7 +243,7 @@ impl<'a> Agreed<'a> {
     /// Whether the run is in its last rounds: a member has finished. It does not come back, so a void round ends the run. A script that
     /// has finished far ahead of the run may lie about that, so it takes more of these than may lie. If nobody may lie, the others go on
     /// as long as their records can count.
-    pub(super) fn is_ending(&self, attendance: &Attendance, duty: &Duty) -> bool {
+    pub(in crate::protocol) fn is_ending(&self, attendance: &Attendance, duty: &Duty) -> bool {
         let finished = || attendance.members.iter().filter(|own| own.has_finished);
         let works = |origin: Origin| !attendance.members[origin.index()].has_finished;
         let is_stuck = || duty.references(works, |_, _| true).is_none();
@@ -250,18 +252,18 @@ impl<'a> Agreed<'a> {
     }
 
     /// What the run remembers of a member.
-    pub(super) fn member(&self, origin: Origin) -> MemberState {
+    pub(in crate::protocol) fn member(&self, origin: Origin) -> MemberState {
         let known = self.state.last().and_then(|last| last.sparse().members.get(origin.index()));
         known.copied().unwrap_or_default()
     }
 
     /// Whether a member's direction was found to fit the others'.
-    pub(super) fn is_accepted(&self, origin: Origin) -> bool {
+    pub(in crate::protocol) fn is_accepted(&self, origin: Origin) -> bool {
         self.member(origin).memory.direction == Direction::Accepted
     }
 
     /// Whether a member has sent a commitment in one of the last heights, and is not excluded.
-    pub(super) fn was_seen(&self, origin: Origin) -> bool {
+    pub(in crate::protocol) fn was_seen(&self, origin: Origin) -> bool {
         let mut recent = self.state.recent().take(self.sparse.fit.seen_heights.into());
         (self.state.certified() < 2 || recent.any(|outcome| outcome.was_present(origin)))
             && !self.state.is_excluded(origin, self.state.certified())
@@ -269,7 +271,7 @@ impl<'a> Agreed<'a> {
 
     /// The updates that lead from the model after `from` heights to that after `to`, each with whether it is undone. `None` if one of
     /// them is forgotten, or `blob` lacks its records.
-    pub(super) fn changes(
+    pub(in crate::protocol) fn changes(
         &self,
         from: u64,
         to: u64,

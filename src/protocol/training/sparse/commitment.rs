@@ -38,7 +38,7 @@ impl Commitment {
     pub(super) fn len_max(manifest: &Manifest) -> usize {
         Commitment::LEN
             + if manifest.has_progress() {
-                Progress::LEN + usize::from(manifest.compares_gains())
+                Progress::LEN + usize::from(manifest.ruleset().sparse.stated_gains)
             } else {
                 0
             }

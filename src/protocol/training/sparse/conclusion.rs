@@ -3,8 +3,8 @@
 use super::agreed::Agreed;
 use super::decided::Decided;
 use crate::base::id::Origin;
-use crate::protocol::agreed::habit::Habit;
 use crate::protocol::agreed::{Conclusion, HeightOutcome, MethodOutcome};
+use crate::protocol::released::habit::Habit;
 use crate::protocol::run_state::Watched;
 use crate::run::attendance::Attendance;
 use crate::run::credit::Credit;
@@ -15,7 +15,7 @@ use crate::sparse::progress::STRETCH_MAX;
 use crate::sparse::update::SENDERS_MAX;
 
 /// The judge of a protocol. A run gets its own when it is opened.
-pub(super) trait Judge: Sync {
+pub(in crate::protocol) trait Judge: Sync {
     /// What the records of a round are worth, given their products.
     fn tally(&self, round: &Decided<'_>, products: &Products) -> Tally;
 
@@ -24,29 +24,33 @@ pub(super) trait Judge: Sync {
 }
 
 /// What has counted in a round.
-pub(super) struct Tally {
+pub(in crate::protocol) struct Tally {
     /// Its plan of the round after next is still to be made.
-    pub(super) outcome: SparseOutcome,
-    pub(super) left_out: Vec<Origin>,
+    pub(in crate::protocol) outcome: SparseOutcome,
+    pub(in crate::protocol) left_out: Vec<Origin>,
     /// The members whose times and losses count, and how many of them may lie.
-    pub(super) heard: Vec<Origin>,
-    pub(super) faulty: usize,
+    pub(in crate::protocol) heard: Vec<Origin>,
+    pub(in crate::protocol) faulty: usize,
     /// The steps that each member has taken, by origin.
-    pub(super) taken: Vec<u16>,
+    pub(in crate::protocol) taken: Vec<u16>,
     /// The time of a step at the slowest member that a round needs, in seconds. Zero if rounds need not last so long.
-    pub(super) needed_step_s: f32,
-    pub(super) attendance: Option<Attendance>,
+    pub(in crate::protocol) needed_step_s: f32,
+    pub(in crate::protocol) attendance: Option<Attendance>,
     /// See [`HeightOutcome::habits`].
-    pub(super) habits: Vec<Habit>,
+    pub(in crate::protocol) habits: Vec<Habit>,
     /// Whether the round does not count.
-    pub(super) is_void: bool,
+    pub(in crate::protocol) is_void: bool,
     /// Whether a void round ends the run.
-    pub(super) is_ending: bool,
+    pub(in crate::protocol) is_ending: bool,
 }
 
 impl Decided<'_> {
     /// What the round means for later ones.
-    pub(super) fn conclude(&self, judge: &dyn Judge, products: &Products) -> Conclusion {
+    pub(in crate::protocol) fn conclude(
+        &self,
+        judge: &dyn Judge,
+        products: &Products,
+    ) -> Conclusion {
         let Agreed { manifest, sparse, mut planner, state } = self.agreed;
         let (height, planned) = (self.settings.height, self.settings.sparse().plan);
         let tally = judge.tally(self, products);

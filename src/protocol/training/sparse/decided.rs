@@ -15,20 +15,20 @@ use crate::sparse::progress::Stage;
 use crate::sparse::update::{Weight, gain, independent};
 
 /// A decided round.
-pub(super) struct Decided<'a> {
-    pub(super) agreed: Agreed<'a>,
-    pub(super) settings: &'a HeightSettings,
+pub(in crate::protocol) struct Decided<'a> {
+    pub(in crate::protocol) agreed: Agreed<'a>,
+    pub(in crate::protocol) settings: &'a HeightSettings,
     /// By origin, without those of excluded members.
     commitments: Vec<Option<Commitment>>,
     /// The records that these name.
-    pub(super) records: Vec<(Origin, BlobId)>,
+    pub(in crate::protocol) records: Vec<(Origin, BlobId)>,
     /// The senders of the round before, whose records the commitments rate.
     rated: Vec<Origin>,
 }
 
 impl<'a> Decided<'a> {
     /// The round after those of `state`. The ledger holds exactly what was decided.
-    pub(super) fn new(
+    pub(in crate::protocol) fn new(
         rules: &'a Rules,
         state: &'a RunState,
         settings: &'a HeightSettings,
@@ -51,37 +51,37 @@ impl<'a> Decided<'a> {
     }
 
     /// The records whose products [`Decided::conclude`] needs.
-    pub(super) fn ids(&self) -> Vec<BlobId> {
+    pub(in crate::protocol) fn ids(&self) -> Vec<BlobId> {
         self.records.iter().map(|(_, id)| *id).collect()
     }
 
     /// The places of the roster.
-    pub(super) fn origins(&self) -> impl Iterator<Item = Origin> + Clone + use<> {
+    pub(in crate::protocol) fn origins(&self) -> impl Iterator<Item = Origin> + Clone + use<> {
         (0..self.settings.roster_len as u16).map(Origin)
     }
 
     /// The steps that a member claims, as far as a round can have them.
-    pub(super) fn claimed(&self, origin: Origin) -> u16 {
+    pub(in crate::protocol) fn claimed(&self, origin: Origin) -> u16 {
         let most = self.agreed.claim_max(&self.settings.sparse().plan);
         self.commitment(origin).map_or(0, |own| own.steps.min(most))
     }
 
-    pub(super) fn commitment(&self, origin: Origin) -> Option<&Commitment> {
+    pub(in crate::protocol) fn commitment(&self, origin: Origin) -> Option<&Commitment> {
         self.commitments.get(origin.index())?.as_ref()
     }
 
     /// The place of a member's record among [`Decided::records`].
-    pub(super) fn place(&self, origin: Origin) -> Option<usize> {
+    pub(in crate::protocol) fn place(&self, origin: Origin) -> Option<usize> {
         self.records.iter().position(|(sender, _)| *sender == origin)
     }
 
     /// The place of a member in the ratings.
-    pub(super) fn rated_place(&self, origin: Origin) -> Option<usize> {
+    pub(in crate::protocol) fn rated_place(&self, origin: Origin) -> Option<usize> {
         self.rated.binary_search(&origin).ok()
     }
 
     /// The outcome if no record counts.
-    pub(super) fn unchanged(&self, plan: Plan) -> SparseOutcome {
+    pub(in crate::protocol) fn unchanged(&self, plan: Plan) -> SparseOutcome {
         let last = self.agreed.state.last().map(HeightOutcome::sparse);
         let (mut trust, members) =
             last.map(|last| (last.trust.clone(), last.members.clone())).unwrap_or_default();
@@ -103,12 +103,12 @@ impl<'a> Decided<'a> {
     }
 
     /// The members whose records the commitments rate.
-    pub(super) fn rated(&self) -> &[Origin] {
+    pub(in crate::protocol) fn rated(&self) -> &[Origin] {
         &self.rated
     }
 
     /// Puts the records at these places into an outcome, with these weights. The products are those of all records.
-    pub(super) fn count(
+    pub(in crate::protocol) fn count(
         &self,
         outcome: &mut SparseOutcome,
         places: &[usize],

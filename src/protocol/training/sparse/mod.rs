@@ -8,18 +8,17 @@
 //! `agreed` has the rules that follow from the run's state. With `overlap`, members train on during all of this. `script` and
 //! `outlook` let scripts of different lengths end together.
 
-mod agreed;
+pub(in crate::protocol) mod agreed;
 mod commitment;
 mod comparing;
-mod conclusion;
-mod decided;
+pub(in crate::protocol) mod conclusion;
+pub(in crate::protocol) mod decided;
 mod judging;
 mod model;
 mod outlook;
 mod overlap;
 mod pace;
 mod patience;
-mod released;
 mod script;
 mod steps;
 mod waiting;
@@ -35,6 +34,7 @@ use crate::consensus::ledger::Segment;
 use crate::learner::Change;
 use crate::protocol::agreed::Conclusion;
 use crate::protocol::method::{Activity, Context, Method, Notice, View, Weights};
+use crate::protocol::released::ReleasedJudge;
 use crate::protocol::{Event, Input, Output, Tempo};
 use crate::run::manifest::Manifest;
 use crate::sparse::progress::Pause;
@@ -83,11 +83,11 @@ fn twin(Context { run, deciding, .. }: Context<'_>, height: u64) -> Option<NodeI
 }
 
 impl SparseTraining {
-    /// Chooses the judge of a run. Nothing else reaches the [`released`] ones.
+    /// Chooses the judge of a run. Nothing else reaches the released ones.
     pub(super) fn new(manifest: &Manifest) -> SparseTraining {
         match manifest.stores_verdicts() {
             true => SparseTraining::default(),
-            false => SparseTraining { judge: &released::ReleasedJudge, ..Default::default() },
+            false => SparseTraining { judge: &ReleasedJudge, ..Default::default() },
         }
     }
 

@@ -16,7 +16,7 @@ impl Decided<'_> {
         // All nodes answer in a pause. One that does not is gone, and must not hold up the others.
         let is_heard = |origin: &&Origin| match agreed.is_paused() {
             true => self.commitment(**origin).is_some(),
-            false => !agreed.state.standing(**origin).is_left_out(),
+            false => !agreed.state.attendance_of(**origin).is_left_out(),
         };
         let members = Vec::from_iter(duty.members.iter().filter(is_heard).copied());
         let progress =

@@ -59,7 +59,7 @@ impl Overlap {
                 / step
         };
         let counts = |origin: &Origin| {
-            *origin != me && agreed.was_seen(*origin) && !state.standing(*origin).is_left_out()
+            *origin != me && agreed.was_seen(*origin) && !state.attendance_of(*origin).is_left_out()
         };
         let others = Vec::from_iter(state.roster().ids().map(|(origin, _)| origin).filter(counts));
         let punctual = others.iter().filter(|origin| part(**origin) >= BEHIND).count();
@@ -137,7 +137,7 @@ impl Overlap {
         let stands_for = (unsent / u64::from(plan.fragment.count()))
             .max(self.uncounted + backlog.lead)
             .min(taken_max);
-        let is_exact = agreed.manifest.counts_steps_as_taken() && *backlog != Backlog::NONE;
+        let is_exact = agreed.manifest.ruleset().steps_as_taken && *backlog != Backlog::NONE;
         self.claimed.max(stands_for as u16 * u16::from(is_exact))
     }
 

@@ -155,7 +155,7 @@ impl Decided<'_> {
     fn lag(&self, origin: Origin) -> i32 {
         let agreed = self.agreed;
         match agreed.member(origin).lag {
-            0 if agreed.is_exact() && agreed.state.standing(origin).steps == 0 => {
+            0 if agreed.is_exact() && agreed.state.attendance_of(origin).steps == 0 => {
                 agreed.steps_done().min(i32::MAX as u64) as i32
             }
             lag => lag,

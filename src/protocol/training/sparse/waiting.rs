@@ -75,7 +75,7 @@ struct Arrivals {
     /// Whether a node comes or leaves.
     changes_members: bool,
     /// Whether this node has signed for the round before a restart, without a record. Then it can send none, however long it waits.
-    is_spent: bool,
+    signed_before_restart: bool,
     /// Whether this node still takes its steps.
     is_training: bool,
     /// Whether the run knows how long a step takes.
@@ -136,10 +136,12 @@ impl Clock {
         let from =
             now.max(self.since + Time::from_secs_f64(if round.is_paced { round_s } else { 0.0 }));
         self.grace_due = is_enough.then(|| self.grace_due.unwrap_or(from + grace));
-        self.grace_due.or(Some(match round.has_work || round.changes_members || round.is_spent {
-            true => self.arrived_at.max(round.moved_at) + patience,
-            false => self.since + EMPTY_PATIENCE.max(patience),
-        }))
+        self.grace_due.or(Some(
+            match round.has_work || round.changes_members || round.signed_before_restart {
+                true => self.arrived_at.max(round.moved_at) + patience,
+                false => self.since + EMPTY_PATIENCE.max(patience),
+            },
+        ))
     }
 }
 
@@ -279,7 +281,7 @@ impl Waiting {
                 _ => Sent::Nothing,
             };
             let memory = |origin| Memory {
-                finding: state.standing(origin).ongoing(),
+                finding: state.attendance_of(origin).ongoing(),
                 ..agreed.member(origin).memory
             };
             let is_closing = matches!(state.stage(), Stage::Closing(_));
@@ -303,7 +305,7 @@ impl Waiting {
             is_paced: awaits_transfers
                 || state.outlook().is_some_and(|outlook| outlook.round_steps_min > 1),
             changes_members,
-            is_spent: self.recovered == Some(height)
+            signed_before_restart: self.recovered == Some(height)
                 && !deciding.origin(&run.me).is_some_and(has_record),
             is_training,
             is_timed: round.plan.timing.step_s != 0.0,
@@ -372,7 +374,7 @@ mod tests {
         has_awaited: false,
         has_work: true,
         changes_members: false,
-        is_spent: false,
+        signed_before_restart: false,
         is_training: false,
         is_timed: true,
         is_paced: false,
@@ -408,7 +410,11 @@ mod tests {
             ("the last one of three", Arrivals { recent: 3, ..alone }, Some(4.0)),
             ("no record", empty, Some(600.0)),
             ("no record, while training", Arrivals { is_training: true, ..empty }, None),
-            ("no record, after a restart", Arrivals { is_spent: true, ..empty }, Some(14.0)),
+            (
+                "no record, after a restart",
+                Arrivals { signed_before_restart: true, ..empty },
+                Some(14.0),
+            ),
             ("no record, and a newcomer", Arrivals { changes_members: true, ..empty }, Some(14.0)),
         ] {
             assert_eq!(due_s(&mut Clock::default(), round, 4.0), due, "{case}");

@@ -20,7 +20,7 @@ use crate::protocol::{Event, GradientClock, Output, Stats};
 use crate::run::stopping::Report;
 use crate::sparse::finding::Finding;
 use crate::sparse::fragment::Fragment;
-use crate::sparse::job::{Backlog, Fate, Job, Trained};
+use crate::sparse::job::{Backlog, Job, LastRecord, Trained};
 use crate::sparse::judge::{COMPARED_MIN, has_output_bias};
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::{Plan, Timing};
@@ -64,7 +64,7 @@ struct Last {
     /// The run's step at its start.
     step: u64,
     record: Option<BlobId>,
-    fate: Fate,
+    fate: LastRecord,
     /// Whether the round has ended without its record.
     is_late: bool,
 }
@@ -267,7 +267,7 @@ impl Worker {
             round: height,
             step,
             record: None,
-            fate: Fate::Unsent,
+            fate: LastRecord::Unsent,
             is_late: false,
         });
         // A script that has paused has only a few old steps, which do no harm.
@@ -284,8 +284,9 @@ impl Worker {
         if keeps_late_steps && before.is_none() {
             self.overlap.drop_backlog();
         }
-        let is_fresh =
-            before.as_ref().is_some_and(|last| last.round + 1 == height && last.fate != Fate::Void);
+        let is_fresh = before
+            .as_ref()
+            .is_some_and(|last| last.round + 1 == height && last.fate != LastRecord::Void);
         // A script's schedule counts its own steps, and own rows count by their steps. So such members leave none out unless others would wait long for them.
         let is_alone = is_alone(node, &round.senders);
         let takes_all = run.config.is_lockstep
@@ -310,8 +311,8 @@ impl Worker {
         let ahead = Overlap::ahead(agreed, me, &round.plan, steps);
         let is_paced = outlook.is_some() || matches!(run.config.clock, GradientClock::PerSecond(_));
         let has_missed = before.as_ref().is_some_and(|last| last.round + 1 < height);
-        let is_late =
-            keeps && before.as_ref().is_some_and(|last| last.is_late && last.fate == Fate::Unsent);
+        let is_late = keeps
+            && before.as_ref().is_some_and(|last| last.is_late && last.fate == LastRecord::Unsent);
         let sends = round.senders.contains(&me);
         let resends = is_late && sends && self.late.resends > 0 && self.late.steps > 0;
         let is_whole = has_missed
@@ -361,7 +362,7 @@ impl Worker {
             is_pause_near: self.script.is_pause_near(agreed, round.plan.steps),
             learning_rate: settings.learning_rate,
             sends,
-            last: before.map_or(Fate::Void, |last| last.fate),
+            last: before.map_or(LastRecord::Void, |last| last.fate),
         }
     }
 
@@ -507,7 +508,7 @@ impl Worker {
                 timing,
                 ratings,
                 progress,
-                gain: own_loop.gain * u8::from(manifest.compares_gains()),
+                gain: own_loop.gain * u8::from(manifest.ruleset().sparse.stated_gains),
                 minibatch: own_loop.minibatch,
                 report: Report { loss, elapsed_s: elapsed_s as f32 },
             },
@@ -560,15 +561,15 @@ impl Worker {
                 self.overlap.settle(Agreed::new(&run.rules.manifest, state));
             }
             let counted = state.last().map_or(&[][..], |last| &last.sparse().counted);
-            let finding = me.and_then(|origin| state.standing(origin).ongoing());
+            let finding = me.and_then(|origin| state.attendance_of(origin).ongoing());
             if counted.iter().any(|(origin, id, weight)| {
                 Some(*id) == last.record && Some(*origin) == me && weight.counts()
             }) {
-                last.fate = Fate::Counted;
+                last.fate = LastRecord::Counted;
             } else if matches!(finding, Some(Finding::Long | Finding::Opposed))
                 && (is_on_time || !run.config.keeps_late_steps)
             {
-                last.fate = Fate::Refused;
+                last.fate = LastRecord::Refused;
                 if run.config.keeps_late_steps {
                     self.overlap.drop_backlog();
                 }
@@ -577,7 +578,7 @@ impl Worker {
             }
         }
         if state.guard().is_some_and(|guard| guard.undoing(height).is_some()) {
-            last.fate = Fate::Void;
+            last.fate = LastRecord::Void;
         }
     }
 }
@@ -586,7 +587,7 @@ impl Worker {
 pub(super) fn has_company(Context { run, deciding, neighbors, .. }: Context<'_>) -> bool {
     let mut members = neighbors.greeted().filter_map(|(peer, _)| deciding.origin(peer));
     members.any(|origin| {
-        let own = deciding.state().standing(origin);
+        let own = deciding.state().attendance_of(origin);
         own.worked_at.is_some() || (own.steps == 0 && run.rules.manifest.has_scripts())
     })
 }

@@ -91,7 +91,7 @@ impl MethodRules for SubspaceRules {
             Some(before) => before.pace.clone(),
             None => Pace::first(manifest),
         };
-        if manifest.is_hardened() && manifest.has_local_steps() {
+        if manifest.ruleset().subspace.bounded_records && manifest.has_local_steps() {
             // Their records have no weight anyway, and even probes can repeat a single step.
             suspected.iter().for_each(|origin| pace.take_one_step(origin.index()));
         }
@@ -107,7 +107,9 @@ impl MethodRules for SubspaceRules {
         let assignment_len = manifest.assignment_len(fillers) * usize::from(pace.copies.max(1));
         let least = match () {
             () if manifest.has_local_steps() => ASSIGNMENT_MIN,
-            () if manifest.is_hardened() => ASSIGNMENT_MIN.min(FREE_BYTES / active.len().max(1)),
+            () if manifest.ruleset().subspace.bounded_records => {
+                ASSIGNMENT_MIN.min(FREE_BYTES / active.len().max(1))
+            }
             () => 0,
         };
         let assignment_len =
@@ -244,7 +246,7 @@ fn credits(
         if let Some(credit) = credits.get_mut(origin.index()) {
             // Without local steps, the pace has none.
             credit.note(
-                pace.steps(origin.index()).max(manifest.counts_steps_as_taken().into()),
+                pace.steps(origin.index()).max(manifest.ruleset().steps_as_taken.into()),
                 has_counted,
             );
         }
@@ -275,7 +277,7 @@ fn has_weight(
     let mut weights = updates.iter().filter_map(|(_, update)| update.weights.get(origin.index()));
     // A member that only abstains, as all do when the time is up, has no weight either.
     let has_values = |within| records.has_values(within, origin);
-    !manifest.is_hardened()
+    !manifest.ruleset().subspace.bounded_records
         || weights.any(|weight| *weight > 0.0)
         || !(0..updates.len()).any(has_values)
 }

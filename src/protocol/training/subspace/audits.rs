@@ -81,7 +81,9 @@ impl SubspaceTraining {
         let manifest = &run.rules.manifest;
         let audited =
             height.checked_sub(AUDIT_LAG).filter(|_| manifest.subspace.audit_permille > 0)?;
-        if manifest.is_hardened() && deciding.settings(audited)?.roster_len <= audit::DOUBTERS_MIN {
+        if manifest.ruleset().subspace.repeated_audits
+            && deciding.settings(audited)?.roster_len <= audit::DOUBTERS_MIN
+        {
             // So few auditors reach no verdict.
             return None;
         }

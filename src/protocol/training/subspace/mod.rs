@@ -253,7 +253,9 @@ impl Method for SubspaceTraining {
 
     fn counted_steps(&self, Context { run, deciding, .. }: Context<'_>) -> Option<Vec<u64>> {
         let (manifest, state) = (&run.rules.manifest, deciding.state());
-        if manifest.has_local_steps() || manifest.predates_0_4() || manifest.counts_steps_as_taken()
+        if manifest.has_local_steps()
+            || !manifest.ruleset().credits
+            || manifest.ruleset().steps_as_taken
         {
             return state.credited_steps(manifest);
         }

@@ -150,7 +150,8 @@ impl<'a> Records<'a> {
         let settings = self.settings;
         let is_open = |origin: Origin| {
             !self.state.is_excluded(origin, settings.height)
-                && (!rules.manifest.is_hardened() || self.is_repeatable(origin, gradient))
+                && (!rules.manifest.ruleset().subspace.repeated_audits
+                    || self.is_repeatable(origin, gradient))
         };
         let counts = |origin: Origin| match self.ledger.segment(origin) {
             Some(segment) if is_open(origin) => {

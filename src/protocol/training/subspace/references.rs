@@ -61,12 +61,12 @@ pub(super) fn duty(
     let mut members = Vec::from_iter((0..state.roster().len_at(Height(height)) as u16).map(Origin));
     let voters = match state.before_last(height) {
         Some(before) => {
-            let standings = &before.attendance.as_ref()?.members;
+            let known_members = &before.attendance.as_ref()?.members;
             members.retain(|origin| {
-                standings.get(origin.index()).is_some_and(|own| own.worked_at.is_some())
+                known_members.get(origin.index()).is_some_and(|own| own.worked_at.is_some())
                     && suspected.binary_search(origin).is_err()
             });
-            members.iter().copied().filter(|origin| standings[origin.index()].votes).collect()
+            members.iter().copied().filter(|origin| known_members[origin.index()].votes).collect()
         }
         None => Vec::new(),
     };
@@ -91,11 +91,11 @@ pub(super) fn attendance(
     let mut attendance = records.state.attendance_now(manifest, trains, |_, _| false);
     // Only rounds with trust have compared all who have sent.
     let judged = || updates.iter().enumerate().filter(|(_, (_, own))| !own.trust.is_empty());
-    for (origin, standing) in (0..).map(Origin).zip(&mut attendance.members) {
+    for (origin, attended) in (0..).map(Origin).zip(&mut attendance.members) {
         let sent = judged().filter(|(within, _)| records.has_values(*within, origin));
         let weights = sent.filter_map(|(_, (_, update))| update.weights.get(origin.index()));
         if let Some(most) = weights.copied().reduce(f64::max) {
-            standing.note((most == 0.0).then_some(Finding::Distrusted));
+            attended.note((most == 0.0).then_some(Finding::Distrusted));
         }
     }
     // Members without weight cannot use up the run while the others pause.

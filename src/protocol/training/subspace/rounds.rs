@@ -18,19 +18,15 @@ use crate::model::params::scaled;
 use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
-use crate::protocol::{Event, Output, Rules};
+use crate::protocol::{Event, Output, Rules, released};
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
 use crate::subspace::job::PageChange;
-use crate::subspace::lb8;
 use crate::subspace::outer_momentum::{MOMENTUM_ROUNDS, momentum_factor};
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::round::{
     Candidates, MemberUpdates, OuterStep, RoundUpdate, SlotOrder, choose, mean_update, round_update,
 };
-
-/// In older runs, the smallest part of a round's slots that stands for all of them. With fewer, updates are shorter.
-const FILLED_MIN: f64 = 0.25;
 
 /// With more members, one of them changes a round so little that it is not worth reading all records again.
 const MANY_MEMBERS: usize = 256;
@@ -178,20 +174,11 @@ fn outer_step(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -
         return OuterStep::Length(step);
     }
     let path = step * f64::from(settings.subspace().pace.usual);
-    if manifest.is_hardened() {
+    if manifest.ruleset().subspace.bounded_records {
         return OuterStep::Path(path);
     }
-    // If fewer slots are expected to be filled, each record stands for several. That overshoots where the loss is curved.
-    let slots = f64::from(manifest.subspace.slots_per_round);
-    let mut expected: u32 = settings.subspace().quotas.iter().sum();
-    if expected < manifest.subspace.slots_per_round {
-        // Members that missed a round may be back. Then no record stands for them.
-        let bytes = records.parts(within).flat_map(|(_, part)| part);
-        expected = expected.max(bytes.filter(|&&byte| byte != lb8::ABSTAIN).count() as u32);
-    }
-    let is_known = settings.height >= 2;
-    let part = if is_known { (f64::from(expected) / slots).clamp(FILLED_MIN, 1.0) } else { 1.0 };
-    OuterStep::Path(path / part)
+    let bytes = records.parts(within).flat_map(|(_, part)| part);
+    OuterStep::Path(path / released::subspace::filled_part(manifest, settings, bytes))
 }
 
 /// The decoded records of a round, with all assignments scaled down to the usual size. A path with fewer steps than usual counts
@@ -205,8 +192,11 @@ fn clipped_updates(
     let pace = &records.settings.subspace().pace;
     assignments.clip_to_median();
     if rules.manifest.has_local_steps() {
-        let probe_weight =
-            if rules.manifest.is_hardened() { probe_weight(rules, records, within) } else { 1.0 };
+        let probe_weight = if rules.manifest.ruleset().subspace.bounded_records {
+            probe_weight(rules, records, within)
+        } else {
+            1.0
+        };
         assignments.scale(|origin| match records.gradient(origin) {
             Some(Gradient::Backprop) => {
                 f64::from(pace.steps(origin.index())) / f64::from(pace.usual)
@@ -376,7 +366,7 @@ impl SubspaceTraining {
         }
         let has_weight = |origin: Origin| choice.weights[origin.index()] > 0.0;
         let mut senders = values.values().slots.iter().flatten().map(|(origin, _)| *origin);
-        if manifest.is_hardened() && !senders.all(has_weight) {
+        if manifest.ruleset().subspace.bounded_records && !senders.all(has_weight) {
             // Members without weight must not even shift the usual size of the assignments.
             let values = self.values_of(run, deciding, round, has_weight)?;
             return Some(round_update(manifest, outer_step, &values, choice, faulty));

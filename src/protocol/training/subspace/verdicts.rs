@@ -10,6 +10,7 @@ use crate::protocol::rules::Rules;
 use crate::protocol::run_state::RunState;
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
+use crate::run::ruleset::SubspaceRuleset;
 use crate::subspace::audit::{
     self, AuditScores, Auditor, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW,
 };
@@ -100,20 +101,20 @@ pub(super) fn judge(
     let roster_len = state.roster().len_at(Height(height));
     let found = scores_with(manifest, state, height, Some(&outcome.audits[..]), rollback);
     let (scores, mut suspected) = (found.scores(roster_len), found.suspected(roster_len));
-    let is_hardened = manifest.is_hardened();
-    let is_verdict = |score: &Score| score.fails && (!is_hardened || score.is_beyond_doubt());
+    let SubspaceRuleset { repeated_audits, noise_tolerance, .. } = manifest.ruleset().subspace;
+    let is_verdict = |score: &Score| score.fails && (!repeated_audits || score.is_beyond_doubt());
     let failed = (0..).map(Origin).zip(scores);
     let failed: Exclusions = failed
         .filter_map(|(origin, score)| Some((origin, score.filter(is_verdict)?)))
         .filter(|(origin, _)| !state.failed_audits().contains_key(origin))
-        .filter(|(origin, _)| !manifest.spares_noisy_members() || found.is_recurring(*origin))
+        .filter(|(origin, _)| !noise_tolerance || found.is_recurring(*origin))
         .collect();
     let has_failed = |origin: &Origin| {
         state.failed_audits().contains_key(origin)
             || failed.iter().any(|(member, _)| member == origin)
     };
     suspected.retain(|origin| !has_failed(origin));
-    if is_hardened {
+    if repeated_audits {
         let works = |origin: &Origin| {
             outcome.quotas.get(origin.index()).is_some_and(|quota| *quota > 0)
                 && !has_failed(origin)
@@ -123,7 +124,7 @@ pub(super) fn judge(
         outcome.watch = found.watch(&working, &suspected);
     }
     // Those that are excused keep their weight, and audits return to them.
-    suspected.retain(|origin| !(manifest.spares_noisy_members() && found.is_excused(*origin)));
+    suspected.retain(|origin| !(noise_tolerance && found.is_excused(*origin)));
     (failed, suspected)
 }
 
@@ -150,7 +151,11 @@ fn scores_with<'a>(
     let samples = newest.into_iter().chain(earlier).take(WINDOW as usize);
     // Nobody can repeat an assignment on a model that diverges, and that may become known only later.
     let rollbacks = Vec::from_iter(
-        state.rollbacks().into_iter().chain(rollback).filter(|_| manifest.spares_noisy_members()),
+        state
+            .rollbacks()
+            .into_iter()
+            .chain(rollback)
+            .filter(|_| manifest.ruleset().subspace.noise_tolerance),
     );
     let is_undone = |audited: u64| {
         rollbacks.iter().any(|own| (own.to.heights..own.resumes()).contains(&audited))

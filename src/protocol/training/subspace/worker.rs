@@ -104,7 +104,7 @@ impl Worker {
     ) -> bool {
         let manifest = &run.rules.manifest;
         let probes = self.is_on && !run.follows && run.config.gradient == Gradient::Probe;
-        let asks = !manifest.predates_0_4() && manifest.subspace.staleness > 1;
+        let asks = manifest.ruleset().subspace.awaited_probes && manifest.subspace.staleness > 1;
         probes && asks && self.round == round && made < usual_probes(run, settings)
     }
 

@@ -37,17 +37,18 @@ impl<'a> Passes<'a> {
         let vectors =
             self.spread(run.passes.iter().collect(), |pass| self.vectors_of(model, pass))?;
         let vectors: Vec<Box<[f32]>> = vectors.into_iter().flat_map(|all: Vec<_>| all).collect();
-        let (loss, by_vector) = self.head_back(&vectors, labels, gradient)?;
-        let mut rest = &by_vector[..];
+        let (loss, vector_grad) = self.head_back(&vectors, labels, gradient)?;
+        let mut rest = &vector_grad[..];
         let passes = run.passes.iter().map(|pass| {
             let (own, after) = rest.split_at((pass.batch.offsets.len() - 1) * width);
             rest = after;
             (pass, own)
         });
-        let given = self.spread(passes.collect(), |(pass, by_vector)| {
+        let given = self.spread(passes.collect(), |(pass, vector_grad)| {
             let mut grads = vec![0.0; pass.x.elem_count()];
             op::with(&model.finish(&pass.x)?, |x| {
-                let texts = self.pooled(&pass.batch).into_iter().zip(by_vector.chunks_exact(width));
+                let texts =
+                    self.pooled(&pass.batch).into_iter().zip(vector_grad.chunks_exact(width));
                 for (pooled, dv) in texts {
                     let values = pooled.start * width..pooled.end * width;
                     kernel::backward::pool(&x[values.clone()], dv, &mut grads[values]);
@@ -79,40 +80,41 @@ impl<'a> Passes<'a> {
         let share = 1.0 / labels.len() as f32;
         let classifier = self.classifier(0)?;
         let (texts, prototypes) = vectors.split_at(labels.len());
-        let mut by_vector = vec![0.0; vectors.len() * width];
-        let (by_text, by_prototype) = by_vector.split_at_mut(texts.len() * width);
-        let (mut by_weight, mut by_bias) = (vec![0.0; classes * width], vec![0.0; classes]);
+        let mut vector_grad = vec![0.0; vectors.len() * width];
+        let (text_grad, prototype_grad) = vector_grad.split_at_mut(texts.len() * width);
+        let (mut weight_grad, mut bias_grad) = (vec![0.0; classes * width], vec![0.0; classes]);
         let add = |sum: &mut [f32], factor: f32, values: &[f32]| {
             sum.iter_mut().zip(values).for_each(|(sum, value)| *sum += factor * value);
         };
         let mut logits = vec![0.0; classes];
         let mut loss = 0.0;
-        for ((vector, &label), dv) in texts.iter().zip(labels).zip(by_text.chunks_exact_mut(width))
+        for ((vector, &label), dv) in
+            texts.iter().zip(labels).zip(text_grad.chunks_exact_mut(width))
         {
             write_logits(vector, classifier.as_ref(), prototypes, &mut logits);
             Dataset::offset_logits(&self.core.logit_offsets, &mut logits);
             loss += kernel::backward::cross_entropy(&mut logits, label, share);
             if let Some([weight, _]) = &classifier {
-                add(&mut by_bias, 1.0, &logits);
-                let rows = weight.chunks_exact(width).zip(by_weight.chunks_exact_mut(width));
-                for (grad, (row, by_row)) in logits.iter().zip(rows) {
+                add(&mut bias_grad, 1.0, &logits);
+                let rows = weight.chunks_exact(width).zip(weight_grad.chunks_exact_mut(width));
+                for (grad, (row, row_grad)) in logits.iter().zip(rows) {
                     add(dv, *grad, row);
-                    add(by_row, *grad, vector);
+                    add(row_grad, *grad, vector);
                 }
             }
-            let prototypes = prototypes.iter().zip(by_prototype.chunks_exact_mut(width));
+            let prototypes = prototypes.iter().zip(prototype_grad.chunks_exact_mut(width));
             for (grad, (prototype, dp)) in logits.iter().zip(prototypes) {
                 add(dv, scale * grad, prototype);
                 add(dp, scale * grad, vector);
             }
         }
         let mut parts = Parts::default();
-        for (name, grads) in [("classifier.weight", by_weight), ("classifier.bias", by_bias)] {
+        for (name, grads) in [("classifier.weight", weight_grad), ("classifier.bias", bias_grad)] {
             let tensor = self.core.trained.iter().position(|trained| trained == name);
             parts.vectors.extend(tensor.map(|tensor| (tensor, grads)));
         }
         gradient.add(&[parts])?;
-        Ok((loss / labels.len() as f64, by_vector))
+        Ok((loss / labels.len() as f64, vector_grad))
     }
 
     /// The mean loss of a decoder's answers. Also computes its gradient.
@@ -146,17 +148,17 @@ impl<'a> Passes<'a> {
                 }
             })?;
             let mut parts = Parts::default();
-            let by_words = logits.t()?.matmul(&normal)?;
-            let by_last = model.finish_back(&x, logits.matmul(&words)?, &mut parts)?;
-            Ok((loss, spread_out(&by_last, &last, &pass.x)?, parts, by_words))
+            let words_grad = logits.t()?.matmul(&normal)?;
+            let last_grad = model.finish_back(&x, logits.matmul(&words)?, &mut parts)?;
+            Ok((loss, spread_out(&last_grad, &last, &pass.x)?, parts, words_grad))
         })?;
         let (mut loss, mut grads, mut parts) = (0.0, Vec::new(), Vec::new());
-        for (own, by_x, own_parts, by_words) in given {
+        for (own, x_grad, own_parts, words_grad) in given {
             loss += own;
-            grads.push(by_x);
+            grads.push(x_grad);
             parts.push(own_parts);
             if let Some(tensor) = model.output().trained() {
-                op::with(&by_words, |rows| gradient.add_rows(tensor, answers, rows))?;
+                op::with(&words_grad, |rows| gradient.add_rows(tensor, answers, rows))?;
             }
         }
         gradient.add(&parts)?;
@@ -188,18 +190,18 @@ impl<'a> Passes<'a> {
             let normal = model.finish(&x)?;
             let shares: Vec<f32> =
                 weights.iter().map(|weight| (f64::from(*weight) / divisor) as f32).collect();
-            let mut by_normal = Vec::with_capacity(normal.elem_count());
+            let mut normal_grad = Vec::with_capacity(normal.elem_count());
             for (index, tokens) in tokens.chunks(chunk).enumerate() {
                 let x = normal.narrow(0, index * chunk, tokens.len())?;
                 let shares = &shares[index * chunk..][..tokens.len()];
                 let (output, words) = (model.output(), self.core.config.vocabulary);
 
-                loss += output_back(output, words, &x, tokens, shares, gradient, &mut by_normal)?;
+                loss += output_back(output, words, &x, tokens, shares, gradient, &mut normal_grad)?;
             }
-            let by_normal = Tensor::from_vec(by_normal, normal.shape(), normal.device())?;
+            let normal_grad = Tensor::from_vec(normal_grad, normal.shape(), normal.device())?;
             let mut parts = Parts::default();
-            let by_x = model.finish_back(&x, by_normal, &mut parts)?;
-            grads.push(spread_out(&by_x, &places, &pass.x)?);
+            let x_grad = model.finish_back(&x, normal_grad, &mut parts)?;
+            grads.push(spread_out(&x_grad, &places, &pass.x)?);
             gradient.add(&[parts])?;
         }
         self.back(rows, run, grads, gradient)?;
@@ -208,11 +210,11 @@ impl<'a> Passes<'a> {
 }
 
 /// The gradients of all tokens of a pass, of which only those at `places` have any.
-fn spread_out(by_some: &Tensor, places: &[u32], x: &Tensor) -> Result<Tensor> {
+fn spread_out(some_grad: &Tensor, places: &[u32], x: &Tensor) -> Result<Tensor> {
     let width = x.dim(1)?;
     let mut grads = vec![0.0; x.elem_count()];
-    op::with(by_some, |by_some| {
-        for (place, row) in places.iter().zip(by_some.chunks_exact(width)) {
+    op::with(some_grad, |some_grad| {
+        for (place, row) in places.iter().zip(some_grad.chunks_exact(width)) {
             grads[*place as usize * width..][..width].copy_from_slice(row);
         }
     })?;
@@ -291,7 +293,7 @@ fn output_back(
     targets: &[u32],
     shares: &[f32],
     gradient: &mut TensorGradients<'_>,
-    by_x: &mut Vec<f32>,
+    x_grad: &mut Vec<f32>,
 ) -> Result<f64> {
     let all = Logits::new(output, vocabulary, x, targets)?;
     let loss = all.losses().map(|(token, (loss, _))| f64::from(shares[token]) * loss).sum();
@@ -320,11 +322,11 @@ fn output_back(
         // A packed matrix is widened again, so that it is never whole in memory.
         logits.matmul(&output.part(rows)?)
     })?;
-    let begin = by_x.len();
-    by_x.resize(begin + x.elem_count(), 0.0);
+    let begin = x_grad.len();
+    x_grad.resize(begin + x.elem_count(), 0.0);
     for part in given {
         op::with(&part, |part| {
-            by_x[begin..].iter_mut().zip(part).for_each(|(sum, value)| *sum += value);
+            x_grad[begin..].iter_mut().zip(part).for_each(|(sum, value)| *sum += value);
         })?;
     }
     Ok(loss)

@@ -46,7 +46,7 @@ impl Visit {
             say!("fetching {} from the run", Bytes(total as f64));
         }
         let mut helpers = BTreeSet::new();
-        if run.is_hardened() && total > SHORT_LEN_MAX as u64 {
+        if run.ruleset().shared_downloads && total > SHORT_LEN_MAX as u64 {
             // With a ticket, a visitor may cost as much as a member.
             if let Some(pass) = self.pass() {
                 self.exchange(&pass).await?;

@@ -81,7 +81,7 @@ pub(super) fn fetch(
     let folder = plan.directory.join(COPY);
     let data = data.unwrap_or_default();
     if !data.is_empty() && data_files::unpack(&data, &folder, &mut plan.file.node.inputs)? {
-        if plan.file.run.is_hardened()
+        if plan.file.run.ruleset().shared_downloads
             && let Err(error) = keep_data(&plan.directory, &data)
         {
             tracing::warn!("later friends will get no data from this node: {error:#}");
@@ -98,7 +98,7 @@ pub(super) fn newest(plan: Launch, destination: &Destination) -> Result<Launch> 
     let Launch { file: RunFile { run, node, .. }, directory, .. } = &plan;
     // Any other node follows when it meets the new run. One with a script would have to be started again for that.
     let may_be_over = run.has_scripts() || has_ended(directory);
-    if run.predates_0_4() || !may_be_over || destination.ticket.is_none() {
+    if !run.ruleset().next_runs || !may_be_over || destination.ticket.is_none() {
         return Ok(plan);
     }
     let runtime = runtime()?;
@@ -185,7 +185,7 @@ async fn manifest(
         match answer {
             Response::Manifest(manifest) => {
                 manifest.check()?;
-                *is_recent = manifest.is_hardened();
+                *is_recent = manifest.ruleset().shared_downloads;
                 let doubtful = manifest
                     .schema
                     .iter()

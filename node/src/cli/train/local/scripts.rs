@@ -56,7 +56,7 @@ pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session
     if let Some(failure) = sessions.iter().find_map(|session| session.failure()) {
         anyhow::bail!(failure);
     }
-    if sessions.iter().all(|session| session.is_released()) {
+    if sessions.iter().all(|session| session.has_last_model()) {
         // The end of all scripts is the end of the run.
         for line in &mut lines {
             (line.certified, line.stopped) = (Some(true), false);
@@ -78,7 +78,7 @@ pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session
 pub(super) async fn end_with(sessions: Vec<Arc<Session>>, honest: Vec<Handle>, all: Vec<Handle>) {
     let pause = || tokio::time::sleep(Duration::from_millis(50));
     let has_failed = || sessions.iter().any(|session| session.failure().is_some());
-    while !sessions.iter().all(|session| session.is_released()) && !has_failed() {
+    while !sessions.iter().all(|session| session.has_last_model()) && !has_failed() {
         pause().await;
     }
     let due = Instant::now() + SETTLE_WAIT;

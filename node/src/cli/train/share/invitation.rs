@@ -7,6 +7,7 @@ use anyhow::Result;
 use libp2p::Multiaddr;
 use rumormill::base::id::RunId;
 use rumormill::base::keys::Keys;
+use rumormill::run::ruleset::Ruleset;
 
 use super::ShareArgs;
 use crate::cli::common::directory::kept_relays;
@@ -38,12 +39,12 @@ impl Invitation {
     pub(super) fn new(
         args: &ShareArgs,
         run: RunId,
-        version: u16,
+        rules: &Ruleset,
         keys: Option<Keys>,
         directory: &Path,
         exposed: String,
     ) -> Result<Invitation> {
-        let terms = terms(args.uses, args.expires, version)?;
+        let terms = terms(args.uses, args.expires, rules)?;
         let secret = keys.map(|keys| secret(&run, &keys, terms, directory)).transpose()?;
         let inputs = &args.settings.inputs;
         let addition = match crate::system::join(&inputs.script).unwrap_or_default() {

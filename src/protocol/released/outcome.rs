@@ -9,8 +9,8 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode, impl_borrow_decode};
 
 use super::habit::Habit;
-use super::{HeightOutcome, MethodOutcome};
 use crate::base::codec;
+use crate::protocol::agreed::{HeightOutcome, MethodOutcome};
 use crate::sparse::fragment::Fragment;
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::Plan;

@@ -1,24 +1,21 @@
 //! The judges of protocols 20 and 21, for the runs that releases 0.3.0 and 0.4.0 have begun.
-//!
-//! **This folder is frozen.** Logs of these runs have no verdicts, so opening one judges each round again, and must find the same bits.
-//! `src/simulator/network/released.rs` and `tests/compatibility/` pin that.
 
 mod bounds;
 mod direction;
 mod judging;
 mod monna;
 
-use super::agreed::Agreed;
-use super::conclusion::{Judge, Tally};
-use super::decided::Decided;
 use crate::base::id::Origin;
 use crate::protocol::agreed::HeightOutcome;
+use crate::protocol::training::sparse::agreed::Agreed;
+use crate::protocol::training::sparse::conclusion::{Judge, Tally};
+use crate::protocol::training::sparse::decided::Decided;
 use crate::sparse::gram::Products;
 use crate::sparse::judge::nth_largest;
 use crate::sparse::ratings::Ratings;
 use monna::{Sender, weigh};
 
-pub(super) struct ReleasedJudge;
+pub(in crate::protocol) struct ReleasedJudge;
 
 impl Judge for ReleasedJudge {
     fn tally(&self, round: &Decided<'_>, products: &Products) -> Tally {

@@ -1,14 +1,14 @@
 //! Protocol 21: whether a decided round counts, what is found about each member, and how far the run moves on.
 
-use super::super::conclusion::Tally;
-use super::super::decided::Decided;
 use super::bounds::{self, Entry, Weighing};
 use super::monna::Sender;
 use super::nth_largest;
 use crate::aggregation::quorum::{Duty, References};
 use crate::base::id::Origin;
-use crate::protocol::agreed::habit::{Cosines, Direction, Habit, SliceHabit};
-use crate::run::attendance::{Attendance, Standing};
+use crate::protocol::released::habit::{Cosines, Direction, Habit, SliceHabit};
+use crate::protocol::training::sparse::conclusion::Tally;
+use crate::protocol::training::sparse::decided::Decided;
+use crate::run::attendance::{Attendance, MemberAttendance};
 use crate::sparse::finding::Finding;
 use crate::sparse::fit::Fit;
 use crate::sparse::fragment::Fragment;
@@ -78,9 +78,9 @@ impl Decided<'_> {
         outcome.members = habits.iter().map(Habit::state).collect();
         let is_void = has_steps && references.is_none();
         attendance.has_only_voters = references.is_none_or(|references| references.has_only_voters);
-        let standings = (0..).map(Origin).zip(&attendance.members);
+        let known_members = (0..).map(Origin).zip(&attendance.members);
         let left_out =
-            standings.filter(|(_, own)| own.is_left_out()).map(|(origin, _)| origin).collect();
+            known_members.filter(|(_, own)| own.is_left_out()).map(|(origin, _)| origin).collect();
         Tally {
             habits,
             taken: self.claims(),
@@ -110,7 +110,7 @@ impl Judging<'_> {
         *trust = habits.iter().map(|habit| habit.of(plan.fragment).trust).collect();
     }
 
-    fn standing(&self, origin: Origin) -> Standing {
+    fn attendance_of(&self, origin: Origin) -> MemberAttendance {
         self.attendance.members[origin.index()]
     }
 
@@ -148,7 +148,7 @@ impl Judging<'_> {
         let fit = &self.round.agreed.sparse.fit;
         let agree = |a: Origin, b: Origin| {
             let path = |origin| self.round.place(origin).map(|place| (place, self.steps(origin)));
-            [a, b].iter().all(|origin| !self.standing(*origin).is_left_out())
+            [a, b].iter().all(|origin| !self.attendance_of(*origin).is_left_out())
                 && !self.are_opposed(a, b)
                 && path(a)
                     .zip(path(b))
@@ -199,7 +199,7 @@ impl Judging<'_> {
         empty.into_iter().for_each(|origin| self.note(origin, Some(Finding::Empty)));
         if let [a, b] = full[..]
             && self.duty.faulty() == 0
-            && [a, b].iter().all(|origin| self.standing(*origin).ongoing().is_none())
+            && [a, b].iter().all(|origin| self.attendance_of(*origin).ongoing().is_none())
         {
             full.into_iter().for_each(|origin| self.note(origin, Some(Finding::Disagrees)));
         }
@@ -236,8 +236,8 @@ impl Judging<'_> {
             Entry {
                 sender: Sender { steps: self.steps(origin), trust, rating: rating.map(f64::from) },
                 is_reference,
-                before: self.standing(origin).ongoing(),
-                streak: self.standing(origin).streak,
+                before: self.attendance_of(origin).ongoing(),
+                streak: self.attendance_of(origin).streak,
                 is_opposed: watches
                     && matches!(habit.direction, Direction::Opposed(_))
                     && references.origins != [origin],
@@ -353,7 +353,10 @@ impl Judging<'_> {
     /// for a step. The run must not end with that, while others are in the middle of their schedules.
     fn leaders(&self, references: &References) -> Vec<Origin> {
         let all = match self.duty.faulty() {
-            0 => self.asked().filter(|origin| self.standing(*origin).ongoing().is_none()).collect(),
+            0 => self
+                .asked()
+                .filter(|origin| self.attendance_of(*origin).ongoing().is_none())
+                .collect(),
             _ => references.origins.clone(),
         };
         let trains = |origin: &Origin| {
@@ -371,8 +374,9 @@ impl Judging<'_> {
     fn watch(&mut self, origin: Origin) {
         let round = self.round;
         let rating = |by: &Origin| Some((*by, self.rating(origin, *by)?));
-        let is_rater =
-            |by: &&Origin| **by != origin && self.standing(**by).ongoing() != Some(Finding::Empty);
+        let is_rater = |by: &&Origin| {
+            **by != origin && self.attendance_of(**by).ongoing() != Some(Finding::Empty)
+        };
         let ratings = Vec::from_iter(self.duty.members.iter().filter(is_rater).filter_map(rating));
         let is_enough =
             ratings.len() > 1 || ratings.iter().any(|(by, _)| *by == self.duty.members[0]);
@@ -405,7 +409,7 @@ impl Judging<'_> {
         };
         let all = Vec::from_iter(self.duty.members.iter().copied().filter(is_heard));
         let kept = Vec::from_iter(
-            all.iter().copied().filter(|origin| self.standing(*origin).ongoing().is_none()),
+            all.iter().copied().filter(|origin| self.attendance_of(*origin).ongoing().is_none()),
         );
         (if kept.len() > 2 * faulty { kept } else { all }, faulty)
     }

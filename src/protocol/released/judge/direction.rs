@@ -4,7 +4,7 @@
 //! other classes pull it in opposite directions. Late in a run, even equal data lead to opposed records. So a member that was once found
 //! to fit stays *accepted*.
 
-use crate::protocol::agreed::habit::{Cosines, Direction};
+use crate::protocol::released::habit::{Cosines, Direction};
 use crate::sparse::fit::Fit;
 
 impl Direction {

@@ -1,0 +1,103 @@
+//! The rules in which runs differ. A run keeps the rules that it began with, so that its data open and verify in later releases.
+//!
+//! Code asks [`Manifest::ruleset`](super::manifest::Manifest::ruleset) for a rule by its name, and never for a version.
+
+use crate::aggregation::{Aggregator, Rule};
+use crate::model::math::Math;
+
+/// The rules of one version of the protocol.
+#[derive(Clone, Copy, Debug)]
+pub struct Ruleset {
+    /// Members can take [local steps](crate::subspace::pace).
+    pub local_steps: bool,
+    /// A member that stops keeps its [vote](crate::consensus::voters).
+    pub lasting_votes: bool,
+    /// A member can withdraw, and its vote rests.
+    pub resting_votes: bool,
+    /// New members take the places of members that left.
+    pub reused_places: bool,
+    /// Tickets can expire and be revoked, and a run by invitation answers no stranger.
+    pub revocation: bool,
+    /// The creator can begin a next run for the same tickets.
+    pub next_runs: bool,
+    /// Nodes gossip their names, and the state has each member's [credit](super::credit).
+    pub credits: bool,
+    /// Checkpoints and data have hashes of their pieces, so several nodes can send them.
+    pub shared_downloads: bool,
+    /// A folder with a Delta log is read as that table. Otherwise, all its files are read.
+    pub delta_tables: bool,
+    /// A program gets a seed for each of its steps.
+    pub step_seeds: bool,
+    /// A regression begins at random weights.
+    pub random_regression_base: bool,
+    /// The functions with which built-in models compute their losses.
+    pub math: Math,
+    /// A round counts only if it has [references](crate::aggregation::quorum).
+    pub references: bool,
+    /// With own rows, the guard takes a model's loss anew after it has returned to it. Each member's loss is relative to its own
+    /// best model, so the run's best model can look far worse later.
+    pub loss_anew_after_rollback: bool,
+    /// All steps of a member count as they were taken: in its record's weight, in the run's step and in its credit.
+    pub steps_as_taken: bool,
+    /// The rules of the subspace method.
+    pub subspace: SubspaceRuleset,
+    /// The rules of the sparse method.
+    pub sparse: SparseRuleset,
+}
+
+/// The subspace method's part of a [`Ruleset`].
+#[derive(Clone, Copy, Debug)]
+pub struct SubspaceRuleset {
+    /// The aggregation rule of a name.
+    pub aggregator: fn(Rule) -> &'static dyn Aggregator,
+    /// The number of slots with which all assignments begin, if a rule compares members that would otherwise share none. With zero,
+    /// assignments interleave instead.
+    pub common_slots: u32,
+    /// A record stands for no more than was measured, and members without weight influence nothing.
+    pub bounded_records: bool,
+    /// Audits return to doubtful members, and exclude only beyond doubt.
+    pub repeated_audits: bool,
+    /// A round of single steps waits for the probes of its own node.
+    pub awaited_probes: bool,
+    /// Honest members that are unlucky or noisy keep their weight, and a run of single steps waits longer for a lower loss.
+    pub noise_tolerance: bool,
+}
+
+/// The sparse method's part of a [`Ruleset`].
+#[derive(Clone, Copy, Debug)]
+pub struct SparseRuleset {
+    /// Logs and history have each height's verdict, and [the judge](crate::sparse::judge) makes it.
+    pub stored_verdicts: bool,
+    /// Scripts state how far their loss has fallen.
+    pub stated_gains: bool,
+}
+
+impl Ruleset {
+    /// The rules of new runs.
+    pub const PRESENT: Ruleset = Ruleset {
+        local_steps: true,
+        lasting_votes: true,
+        resting_votes: true,
+        reused_places: true,
+        revocation: true,
+        next_runs: true,
+        credits: true,
+        shared_downloads: true,
+        delta_tables: true,
+        step_seeds: true,
+        random_regression_base: false,
+        math: Math::Portable,
+        references: true,
+        loss_anew_after_rollback: true,
+        steps_as_taken: true,
+        subspace: SubspaceRuleset {
+            aggregator: Rule::selection,
+            common_slots: 0,
+            bounded_records: true,
+            repeated_audits: true,
+            awaited_probes: true,
+            noise_tolerance: true,
+        },
+        sparse: SparseRuleset { stored_verdicts: true, stated_gains: true },
+    };
+}
